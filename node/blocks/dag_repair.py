@@ -14,7 +14,7 @@ Invariants:
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
-from contextlib import aclosing, asynccontextmanager, suppress
+from contextlib import aclosing, asynccontextmanager
 from dataclasses import KW_ONLY, dataclass
 from itertools import islice
 from pathlib import Path
@@ -23,13 +23,13 @@ from typing import Final
 import trio
 
 from node.blocks.sources import BlockSearch
-from node.errors import IPFSError
 from node.ipfs.blocks import codec_and_multihash
 from node.ipfs.car import Block
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.integrity import Fault, Flaw
 from node.ipfs.links import RAW, links_of
 from node.pinset.scratch_tables import ScratchTables, marks
+from node.rpc.asking import ask_all
 
 _SCHEMA: Final = "CREATE TABLE blocks (cid BLOB UNIQUE);"
 _PAGE_BLOCKS: Final = 64
@@ -88,10 +88,7 @@ def may_have_links(cid: bytes) -> bool:
 
 @dataclass(eq=False, repr=False)
 class DagRepair:
-    """One walk. :meth:`run` raises ``IPFSError`` and ``StorageError``.
-
-    With ``may_fetch``, the daemon searches the network for the blocks that no member hands out.
-    """
+    """One walk. :meth:`run` raises ``IPFSError`` and ``StorageError``."""
 
     _ipfs: IPFSDaemon
     _search: BlockSearch
@@ -100,6 +97,7 @@ class DagRepair:
     is_recursive: bool
     on_altered: Callable[[Block], None]
     may_fetch: bool = True
+    """Whether the daemon searches the network for the blocks that no member hands out."""
 
     def __post_init__(self) -> None:
         self.stored_count = 0
@@ -152,11 +150,8 @@ class DagRepair:
         """Have the daemon look for blocks. Only in this way does it get those of a Go member."""
 
         async def fetch(cid: bytes) -> None:
-            with suppress(IPFSError):
-                await self._ipfs.fetch_block(cid)
-                waiting.deadline = trio.current_time() + _FETCH_S
+            await self._ipfs.fetch_block(cid)
+            waiting.deadline = trio.current_time() + _FETCH_S
 
         with trio.move_on_after(_FETCH_S) as waiting:
-            async with trio.open_nursery() as nursery:
-                for cid in cids:
-                    nursery.start_soon(fetch, cid)
+            await ask_all(cids, fetch)

@@ -36,10 +36,7 @@ _MAX_REASONS: Final = 5
 
 @dataclass(eq=False, repr=False)
 class ReadSearch:
-    """The search of one read, which needs the blocks of ``pins`` in their order.
-
-    ``on_lack`` takes a holder that lacks a block, and the CID of its pin.
-    """
+    """The search of one read, which needs the blocks of ``pins`` in their order."""
 
     _sources: BlockSources
     _ipfs: IPFSDaemon
@@ -47,15 +44,14 @@ class ReadSearch:
     _network_searches: trio.CapacityLimiter
     _name_of: Callable[[PeerID], str]
     _on_lack: Callable[[PeerID, bytes], None]
+    """Takes a holder that lacks a block, and the CID of its pin."""
 
     def __post_init__(self) -> None:
         self._own = self._sources.own
         self._is_sharded = any(pin.type == PinType.SHARD for pin in self._pins)
         members = self._sources.in_order(self._pins)
         self._holders = [member for member, holds in members.items() if holds]
-        self._members = [
-            member for member in members if member != self._own or self._ipfs.has_daemon
-        ]
+        self._members = [peer for peer in members if peer != self._own or self._ipfs.has_daemon]
         self._misses: Counter[PeerID] = Counter()
         self._is_searching = False
         """Whether this peer's daemon has found the latest blocks on the network."""

@@ -70,8 +70,8 @@ class ClusterPins:
     _clocks: Clocks
     _ipfs: IPFSDaemon
     _temporary_pins: TemporaryPins | None
+    _clock: Callable[[], int]
     _: KW_ONLY
-    clock: Callable[[], int]
     is_follower: bool
 
     def __post_init__(self) -> None:
@@ -82,10 +82,6 @@ class ClusterPins:
         """Raise ``FollowerMode`` if this peer must not change the pinset."""
         if self.is_follower:
             raise FollowerMode
-
-    def allocate(self, pin: Pin) -> tuple[bytes, ...]:
-        """Return the allocations that ``pin`` would get now. Raises ``CannotAllocate``."""
-        return self._moves.allocate(pin, self.find(pin.cid))
 
     async def pin(self, pin: Pin, *, timeout_s: float) -> Pin:
         """Choose the peers that hold ``pin``, commit it, and return it as it was committed.
@@ -99,14 +95,10 @@ class ClusterPins:
             CannotAllocate, PinConflict, NotPinned: nothing was committed.
 
         """
-        self.check_may_write()
         if pin.pin_update and pin.pin_update != pin.cid:
             return await self.update(pin.pin_update, pin, timeout_s=timeout_s)
-        deadline = trio.current_time() + timeout_s
-        if pin.expire_at:
-            await self._check_clock(deadline)
-        if not self._consensus.raft.is_in_sync:
-            await self._sync_for_write(deadline)
+        deadline = await self._begin_write(pin, timeout_s)
+        await self._sync_for_write(deadline)
         new = await self._commit(pin, self._moves.allocate, deadline)
         await self.keep(new, deadline)
         return new
@@ -121,10 +113,7 @@ class ClusterPins:
             OutcomeUnknown: the pin may be committed, while the copy is still the operator's.
 
         """
-        self.check_may_write()
-        deadline = trio.current_time() + timeout_s
-        if pin.expire_at:
-            await self._check_clock(deadline)
+        deadline = await self._begin_write(pin, timeout_s)
         await self._sync(deadline)
         try:
             async with owned_pins.adopting(pin, deadline) as hand_over:
@@ -156,17 +145,15 @@ class ClusterPins:
 
     async def ensure(self, pin: Pin, *, timeout_s: float) -> Pin:
         """Return the stored pin of the CID of ``pin``. If there is none, do as :meth:`pin`."""
-        self.check_may_write()
-        deadline = trio.current_time() + timeout_s
-        if pin.expire_at:
-            await self._check_clock(deadline)
+        deadline = await self._begin_write(pin, timeout_s)
         while True:
             if self.find(pin.cid) or not self._consensus.raft.is_in_sync:
                 await self._sync(deadline)
-            stored = self.find(pin.cid)
-            new = unmarked(
-                stored or pin.replace(allocations=self.allocate(pin), timestamp=self.clock())
-            )
+            if stored := self.find(pin.cid):
+                new = unmarked(stored)
+            else:
+                allocations = self._moves.allocate(pin, None)
+                new = unmarked(pin).replace(allocations=allocations, timestamp=self._clock())
             if new == stored or await self._log_if_unchanged(stored, new, deadline):
                 await self.keep(new, deadline)
                 return new
@@ -183,10 +170,7 @@ class ClusterPins:
             PinConflict: ``old`` is sharded, or the new CID is pinned in another way.
 
         """
-        self.check_may_write()
-        deadline = trio.current_time() + timeout_s
-        if pin.expire_at:
-            await self._check_clock(deadline)
+        deadline = await self._begin_write(pin, timeout_s)
         new = await self._update(await self._model(old, deadline), old, pin, deadline)
         await self.keep(new, deadline)
         return new
@@ -252,7 +236,7 @@ class ClusterPins:
         await look_up(pinset_of(self._consensus), [cid])
         if self.find(cid) is None:
             await self._sync(deadline)
-        elif not self._consensus.raft.is_in_sync:
+        else:
             await self._sync_for_write(deadline)
         pin = self._get(cid)
         if pin.type in _PARTS:  # the text of IPFS Cluster
@@ -291,7 +275,7 @@ class ClusterPins:
         def decide() -> tuple[Pin | None, Pin]:
             stored = self.find(cid)
             _check_repin(stored, wanted)
-            allocations, now = allocate(wanted, stored), self.clock()
+            allocations, now = allocate(wanted, stored), self._clock()
             if stored and stored.mode != wanted.mode:
                 # A holder reports the timestamp of its pin in whole seconds, but not the mode. With
                 # equal seconds, a report about the direct pin would count for the recursive one.
@@ -345,9 +329,16 @@ class ClusterPins:
                 "this peer's disk is full, and its copy of the pin is out of date; ask another member"
             )
 
+    async def _begin_write(self, pin: Pin, timeout_s: float) -> float:
+        """Check that this peer may write ``pin``, and return the deadline."""
+        self.check_may_write()
+        deadline = trio.current_time() + timeout_s
+        if pin.expire_at:
+            await self._check_clock(deadline)
+        return deadline
+
     async def _check_clock(self, deadline: float) -> None:
-        if not self._consensus.raft.is_in_sync:
-            await self._sync_for_write(deadline)
+        await self._sync_for_write(deadline)
         with trio.move_on_at(deadline):
             return await self._clocks.check_own()
         raise ProposalRefused("the clocks of the members could not be compared in time")
@@ -384,13 +375,12 @@ class ClusterPins:
 
     async def _sync_for_write(self, deadline: float) -> None:
         """Get in sync, unless the disk is full: then the leader checks the write."""
-        if not self._consensus.raft.is_disk_full:
+        if not (self._consensus.raft.is_in_sync or self._consensus.raft.is_disk_full):
             await self._sync(deadline)
 
     async def _sync(self, deadline: float) -> None:
-        with trio.move_on_at(
-            deadline
-        ):  # Without a timeout of its own, it obeys ``leader_timeout_s``.
+        # Without a timeout of its own, the wait obeys ``leader_timeout_s``.
+        with trio.move_on_at(deadline):
             return await self._consensus.wait_for_sync()
         self._consensus.leader()
         raise ProposalRefused("this peer is not in sync with the leader yet; repeat the request")

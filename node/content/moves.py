@@ -19,13 +19,7 @@ import trio
 from node import limits
 from node.consensus import Consensus
 from node.content.members.holders import Holders
-from node.content.placement.allocation import (
-    CannotAllocate,
-    Metrics,
-    Rank,
-    able_peers,
-    choose_allocations,
-)
+from node.content.placement.allocation import CannotAllocate, Rank, choose_allocations
 from node.content.placement.copy_rules import needed_to_drop
 from node.content.placement.metric_store import MetricStore
 from node.content.placement.planner import Candidates
@@ -34,27 +28,22 @@ from pinstate.pin import Pin
 
 @dataclass(eq=False, repr=False)
 class Moves:
-    """Chooses and changes the holders of pins.
-
-    ``allocate_by`` names the metrics that a peer needs to be allocated content.
-    """
+    """Chooses and changes the holders of pins."""
 
     _consensus: Consensus
     _monitor: MetricStore
     _holders: Holders
     _allocate_by: Sequence[str]
+    """The metrics that a peer needs to be allocated content."""
     _rank: Rank | None = None
 
-    def metrics(self) -> Metrics:
-        """Return the latest metrics that decide which members can hold content."""
-        return {
+    def candidates(self) -> Candidates:
+        """Return the members, and the latest metrics that decide which of them can hold content."""
+        metrics = {
             name: {peer.multihash: metric for peer, metric in self._monitor.latest(name).items()}
             for name in self._allocate_by
         }
-
-    def candidates(self) -> Candidates:
-        """Return the members and their latest metrics."""
-        return Candidates(frozenset(self._members()), self.metrics(), self._rank)
+        return Candidates(frozenset(self._members()), metrics, self._rank)
 
     def allocate(
         self, pin: Pin, stored: Pin | None, *, excluded: Collection[bytes] = ()
@@ -65,15 +54,15 @@ class Moves:
         """
         if pin.is_everywhere and not pin.user_allocations:
             return ()
-        members = self._members()
+        candidates = self.candidates()
+        members, metrics = candidates.members, candidates.metrics
         if not set(members).issuperset(pin.user_allocations or ()):
             raise CannotAllocate("user-allocations names a peer that is not a member")
-        metrics = self.metrics()
         given = [peer for peer in pin.allocations or () if peer in members]
         current = given or [p for p in (stored and stored.allocations) or () if p in members]
         chosen = choose_allocations(pin, current, metrics, excluded=excluded, rank=self._rank)
         if len(chosen) > pin.replication_factor_max:  # Those that cannot hold content are to leave.
-            able = able_peers(metrics).intersection(members).difference(excluded)
+            able = candidates.able.intersection(members).difference(excluded)
             chosen = tuple(peer for peer in chosen if peer in able)
         return self.with_old_holders(pin.replace(allocations=chosen), stored)
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 
 import trio
 
 from node.config.settings import ClusterConfig
 from node.consensus import Consensus
-from node.consensus.services import VERSION
 from node.content.cluster_pins import ClusterPins
 from node.content.counts.counter import CopyCounter
 from node.content.counts.repair_queue import RepairQueue
@@ -24,6 +24,7 @@ from node.content.placement.cordon import Cordon
 from node.content.placement.metric_store import MetricStore
 from node.content.replication.automatic_repair import AutomaticRepair
 from node.content.replication.drain import Drain
+from node.content.replication.drain_verification import DrainVerification
 from node.content.replication.manual_repair import Repair
 from node.content.replication.peer_restore import PeerRestore
 from node.content.replication.reconciler import Reconciler
@@ -34,6 +35,7 @@ from node.content.status.pinning_service_status import Outcomes
 from node.content.status.surveyor import Surveyor
 from node.content.sweeper import Sweeper
 from node.content.transfer.block_pushes import BlockPushes
+from node.content.transfer.delivery import Delivery
 from node.content.transfer.uploads import Uploads
 from node.content.upkeep.expiry import Expiry
 from node.content.upkeep.garbage_collection import GarbageCollection
@@ -89,42 +91,25 @@ class ContentParts:
 
         self.moves = moves = Moves(consensus, monitor, holders, allocate_by, rank)
         self.pins = pins = ClusterPins(
-            consensus,
-            moves,
-            self.clocks,
-            ipfs,
-            temporary_pins,
-            clock=clock,
-            is_follower=not may_write,
+            consensus, moves, self.clocks, ipfs, temporary_pins, clock, is_follower=not may_write
         )
         self.garbage = GarbageCollection(consensus, directory, client, ipfs, surveyor, trackers)
-        self.call_groups = CallGroups(CALL_FAILED)
-        self.uploads = Uploads(
-            consensus, pins, moves, trackers, owned_pins, ipfs, client, directory, self.call_groups
-        )
+        self.call_groups = groups = CallGroups(CALL_FAILED)
+        delivery = partial(Delivery, consensus.peer_id, trackers, ipfs, client, directory, groups)
+        self.uploads = Uploads(consensus, pins, moves, trackers, owned_pins, ipfs, groups, delivery)
         self.pushes = BlockPushes(
-            consensus,
-            pins,
-            trackers,
-            ipfs,
-            client,
-            directory,
-            version=VERSION,
-            counts=lambda: self.counter.counts,
+            consensus, trackers, ipfs, directory, delivery, lambda: self.counter.counts
         )
 
-        reconciler = Reconciler(moves, holders, trackers)
+        reconciler = Reconciler(consensus, moves, holders, trackers, surveyor)
         sweeper = Sweeper(consensus, pins, directory, monitor, interval_s)
-        self.repair = Repair(consensus, pins, status, surveyor, moves, holders, reconciler)
-        self.drain = Drain(
-            consensus, pins, status, surveyor, moves, holders, reconciler, trackers, cordon
-        )
+        self.repair = Repair(pins, status, reconciler)
+        verification = partial(DrainVerification, holders, trackers, scratch)
+        self.drain = Drain(consensus, pins, status, reconciler, cordon, verification)
         repins = may_write and not config.disable_repinning
-        self.repinning = Repinning(consensus, pins, holders, reconciler, sweeper, is_enabled=repins)
+        self.repinning = Repinning(consensus, pins, reconciler, sweeper, is_enabled=repins)
         repairs = may_write and bool(config.repair_after_s)
-        self.restore = PeerRestore(
-            consensus, pins, moves, holders, reconciler, sweeper, tracker, repairs=repairs
-        )
+        self.restore = PeerRestore(consensus, pins, reconciler, sweeper, tracker, repairs=repairs)
 
         self._unfinished_moves: UnfinishedMoves | None = None
         self._workers = [
@@ -137,7 +122,7 @@ class ContentParts:
             self._unfinished_moves = UnfinishedMoves(consensus, pins, reconciler, interval_s)
             self._workers += Expiry(consensus, pins, moves, self.clocks, sweeper, ipfs).tasks
             self._workers += AutomaticRepair(
-                consensus, pins, moves, holders, reconciler, monitor, queue, interval_s
+                consensus, pins, reconciler, monitor, queue, interval_s
             ).tasks
 
     @property
@@ -149,8 +134,9 @@ class ContentParts:
     async def run(self) -> None:
         """Run the parts until cancelled, except ``restore``."""
         async with trio.open_nursery() as nursery:
-            for part in (self.call_groups, self.counter, self.pushes):
-                nursery.start_soon(part.run)
+            nursery.start_soon(self.call_groups.run)
+            nursery.start_soon(self.counter.run)
+            nursery.start_soon(run_all, self.pushes.tasks)
             await self.run_upkeep()
 
     async def run_upkeep(self) -> None:

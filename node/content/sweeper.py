@@ -88,8 +88,8 @@ class Sweeper:
     async def sweep(
         self,
         search: PinSearch,
-        is_due: Callable[[Pin], bool],
         act: Callable[[Sequence[Pin]], Awaitable[list[str]]],
+        is_due: Callable[[Pin], bool] = lambda _pin: True,
     ) -> bool:
         """Call ``act`` with the hits, slowly enough for other operations. Tell whether all is done."""
         results: Counter[str] = Counter()

@@ -234,3 +234,11 @@ async def test_store_that_takes_no_blocks_fails_no_task(cluster: Cluster) -> Non
         await trio.sleep(250)
 
     assert (True, {}) == (put.called, failing_tasks(old))
+
+
+@scenario(has_transfers=True, has_store=True)
+async def test_store_lists_no_tasks_for_pushes(cluster: Cluster) -> None:
+    statuses = [await machine.request("GET /raft/status") for machine in cluster.machines]
+
+    names = [{task["name"] for task in status.objects[0]["tasks"]} for status in statuses]
+    assert [False, True] == ["block-pushes" in each for each in names]

@@ -1,4 +1,4 @@
-"""One member of a cluster of three, without a network: what its pins and duties are tested against."""
+"""One member of a cluster of three, without a network: what ``node.content`` is tested against."""
 
 from __future__ import annotations
 
@@ -213,7 +213,8 @@ class Tracker:
 class IPFS:
     """An IPFS daemon; ``error`` is what the next call raises."""
 
-    has_daemon = True
+    has_daemon = is_configured = True
+    is_store = False
     garbage: Iterable[RemovedBlock] = ()
     error: IPFSError | None = None
     connected: list[PeerID] = field(default_factory=list)

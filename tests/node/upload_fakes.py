@@ -92,6 +92,9 @@ class Holder:
 class Cluster(FakeIPFS):
     """Stands in for the IPFS daemon, owned_pins, tracker, RPC client and directory."""
 
+    is_configured = True
+    is_store = False
+
     consensus: Consensus = field(default_factory=Consensus)
     monitor: MetricStore = field(default_factory=lambda: MetricStore({OTHER: 3, THIRD: 2, OWN: 1}))
     holders: dict[PeerID, Holder] = field(

@@ -69,23 +69,21 @@ _CALL_S: Final = 3.0
 
 @dataclass(eq=False, repr=False)
 class CopyCounter:
-    """Keeps counts of the pins with all their copies, too few, or none.
-
-    Large tables are files in the folder ``scratch``. A follower has no ``repair_queue``.
-    """
+    """Keeps counts of the pins with all their copies, too few, or none."""
 
     _consensus: Consensus
     _trackers: MemberTrackers
     _client: RpcClient
     _: KW_ONLY
     scratch: Path | None = None
+    """Large tables are files in this folder."""
     clock: Callable[[], int] = time.time_ns
     repair_queue: RepairQueue | None = None
+    """None in follower mode."""
 
     def __post_init__(self) -> None:
-        self._repair_after_s = (
-            min(self.repair_queue.after_s, NEVER_S) if self.repair_queue else None
-        )
+        queue = self.repair_queue
+        self._repair_after_s = min(queue.after_s, NEVER_S) if queue else None
         self._counts: CopyCounts | None = None
         self._counted_at = 0.0
         self._last_cost_s = 0.0

@@ -87,9 +87,8 @@ def changed_pins(old: Version, new: Version) -> Iterator[list[Changed]]:
         return iter(())
     if old.written is None:
         return _merged(old.state, new.state)
-    return _looked_up(
-        old, new, list(old.written)
-    )  # A thread may take the batches while the set grows.
+    # A thread may take the batches while the set grows.
+    return _looked_up(old, new, list(old.written))
 
 
 def _looked_up(old: Version, new: Version, cids: list[bytes]) -> Iterator[list[Changed]]:

@@ -36,7 +36,7 @@ class _Condition(NamedTuple):
 class Tally:
     """One count. A set of members is an integer with one bit for each."""
 
-    def __init__(self, missing: MissingCopies, repair_queue: RepairQueue | None = None) -> None:
+    def __init__(self, missing: MissingCopies, repair_queue: RepairQueue | None) -> None:
         """The members have told what is ``missing``. ``repair_queue`` gets those pins."""
         self.cost_s = missing.cost_s
         """The time that the work took, without pauses and the waits for silent members."""

@@ -5,8 +5,6 @@ A member that is about to give up a copy needs :meth:`Holders.verified`, which k
 1. A holder counts only if it reports the pin, then a verification since the move began, and then the pin
    again. The first report shows that the holder verifies this version. The last one is fresh.
 2. Only a holder that cannot verify counts without a verification. A timeout or an error is no evidence.
-3. No call waits for a long verification. The holder keeps its progress, and the caller keeps the time at
-   which the move began. So this module has no state.
 """
 
 from __future__ import annotations
@@ -15,12 +13,10 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 
-import trio
-
 from keys.peer_id import PeerID
 from node import limits
 from node.consensus import Consensus
-from node.content.members.member_trackers import MemberTrackers, has_no_tracker
+from node.content.members.member_trackers import MemberTrackers
 from node.content.placement.copy_rules import (
     distinct,
     is_copy,
@@ -31,7 +27,7 @@ from node.content.placement.copy_rules import (
 )
 from node.pinset.holders import is_holder
 from node.rpc.asking import ask_all
-from node.rpc.errors import CALL_FAILED
+from node.rpc.errors import MethodMissing
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import RaftError
@@ -123,26 +119,23 @@ class Holders:
     ) -> dict[bytes, frozenset[bytes]]:
         found: dict[bytes, set[bytes]] = {pin.cid: set() for pin in pins}
 
-        async def ask(peer: PeerID, allocated: Mapping[bytes, Pin]) -> None:
+        async def ask(peer: PeerID) -> None:
             member = peer.multihash
+            held = (pin for pin in pins if is_holder(peer, pin))
+            allocated = {pin.cid: pin for pin in held if among is None or member in among[pin.cid]}
             asking = self._trackers.status_pages(peer, list(allocated), timeout_s=limits.CONFIRM_S)
-            try:
-                async with aclosing(asking) as pages:
-                    while member not in inquiry.failed and (page := await anext(pages, None)):
-                        for info in page:
-                            inquiry.note(member, info)
-                            if self._is_copy(info, allocated[info.cid]):
-                                found[info.cid].add(member)
-            except CALL_FAILED as error:
-                (inquiry.without_ipfs if has_no_tracker(error) else inquiry.failed).add(member)
+            async with aclosing(asking) as pages:
+                while member not in inquiry.failed and (page := await anext(pages, None)):
+                    for info in page:
+                        inquiry.note(member, info)
+                        if self._is_copy(info, allocated[info.cid]):
+                            found[info.cid].add(member)
 
-        async with trio.open_nursery() as nursery:
-            for peer in self._consensus.peers():
-                allocated = [pin for pin in pins if is_holder(peer, pin)]
-                if among is not None:
-                    allocated = [pin for pin in allocated if peer.multihash in among[pin.cid]]
-                if allocated:
-                    nursery.start_soon(ask, peer, {pin.cid: pin for pin in allocated})
+        for peer, error in (await ask_all(self._consensus.peers(), ask)).items():
+            if isinstance(error, MethodMissing):
+                inquiry.without_ipfs.add(peer.multihash)
+            elif error is not None:
+                inquiry.failed.add(peer.multihash)
         return {cid: frozenset(peers) for cid, peers in found.items()}
 
     def _is_copy(self, info: PinInfo, pin: Pin) -> bool:

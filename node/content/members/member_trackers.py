@@ -48,11 +48,6 @@ def silence_s(state: PinState) -> float:
     return limits.SURVEY_PAUSE_S + len(state) * SILENCE_PER_PIN_S
 
 
-def has_no_tracker(error: Exception) -> bool:
-    """Tell whether the ``error`` of a status call comes from release 0.1, which holds no content."""
-    return isinstance(error, MethodMissing)
-
-
 def may_be_stored_directly(info: PinInfo, state: PinState) -> bool:
     """Tell whether a listed status needs a second question: Go lists all direct pins as lost."""
     pin = state.get(info.cid) if info.status is TrackerStatus.UNEXPECTEDLY_UNPINNED else None
@@ -60,7 +55,10 @@ def may_be_stored_directly(info: PinInfo, state: PinState) -> bool:
 
 
 class MemberTrackers:
-    """The pin trackers of all members. The methods raise ``CALL_FAILED``."""
+    """The pin trackers of all members. The methods raise ``CALL_FAILED``.
+
+    A status call raises ``MethodMissing`` only for release 0.1, which holds no content.
+    """
 
     def __init__(
         self, consensus: Consensus, tracker: PinTracker, client: RpcClient, ipfs: IPFSDaemon

@@ -15,7 +15,7 @@ from node.rpc.verify import MAX_REASON_BYTES, VerifyReply, VerifyRequest
 from node.tracker.interface import PinTracker
 from node.tracker.verification import Finding, Verification, Verifies
 
-_UNSUPPORTED: Final = Verification(Finding.UNSUPPORTED, "its pin tracker cannot verify")
+_UNSUPPORTED: Final = (Finding.UNSUPPORTED.value, "its pin tracker cannot verify")
 
 
 def verify_method(tracker: PinTracker) -> dict[str, Method]:
@@ -25,26 +25,25 @@ def verify_method(tracker: PinTracker) -> dict[str, Method]:
 
 async def verify(tracker: PinTracker, request: VerifyRequest) -> VerifyReply:
     """Return the reply to ``request``. Pins with the same age are one batch for the tracker."""
+    if not isinstance(tracker, Verifies):
+        return VerifyReply(results=[_UNSUPPORTED] * len(request.pins))
     by_age: dict[float, list[bytes]] = {}
     for cid, max_age_s in dict(request.pins).items():
         by_age.setdefault(max_age_s, []).append(cid)
     found: dict[bytes, Verification] = {}
 
-    async def run(verifier: Verifies, cids: list[bytes], max_age_s: float) -> None:
+    async def run(cids: list[bytes], max_age_s: float) -> None:
         wait_s, heals = request.wait_s, request.heals
         try:
             found.update(
-                await verifier.verify(cids, max_age_s=max_age_s, wait_s=wait_s, heals=heals)
+                await tracker.verify(cids, max_age_s=max_age_s, wait_s=wait_s, heals=heals)
             )
         except ANSWERED_ERRORS as error:
             found.update(dict.fromkeys(cids, Verification(Finding.NOT_CHECKED, str(error))))
 
-    if isinstance(tracker, Verifies):
-        async with trio.open_nursery() as nursery:
-            for max_age_s, cids in by_age.items():
-                nursery.start_soon(run, tracker, cids, max_age_s)
-    else:
-        found = {cid: _UNSUPPORTED for cid, _ in request.pins}
+    async with trio.open_nursery() as nursery:
+        for max_age_s, cids in by_age.items():
+            nursery.start_soon(run, cids, max_age_s)
     results = (found[cid] for cid, _ in request.pins)
     return VerifyReply(results=[(finding.value, _short(reason)) for finding, reason in results])
 

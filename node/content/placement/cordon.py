@@ -21,20 +21,17 @@ from raft_over_libp2p.errors import StorageError
 
 @dataclass(eq=False, repr=False)
 class Cordon:
-    """Whether members accept new pins.
-
-    The file ``flag`` exists while this peer is drained.
-
-    ``withdraw`` takes back this peer's metrics. ``able`` returns the multihashes of the members to
-    which this peer would allocate a pin.
-    """
+    """Whether members accept new pins."""
 
     _own: PeerID
     _client: RpcClient
     _flag: Path
+    """This file exists while this peer is drained."""
     _: KW_ONLY
     withdraw: Callable[[], object]
+    """Takes back this peer's metrics."""
     able: Callable[[], Collection[bytes]]
+    """Returns the multihashes of the members to which this peer would allocate a pin."""
     lifetime_s: float
     """How long a member counts metrics whose withdrawal it has missed, or does not understand."""
 

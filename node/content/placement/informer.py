@@ -45,13 +45,13 @@ class Informer:
 
     Content is allocated only to peers with current metrics. Without an answer of the IPFS daemon,
     and while it ``is_closed`` to new pins, this peer publishes nothing but its ping.
-    Publish metrics of ``ipfs`` and of the pin tracker, whose ``queue_length`` is called.
     """
 
     _monitor: MetricStore
     _floodsub: Floodsub
     _ipfs: IPFSDaemon | RecentAnswers
     _queue_length: Callable[[], int]
+    """Returns the length of the pin tracker's queue."""
     _config: MetricsConfig
     _: KW_ONLY
     peer_id: PeerID

@@ -16,12 +16,10 @@ from keys.peer_id import PeerID
 from node.consensus import Consensus
 from node.content.cluster_pins import ClusterPins
 from node.content.counts.repair_queue import RepairQueue
-from node.content.members.holders import Holders
-from node.content.moves import Moves, rest
+from node.content.moves import rest
 from node.content.placement.copy_rules import FAILED
 from node.content.placement.metric_store import MetricStore
 from node.content.placement.planner import Goal
-from node.content.replication.known_copies import KnownCopies
 from node.content.replication.reconciler import Reconciler, results_of
 from node.content.sweeper import log_results, polling_worker
 from node.work.task import TaskFailed
@@ -33,8 +31,6 @@ class AutomaticRepair:
 
     _consensus: Consensus
     _pins: ClusterPins
-    _moves: Moves
-    _holders: Holders
     _reconciler: Reconciler
     _monitor: MetricStore
     _queue: RepairQueue
@@ -64,7 +60,7 @@ class AutomaticRepair:
 
     async def _repair(self, cids: Sequence[bytes], *, is_overdue: bool) -> list[str]:
         """Do as ``pin repair``. Unless the pins are overdue, replace only their unhealable copies."""
-        known = KnownCopies(self._consensus, self._holders)
+        known = self._reconciler.known_copies()
         known.inquiry.failed.update(self._queue.silent)
         members = frozenset(peer.multihash for peer in self._consensus.peers())
         # A holder that is not overdue may only be restarting.
@@ -82,7 +78,7 @@ class AutomaticRepair:
 
     def _able(self) -> frozenset[bytes]:
         """Return the members that take new pins. An overdue one needs metrics from its time of absence."""
-        candidates = self._moves.candidates()
+        candidates = self._reconciler.candidates()
         return candidates.able.difference(
             peer
             for peer in self._queue.overdue & candidates.able

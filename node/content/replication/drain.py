@@ -14,7 +14,7 @@ it has stopped. Any other member, and one that does not answer, has stopped when
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Final, NamedTuple
@@ -24,9 +24,7 @@ import trio
 from keys.peer_id import PeerID
 from node.consensus import Consensus
 from node.content.cluster_pins import ClusterPins
-from node.content.members.holders import Holders, Inquiry
-from node.content.members.member_trackers import MemberTrackers
-from node.content.moves import Moves
+from node.content.members.holders import Inquiry
 from node.content.placement.copy_rules import needed_to_be_safe
 from node.content.placement.cordon import Cordon
 from node.content.placement.planner import Goal, Plan
@@ -44,7 +42,6 @@ from node.content.replication.progress import (
 )
 from node.content.replication.reconciler import LACKING, Reconciler
 from node.content.status.cluster_status import ClusterStatus
-from node.content.status.surveyor import Surveyor
 from node.pinset.holders import is_holder
 from node.pinset.stored_state import reading
 from node.rpc.asking import ask_all
@@ -53,7 +50,7 @@ from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NotAMember, OutcomeUnknown, ProposalRefused
 
-INTAKE_S: Final = 60.0
+CORDON_S: Final = 60.0
 """The longest wait until no member counts the drained member's metrics. They last 30 s by default."""
 COMMIT_S: Final = 1.0
 """The time allowed for a member to commit the last pin that it allocated to the drained member."""
@@ -96,12 +93,9 @@ class Drain:
     _consensus: Consensus
     _pins: ClusterPins
     _status: ClusterStatus
-    _surveyor: Surveyor
-    _moves: Moves
-    _holders: Holders
     _reconciler: Reconciler
-    _trackers: MemberTrackers
     _cordon: Cordon
+    _verification_since: Callable[[float], DrainVerification]
 
     def __post_init__(self) -> None:
         self._rounds: defaultdict[PeerID, Rounds] = defaultdict(Rounds)
@@ -118,23 +112,20 @@ class Drain:
         self._pins.check_may_write()
         size = len(await self._pins.latest_state(timeout_s=timeout_s))
         self._check_member(peer)
-        was_open = peer.multihash in self._moves.candidates().able
-        progress = Progress(total=0, warning=await self._stop_intake(peer))
+        was_open = peer.multihash in self._reconciler.candidates().able
+        progress = Progress(total=0, warning=await self._cordon_off(peer))
         checked, rounds = PinState(), self._rounds[peer]
         began, checks = rounds.begin(is_first=retries), self._checks.get(peer)
         if checks is None or checks.began != began:
-            checks, was_open = (
-                DrainVerification(self._holders, self._trackers, self._surveyor.folder, began),
-                True,
-            )
-            self._checks[peer] = checks
+            checks = self._checks[peer] = self._verification_since(began)
+            was_open = True
         if was_open or progress.warning:
             self._closings[peer] = _Closing(trio.current_time(), {})
         closing = self._closings[peer]
         with trio.move_on_after(_EARLY_ANSWER_S):  # Then ``COMMIT_S`` passes during the first pass.
             await self._ask_until_closed(peer, closing)
-        async with aclosing(KnownCopies(self._consensus, self._holders)) as known:
-            await known.survey(self._surveyor, size)
+        async with aclosing(self._reconciler.known_copies()) as known:
+            await known.survey(size)
             round_ = _Round(peer, progress, known, checks, retries)
             for number in range(MAX_PASSES):
                 if number == 1 and not (progress.unfinished or progress.warning):
@@ -157,10 +148,7 @@ class Drain:
         """Count, as ``without_copy``, the pins that no member but ``peer`` stores. Change nothing."""
         state = await self._pins.latest_state(timeout_s=timeout_s)
         # A survey takes minutes in a large pinset, and `peers rm` reads this count for seconds only.
-        progress, known = (
-            Progress(total=len(state)),
-            KnownCopies(self._consensus, self._holders),
-        )
+        progress, known = Progress(total=len(state)), self._reconciler.known_copies()
         async for batch in reading(state, progress.batches(state.unordered())):
             copies = await known.of(batch, without=[peer.multihash])
             for pin in batch:
@@ -188,7 +176,7 @@ class Drain:
         if peer not in self._consensus.peers():
             raise NotAMember(f"{peer} is not a member of this cluster")
 
-    async def _stop_intake(self, peer: PeerID) -> str:
+    async def _cordon_off(self, peer: PeerID) -> str:
         """Tell ``peer`` to take no new pins. Return a warning if it cannot be told."""
         try:
             if not await self._cordon.set_draining(peer, is_draining=True):
@@ -212,7 +200,7 @@ class Drain:
 
     async def _wait_until_closed(self, peer: PeerID, closing: _Closing) -> str:
         """Wait until no member allocates pins to ``peer``. Return a warning if that is not certain."""
-        with trio.move_on_after(INTAKE_S) as waiting:
+        with trio.move_on_after(CORDON_S) as waiting:
             await self._ask_until_closed(peer, closing)
         if waiting.cancelled_caught:
             raise ProposalRefused(
@@ -220,7 +208,7 @@ class Drain:
             )
         expire_at = closing.told_at + self._cordon.lifetime_s
         ends = [closing.confirmed_at.get(member, expire_at) for member in self._consensus.peers()]
-        if max(ends) > trio.current_time() + INTAKE_S:
+        if max(ends) > trio.current_time() + CORDON_S:
             return (
                 f"a member did not confirm that it stopped allocating pins to this one. {_ADVICE}"
             )
@@ -260,7 +248,7 @@ class Drain:
         while True:
             pins = [found for pin in pins if (found := self._pins.find(pin.cid))]
             plans = await self._reconciler.plan(pins, Goal(excluded=leaving), known)
-            able = self._moves.candidates().able - leaving
+            able = self._reconciler.candidates().able - leaving
             stored, moving = _sort(plans, peer, able, known.inquiry)
             is_settled = all(peer.multihash in (plan.old.allocations or ()) for plan in moving)
             if is_settled or trio.current_time() >= settled_at:

@@ -46,18 +46,19 @@ class _Answers(Inquiry):
 class KnownCopies:
     """The copies in one round. Close it after a :meth:`survey`."""
 
-    def __init__(self, consensus: Consensus, holders: Holders) -> None:
+    def __init__(self, consensus: Consensus, holders: Holders, surveyor: Surveyor) -> None:
         self.inquiry = _Answers()
         self._consensus = consensus
         self._holders = holders
+        self._surveyor = surveyor
         self._survey: Survey | None = None
 
-    async def survey(self, surveyor: Surveyor, pin_count: int) -> None:
+    async def survey(self, pin_count: int) -> None:
         """Ask all members for their unusual statuses, if ``pin_count`` pins make that worthwhile."""
         if pin_count <= MAX_ASKED_PINS:
             return
         try:
-            self._survey = await surveyor.unusual(is_fresh=True)
+            self._survey = await self._surveyor.unusual(is_fresh=True)
         except ScratchFailed as error:
             logger.warning("the holders are asked about each pin, which is slow: %s", error)
             return

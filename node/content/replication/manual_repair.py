@@ -1,7 +1,7 @@
 """Brings pins up to their replication factor and spreads them over the groups, at the operator's request.
 
-A member that a repair replaces stays allocated behind the others, and the duties drop it when these store
-the content (see ``node.content.moves``). The repair itself drops only members that have no IPFS daemon.
+A member that a repair replaces stays allocated behind the others, and ``UnfinishedMoves`` drops it when these
+store the content. The repair itself drops only members that have no IPFS daemon.
 """
 
 from __future__ import annotations
@@ -11,13 +11,10 @@ from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Final
 
-from node.consensus import Consensus
 from node.content.cluster_pins import ClusterPins
-from node.content.members.holders import Holders, Inquiry
-from node.content.moves import Moves
+from node.content.members.holders import Inquiry
 from node.content.placement.copy_rules import needed_copies
 from node.content.placement.planner import Goal, Plan
-from node.content.replication.known_copies import KnownCopies
 from node.content.replication.progress import (
     NO_COPY,
     NOT_STORED,
@@ -29,7 +26,6 @@ from node.content.replication.progress import (
 )
 from node.content.replication.reconciler import LACKING, Reconciler
 from node.content.status.cluster_status import ClusterStatus
-from node.content.status.surveyor import Surveyor
 from node.pinset.stored_state import reading
 
 MEMBER_DOWN: Final = (
@@ -41,12 +37,8 @@ MEMBER_DOWN: Final = (
 class Repair:
     """Gives pins the holders that they lack."""
 
-    _consensus: Consensus
     _pins: ClusterPins
     _status: ClusterStatus
-    _surveyor: Surveyor
-    _moves: Moves
-    _holders: Holders
     _reconciler: Reconciler
 
     def __post_init__(self) -> None:
@@ -66,23 +58,18 @@ class Repair:
         progress = Progress(total=len(state))
         rounds = Rounds() if is_dry_run else self._rounds
         began = rounds.begin(is_first=retries)
-        async with aclosing(KnownCopies(self._consensus, self._holders)) as known:
-            await known.survey(self._surveyor, len(state))
+        retried = LACKING if retries else None
+        async with aclosing(self._reconciler.known_copies()) as known:
+            await known.survey(len(state))
             async for batch in reading(state, progress.batches(state.unordered())):
                 plans = await self._reconciler.plan(batch, Goal(spreads=True), known)
                 leaving = known.inquiry.without_ipfs
                 shrinking = {plan.old.cid for plan in plans if plan.can_spare(leaving)}
                 if is_dry_run:
-                    changed = shrinking.union(
-                        plan.old.cid for plan in plans if plan.new != plan.old
-                    )
+                    changed = shrinking | {plan.old.cid for plan in plans if plan.new != plan.old}
                 else:
                     planned, finished = await self._reconciler.apply(
-                        plans,
-                        known,
-                        retried=LACKING if retries else None,
-                        leaving=leaving,
-                        began=began,
+                        plans, known, retried=retried, leaving=leaving, began=began
                     )
                     changed = planned | finished
                 progress.changed += len(changed)
@@ -96,7 +83,7 @@ class Repair:
     def _count(
         self, plans: Sequence[Plan], inquiry: Inquiry, unverified: set[bytes], progress: Progress
     ) -> None:
-        candidates = self._moves.candidates()
+        candidates = self._reconciler.candidates()
         # A member that takes no new pins still stores those for everywhere.
         storing = frozenset(candidates.members) - inquiry.without_ipfs
         for plan in plans:

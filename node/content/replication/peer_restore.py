@@ -21,8 +21,6 @@ import trio
 
 from node.consensus import Consensus
 from node.content.cluster_pins import ClusterPins
-from node.content.members.holders import Holders
-from node.content.moves import Moves
 from node.content.placement.planner import Goal
 from node.content.replication.known_copies import KnownCopies
 from node.content.replication.reconciler import Reconciler, results_of
@@ -58,8 +56,6 @@ class PeerRestore:
 
     _consensus: Consensus
     _pins: ClusterPins
-    _moves: Moves
-    _holders: Holders
     _reconciler: Reconciler
     _sweeper: Sweeper
     _tracker: PinTracker
@@ -68,7 +64,6 @@ class PeerRestore:
 
     def __post_init__(self) -> None:
         self._stalls_at = 0.0
-        self._scope = trio.CancelScope()
         self.is_running = False
         self.tasks: tuple[Worker, ...] = ()
 
@@ -80,8 +75,7 @@ class PeerRestore:
         self.tasks, self.is_running = (worker,), True
         self._stalls_at = trio.current_time() + STALL_S
         try:
-            with self._scope:
-                await worker.run()
+            await worker.run_until_success()
         finally:
             self.is_running = False
 
@@ -94,7 +88,6 @@ class PeerRestore:
             )
         if stalled := await wait_for_backlog(self._tracker, time.time_ns()):
             logger.warning("%d pins get no content; `raft-node pin status` names them", stalled)
-        self._scope.cancel()
 
     async def _replace_removed(self) -> str:
         """Give other holders to the pins of removed members. Return why that is not done yet."""
@@ -108,15 +101,13 @@ class PeerRestore:
                 return self._tracker.outage or "this peer is no member yet"
             if not self.repairs:
                 return ""
-            is_done, known = True, KnownCopies(self._consensus, self._holders)
+            is_done, known = True, self._reconciler.known_copies()
             for holder in sorted(await self._consensus.index.allocated_peers() - members):
                 # Without a candidate, a pin would lose the removed holder and get no other.
-                if own not in self._moves.candidates().able:
+                if own not in self._reconciler.candidates().able:
                     return "this peer takes no new pins"
                 fill = partial(self._fill, members, known)
-                is_done &= await self._sweeper.sweep(
-                    PinSearch(allocated_to=holder), lambda _: True, fill
-                )
+                is_done &= await self._sweeper.sweep(PinSearch(allocated_to=holder), fill)
         except (RaftError, ValueError) as error:
             return str(error) or type(error).__name__
         finally:

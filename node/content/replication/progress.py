@@ -11,10 +11,10 @@ from typing import Final
 import trio
 
 from node.content.status.cluster_status import ClusterStatus
+from node.rpc.asking import all_or_raise, ask_all
 from node.tracker.interface import TrackerStatus
 from pinstate.cid import parse_cid
 from pinstate.pin import Pin, PinType
-from raft_over_libp2p.raft.single_error import single_error
 
 BATCH_PINS: Final = 128
 """Pins that are checked and committed together."""
@@ -91,19 +91,18 @@ class Progress:
     async def complete(self, cluster: ClusterStatus) -> None:
         """Ask the holders about the examples, and end the round."""
 
-        async def explain(examples: dict[str, str], cid: str) -> None:
+        async def explain(cid: str) -> str:
             found = await cluster.status(parse_cid(cid))
-            examples[cid] = "; ".join(
+            return "; ".join(
                 f"{info.peername or peer}: {info.error or str(info.status.name).lower()}"
                 for peer, info in found.peers.items()
                 if info.status not in {TrackerStatus.PINNED, TrackerStatus.REMOTE}
             )
 
-        with single_error():
-            async with trio.open_nursery() as nursery:
-                for unfinished in self.reasons.values():
-                    for cid in unfinished.examples:
-                        nursery.start_soon(explain, unfinished.examples, cid)
+        cids = [cid for unfinished in self.reasons.values() for cid in unfinished.examples]
+        texts = all_or_raise(await ask_all(cids, explain))
+        for unfinished in self.reasons.values():
+            unfinished.examples = {cid: texts[cid] for cid in unfinished.examples}
         self.is_complete = True
 
 

@@ -11,20 +11,22 @@ holders and retries fetches. :meth:`Reconciler.finish` ends moves and replacemen
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
 import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.consensus import Consensus
 from node.content.members.holders import Holders
 from node.content.members.member_trackers import MemberTrackers
 from node.content.moves import Moves
 from node.content.placement.copy_rules import needed_to_be_safe
-from node.content.placement.planner import Goal, Plan, plan
+from node.content.placement.planner import Candidates, Goal, Plan, plan
 from node.content.placement.replaced_pins import marked, predecessor_of, successor_of, unmarked
 from node.content.replication.known_copies import KnownCopies
+from node.content.status.surveyor import Surveyor
 from node.content.sweeper import NOT_DONE
 from node.rpc.errors import CALL_FAILED
 from node.tracker.interface import TrackerStatus
@@ -45,19 +47,29 @@ class Applied(NamedTuple):
     """They lost the leaving members."""
 
 
+@dataclass(eq=False, repr=False)
 class Reconciler:
     """Brings pins to their goal. The methods raise ``RaftError``."""
 
-    def __init__(self, moves: Moves, holders: Holders, trackers: MemberTrackers) -> None:
-        self._moves = moves
-        self._holders = holders
-        self._trackers = trackers
+    _consensus: Consensus
+    _moves: Moves
+    _holders: Holders
+    _trackers: MemberTrackers
+    _surveyor: Surveyor
+
+    def known_copies(self) -> KnownCopies:
+        """Begin a round, in which no copy is known yet."""
+        return KnownCopies(self._consensus, self._holders, self._surveyor)
+
+    def candidates(self) -> Candidates:
+        """Return the members from which a plan would choose now."""
+        return self._moves.candidates()
 
     async def plan(self, pins: Sequence[Pin], goal: Goal, known: KnownCopies) -> list[Plan]:
         """Return the plans for stored ``pins``, and change nothing. A sharded file's root needs none."""
         pins = [pin for pin in pins if pin.type != PinType.META]
         copies = await known.of(pins, without=goal.excluded)
-        candidates = self._moves.candidates()
+        candidates = self.candidates()
         goal = replace(goal, spared=goal.spared & known.inquiry.failed)
         return [plan(p, copies[p.cid], candidates, goal, known.unhealable(p)) for p in pins]
 

@@ -9,9 +9,7 @@ from functools import partial
 from keys.peer_id import PeerID
 from node.consensus import Consensus
 from node.content.cluster_pins import ClusterPins
-from node.content.members.holders import Holders
 from node.content.placement.planner import Goal
-from node.content.replication.known_copies import KnownCopies
 from node.content.replication.reconciler import Reconciler, results_of
 from node.content.sweeper import Sweeper
 from node.pinset.search import PinSearch
@@ -25,7 +23,6 @@ class Repinning:
 
     _consensus: Consensus
     _pins: ClusterPins
-    _holders: Holders
     _reconciler: Reconciler
     _sweeper: Sweeper
     _: KW_ONLY
@@ -48,9 +45,7 @@ class Repinning:
         if self.is_enabled:
             await self._pins.latest_state()
             search = PinSearch(allocated_to=peer.multihash)
-            await self._sweeper.sweep(
-                search, lambda _: True, partial(self._repin, leaving={peer.multihash})
-            )
+            await self._sweeper.sweep(search, partial(self._repin, leaving={peer.multihash}))
 
     async def _replace_lost(self, live: frozenset[bytes], unchanged_s: float) -> None:
         def is_due(pin: Pin) -> bool:
@@ -60,9 +55,8 @@ class Repinning:
         for holder in sorted(await self._consensus.index.allocated_peers() - live):
             if self._sweeper.live_members() != live:
                 return  # The next sweep begins at once.
-            is_done &= await self._sweeper.sweep(
-                PinSearch(allocated_to=holder), is_due, self._repin
-            )
+            search = PinSearch(allocated_to=holder)
+            is_done &= await self._sweeper.sweep(search, self._repin, is_due)
         if not is_done:
             raise TaskFailed("pins got no other holders: they or the members changed meanwhile")
 
@@ -72,6 +66,6 @@ class Repinning:
         goal = Goal(
             fills=False, excluded=members.difference(self._sweeper.live_members()).union(leaving)
         )
-        known = KnownCopies(self._consensus, self._holders)
+        known = self._reconciler.known_copies()
         plans = await self._reconciler.plan(pins, goal, known)
         return results_of(plans, await self._reconciler.apply(plans, known))

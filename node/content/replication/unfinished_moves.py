@@ -44,15 +44,13 @@ _ERRORS: Final = (RaftError, ValueError)
 
 @dataclass(eq=False, repr=False)
 class UnfinishedMoves:
-    """The pins that have surplus holders or a successor.
-
-    ``interval_s`` is the pause between two searches for the moves that are not watched.
-    """
+    """The pins that have surplus holders or a successor."""
 
     _consensus: Consensus
     _pins: ClusterPins
     _reconciler: Reconciler
     _interval_s: float
+    """The pause between two searches for the moves that are not watched."""
 
     def __post_init__(self) -> None:
         self._watched = WorkQueue(

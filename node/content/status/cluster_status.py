@@ -13,7 +13,7 @@ from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.consensus.loading import until_loaded
 from node.content.members.holders import Holders, Inquiry
-from node.content.members.member_trackers import MemberTrackers, has_no_tracker
+from node.content.members.member_trackers import MemberTrackers
 from node.content.members.pin_sizes import PinSizes
 from node.content.placement.copy_rules import (
     FETCHING,
@@ -30,11 +30,10 @@ from node.ipfs.daemon import IPFSDaemon
 from node.peers.directory import Directory
 from node.pinset.search import PinIndex
 from node.rpc.asking import ask_all
-from node.rpc.errors import reason_of
+from node.rpc.errors import MethodMissing, reason_of
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
-from pinstate.state import PinState
 from raft_over_libp2p.raft.single_error import single_error
 
 
@@ -58,10 +57,7 @@ class ClusterStatus:
 
     def find(self, cid: bytes) -> Pin | None:
         """Return the pin of ``cid`` in this peer's own copy of the pinset."""
-        return self._state().get(cid)
-
-    def _state(self) -> PinState:
-        return pinset_of(self._consensus)
+        return pinset_of(self._consensus).get(cid)
 
     async def status(
         self, cid: bytes, *, is_local: bool = False, failures: Mapping[PeerID, str] | None = None
@@ -139,7 +135,7 @@ class ClusterStatus:
         for peer, answer in (await ask_all(asked, ask)).items():
             if not isinstance(answer, Exception):
                 infos[peer] = answer
-            elif pin or not has_no_tracker(answer):
+            elif pin or not isinstance(answer, MethodMissing):
                 infos[peer] = failure(peer, reason_of(answer))
         if pin and not is_local:
             without_ipfs = [peer for peer in asked if is_without_ipfs(infos[peer])]
@@ -156,7 +152,7 @@ class ClusterStatus:
         first part that is not: PINNING while a member fetches that part, and else CLUSTER_ERROR.
         """
         try:
-            cids = await needed_parts(root, self._state(), self._ipfs)
+            cids = await needed_parts(root, pinset_of(self._consensus), self._ipfs)
         except IPFSError as error:
             return TrackerStatus.CLUSTER_ERROR, f"its parts were not checked: {error}"
         parts = []

@@ -36,16 +36,14 @@ MAX_CONCURRENT_SURVEYS: Final = 16
 
 @dataclass(eq=False, repr=False)
 class Surveyor:
-    """Makes surveys. Its methods raise ``RaftError`` if this peer cannot read its pinset or keep a table.
-
-    Large tables are files in ``folder``.
-    """
+    """Makes surveys. Its methods raise ``RaftError`` if this peer cannot read its pinset or keep a table."""
 
     _consensus: Consensus
     _directory: Directory
     _trackers: MemberTrackers
     _: KW_ONLY
     folder: Path | None
+    """Large tables are files in this folder."""
     clock: Callable[[], int]
 
     def __post_init__(self) -> None:

@@ -20,7 +20,7 @@ import logging
 import math
 from collections.abc import AsyncGenerator, Callable
 from contextlib import suppress
-from dataclasses import KW_ONLY, dataclass, field
+from dataclasses import dataclass, field
 from typing import Final
 
 import trio
@@ -30,7 +30,7 @@ from node import limits
 from node.blocks.upload_content import UploadContent
 from node.consensus import Consensus
 from node.consensus.interface import pinset_of
-from node.content.cluster_pins import ClusterPins
+from node.consensus.services import VERSION
 from node.content.counts.copy_counts import CopyCounts
 from node.content.members.member_trackers import MemberTrackers, silence_s
 from node.content.placement.allocation import nearest_peers
@@ -39,14 +39,13 @@ from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.store import TAKES_NO_BLOCKS
 from node.peers.directory import Directory
-from node.rpc.client import RpcClient
 from node.rpc.errors import CALL_FAILED, MethodMissing, reason_of
 from node.tracker.interface import TrackerStatus
 from node.tracker.limits import PAGE_PINS
 from node.tracker.ownership.owned_pins import covers
 from node.work.backoff import Backoff
 from node.work.queue import LongJobs, WorkQueue
-from node.work.task import TaskFailed, run_all
+from node.work.task import TaskFailed
 from node.work.worker import Worker
 from pinstate.cid import cid_text
 from raft_over_libp2p.errors import RaftError
@@ -105,20 +104,14 @@ class _Root:
 
 @dataclass(eq=False, repr=False)
 class BlockPushes:
-    """Watches the members whose IPFS daemons are not connected to this peer's.
-
-    ``version`` is the one that Python members report.
-    """
+    """Watches the members whose IPFS daemons are not connected to this peer's."""
 
     _consensus: Consensus
-    _pins: ClusterPins
     _trackers: MemberTrackers
     _ipfs: IPFSDaemon
-    _client: RpcClient
     _directory: Directory
-    _: KW_ONLY
-    version: str
-    counts: Callable[[], CopyCounts | None]
+    _delivery_of: Callable[[UploadContent], Delivery]
+    _counts: Callable[[], CopyCounts | None]
 
     def __post_init__(self) -> None:
         self._own = self._consensus.peer_id
@@ -152,12 +145,8 @@ class BlockPushes:
             interval_s=_GO_LOOK_S,
             delay_s=_GO_LOOK_S,
         )
-        self.tasks = (schedule, self._looks, self._pushes)
-
-    async def run(self) -> None:
-        """Run ``tasks`` until cancelled. A store has no blocks to send."""
-        if self._ipfs.is_configured and not self._ipfs.is_store:
-            await run_all(self.tasks)
+        has_blocks = self._ipfs.is_configured and not self._ipfs.is_store
+        self.tasks = (schedule, self._looks, self._pushes) if has_blocks else ()
 
     async def _queue_looks(self) -> None:
         now, known = trio.current_time(), self._holders
@@ -168,12 +157,12 @@ class BlockPushes:
                 self._looks.add(peer)
 
     def _pause_s(self, peer: PeerID, holder: _Holder) -> float:
-        is_python = self._directory.latest(peer).version == self.version
+        is_python = self._directory.latest(peer).version == VERSION
         pause_s = is_python * _PYTHON_LOOK_S + len(pinset_of(self._consensus)) * _LISTED_PIN_S
         return min(pause_s, _LACKING_LOOK_S) if holder.lacks else pause_s
 
     def _may_lack(self, peer: PeerID) -> bool:
-        counts = self.counts()
+        counts = self._counts()
         return (
             counts is None
             or counts.lacking is None
@@ -225,7 +214,7 @@ class BlockPushes:
 
         async def keep_own() -> None:
             for cid, mode in (await self._ipfs.pinned_among(list(page))).items():
-                if (pin := self._pins.find(cid)) and covers(mode, pin):
+                if (pin := pinset_of(self._consensus).get(cid)) and covers(mode, pin):
                     lacks[cid] = holder.lacks.get(cid) or _Lack(trio.current_time())
                     lacks[cid].has_failed = page[cid]
             page.clear()
@@ -272,14 +261,12 @@ class BlockPushes:
             return
         holder.pushes += 1
         try:
-            if (pin := self._pins.find(cid)) is None or (lack.is_sent and not lack.has_failed):
+            pin = pinset_of(self._consensus).get(cid)
+            if pin is None or (lack.is_sent and not lack.has_failed):
                 return
             if is_sent_now := not lack.is_sent:
                 source = self._ipfs if pin.max_depth else _Root(self._ipfs)
-                content = UploadContent(cid, self._ipfs, source)
-                delivery = Delivery(
-                    content, self._own, self._trackers, self._ipfs, self._client, self._directory
-                )
+                delivery = self._delivery_of(UploadContent(cid, self._ipfs, source))
                 await delivery.send([peer], 1, is_pinned=False)
                 holder.pushed_at, lack.is_sent = trio.current_time(), True
             await self._trackers.recover(peer, cid)

@@ -94,19 +94,18 @@ class Delivery:
     """The way of the content below one CID from this peer's IPFS daemon to its holders.
 
     ``needed`` is a replication factor: a number of holders, or -1 for everywhere.
-    With ``groups``, tiny content shares its calls with that of other deliveries.
+    Tiny content shares its calls with that of other deliveries.
     """
 
-    content: UploadContent
     _own: PeerID
     _trackers: MemberTrackers
     _ipfs: IPFSDaemon
     _client: RpcClient
     _directory: Directory
-    _groups: CallGroups | None = None
+    _groups: CallGroups
+    content: UploadContent
 
     def __post_init__(self) -> None:
-        self._groups = self._groups or CallGroups(CALL_FAILED)
         self._holders: dict[PeerID, Recipient] = {}
 
     async def send(self, peers: Sequence[PeerID], needed: int, *, is_pinned: bool) -> None:

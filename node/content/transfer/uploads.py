@@ -46,9 +46,7 @@ from node.content.transfer.confirmation import Confirmation
 from node.content.transfer.delivery import Delivery, TooFewCopies
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
-from node.peers.directory import Directory
 from node.pinset.holders import is_holder
-from node.rpc.client import RpcClient
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.work.call_groups import MAX_GROUP_ITEMS, CallGroups
 from pinstate.cid import cid_text
@@ -85,9 +83,8 @@ class Uploads:
     _trackers: MemberTrackers
     _owned_pins: OwnedPins | None
     _ipfs: IPFSDaemon
-    _client: RpcClient
-    _directory: Directory
     _groups: CallGroups
+    _delivery_of: Callable[[UploadContent], Delivery]
 
     async def store(
         self,
@@ -153,9 +150,7 @@ class Uploads:
 
     def _upload_of(self, root: bytes, source: BlockSource) -> _Upload:
         content, own = UploadContent(root, self._ipfs, source), self._consensus.peer_id
-        delivery = Delivery(
-            content, own, self._trackers, self._ipfs, self._client, self._directory, self._groups
-        )
+        delivery = self._delivery_of(content)
         confirmation = Confirmation(delivery, own, self._pins, self._trackers, self._groups)
         return _Upload(content, delivery, confirmation)
 
@@ -191,10 +186,8 @@ class Uploads:
         content = upload.content
         if content.altered is None:
             return error
-        if isinstance(error, OutcomeUnknown):
-            await upload.confirmation.verify(
-                [self._consensus.peer_id]
-            )  # The status must tell of the damage.
+        if isinstance(error, OutcomeUnknown):  # The status must tell of the damage.
+            await upload.confirmation.verify([self._consensus.peer_id])
             return error
         if self._owned_pins and not self._pins.find(content.cid):
             with trio.move_on_after(_RELEASE_S):  # Kubo removes no block of the temporary pin.

@@ -53,7 +53,7 @@ class Expiry:
         await self._pins.latest_state()
         self._obstacle = "the pins or the members changed meanwhile"
         if not await self._sweeper.sweep(
-            PinSearch(expired_at=now), is_due, partial(self._remove, now=now)
+            PinSearch(expired_at=now), partial(self._remove, now=now), is_due
         ):
             raise TaskFailed(f"expired pins were not removed: {self._obstacle}")
 

@@ -13,11 +13,11 @@ from node.consensus import Consensus
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
 from node.peers.directory import Directory
+from node.rpc.asking import ask_all
 from node.work.backoff import Backoff
 from node.work.worker import Worker
 
 logger = logging.getLogger(__name__)
-
 
 _PAUSES: Final = Backoff(limits.FIRST_SWARM_CONNECT_PAUSE_S, limits.SWARM_CONNECT_INTERVAL_S)
 _OFFLINE: Final = "online mode"
@@ -61,15 +61,11 @@ async def _connect_all(ipfs: IPFSDaemon, daemons: Mapping[str, Sequence[str]]) -
         if _OFFLINE in str(error):
             return
         raise
-    async with trio.open_nursery() as nursery:
-        for name, addresses in daemons.items():
-            if name not in connected:
-                nursery.start_soon(_connect, ipfs, addresses)
 
-
-async def _connect(ipfs: IPFSDaemon, addresses: Sequence[str]) -> None:
-    try:
+    async def connect(name: str) -> None:
         with trio.move_on_after(limits.SWARM_CONNECT_S):
-            await ipfs.connect(addresses)
-    except IPFSError as error:  # The daemons may be apart. The members then carry the blocks.
-        logger.debug("not connected to the IPFS daemon at %s: %s", addresses, error)
+            await ipfs.connect(daemons[name])
+
+    for name, failure in (await ask_all(sorted(daemons.keys() - connected), connect)).items():
+        if failure:  # The daemons may be apart. The members then carry the blocks.
+            logger.debug("not connected to the IPFS daemon at %s: %s", daemons[name], failure)

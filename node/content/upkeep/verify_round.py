@@ -22,7 +22,7 @@ from keys.peer_id import PeerID
 from node import limits
 from node.consensus import Consensus
 from node.content.cluster_pins import ClusterPins
-from node.content.members.member_trackers import MemberTrackers, has_no_tracker
+from node.content.members.member_trackers import MemberTrackers
 from node.content.placement.copy_rules import FETCHING, as_holder_of, is_without_ipfs
 from node.content.placement.orphaned_pins import Orphans
 from node.content.status.shards import needed_parts
@@ -31,7 +31,7 @@ from node.ipfs.daemon import IPFSDaemon
 from node.pinset.holders import is_holder
 from node.pinset.stored_state import look_up, pages_of
 from node.rpc.asking import all_or_raise, ask_all
-from node.rpc.errors import CALL_FAILED, reason_of
+from node.rpc.errors import CALL_FAILED, MethodMissing, reason_of
 from node.rpc.verify import MAX_VERIFY_PINS
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.verification import DAMAGED, NO_PIN, Finding, Verification
@@ -241,10 +241,10 @@ class VerifyRound:
         unclear = {cid: (by_cid[cid], v) for cid, v in found.items() if v.finding in _UNCLEAR}
         try:
             await self._explain_each(peer, unclear)
-        except CALL_FAILED as error:
-            if not has_no_tracker(error):
-                return reason_of(error)
+        except MethodMissing:
             self._without_ipfs.add(peer)
+        except CALL_FAILED as error:
+            return reason_of(error)
         return ""
 
     async def _explain_each(

@@ -255,30 +255,30 @@ async def test_parts_of_a_sharded_file_cannot_be_changed(autojump_clock, kind) -
             await pins.unpin(CID, timeout_s=5)
 
 
-def intake_of(peer: PeerID, client: RpcClient | None, flag: Path, able: set[bytes]) -> Cordon:
+def cordon_of(peer: PeerID, client: RpcClient | None, flag: Path, able: set[bytes]) -> Cordon:
     withdraw = partial(able.discard, peer.multihash)
     return Cordon(peer, client, flag, withdraw=withdraw, able=able.copy, lifetime_s=30)
 
 
 async def test_member_stays_drained_after_a_restart(tmp_path, nursery, autojump_clock) -> None:
     swarm, flag = MemorySwarm(nursery), tmp_path / "draining"
-    for peer, methods in ((OTHER, intake_of(OTHER, None, flag, set()).methods()), (THIRD, {})):
+    for peer, methods in ((OTHER, cordon_of(OTHER, None, flag, set()).methods()), (THIRD, {})):
         swarm.host(peer).serve(PROTOCOL_ID, RpcServer(methods, lambda *_: True).handle)
-    cordon = intake_of(OWN, RpcClient(swarm.host(OWN)), tmp_path / "own", set())
+    cordon = cordon_of(OWN, RpcClient(swarm.host(OWN)), tmp_path / "own", set())
 
     for is_draining in (True, False):
         assert await cordon.set_draining(OTHER, is_draining=is_draining)
-        assert is_draining == intake_of(OTHER, None, flag, set()).is_draining
+        assert is_draining == cordon_of(OTHER, None, flag, set()).is_draining
     assert not await cordon.set_draining(THIRD, is_draining=True)
 
 
 async def test_member_tells_whether_it_allocates_pins_to_a_drained_one(
     tmp_path, nursery, autojump_clock
 ) -> None:
-    swarm, other = MemorySwarm(nursery), intake_of(OTHER, None, tmp_path / "a", {OTHER.multihash})
+    swarm, other = MemorySwarm(nursery), cordon_of(OTHER, None, tmp_path / "a", {OTHER.multihash})
     for peer, methods in ((OTHER, other.methods()), (THIRD, {})):
         swarm.host(peer).serve(PROTOCOL_ID, RpcServer(methods, lambda *_: True).handle)
-    cordon = intake_of(OWN, RpcClient(swarm.host(OWN)), tmp_path / "own", {OTHER.multihash})
+    cordon = cordon_of(OWN, RpcClient(swarm.host(OWN)), tmp_path / "own", {OTHER.multihash})
     assert await cordon.allocates(OTHER, OTHER)
 
     await cordon.set_draining(OTHER, is_draining=True)

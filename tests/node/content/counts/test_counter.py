@@ -64,7 +64,7 @@ class Tracker:
 class Cluster:
     world: World
     trackers: list[Tracker] = field(default_factory=list)
-    censuses: list[CopyCounter] = field(default_factory=list)
+    counters: list[CopyCounter] = field(default_factory=list)
 
     async def pin(self, holders: str, factor: int, name: str = "", **fields: object) -> None:
         pin = Pin.of(
@@ -76,7 +76,7 @@ class Cluster:
         await self.world.leader.log_pin(pin.replace(**fields))
 
     async def count(self) -> dict[str, int]:
-        return _found(await self.censuses[0].count())
+        return _found(await self.counters[0].count())
 
 
 def _found(counts: CopyCounts) -> dict[str, int]:
@@ -101,7 +101,7 @@ async def counting(*, go_members: int = 0) -> AsyncIterator[Cluster]:
                     client,
                     clock=lambda: NOW_NS,
                 )
-                cluster.censuses.append(counter)
+                cluster.counters.append(counter)
                 methods |= counter.methods()
                 nursery.start_soon(counter.run)
             host.serve(PROTOCOL_ID, RpcServer(methods, streams=services.streams()).handle)
@@ -152,13 +152,13 @@ async def test_certain_copies_are_those_of_the_worst_pin_that_is_not_new(
         await cluster.pin("", 1, "sharded file", type=PinType.META)
         await cluster.pin("c", 1, "new", timestamp=NOW_NS)
         cluster.trackers[2].held = TrackerStatus.PINNING
-        assert None is (await cluster.censuses[0].count()).certain_copies
+        assert None is (await cluster.counters[0].count()).certain_copies
 
         await cluster.pin("ab", 2, "two holders")
         await cluster.pin("", -1, "everywhere")
         cluster.trackers[1].held = TrackerStatus[status.upper()]
 
-        assert copies == (await cluster.censuses[0].count()).certain_copies
+        assert copies == (await cluster.counters[0].count()).certain_copies
 
 
 async def test_recent_pin_is_new_until_its_holder_fails(autojump_clock) -> None:
@@ -181,7 +181,7 @@ async def test_silence_of_a_member_that_lags_is_not_taken_for_a_copy(
         cluster.trackers[1].old_state = cluster.world.leader.state()
         await cluster.pin("b", 1, missed)
 
-        counts = await cluster.censuses[0].count()
+        counts = await cluster.counters[0].count()
 
     assert 2 == counts.unknown
     assert {str(PEERS[1]): "it has not applied the latest pins"} == counts.unknown_members
@@ -236,7 +236,7 @@ async def test_one_member_counts_and_all_know_the_result_within_seconds(
         await cluster.pin("", -1)
         await trio.sleep(3)
 
-        assert all(_found(each.counts) == {"complete": 1} for each in cluster.censuses)
+        assert all(_found(each.counts) == {"complete": 1} for each in cluster.counters)
         assert [(1, 0)] * 3 == [(each.listings, each.listed) for each in cluster.trackers]
 
 
@@ -251,7 +251,7 @@ async def test_pause_between_counts_grows_with_their_cost(autojump_clock) -> Non
         await trio.sleep(PAUSE_FACTOR + 2)
 
         assert 1 == slow.listings - before
-        assert not any(each.counts.is_stale for each in cluster.censuses)
+        assert not any(each.counts.is_stale for each in cluster.counters)
 
 
 @pytest.mark.slow
@@ -265,7 +265,7 @@ async def test_counts_are_rare_but_not_stale_during_many_writes(
         for number in range(64):
             await cluster.pin("", -1, str(number))
             await trio.sleep(0.25)
-            assert not any(each.counts.is_stale for each in cluster.censuses)
+            assert not any(each.counts.is_stale for each in cluster.counters)
 
         assert 2 == cluster.trackers[1].listings - before
 
@@ -279,8 +279,8 @@ async def test_another_member_counts_when_the_counting_one_is_cut_off(autojump_c
         cluster.world.cut_off(counter)
         await trio.sleep(22)
 
-        assert cluster.censuses.pop(PEERS.index(counter)).counts.is_stale
-        for counter in cluster.censuses:
+        assert cluster.counters.pop(PEERS.index(counter)).counts.is_stale
+        for counter in cluster.counters:
             assert ({"unknown": 1}, False) == (_found(counter.counts), counter.counts.is_stale)
 
 
@@ -356,10 +356,10 @@ async def test_building_the_indexes_is_a_failure_only_if_it_has_stopped(
         build, index = Completion(), type(cluster.world.leader.index)
         monkeypatch.setattr(index, "check_complete", build.check)
         monkeypatch.setattr(index, "wait_until_complete", build.wait)
-        [task] = cluster.censuses[0].tasks
+        [task] = cluster.counters[0].tasks
         build.begin()
         await trio.sleep(3)
-        assert (None, 0) == (cluster.censuses[0].counts, task.total_failures)
+        assert (None, 0) == (cluster.counters[0].counts, task.total_failures)
 
         build.fail(StorageError("no space left"))
         await trio.sleep(2)
@@ -367,5 +367,5 @@ async def test_building_the_indexes_is_a_failure_only_if_it_has_stopped(
 
         build.end()
         await trio.sleep(2)
-        assert cluster.censuses[0].counts
+        assert cluster.counters[0].counts
         assert 0 == task.consecutive_failures

@@ -105,7 +105,7 @@ async def test_nothing_expires_without_a_majority_for_the_time(autojump_clock) -
 
 
 @pytest.mark.parametrize("expire_at", [1 * NANOSECONDS_PER_S, None], ids=["expiry", "move"])
-async def test_duty_does_not_undo_a_write_that_overtakes_it(autojump_clock, expire_at) -> None:
+async def test_expiry_does_not_undo_a_write_that_overtakes_it(autojump_clock, expire_at) -> None:
     member = Member()
     member.consensus.commit_s, member.monitor.silent = 10, {OTHER}
     [cid, *_] = nearest_to(OWN_ID)
