@@ -177,10 +177,13 @@ class GarbageCollection:
         async for page in pages_of(pinset_of(self._consensus)):
             pins = (decode_pin(value, cid) for cid, value in page)
             cids = [p.cid for p in pins if p.type != PinType.META and is_holder(peer, p)]
-            async with aclosing(self._trackers.verifications({peer: cids}, began)) as rounds:
-                async for found in rounds:
-                    if any(result.finding is Finding.UNSUPPORTED for result in found.values()):
-                        return
+            # This call raises if the member is down, so it is not asked about the other pages.
+            found = await self._trackers.verify(peer, dict.fromkeys(cids, began))
+            if any(result.finding is Finding.UNSUPPORTED for result in found.values()):
+                return
+            pending = [cid for cid in cids if found[cid].finding is Finding.PENDING]
+            async for _ in self._trackers.verifications({peer: pending}, began):
+                pass
 
     async def _survey(self) -> _Risks:
         survey = await self._surveyor.unusual(is_fresh=True)
