@@ -42,3 +42,6 @@ GATHER_PAUSE_S: Final = 0.04
 GATHER_S: Final = 0.2
 HURRY_S: Final = 0.5
 """No pin waits for others during this time after somebody has asked about an unfinished pin."""
+BURST_MOVED_PINS: Final = 16
+BURST_RELEASE_S: Final = 5.0
+"""The delay before the holders are asked about a moved pin, if at least ``BURST_MOVED_PINS`` already wait."""

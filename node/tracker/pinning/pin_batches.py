@@ -59,6 +59,7 @@ class PinBatches:
         self._running_pins = 0
         self._size = BatchSize(limits.BATCH_PINS, limits.USUAL_BATCH_S)
         self._hurries_until = self._ended_at = -math.inf
+        self._lacked_content = False
         self._poor_fetches = 0
         """The number of batches in a row that fetched less than half of their pins."""
         self._to_fetch.on_empty = self._absent.on_empty = self._offer_backlog
@@ -104,10 +105,18 @@ class PinBatches:
             await trio.sleep(limits.GATHER_PAUSE_S)
 
     async def _run(self, operations: list[Operation]) -> None:
-        if batch := self._begin(operations):
-            rest = await self._pin(batch)
-            are_many = len(rest) >= limits.FETCHED_TOGETHER_PINS
-            self._pass_on(rest, self._absent if are_many else self._to_fetch)
+        if not (batch := self._begin(operations)):
+            return
+        # A batch with a missing root fails only after the costly question which CIDs are pinned.
+        if not (self._lacked_content and await self._lacks_root(batch)):
+            batch = await self._pin(batch)
+        self._lacked_content = len(batch) >= limits.FETCHED_TOGETHER_PINS
+        self._pass_on(batch, self._absent if self._lacked_content else self._to_fetch)
+
+    async def _lacks_root(self, batch: _Batch) -> bool:
+        with suppress(IPFSError), trio.move_on_after(limits.USUAL_BATCH_S):
+            return bool(await self._ipfs.absent_among([next(iter(batch)).cid]))
+        return False
 
     def _begin(self, operations: list[Operation]) -> _Batch:
         """Return the operations that can share calls, and give the others to the workers."""

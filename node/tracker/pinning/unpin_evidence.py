@@ -12,6 +12,7 @@ gathered after that, and end with the operation. So two peers never release in r
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import Protocol
@@ -105,7 +106,14 @@ class UnpinEvidence:
         self.tasks = (self._removed, self._moved)
 
     def put(self, operation: Operation, *, after_s: float = 0) -> None:
-        """Look for the evidence for ``operation``."""
+        """Look for the evidence for ``operation``.
+
+        In a burst of moved pins, the holders first get time to store them. The pins of each second are
+        then asked about together.
+        """
+        if operation.moved and self._moved.queue_length >= tracker_limits.BURST_MOVED_PINS:
+            now = trio.current_time()
+            after_s = max(after_s, math.ceil(now + tracker_limits.BURST_RELEASE_S) - now)
         (self._moved if operation.moved else self._removed).put(operation, after_s)
 
     def discard(self, operation: Operation) -> None:

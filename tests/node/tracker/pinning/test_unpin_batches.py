@@ -116,13 +116,18 @@ async def test_batches_of_unpins_get_smaller_on_a_slow_daemon(tmp_path, autojump
         assert [64, 32, 16] == _sizes(peer, "pin/rm")
 
 
-async def test_burst_of_moved_pins_is_released_in_small_calls(tmp_path, autojump_clock) -> None:
+async def test_burst_of_moved_pins_is_released_later_and_in_small_calls(
+    tmp_path, autojump_clock
+) -> None:
     pins = [pin(n) for n in range(40)]
     async with running(tmp_path, *pins) as peer:
         await peer.until_idle()
 
         peer.consensus.pin(*map(on_other_peer, pins))
         await trio.sleep(4)
+        assert [8, 8] == _sizes(peer, "pin/rm")
+
+        await trio.sleep(3)
         assert ([8] * 5, {}) == (_sizes(peer, "pin/rm"), peer.ipfs.pinned)
 
 
