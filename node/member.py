@@ -149,6 +149,7 @@ class Member:
         self._trackers = MemberTrackers(consensus, tracker, self.client, ipfs)
         self._owned_pins = owned = tracker.owned_pins if isinstance(tracker, IPFSTracker) else None
         self._temporary_pins = TemporaryPins(consensus, owned, ipfs) if owned else None
+        self._workers += self._temporary_pins.tasks if self._temporary_pins else ()
 
     def _build_placement(self, identity: Identity) -> None:
         consensus, config = self._consensus, self._config
@@ -263,15 +264,7 @@ class Member:
             leadership=LeadershipTransfer(consensus, self.client),
             rpc=self.client,
             pins=content.pins,
-            status=content.status,
-            outcomes=content.outcomes,
-            moves=content.moves,
-            uploads=content.uploads,
-            garbage=content.garbage,
-            drain=content.drain,
-            repair=content.repair,
-            repinning=content.repinning,
-            restore=content.restore,
+            content=content,
             trackers=self._trackers,
             tracker=self._tracker,
             owned_pins=self._owned_pins,
@@ -291,7 +284,6 @@ class Member:
         """Return the background tasks of all parts, sorted by name."""
         tasks = [
             *(self._tracker.tasks if isinstance(self._tracker, IPFSTracker) else ()),
-            *(self._temporary_pins.tasks if self._temporary_pins else ()),
             *self._content.tasks,
             *self._monitor.tasks,
             *self._held_blocks.tasks,
@@ -384,8 +376,6 @@ class Member:
             nursery.start_soon(self._floodsub.run)
             nursery.start_soon(self._monitor.run)
             nursery.start_soon(self._tracker.run)
-            if self._temporary_pins:
-                nursery.start_soon(self._temporary_pins.run)
             nursery.start_soon(run_all, self._workers)
             nursery.start_soon(self._held_blocks.run)
             nursery.start_soon(self.backend.watches.run)

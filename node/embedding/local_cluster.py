@@ -130,7 +130,7 @@ class LocalCluster(LocalContent, LocalUpkeep, Cluster):
 
     def _lacks_metrics(self, pin: Pin) -> bool:
         now, members = self._now(), self._backend.consensus.peers()
-        able = self._backend.moves.candidates().able
+        able = self._backend.content.moves.candidates().able
         self._metrics_due = {
             peer: 0 if peer.multihash in able else self._metrics_due.get(peer, now + METRICS_S)
             for peer in members
@@ -178,13 +178,17 @@ class LocalCluster(LocalContent, LocalUpkeep, Cluster):
             return pinset_of(self._backend.consensus)
 
     async def _status(self, cid: str, timeout_s: float, *, with_size: bool = False) -> PinStatus:
-        ask = self._backend.status.sized_status if with_size else self._backend.status.status
+        ask = (
+            self._backend.content.status.sized_status
+            if with_size
+            else self._backend.content.status.status
+        )
         with limited(timeout_s):
             return pin_status_of(await ask(parse_cid(cid)))
 
     async def _statuses(self, wanted: str, timeout_s: float) -> AsyncGenerator[PinStatus, None]:
         with limited(timeout_s):
-            infos = self._backend.status.status_all(wanted_statuses(wanted))
+            infos = self._backend.content.status.status_all(wanted_statuses(wanted))
         async with aclosing(pin_statuses(infos)) as pages:
             while True:
                 with limited(timeout_s):

@@ -13,18 +13,10 @@ if TYPE_CHECKING:
     from node.consensus import Consensus
     from node.content.cluster_pins import ClusterPins
     from node.content.members.member_trackers import MemberTrackers
-    from node.content.moves import Moves
+    from node.content.parts import ContentParts
     from node.content.placement.cordon import Cordon
     from node.content.placement.metric_store import MetricStore
-    from node.content.replication.drain import Drain
-    from node.content.replication.manual_repair import Repair
-    from node.content.replication.peer_restore import PeerRestore
-    from node.content.replication.repinning import Repinning
-    from node.content.status.cluster_status import ClusterStatus
-    from node.content.status.pinning_service_status import Outcomes
     from node.content.transfer.reads import HeldBlocks
-    from node.content.transfer.uploads import Uploads
-    from node.content.upkeep.garbage_collection import GarbageCollection
     from node.ipfs.daemon import IPFSDaemon
     from node.monitoring.overview import Overview
     from node.monitoring.watches import Watches
@@ -45,15 +37,7 @@ class Backend:
     leadership: LeadershipTransfer
     rpc: RpcClient
     pins: ClusterPins
-    status: ClusterStatus
-    outcomes: Outcomes
-    moves: Moves
-    uploads: Uploads
-    garbage: GarbageCollection
-    drain: Drain
-    repair: Repair
-    repinning: Repinning
-    restore: PeerRestore
+    content: ContentParts
     trackers: MemberTrackers
     tracker: PinTracker
     owned_pins: OwnedPins | None

@@ -64,9 +64,9 @@ class _Handlers:
 
     def __init__(self, backend: Backend, config: APIConfig) -> None:
         self._pins = backend.pins
-        self._status = backend.status
-        self._moves = backend.moves
-        self._lister = PinLister(backend.status, backend.outcomes)
+        self._status = backend.content.status
+        self._moves = backend.content.moves
+        self._lister = PinLister(backend.content.status, backend.content.outcomes)
         self._replication = config.replication
         self._timeout_s = config.operation_timeout_s
 

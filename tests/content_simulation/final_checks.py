@@ -183,7 +183,7 @@ def _check_counts(cluster: Cluster, asked: Machine) -> None:
         copies = _copies(cluster, pin)
         is_complete = copies >= (len(cluster.machines) if pin.is_everywhere else wanted)
         expected["complete" if is_complete else "too_few" if copies else "none"] += 1
-    counts = asked.process.member._content.counter.counts
+    counts = asked.backend.content.counter.counts
     names = ("complete", "too_few", "none", "unknown", "new")
     if not counts or any(getattr(counts, name) != expected[name] for name in names):
         violated("status is true", f"{asked} has {counts} instead of {dict(expected)}")

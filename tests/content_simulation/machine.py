@@ -120,7 +120,7 @@ class Process:
             host.start_serving(nursery)
             if machine.restores:
                 machine.restores = False
-                nursery.start_soon(member.backend.restore.run)
+                nursery.start_soon(member.backend.content.restore.run)
             try:
                 await member.run()
             finally:

@@ -228,7 +228,7 @@ async def test_member_that_cannot_refuse_is_not_asked_while_a_pin_has_no_copy(
 async def test_collection_asks_about_no_single_pin_of_a_healthy_cluster(cluster: Cluster) -> None:
     first, second = cluster.machines
     await stored(File("elsewhere"), second)
-    first.backend.status.status = None
+    first.backend.content.status.status = None
 
     with trio.fail_after(garbage_collection.SETTLE_S / 2):
         assert {first: None, second: None} == await collect(first)

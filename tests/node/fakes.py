@@ -22,6 +22,7 @@ from node.content.members.survey_service import report_of
 from node.content.placement.allocation import NotEnoughPeers
 from node.content.placement.metric_store import Alert, Metric
 from node.content.placement.replaced_pins import marked
+from node.content.replication.progress import Progress
 from node.content.status.pinning_service_status import Outcomes
 from node.content.status.status_table import StatusTable
 from node.content.status.survey_result import GlobalPinInfo, PinSurvey, Survey, Surveyed
@@ -574,6 +575,13 @@ class UnmeasuredSpace(IPFSSpace):
     refresh = check
 
 
+class FakeDrain:
+    """Finds that no pin depends on a member."""
+
+    async def count(self, _peer: PeerID, *, timeout_s: float):
+        yield Progress(total=0, is_complete=True)
+
+
 def fake_overview(
     consensus: FakeConsensus,
     directory: object,
@@ -619,7 +627,8 @@ def fake_backend(consensus: FakeConsensus, config: APIConfig, **parts: object) -
         "garbage": pins,
         "outcomes": Outcomes(pins, getattr(pins, "surveyor", None)),
         "repinning": FakeRepinning(),
-        **dict.fromkeys(("moves", "uploads", "drain", "repair", "restore")),
+        **dict.fromkeys(("moves", "uploads", "repair", "restore")),
+        "drain": FakeDrain(),
         "tracker": tracker,
         "owned_pins": None,
         "cordon": None,
@@ -633,6 +642,8 @@ def fake_backend(consensus: FakeConsensus, config: APIConfig, **parts: object) -
         defaults |= {name: part for name, part in vars(content).items() if name in defaults}
     parts = defaults | parts
     parts.setdefault("trackers", MemberTrackers(consensus, tracker, parts["rpc"], parts["ipfs"]))
+    others = parts.keys() - Backend.__annotations__.keys()
+    parts["content"] = SimpleNamespace(**{name: parts.pop(name) for name in others})
     return Backend(consensus=consensus, config=config, **parts)  # type: ignore[arg-type]
 
 

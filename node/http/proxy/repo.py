@@ -72,7 +72,7 @@ class RepoCommands:
     async def _collect(
         self, *, is_silent: bool, lists_errors: bool, force: bool
     ) -> AsyncGenerator[Lines]:
-        members = await self._backend.garbage.collect(force=force)
+        members = await self._backend.content.garbage.collect(force=force)
         failed: list[str] = []
         for garbage in members:
             name = garbage.peername or str(garbage.peer)

@@ -49,7 +49,7 @@ class UploadCommands:
 
     def __init__(self, backend: Backend) -> None:
         self._uploader = Uploader(backend)
-        self._uploads = backend.uploads
+        self._uploads = backend.content.uploads
         self._pins = backend.pins
         self._ipfs = backend.ipfs
         self._config = backend.config

@@ -73,7 +73,7 @@ class HealthHandlers:
         return json_response(None)
 
     async def _collect_garbage(self, request: Request) -> Response:
-        found = await self._backend.garbage.collect(
+        found = await self._backend.content.garbage.collect(
             is_local=asks_only_this_peer(request.query_params), force=_flag(request, "force")
         )
         return json_response(

@@ -32,8 +32,8 @@ class MoveHandlers:
     """Handlers of requests that change the holders of many pins."""
 
     def __init__(self, backend: Backend) -> None:
-        self._drain = backend.drain
-        self._repair = backend.repair
+        self._drain = backend.content.drain
+        self._repair = backend.content.repair
         self._timeout_s = backend.config.operation_timeout_s
 
     def routes(self) -> list[Route]:

@@ -38,7 +38,7 @@ class PeerHandlers:
         self._consensus = backend.consensus
         self._directory = backend.directory
         self._leadership = backend.leadership
-        self._repinning = backend.repinning
+        self._repinning = backend.content.repinning
         self._timeout_s = backend.config.operation_timeout_s
 
     def routes(self) -> list[Route]:

@@ -37,7 +37,7 @@ class PinStatusHandlers:
     """
 
     def __init__(self, backend: Backend) -> None:
-        self._cluster = backend.status
+        self._cluster = backend.content.status
         self._consensus = backend.consensus
 
     def routes(self) -> list[Route]:

@@ -60,7 +60,7 @@ def content_obstacle(backend: Backend) -> Obstacle | None:
         return Obstacle("no-ipfs", "this peer cannot use its IPFS daemon; see `raft-node status`")
     if backend.cordon.is_draining:
         return Obstacle("draining", "this peer is drained; remove it, or cancel the drain")
-    if backend.restore.is_running:
+    if backend.content.restore.is_running:
         return Obstacle("restoring", "this peer is new, and is still fetching its pins")
     return None
 

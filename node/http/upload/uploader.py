@@ -37,7 +37,7 @@ class Uploader:
     """Stores uploads for any of the APIs."""
 
     def __init__(self, backend: Backend) -> None:
-        self._uploads = backend.uploads
+        self._uploads = backend.content.uploads
         self._ipfs = backend.ipfs
         self._pins = backend.pins
         self._scratch_folder = backend.scratch_folder

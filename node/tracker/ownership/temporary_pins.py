@@ -34,7 +34,7 @@ from node.tracker.limits import BATCH_S, QUICK_RETRY, USUAL_BATCH_S
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.work.batch_size import BatchSize
 from node.work.queue import WorkQueue
-from node.work.task import TaskFailed, run_all
+from node.work.task import TaskFailed
 from pinstate.pin import Pin, PinMode, PinType
 from raft_over_libp2p.errors import RaftError
 
@@ -166,10 +166,6 @@ class TemporaryPins:
                 "pins for their holders; run no `ipfs repo gc` until the pins are stored"
             )
         return None
-
-    async def run(self) -> None:
-        """Keep content until cancelled."""
-        await run_all(self.tasks)
 
     def _ask_soon(self, cid: bytes) -> None:
         """Replace the retry of ``cid`` by a new attempt, because a request waits."""

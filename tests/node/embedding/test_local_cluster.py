@@ -25,7 +25,7 @@ async def test_change_that_hangs_has_an_unknown_outcome_and_a_read_is_unavailabl
 
     backend = MagicMock()
     backend.config.replication = ReplicationFactors()
-    backend.pins.pin = backend.pins.unpin = backend.status.sized_status = hang
+    backend.pins.pin = backend.pins.unpin = backend.content.status.sized_status = hang
     began = trio.current_time()
 
     with pytest.raises(error, match="within 5 s"):

@@ -14,14 +14,14 @@ from tests.node.fakes import FakeConsensus, api_config, fake_backend
 async def test_calls_of_status_wait_their_turn(autojump_clock, tmp_path, timeout_s) -> None:
     pin = Pin.of(raw_sha256_cid(b"asked"))
     backend = fake_backend(FakeConsensus(PinState([pin])), api_config(tmp_path))
-    status, starts = backend.status.status, []
+    status, starts = backend.content.status.status, []
 
     async def slow_status(cid, **options):
         starts.append(trio.current_time())
         await trio.sleep(0.1)
         return await status(cid, **options)
 
-    backend.status.status, peer = slow_status, QueuedCluster(backend)
+    backend.content.status.status, peer = slow_status, QueuedCluster(backend)
     async with trio.open_nursery() as nursery:
         for _ in range(100):
             nursery.start_soon(lambda: peer.status(pin.cid_text, timeout_s=timeout_s))
