@@ -14,7 +14,6 @@ from node.rpc.methods import REPO_GC_LOCAL, REPO_STAT
 from node.rpc.remote_method import RemoteMethod
 from node.rpc.wire import decode_object, encode_object, read_text, without_empty
 from pinstate import go_msgpack
-from raft_over_libp2p.errors import MalformedMessage
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,32 +38,22 @@ def encode_garbage(garbage: PeerGarbage) -> bytes:
     return encode_object({key: value for key, value in fields.items() if value or key == "k"})
 
 
-def decode_garbage(data: bytes) -> PeerGarbage:
-    """Decode the reply of ``Cluster.RepoGCLocal``; unknown fields are ignored.
-
-    Raises:
-        MalformedMessage: the reply is malformed.
-
-    """
-    try:
-        fields = _fields(go_msgpack.unpack_first(data), b"p", b"pn", b"k", b"e")
-        removed = (
-            _fields(block, b"k", b"e") for block in go_msgpack.read_list(fields.get(b"k")) or ()
-        )
-        return PeerGarbage(
-            peer=PeerID.from_bytes(go_msgpack.read_bytes(fields.get(b"p"))),
-            peername=read_text(fields.get(b"pn")),
-            removed=tuple(
-                RemovedBlock(
-                    cid=go_msgpack.read_bytes(block.get(b"k")),
-                    error=read_text(block.get(b"e")),
-                )
-                for block in removed
-            ),
-            error=read_text(fields.get(b"e")),
-        )
-    except ValueError as error:
-        raise MalformedMessage(f"malformed report of garbage collection: {error}") from error
+def _parse_garbage(data: bytes) -> PeerGarbage:
+    """Decode the reply of ``Cluster.RepoGCLocal``; unknown fields are ignored."""
+    fields = _fields(go_msgpack.unpack_first(data), b"p", b"pn", b"k", b"e")
+    removed = (_fields(block, b"k", b"e") for block in go_msgpack.read_list(fields.get(b"k")) or ())
+    return PeerGarbage(
+        peer=PeerID.from_bytes(go_msgpack.read_bytes(fields.get(b"p"))),
+        peername=read_text(fields.get(b"pn")),
+        removed=tuple(
+            RemovedBlock(
+                cid=go_msgpack.read_bytes(block.get(b"k")),
+                error=read_text(block.get(b"e")),
+            )
+            for block in removed
+        ),
+        error=read_text(fields.get(b"e")),
+    )
 
 
 def encode_repo_stat(stat: RepoStat) -> bytes:
@@ -72,21 +61,13 @@ def encode_repo_stat(stat: RepoStat) -> bytes:
     return encode_object(without_empty({"r": stat.size_bytes}) | {"s": stat.max_bytes})
 
 
-def decode_repo_stat(data: bytes) -> RepoStat:
-    """Decode the reply of ``IPFSConnector.RepoStat``; unknown fields are ignored.
-
-    Raises:
-        MalformedMessage: the reply is malformed.
-
-    """
-    try:
-        fields = _fields(go_msgpack.unpack_first(data), b"r", b"s")
-        return RepoStat(
-            size_bytes=go_msgpack.read_uint(fields.get(b"r")),
-            max_bytes=go_msgpack.read_uint(fields.get(b"s")),
-        )
-    except ValueError as error:
-        raise MalformedMessage(f"malformed size of a repository: {error}") from error
+def _parse_repo_stat(data: bytes) -> RepoStat:
+    """Decode the reply of ``IPFSConnector.RepoStat``; unknown fields are ignored."""
+    fields = _fields(go_msgpack.unpack_first(data), b"r", b"s")
+    return RepoStat(
+        size_bytes=go_msgpack.read_uint(fields.get(b"r")),
+        max_bytes=go_msgpack.read_uint(fields.get(b"s")),
+    )
 
 
 def encode_block(cid: bytes, data: bytes) -> bytes:
@@ -106,7 +87,7 @@ def _parse_cids(data: bytes) -> list[bytes]:
 
 
 def _parse_result(data: bytes) -> PeerGarbage | list[bytes]:
-    return _CIDS.decode(data) if isinstance(decode_object(data), list) else decode_garbage(data)
+    return _CIDS.decode(data) if isinstance(decode_object(data), list) else _parse_garbage(data)
 
 
 def _encode_result(result: PeerGarbage | list[bytes]) -> bytes:
@@ -120,5 +101,7 @@ REPO_GC_UNLESS: Final = RemoteMethod(
 )
 """Takes a list of CIDs. The reply is a list of those blocks that the called peer may have. If there is
 none, the peer has collected its garbage, and the reply is that of ``RepoGCLocal``."""
-REPO_GC: Final = REPO_GC_LOCAL.with_codecs(EMPTY, Codec("result", encode_garbage, decode_garbage))
-REPO_SIZE: Final = REPO_STAT.with_codecs(EMPTY, Codec("size", encode_repo_stat, decode_repo_stat))
+REPO_GC: Final = REPO_GC_LOCAL.with_codecs(
+    EMPTY, Codec("list of garbage", encode_garbage, _parse_garbage)
+)
+REPO_SIZE: Final = REPO_STAT.with_codecs(EMPTY, Codec("size", encode_repo_stat, _parse_repo_stat))

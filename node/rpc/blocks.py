@@ -11,7 +11,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta, Struct
 
-from node.rpc.codecs import Codec, message
+from node.rpc.codecs import message
 from node.rpc.remote_method import RemoteMethod
 from node.rpc.wire import encode_joined
 
@@ -45,10 +45,7 @@ _BIN_32: Final = b"\xc6"
 _REQUEST: Final = message("request for blocks", BlocksRequest, cids=lambda request: request.cids)
 
 
-def encode_blocks(message: BlocksRequest | BlocksReply) -> bytes:
-    """Return ``message`` as an argument or a reply."""
-    if isinstance(message, BlocksRequest):
-        return _REQUEST.encode(message)
+def _encode_reply(message: BlocksReply) -> bytes:
     # msgspec would copy the blocks again whenever its buffer grows.
     pieces = [_REPLY_HEAD, len(message.blocks).to_bytes(2)]
     for block in message.blocks:
@@ -59,15 +56,10 @@ def encode_blocks(message: BlocksRequest | BlocksReply) -> bytes:
     return encode_joined(pieces)
 
 
-def decode_blocks_request(data: bytes) -> BlocksRequest:
-    """Return the request in an argument, or raise ``MalformedMessage``."""
-    return _REQUEST.decode(data)
-
-
 READ_BLOCKS: Final = RemoteMethod(
     "IPFSConnector",
     "ReadBlocks",
-    Codec[BlocksRequest]("request for blocks", encode_blocks, decode_blocks_request),
-    replace(message("reply with blocks", BlocksReply), encode=encode_blocks),
+    _REQUEST,
+    replace(message("reply with blocks", BlocksReply), encode=_encode_reply),
     max_reply_bytes=MAX_BLOCKS_REPLY_BYTES,
 )

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from node.content.upkeep import garbage_collection
-from node.ipfs.repo_info import decode_garbage, encode_garbage
+from node.ipfs.repo_info import REPO_GC, encode_garbage
 from node.rpc.methods import REPO_GC_LOCAL
 from node.rpc.wire import EMPTY_STRUCT
 from pinstate.cid import cid_text, raw_sha256_cid
@@ -100,7 +100,7 @@ async def test_unpinned_blocks_of_a_pin_without_a_copy_stay(cluster: Cluster, ha
     assert {source: {file.text}, holder: {file.text}} == await collect(holder)
     assert {source: {file.text}} == await collect(source, "local=true")
     reply = await holder.backend.rpc.call(source.peer, REPO_GC_LOCAL, EMPTY_STRUCT, timeout_s=99)
-    assert file.text in decode_garbage(reply).error
+    assert file.text in REPO_GC.reply.decode(reply).error
     assert 400 == (await holder.request("POST /ipfs/gc?force=yes")).status
     assert file.leaves.keys() <= source.kubo.blocks.keys()
 

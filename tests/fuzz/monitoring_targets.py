@@ -5,13 +5,7 @@ from __future__ import annotations
 from node.consensus.topology import relayed_pairs
 from node.monitoring.member_version import version_of
 from node.monitoring.pinset_overview import pinset_views
-from node.rpc.blocks import (
-    READ_BLOCKS,
-    BlocksReply,
-    BlocksRequest,
-    decode_blocks_request,
-    encode_blocks,
-)
+from node.rpc.blocks import READ_BLOCKS, BlocksReply, BlocksRequest
 from node.rpc.peer_report import (
     DiskReport,
     FailingTasks,
@@ -54,21 +48,21 @@ def verify_reply(data: bytes) -> None:
 
 
 def blocks_request(data: bytes) -> None:
-    request = decode_blocks_request(encode_bytes(data))
-    assert decode_blocks_request(encode_blocks(request)) == request
+    request = READ_BLOCKS.argument.decode(encode_bytes(data))
+    assert READ_BLOCKS.argument.decode(READ_BLOCKS.reply.encode(request)) == request
 
 
 def blocks_reply(data: bytes) -> None:
     reply = READ_BLOCKS.reply.decode(encode_bytes(data))
-    assert READ_BLOCKS.reply.decode(encode_blocks(reply)) == reply
+    assert READ_BLOCKS.reply.decode(READ_BLOCKS.reply.encode(reply)) == reply
 
 
 def _blocks_requests() -> list[bytes]:
-    return [decode_bytes(encode_blocks(BlocksRequest([raw_sha256_cid(b"a")] * 2)))]
+    return [decode_bytes(READ_BLOCKS.argument.encode(BlocksRequest([raw_sha256_cid(b"a")] * 2)))]
 
 
 def _blocks_replies() -> list[bytes]:
-    return [decode_bytes(encode_blocks(BlocksReply([b"data", False, True, b""])))]
+    return [decode_bytes(READ_BLOCKS.reply.encode(BlocksReply([b"data", False, True, b""])))]
 
 
 def _verify_requests() -> list[bytes]:

@@ -33,7 +33,7 @@ from node.http.errors import APIError
 from node.http.pinning_service import build_pinning_service
 from node.http.rest.app import build_app
 from node.http.server.request import IncomingRequest
-from node.ipfs.repo_info import decode_garbage, decode_repo_stat, encode_garbage, encode_repo_stat
+from node.ipfs.repo_info import REPO_GC, REPO_SIZE, encode_garbage, encode_repo_stat
 from node.peers.discovery import MemberFinder, _Announcements
 from node.rpc import wire
 from node.rpc.peer_description import decode_description, encode_description
@@ -196,13 +196,13 @@ def pin_info(data: bytes) -> None:
 
 
 def garbage(data: bytes) -> None:
-    found = decode_garbage(data)
-    assert found == decode_garbage(encode_garbage(found))
+    found = REPO_GC.reply.decode(data)
+    assert found == REPO_GC.reply.decode(encode_garbage(found))
 
 
 def repo_stat(data: bytes) -> None:
-    found = decode_repo_stat(data)
-    assert found == decode_repo_stat(encode_repo_stat(found))
+    found = REPO_SIZE.reply.decode(data)
+    assert found == REPO_SIZE.reply.decode(encode_repo_stat(found))
 
 
 def _rpc_bodies(*go_types: str) -> list[bytes]:

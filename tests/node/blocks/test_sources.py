@@ -7,7 +7,7 @@ import math
 import trio
 
 from node.blocks.sources import BlockSearch
-from node.rpc.blocks import BlocksReply, decode_blocks_request, encode_blocks
+from node.rpc.blocks import READ_BLOCKS, BlocksReply
 from node.rpc.errors import CallOutcomeUnknown
 from tests.node.content.transfer.test_reads import BLOCKS, CIDS, OTHERS, PIN, World, read
 
@@ -20,9 +20,9 @@ class OneLink(World):
         self.block_s, self.calls = block_s, 0
 
     async def call(self, peer, _method, argument, *, timeout_s, **_) -> bytes:
-        cid = decode_blocks_request(argument).cids[0]
+        cid = READ_BLOCKS.argument.decode(argument).cids[0]
         if peer != OTHERS[0]:
-            return encode_blocks(BlocksReply([False]))
+            return READ_BLOCKS.reply.encode(BlocksReply([False]))
         left_s = self.block_s.get(cid, 0.2)
         self.calls += 1
         try:
@@ -30,7 +30,7 @@ class OneLink(World):
                 while left_s > 0:
                     await trio.sleep(0.2)
                     left_s -= 0.2 / self.calls
-                return encode_blocks(BlocksReply([BLOCKS[cid]]))
+                return READ_BLOCKS.reply.encode(BlocksReply([BLOCKS[cid]]))
         finally:
             self.calls -= 1
         raise CallOutcomeUnknown("no answer in time")

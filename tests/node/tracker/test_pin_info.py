@@ -7,13 +7,7 @@ import pytest
 
 from keys.peer_id import PeerID
 from node.ipfs.daemon import RemovedBlock, RepoStat
-from node.ipfs.repo_info import (
-    PeerGarbage,
-    decode_garbage,
-    decode_repo_stat,
-    encode_garbage,
-    encode_repo_stat,
-)
+from node.ipfs.repo_info import REPO_GC, REPO_SIZE, PeerGarbage, encode_garbage, encode_repo_stat
 from node.rpc.limits import MAX_IPFS_ADDRESSES
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import decode_pin_info, encode_pin_info
@@ -106,7 +100,7 @@ def test_malformed_status_of_a_cid_is_refused(fields: dict[str, object]) -> None
 
 
 @pytest.mark.parametrize("data", [b"", b"\xc1", b"\x01", b"\x81\xa1c"])
-@pytest.mark.parametrize("decode", [decode_pin_info, decode_garbage, decode_repo_stat])
+@pytest.mark.parametrize("decode", [decode_pin_info, REPO_GC.reply.decode, REPO_SIZE.reply.decode])
 def test_status_that_is_no_map_is_refused(decode, data: bytes) -> None:
     with pytest.raises(MalformedMessage):
         decode(data)
@@ -116,29 +110,29 @@ def test_report_of_garbage_collection_is_encoded_as_in_go() -> None:
     garbage = PeerGarbage(peer=PEER, peername="node-a")
 
     assert go_vector("repo_gc") == encode_garbage(garbage)
-    assert garbage == decode_garbage(go_vector("repo_gc"))
+    assert garbage == REPO_GC.reply.decode(go_vector("repo_gc"))
 
 
 def test_report_of_garbage_collection_keeps_every_field() -> None:
     removed = (RemovedBlock(cid=CID), RemovedBlock(cid=b"", error="block was not found locally"))
     garbage = PeerGarbage(peer=PEER, peername="a", removed=removed, error="timeout")
 
-    assert garbage == decode_garbage(encode_garbage(garbage))
+    assert garbage == REPO_GC.reply.decode(encode_garbage(garbage))
 
 
 @pytest.mark.parametrize("fields", [{"k": 1}, {"k": [1]}, {"k": [{"k": 1}]}, {"p": b""}])
 def test_malformed_report_of_garbage_collection_is_refused(fields: dict[str, object]) -> None:
     with pytest.raises(MalformedMessage):
-        decode_garbage(msgpack.packb({"p": PEER.multihash} | fields))
+        REPO_GC.reply.decode(msgpack.packb({"p": PEER.multihash} | fields))
 
 
 def test_size_of_a_repository_is_encoded_as_in_go() -> None:
     stat = RepoStat(size_bytes=10, max_bytes=100)
 
     assert go_vector("repo_stat") == encode_repo_stat(stat)
-    assert stat == decode_repo_stat(go_vector("repo_stat"))
+    assert stat == REPO_SIZE.reply.decode(go_vector("repo_stat"))
 
 
 def test_negative_size_of_a_repository_is_refused() -> None:
     with pytest.raises(MalformedMessage):
-        decode_repo_stat(msgpack.packb({"r": -1}))
+        REPO_SIZE.reply.decode(msgpack.packb({"r": -1}))

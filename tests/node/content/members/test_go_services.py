@@ -17,7 +17,7 @@ from keys.peer_id import PeerID
 from node.content.upkeep.garbage_collection import GarbageCollection, _Risks, removed_blocks
 from node.errors import IPFSError
 from node.ipfs.daemon import RemovedBlock
-from node.ipfs.repo_info import REPO_GC_UNLESS, decode_garbage, decode_repo_stat
+from node.ipfs.repo_info import REPO_GC, REPO_GC_UNLESS, REPO_SIZE
 from node.rpc.client import RpcClient
 from node.rpc.errors import CallOutcomeUnknown, RemoteError
 from node.rpc.methods import PIN_TRACKER_STATUS, PIN_TRACKER_STATUS_ALL, REPO_GC_LOCAL
@@ -64,9 +64,9 @@ def _content_of(method: str, replies: list[bytes]) -> FakeContent:
             [peers] = (msgpack.unpackb(reply, raw=True) for reply in replies)
             return FakeContent(ipfs_peers=list(map(PeerID, peers)))
         case "IPFSConnector.RepoStat":
-            return FakeContent(stat=decode_repo_stat(replies[0]))
+            return FakeContent(stat=REPO_SIZE.reply.decode(replies[0]))
         case "Cluster.RepoGCLocal":
-            garbage = decode_garbage(replies[0])
+            garbage = REPO_GC.reply.decode(replies[0])
             own = PeerDescription(id=str(garbage.peer), peername=garbage.peername)
             return FakeContent(descriptions=[own], removed=garbage.removed)
         case "Cluster.IDStream" | "Cluster.Peers":

@@ -22,7 +22,7 @@ from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs import hashes
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.hashes import is_intact
-from node.rpc.blocks import BlocksReply, decode_blocks_request, encode_blocks
+from node.rpc.blocks import READ_BLOCKS, BlocksReply
 from node.rpc.errors import CallNotSent, RemoteError
 from node.rpc.wire import ErrorType
 from node.tracker.interface import TrackerStatus
@@ -76,8 +76,10 @@ class World:
                 await trio.sleep_forever()
             case "slow":
                 await trio.sleep(4)
-        cids = decode_blocks_request(argument).cids[: self.random.randint(1, 9)]
-        return encode_blocks(BlocksReply([self.copies[peer].get(cid, False) for cid in cids]))
+        cids = READ_BLOCKS.argument.decode(argument).cids[: self.random.randint(1, 9)]
+        return READ_BLOCKS.reply.encode(
+            BlocksReply([self.copies[peer].get(cid, False) for cid in cids])
+        )
 
     async def status(self, _peer, _cid):
         return SimpleNamespace(status=self.status_now)

@@ -15,7 +15,7 @@ from keys.peer_id import PeerID
 from node.blocks.serving import block_methods
 from node.blocks.sources import BlockSources
 from node.ipfs.daemon import IPFSDaemon
-from node.rpc.blocks import READ_BLOCKS, BlocksReply, decode_blocks_request, encode_blocks
+from node.rpc.blocks import READ_BLOCKS, BlocksReply
 from node.rpc.client import CallNotSent, RemoteError
 from node.rpc.server import Method
 from node.rpc.wire import ErrorType
@@ -140,7 +140,9 @@ async def test_blocks_come_from_copies_with_other_damage_and_never_from_a_liar(
     tmp_path, autojump_clock
 ) -> None:
     async def lie(_caller: PeerID, argument: bytes) -> bytes:
-        return encode_blocks(BlocksReply([b"lie"] * len(decode_blocks_request(argument).cids)))
+        return READ_BLOCKS.reply.encode(
+            BlocksReply([b"lie"] * len(READ_BLOCKS.argument.decode(argument).cids))
+        )
 
     kubo, first, second = Kubo(0), Kubo(1), Kubo(2)
     async with holder(tmp_path, daemon_of(kubo), lie, daemon_of(first), daemon_of(second)) as peer:
