@@ -243,7 +243,7 @@ class OperationQueue:
         """Give operations to the workers."""
         if self.is_paused:
             self.is_paused = False
-            self._workers.unpark()
+            self._workers.unpark_all()
 
     def wake(self) -> None:
         """End one call of :meth:`wait`."""

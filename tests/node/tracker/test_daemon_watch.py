@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from node.limits import SLOW_PINS
 from node.tracker.interface import TrackerStatus
 from pinstate.cid import cid_text
 from pinstate.pin import PinMode
@@ -147,3 +148,16 @@ async def test_long_outage_fails_one_task_unless_the_peer_has_no_daemon(
         assert failing == [task.name for task in tasks if task.is_failing]
         assert is_configured == sum(task.queue_length or 0 for task in tasks)
         assert len(tasks) == len({task.name for task in tasks})
+
+
+async def test_all_workers_resume_after_an_outage(tmp_path, autojump_clock):
+    async with running(tmp_path) as peer:
+        peer.ipfs.missing = set(map(cid, range(30)))
+        peer.consensus.pin(*map(pin, range(30)))
+        await trio.sleep(130)
+        assert SLOW_PINS == len(peer.tracker.pinning)
+        peer.ipfs.stop()
+        await trio.sleep(5)
+        peer.ipfs.start()
+        await trio.sleep(10)
+        assert SLOW_PINS == len(peer.tracker.pinning)
