@@ -85,6 +85,7 @@ class WorkQueue(BackgroundTask, Generic[K]):
         errors: Errors = (),
         max_keys: int,
         retry: Backoff,
+        retries_all: bool = True,
         rest_factor: float = 0.0,
         batch_keys: int = 1,
         at_once: int = 1,
@@ -99,6 +100,7 @@ class WorkQueue(BackgroundTask, Generic[K]):
             errors: after one of these, all keys of the job are retried.
             max_keys: the most keys in the queue, and the most finished keys whose pauses are remembered.
             retry: the pauses of a key.
+            retries_all: if False, only one failed key is retried. The owner adds the others again.
             rest_factor: a pause is at least this many times as long as the job before it.
             batch_keys: the most keys of one job.
             at_once: the most jobs that run, apart from the long ones.
@@ -109,6 +111,7 @@ class WorkQueue(BackgroundTask, Generic[K]):
         self._job = job
         self._max_keys = max_keys
         self._retry = retry
+        self._retries_all = retries_all
         self._rest_factor = rest_factor
         self.batch_keys = batch_keys
         self._long_after_s, long_places = long_jobs or (math.inf, 0)
@@ -123,8 +126,8 @@ class WorkQueue(BackgroundTask, Generic[K]):
         self._pauses: OrderedDict[K, _Pause] = OrderedDict()
         self._ends: WeakValueDictionary[K, trio.Event] = WeakValueDictionary()
         self._idle = trio.CancelScope()
-        self._first_failed: list[K] = []
-        """The key with which the latest series of failures began."""
+        self._first_failed: K | None = None
+        """The key that must succeed or leave the queue before a series of failures ends."""
 
     def __contains__(self, key: K) -> bool:
         return key in self._keys
@@ -242,6 +245,8 @@ class WorkQueue(BackgroundTask, Generic[K]):
             self._schedule(key)
         else:
             del self._keys[key]
+            if key == self._first_failed:
+                self._first_failed = None
         if not self._keys:
             self._end_failures()
         if (ended := self._ends.pop(key, None)) is not None:
@@ -268,14 +273,13 @@ class WorkQueue(BackgroundTask, Generic[K]):
             with job.scope:
                 if job.keys:
                     await self._job(list(job.keys))
-                    others_fail = any(k in self._keys and k not in keys for k in self._first_failed)
-                    self._note_success(ends_failures=not others_fail)
+                    self._note_success(ends_failures=self._first_failed in (None, *keys))
         except* self._errors as errors:
-            if not self.consecutive_failures:
-                self._first_failed = keys[:1]
+            if not self.consecutive_failures or self._first_failed is None:
+                self._first_failed = keys[0]
             self._note_failure(errors)
             for key in job.keys:
-                self.retry(key)
+                (self.retry if self._retries_all or key == self._first_failed else self.pause)(key)
         finally:
             self._finish(job, keys)
 

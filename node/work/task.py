@@ -48,7 +48,7 @@ class BackgroundTask(ABC):
     async def run(self) -> None:
         """Work until cancelled."""
 
-    def _note_success(self, *, ends_failures: bool = True) -> None:
+    def _note_success(self, *, ends_failures: bool) -> None:
         self.succeeded_at = trio.current_time()
         if ends_failures:
             self._end_failures()

@@ -18,8 +18,8 @@ _RETRY: Final = Backoff(1.0, 30.0)
 class Worker(BackgroundTask):
     """Runs a step after each interval, and when it is woken.
 
-    A step that returns is a success. So the step after a failure must try the failed work again, unless
-    that work is no longer needed. A step that waits for its own work has an interval of 0.
+    A step that returns is a success. So the step after a failure must try the failed work again, or
+    ``has_failed_work`` must report that work. A step that waits for its own work has an interval of 0.
     """
 
     def __init__(
@@ -34,6 +34,7 @@ class Worker(BackgroundTask):
         rest_factor: float = 0.0,
         retry: Backoff = _RETRY,
         queue_length: Callable[[], int | None] = lambda: None,
+        has_failed_work: Callable[[], bool] = lambda: False,
         at_once: int = 1,
     ) -> None:
         """Create the worker.
@@ -48,6 +49,7 @@ class Worker(BackgroundTask):
             rest_factor: each pause is at least this many times as long as the step before it.
             retry: the pauses after failures.
             queue_length: counts the items that wait for the step.
+            has_failed_work: while it returns True, a success does not end a series of failures.
             at_once: the number of steps that run side by side, each with pauses of its own.
 
         """
@@ -58,6 +60,7 @@ class Worker(BackgroundTask):
         self._rest_factor = rest_factor
         self._retry = retry
         self._queue_length = queue_length
+        self._has_failed_work = has_failed_work
         self._at_once = at_once
         self._woken = trio.Event()
 
@@ -104,6 +107,6 @@ class Worker(BackgroundTask):
         except* self._errors as errors:
             self._note_failure(errors)
         else:
-            self._note_success()
+            self._note_success(ends_failures=not self._has_failed_work())
             return self._interval_s if wait_s is None else wait_s
         return None

@@ -29,7 +29,6 @@ from node.ipfs.integrity import Fault, Flaw
 from node.tracker.integrity.altered_blocks import AlteredBlocks
 from node.tracker.integrity.verifier import Result, Verifier
 from node.tracker.limits import PAGE_PINS
-from node.tracker.ownership.damage_marks import Mark
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.pinning.operation_queue import Operations
 from node.tracker.share import Share
@@ -100,6 +99,8 @@ class Healer:
         self._attempts: dict[bytes, _Attempt] = {}
         """Those that were requested or have begun. The other keys of ``_queue`` wait for their retry."""
         self._with_altered: dict[bytes, _Attempt] = {}
+        self._unreplaced: list[bytes] = []
+        """The copies for which the latest replacement of altered blocks has failed."""
         self._copies: OrderedDict[bytes, _Copy] = OrderedDict()
         self._reviewed_cid = b""
         queue = partial(
@@ -109,14 +110,18 @@ class Healer:
             max_keys=_MAX_COPIES,
             retry=_RETRY,
         )
-        self._queue = queue("healing", self._attempt, rest_factor=_REST_FACTOR, at_once=_AT_ONCE)
+        self._queue = queue(
+            "healing", self._attempt, retries_all=False, rest_factor=_REST_FACTOR, at_once=_AT_ONCE
+        )
         self._suspects = queue("suspect-copies", self._verify_suspects, batch_keys=PAGE_PINS)
         self._failed_pins = queue("failed-pin-checks", self._inspect)
         self._replacer = Worker(
             "altered-blocks",
             self._replace_altered,
             logger=logger,
+            interval_s=_LONG_RUN_S,
             queue_length=self._with_altered.__len__,
+            has_failed_work=lambda: any(cid in self._copies for cid in self._unreplaced),
         )
         review = Worker(
             "damage-review", self._review_and_save, logger=logger, errors=(StorageError,)
@@ -202,27 +207,25 @@ class Healer:
 
     # -- finding work
 
-    @property
-    def _is_crowded(self) -> bool:
-        return self._queue.queue_length >= _MAX_COPIES // 2
-
     async def _review_and_save(self) -> float:
         """Queue the marked copies. If the queue is crowded, the next step continues at the same mark."""
         count = 0
-        while not self._is_crowded:
+        while self._queue.queue_length < _MAX_COPIES // 2:
             cids = self._damage.after(self._reviewed_cid)
             self._reviewed_cid, count = cids[-1] if cids else b"", count + len(cids)
             if not cids:
                 break
-            for cid in cids:
-                if mark := self._damage.get(cid):
-                    await self._review(cid, mark)
+            unfinished = self._operations.among(cids)  # After a restart, each dead pin has a mark.
+            for cid, mark in self._damage.among(cids).items():
+                if mark.error or cid not in unfinished:
+                    await self._review(cid)
             await trio.lowlevel.checkpoint()
         await self._damage.save_all()
         return _RETRY.first_s + count / _REVIEWED_PER_S
 
-    async def _review(self, cid: bytes, mark: Mark) -> None:
-        if cid in self._attempts or self._verifier.is_busy(cid):
+    async def _review(self, cid: bytes) -> None:
+        mark = self._damage.get(cid)
+        if mark is None or cid in self._attempts or self._verifier.is_busy(cid):
             return
         is_wanted = self._share.wanted(cid) is not None
         if not (is_wanted or self._owned_pins.may_release(cid, is_moved=cid in self._share.state)):
@@ -236,7 +239,7 @@ class Healer:
                 self._queue.add(cid)
         elif not self._ipfs.can_verify:  # A store can lose that ability at its first verification.
             await self._damage.clear(cid)
-        elif is_wanted and self._operations.get(cid) is None:
+        elif is_wanted:
             self._suspects.add(cid)
 
     async def _verify_suspects(self, cids: list[bytes]) -> None:
@@ -274,8 +277,6 @@ class Healer:
             await self._end(
                 cid, "" if isinstance(failure, IPFSUnavailable) else f"{UNHEALABLE}: {failure}"
             )
-            if self._is_crowded:  # Its retries must not keep the other marks out of the queue.
-                self._queue.discard(cid)
             raise
         if error is not None:
             await self._end(cid, error)
@@ -397,6 +398,7 @@ class Healer:
             attempt.since, attempt.replacement_error = trio.current_time(), error
             self._queue.add(cid)
         self._queue.skip_pauses(cids)
+        self._unreplaced = cids if error else []
         if error:
             raise TaskFailed(error)
 

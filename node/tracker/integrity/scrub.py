@@ -123,7 +123,9 @@ class Scrub:
             Worker, logger=logger, errors=(StorageError,), retry=Backoff(_PAUSE_S, TICK_S)
         )
         self._searcher = worker("scrub-suspects", self._follow_stored, interval_s=TICK_S)
-        checks = worker("scrub", self._check_next, interval_s=0)
+        checks = worker(
+            "scrub", self._check_next, interval_s=0, has_failed_work=self._has_unchecked
+        )
         self.tasks = (checks, self._searcher) if self.interval_s else ()
 
     @property
@@ -135,6 +137,9 @@ class Scrub:
                 age_s = None if oldest_at == NEVER else max(record.now() - oldest_at, 0)
                 return ScrubProgress(age_s, record.failed_count)
         return None
+
+    def _has_unchecked(self) -> bool:
+        return bool((progress := self.progress) and progress.unchecked)
 
     def note_stop(self) -> None:
         """Note that the IPFS daemon may have stopped."""
@@ -322,7 +327,7 @@ class Scrub:
         if failed:
             example = f"{cid_text(failed[0])}: {results[failed[0]].reason}"
             logger.info("the scrub could not check %d pins, such as %s", len(failed), example)
-            batch.failed_pins += len(failed)
+            batch.failed_pins += sum(results[cid].finding is Finding.NOT_CHECKED for cid in failed)
             if batch.failed_pins == len(batch.cids):
                 batch.error = f"cannot check {example}"
         outcome.failed += failed

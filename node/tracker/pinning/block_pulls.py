@@ -54,6 +54,7 @@ class BlockPulls:
             errors=(IPFSError, RaftError),
             max_keys=_MAX_PULLS,
             retry=Backoff(2.0, 60.0),
+            retries_all=False,  # On a full disk, each retry would download blocks in vain.
             rest_factor=3,
             at_once=8,
             long_jobs=LongJobs(after_s=5.0, at_once=4),
@@ -82,7 +83,7 @@ class BlockPulls:
         self._queue.end_pause(cid)
 
     def discard(self, cid: bytes) -> None:
-        """End the pull for a pin that is stored, was changed or is not wanted any more."""
+        """End the pull for a pin that is stored, has failed, was changed or is not wanted any more."""
         self._whole.discard(cid)
         self._queue.discard(cid)
 

@@ -281,6 +281,8 @@ class Scheduler:
             self.plan(operation.cid, self._share.wanted(operation.cid))
         elif operation.has_failed:
             self._operations.park([operation], _FAILED)
+            if not self.pulls.is_arriving(operation.cid):
+                self.pulls.discard(operation.cid)
         else:
             self._operations.remove(operation)
             self.pulls.discard(operation.cid)

@@ -221,3 +221,20 @@ async def test_successes_of_other_keys_do_not_hide_a_failing_key(autojump_clock)
         await trio.sleep(10)
         assert not queue.is_failing
         nursery.cancel_scope.cancel()
+
+
+async def test_failing_key_is_not_hidden_after_the_first_one_was_discarded(
+    autojump_clock, nursery
+) -> None:
+    async def job(keys) -> None:
+        if keys != ["good"]:
+            raise TaskFailed
+
+    queue = started(nursery, job, ["first", "second"])
+    await trio.sleep(200)
+    queue.discard("first")
+    await trio.sleep(60)
+    queue.add("good")
+    await trio.sleep(1)
+
+    assert queue.is_failing

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -36,8 +37,8 @@ LEAVES = list(BLOCKS)[:-1]
 PIN = pin("file").replace(cid=ROOT)
 
 
-def daemon_of(kubo: KuboModel) -> IPFSDaemon:
-    return IPFSDaemon(KuboClient(kubo), replace(fake_ipfs.CONFIG, pin_timeout_s=10))
+def daemon_of(kubo: KuboModel, pin_timeout_s: float = 10) -> IPFSDaemon:
+    return IPFSDaemon(KuboClient(kubo), replace(fake_ipfs.CONFIG, pin_timeout_s=pin_timeout_s))
 
 
 class Kubo(KuboModel):
@@ -367,3 +368,34 @@ async def test_repository_is_read_ever_less_often_for_a_block_that_stays_altered
         await trio.sleep(200)
 
     assert 3 <= kubo.commands.count("repo/verify drop") <= 7
+
+
+@pytest.mark.parametrize("cure", ["upgrade", "unpin"])
+async def test_replacement_is_failing_while_a_block_stays_altered(
+    tmp_path, autojump_clock, cure
+) -> None:
+    kubo = Kubo(0)
+    async with holder(tmp_path, daemon_of(kubo), daemon_of(Kubo(1))) as peer:
+        kubo.damage(LEAVES[0], "altered")
+        kubo.has_drop = False
+        await peer.verify()
+        await trio.sleep(400)
+        assert ["altered-blocks"] == [task.name for task in peer.tracker.tasks if task.is_failing]
+        if cure == "unpin":
+            peer.consensus.unpin(PIN)
+        else:
+            kubo.has_drop = True
+        await trio.sleep(330)
+        assert not any(task.consecutive_failures for task in peer.tracker.tasks)
+
+
+async def test_review_reads_the_marks_of_dead_pins_by_the_page(tmp_path, autojump_clock) -> None:
+    pins = [pin(number) for number in range(200)]
+    async with holder(tmp_path, daemon_of(Kubo(0)), pins=pins):
+        await trio.sleep(5)
+    async with holder(tmp_path, daemon_of(Kubo(0)), pins=pins) as peer:
+        await trio.sleep(5)
+        damage = peer.tracker.damage
+        with patch.object(damage, "_select", wraps=damage._select) as select:
+            await trio.sleep(10)
+    assert select.call_count < len(pins)

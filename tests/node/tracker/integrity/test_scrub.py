@@ -343,6 +343,29 @@ async def test_scrub_that_cannot_check_or_save_is_failing(
         assert not task.is_failing
 
 
+async def test_other_pins_do_not_hide_a_pin_that_cannot_be_checked(
+    tmp_path, autojump_clock, caplog
+) -> None:
+    machine = await settled(tmp_path)
+    machine.findings[cid(0)] = Finding.NOT_CHECKED
+    async with machine.running(100) as scrub:
+        await trio.sleep(600)
+        assert (True, 1) == (scrub.tasks[0].is_failing, caplog.text.count("keeps failing"))
+        machine.pins = machine.pins.apply([LogOp.unpin(Pin.of(cid(0)))])
+        await trio.sleep(100)
+        assert not scrub.tasks[0].is_failing
+
+
+async def test_store_that_turns_out_unable_to_verify_fails_no_task(
+    tmp_path, autojump_clock
+) -> None:
+    machine = await settled(tmp_path, 3)
+    machine.findings = dict.fromkeys(map(cid, range(3)), Finding.UNSUPPORTED)
+    async with machine.running(100) as scrub:
+        await trio.sleep(300)
+        assert not scrub.tasks[0].is_failing
+
+
 # -- what was stored just before a stop
 
 
