@@ -13,8 +13,8 @@ Invariants:
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
-from contextlib import aclosing, asynccontextmanager
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import aclosing
 from dataclasses import KW_ONLY, dataclass
 from itertools import islice
 from pathlib import Path
@@ -31,7 +31,6 @@ from node.ipfs.links import RAW, links_of
 from node.pinset.scratch_tables import ScratchTables, marks
 from node.rpc.asking import ask_all
 
-_SCHEMA: Final = "CREATE TABLE blocks (cid BLOB UNIQUE);"
 _PAGE_BLOCKS: Final = 64
 _FETCH_S: Final = 5.0
 """For the daemon to find the next of a page of blocks by itself."""
@@ -39,18 +38,11 @@ _VAIN_FETCHES: Final = 3
 """After so many pages without a result, a walk no longer waits for the daemon."""
 
 
-class BlockList:
+class BlockList(ScratchTables):
     """The blocks that a walk has seen. Each is visited once. Methods raise ``StorageError``."""
 
-    @classmethod
-    @asynccontextmanager
-    async def open(cls, folder: Path) -> AsyncIterator[BlockList]:
-        """Use an empty list until the block ends."""
-        async with aclosing(ScratchTables(_SCHEMA, folder)) as scratch:
-            yield cls(scratch)
-
-    def __init__(self, scratch: ScratchTables) -> None:
-        self._scratch = scratch
+    def __init__(self, folder: Path) -> None:
+        super().__init__("CREATE TABLE blocks (cid BLOB UNIQUE);", folder)
         self._taken = 0
 
     async def add(self, cids: Iterable[bytes]) -> None:
@@ -58,13 +50,13 @@ class BlockList:
         rest = iter(cids)
         while page := list(islice(rest, _PAGE_BLOCKS)):
             rows = marks(len(page), "(?)")
-            self._scratch.write(f"INSERT OR IGNORE INTO blocks VALUES {rows}", [page])
+            self.write(f"INSERT OR IGNORE INTO blocks VALUES {rows}", [page])
             await trio.lowlevel.checkpoint()
 
     def take(self) -> list[bytes]:
         """Return the next page of blocks to visit."""
         query = "SELECT rowid, cid FROM blocks WHERE rowid > ? ORDER BY rowid LIMIT ?"
-        rows = self._scratch.read(query, self._taken, _PAGE_BLOCKS)
+        rows = self.read(query, self._taken, _PAGE_BLOCKS)
         self._taken = rows[-1][0] if rows else self._taken
         return [cid for _, cid in rows]
 

@@ -103,7 +103,7 @@ class AlteredBlocks:
         self, held: dict[bytes, bytes], search: BlockSearch, on_drop: Callable[[], None]
     ) -> None:
         failure = None
-        async with BlockList.open(self._scratch) as dropped:
+        async with aclosing(BlockList(self._scratch)) as dropped:
             try:
                 async with aclosing(self._ipfs.altered_blocks(drops=True)) as cids:
                     async for cid in cids:

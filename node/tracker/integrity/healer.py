@@ -13,7 +13,7 @@ import logging
 import math
 from collections import OrderedDict
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -250,7 +250,7 @@ class Healer:
     async def _inspect(self, cids: list[bytes]) -> None:
         [cid], fault = cids, None
         with suppress(IPFSError):  # The pin's status shows an error already.
-            async with BlockList.open(self._scratch) as blocks:
+            async with aclosing(BlockList(self._scratch)) as blocks:
                 await blocks.add([cid])
                 fault = await find_altered_node(self._ipfs, blocks)
         if fault is None or self._share.wanted(cid) is None or self._damage.is_full:
@@ -353,7 +353,7 @@ class Healer:
 
         Return the walk, and whether it covered the whole DAG.
         """
-        async with BlockList.open(self._scratch) as blocks:
+        async with aclosing(BlockList(self._scratch)) as blocks:
             repair = DagRepair(
                 self._ipfs,
                 search,

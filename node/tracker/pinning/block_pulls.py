@@ -12,6 +12,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Callable
+from contextlib import aclosing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -92,7 +93,7 @@ class BlockPulls:
         if (pin := self._share.wanted(cid)) is None:
             return
         try:
-            async with BlockList.open(self._scratch) as blocks:
+            async with aclosing(BlockList(self._scratch)) as blocks:
                 walk = self._walks[cid] = DagRepair(
                     self._ipfs,
                     BlockSearch(self.sources, self._ipfs, pin),

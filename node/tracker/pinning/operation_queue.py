@@ -219,10 +219,8 @@ class OperationQueue:
         """Called when a worker has taken or finds no more operations."""
         self.is_paused = True
         self._operations = operations
-        self._name = name
-        self._lanes: dict[str, OrderedDict[bytes, Operation]] = {
-            self._lane(is_priority=is_priority): OrderedDict() for is_priority in (True, False)
-        }
+        self._lane_by_priority = {True: name + _PRIORITY, False: name}
+        self._lanes = {n: OrderedDict[bytes, Operation]() for n in self._lane_by_priority.values()}
         self._takes_newest = False
         self._workers = trio.lowlevel.ParkingLot()
 
@@ -255,7 +253,7 @@ class OperationQueue:
 
     def put(self, operation: Operation) -> None:
         """Add ``operation``, which is in memory, and wake a worker."""
-        lane = self._lane(is_priority=operation.is_priority)
+        lane = self._lane_by_priority[operation.is_priority]
         newest = self._lanes[lane]
         newest[operation.cid] = operation
         if len(newest) > limits.QUEUE_MEMORY_PINS:
@@ -265,13 +263,13 @@ class OperationQueue:
 
     def park_new(self, cids: Sequence[bytes], *, is_priority: bool) -> None:
         """Add pins as ``Operations.park_new`` does."""
-        self._operations.park_new(cids, self._lane(is_priority=is_priority))
+        self._operations.park_new(cids, self._lane_by_priority[is_priority])
         if cids:
             self.wake()
 
     def discard(self, operation: Operation) -> None:
         """Remove ``operation`` if it waits here in memory."""
-        self._lanes[self._lane(is_priority=operation.is_priority)].pop(operation.cid, None)
+        self._lanes[self._lane_by_priority[operation.is_priority]].pop(operation.cid, None)
 
     async def take(self, most: int) -> list[Operation]:
         """Wait for an operation, and remove up to ``most`` from the queue."""
@@ -309,6 +307,3 @@ class OperationQueue:
         for lane in self._lanes:
             taken += self._operations.unpark(lane, most - len(taken))
         return taken
-
-    def _lane(self, *, is_priority: bool) -> str:
-        return self._name + _PRIORITY * is_priority
