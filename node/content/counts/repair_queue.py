@@ -81,7 +81,7 @@ class RepairQueue:
         self.absent_since: dict[bytes, float] = {}
         """When a count first missed each of the members that are absent now."""
         self.failure = ""
-        """Why the latest count has lost the timers and the queue."""
+        """Why a count has lost the timers and the queue. It stays until their pins have been due again."""
         self._failed_at = -math.inf
         self._consensus = consensus
         self._folder = folder
@@ -136,7 +136,8 @@ class RepairQueue:
         """End the count. The holders that are ``gone`` were removed, or have no IPFS daemon."""
         now = trio.current_time()
         self._old_timers, self._valid_until = None, self._counted_at + counts.lifetime_s
-        if self._failed_at < self._counted_at:
+        restart_s = self._retry_s + 2 * counts.lifetime_s if self._timers else 0
+        if self._failed_at + restart_s < self._counted_at:
             self.failure = ""
         self.silent = frozenset(PeerID.parse(peer).multihash for peer in counts.unknown_members)
         self._answering = frozenset(PeerID.parse(peer).multihash for peer in counts.holders)

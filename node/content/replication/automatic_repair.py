@@ -37,11 +37,8 @@ class AutomaticRepair:
     _sync_interval_s: float
 
     def __post_init__(self) -> None:
-        self.tasks = (
-            polling_worker(
-                "automatic-repair", self._repair_due, self._sync_interval_s, self._queue.length
-            ),
-        )
+        interval_s, length = self._sync_interval_s, self._queue.length
+        self.tasks = (polling_worker("automatic-repair", self._repair_due, interval_s, length),)
 
     async def _repair_due(self) -> None:
         if self._queue.has_due(self._able()):

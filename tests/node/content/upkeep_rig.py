@@ -11,6 +11,7 @@ import trio
 from keys.identity import Identity
 from node.content.parts import ContentParts
 from node.content.placement.allocation import nearest_peers
+from node.work.task import BackgroundTask
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 from pinstate.state import PinState
@@ -60,3 +61,7 @@ async def upkeep(
 
 def holders(member: Member) -> dict[bytes, tuple[bytes, ...] | None]:
     return {pin.cid: pin.allocations for pin in member.consensus.committed}
+
+
+def task_of(content: ContentParts, name: str) -> BackgroundTask:
+    return next(task for task in content.tasks if task.name == name)

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import pytest
 import trio
 
 from keys.peer_id import PeerID
 from node.content.counts.copy_counts import CopyCounts
 from node.content.counts.repair_queue import RepairQueue, Shortage
+from node.limits import BACKGROUND_BATCH_PINS
 from pinstate.cid import raw_sha256_cid
 from pinstate.state import PinState
-from tests.node.cluster_fakes import OTHER, OWN, THIRD, Consensus
+from tests.node.cluster_fakes import OTHER, OWN, THIRD, Consensus, Member
 from tests.node.content.replication.test_drain_and_repair import CID, pin_on
+from tests.node.content.upkeep_rig import task_of
 
 AFTER_S = 60
 ABLE = frozenset([OWN.multihash, OTHER.multihash, b"spare"])
@@ -103,3 +106,42 @@ async def test_batch_that_was_not_finished_stays_due_until_the_holder_returns(
     await count(repair_queue, 10)
 
     assert [] == await overdue(repair_queue)
+
+
+def short_pins(number: int) -> list[Shortage]:
+    cids = (raw_sha256_cid(b"%d" % each) for each in range(number))
+    return [Shortage(cid, 1, is_short=True, is_unhealable=False) for cid in cids]
+
+
+async def test_length_counts_each_pin_once_until_its_batch_is_done(autojump_clock) -> None:
+    repair_queue = with_pins()
+    await count(repair_queue, 3 * AFTER_S, short_pins(BACKGROUND_BATCH_PINS + 2))
+
+    lengths = [repair_queue.length() async for _ in repair_queue.due(lambda: ABLE)]
+
+    assert ([BACKGROUND_BATCH_PINS + 2, 2], 0) == (lengths, repair_queue.length())
+
+
+@pytest.mark.parametrize("cure", ["disk", "pins", "other counter"])
+@pytest.mark.parametrize("pins", [400, 1000], ids=["queue", "timers"])
+async def test_repair_keeps_failing_while_a_table_cannot_move_to_disk(
+    autojump_clock, nursery, monkeypatch, tmp_path, pins: int, cure: str
+) -> None:
+    monkeypatch.setattr("node.pinset.scratch_tables.MAX_MEMORY_BYTES", 40_000)
+    settings = {"repair_after_s": AFTER_S}
+    content = Member().content(settings=settings, scratch=tmp_path / "missing")
+    repair_queue, task = content.counter.repair_queue, task_of(content, "automatic-repair")
+    nursery.start_soon(task.run)
+
+    await count(repair_queue, 5 * AFTER_S, short := short_pins(pins))
+    assert "cannot keep a temporary table" in task.last_error
+    assert task.is_failing
+
+    if cure == "disk":
+        (tmp_path / "missing").mkdir()
+        await count(repair_queue, 3 * AFTER_S, short)
+    elif cure == "pins":
+        await count(repair_queue, 50)
+    else:
+        await trio.sleep(60)
+    assert not task.is_failing
