@@ -44,6 +44,7 @@ class Probe:
         self.timeout = trio.move_on_at(trio.current_time() + PROBE_S)
         """Ends the questions to a member that has not passed in time."""
         self.passed_at = math.inf
+        self.has_lagged = False
         self.lost: list[bytes] = []
         """The first pins that the member has listed as lost."""
         self._consensus = consensus

@@ -42,7 +42,7 @@ from node.content.members.member_trackers import (
 )
 from node.content.members.survey_service import ListsUnusual, answer, report_of
 from node.content.placement.copy_rules import FETCHING, UNPINNING, as_holder_of, with_failure_shown
-from node.content.status.probe import PROBE_S, Probe, newest_pins
+from node.content.status.probe import Probe, newest_pins
 from node.content.status.status_table import StatusTable
 from node.content.status.survey_result import Surveyed, status_without_asking
 from node.errors import IPFSError
@@ -63,8 +63,6 @@ LAG_S: Final = 5.0
 """For a peer to catch up with another one. After that, the member has to list all its pins."""
 _SHORT_LAG_S: Final = 0.5
 """The same for a survey that can do without the proof."""
-_PROBE_LAG_S: Final = PROBE_S - 1
-"""The same for a probe. The rest of its time is for questions about single pins."""
 _LOST: Final = TrackerStatus.UNEXPECTEDLY_UNPINNED
 
 
@@ -107,7 +105,7 @@ class SurveyRound:
         self._question = Question(wanted=int(self._plan.wanted or 0), is_fresh=self._plan.is_fresh)
         if self._plan.probes_with is not None:
             index = self._consensus.raft.applied_index
-            self._question = replace(self._question, index=index, wait_s=_PROBE_LAG_S)
+            self._question = replace(self._question, index=index, wait_s=_SHORT_LAG_S)
         self._probes: dict[int, Probe] = {}
         self._ends: dict[int, int] = {}
         """The last index of each member that has passed check 1 and has ended its list."""
@@ -186,7 +184,9 @@ class SurveyRound:
             with probe.timeout:
                 if not await self._ask_unusual(number):
                     await probe.ask(latest, own)
-                    if member.has_ipfs and not member.failure:
+                    lists = member.has_ipfs and not member.failure
+                    # A list that began before the member caught up may omit pins, so it begins anew.
+                    if lists and not (probe.has_lagged and await self._ask_unusual(number)):
                         await self._ask_filtered(number)
                 if not member.failure:
                     await self._recheck(number, [probe.lost], overrides=True)
@@ -236,7 +236,8 @@ class SurveyRound:
         if opening.outage and (plan.assumes_usual or probe):
             return True
         if probe:
-            if not self._is_current(member, opening):
+            if not (probe.has_lagged or self._is_current(member, opening)):
+                probe.has_lagged = True
                 return False
             probe.accept()
             if member.has_ipfs:

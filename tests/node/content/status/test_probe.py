@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -83,3 +84,19 @@ async def test_outage_is_unknown_although_another_member_shares_the_daemon(
 
         assert (0, 2) == (counts.complete, counts.unknown)
         assert [str(cluster.peers[1])] == list(counts.unknown_members)
+
+
+async def test_member_that_lags_still_answers_from_memory(
+    autojump_clock, tmp_path: Path, monkeypatch
+) -> None:
+    monkeypatch.setattr(survey_service, "Opening", lambda **o: Opening(**o | {"applied_index": 0}))
+    async with surveying(tmp_path) as cluster:
+        await cluster.add(pin_of(1), pin_of(2))
+        lagging = cluster.trackers[1]
+        lagging.special[pin_of(1).cid] = TrackerStatus.PIN_ERROR
+        lagging.status_all = Mock(wraps=lagging.status_all)
+
+        counts = await cluster.parts[0].counter.count(with_lists=False)
+
+        assert (1, 1) == (counts.complete, counts.too_few)
+        assert not lagging.status_all.called
