@@ -6,6 +6,7 @@ The time is that of a majority (``Clocks``), and each removal depends on the pin
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -41,8 +42,10 @@ class Expiry:
         self.tasks = (self._sweeper.worker("expiry", self._remove_expired),)
 
     async def _remove_expired(self, live: frozenset[bytes], _unchanged_s: float) -> None:
-        now = await self._clocks.agreed_time()
-        if now is None:
+        if (now := await self._clocks.agreed_time()) is None:
+            async with aclosing(self._consensus.index.find(PinSearch(expired_at=2**63))) as pages:
+                if not await anext(pages, None):
+                    return  # No pin has an expiry.
             raise TaskFailed("no pin expires, because no majority of the voters agrees on the time")
 
         def is_due(pin: Pin) -> bool:
@@ -52,9 +55,8 @@ class Expiry:
         # A user may have extended a pin while the clocks were read.
         await self._pins.latest_state()
         self._obstacle = "the pins or the members changed meanwhile"
-        if not await self._sweeper.sweep(
-            PinSearch(expired_at=now), partial(self._remove, now=now), is_due
-        ):
+        remove = partial(self._remove, now=now)
+        if not await self._sweeper.sweep(PinSearch(expired_at=now), remove, is_due):
             raise TaskFailed(f"expired pins were not removed: {self._obstacle}")
 
     async def _remove(self, pins: Sequence[Pin], now: int) -> list[str]:
@@ -65,7 +67,8 @@ class Expiry:
                     changes.append((pin, None))
             except IPFSError as error:
                 self._obstacle = str(error)
-                results.append(NOT_DONE)
+                if self._ipfs.has_daemon:  # Otherwise the next nearest member removes it.
+                    results.append(NOT_DONE)
         done = await self._moves.commit(changes)
         return results + ["expired and removed" if is_done else NOT_DONE for is_done in done]
 

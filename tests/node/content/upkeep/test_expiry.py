@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
+from unittest.mock import patch
 
 import pytest
 import trio
 
+from node.errors import IPFSError
+from node.rpc.errors import RemoteError
+from node.rpc.wire import ErrorType
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinType
 from pinstate.state import PinState
 from tests.node.cluster_fakes import OTHER, OWN, THIRD, Member, MetricStore
@@ -21,6 +25,7 @@ from tests.node.content.upkeep_rig import (
     held_by,
     nearest_to,
     parts_for,
+    task_of,
     upkeep,
 )
 from tests.node.world import PEERS, three_peers
@@ -158,3 +163,34 @@ async def test_live_members_share_the_pins_of_a_dead_one(autojump_clock) -> None
         assert {peer.peer_id.multihash for peer in live} == set(holders)
         assert live[0].state() == live[1].state()
         nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("expire_at", [EXPIRY, None])
+async def test_unknown_time_is_a_failure_only_if_a_pin_can_expire(
+    autojump_clock, expire_at
+) -> None:
+    member = Member()
+
+    async with upkeep(member, Pin.of(CIDS[0], expire_at=expire_at)) as content:
+        of_first_release = RemoteError("rpc: can't find service PinTracker", ErrorType.SERVER)
+        with patch.object(member.client, "call", side_effect=of_first_release):
+            await trio.sleep(SYNC_S)
+        assert bool(expire_at) == task_of(content, "expiry").is_failing
+        await trio.sleep(40)
+        assert not task_of(content, "expiry").is_failing
+
+
+@pytest.mark.parametrize("has_daemon", [True, False])
+async def test_unreadable_shards_are_a_failure_only_with_a_daemon(
+    autojump_clock, has_daemon
+) -> None:
+    member = Member()
+    root, *parts = member.store_sharded_file(nearest_to(OWN_ID)[0])
+    member.ipfs.has_daemon, member.ipfs.error = has_daemon, IPFSError("no block")
+
+    async with upkeep(member, root.replace(expire_at=EXPIRY), *parts) as content:
+        await trio.sleep(2 * SYNC_S)
+
+    task = task_of(content, "expiry")
+    assert has_daemon == task.is_failing == ("no block" in task.last_error)
+    assert not member.consensus.unpinned

@@ -8,7 +8,7 @@ import trio
 from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.content.upkeep.pin_retries import RETRY_PAUSE_FACTOR
-from node.errors import IPFSUnavailable
+from node.errors import IPFSError, IPFSUnavailable
 from node.rpc.peer_description import IPFSDescription
 from node.tracker.interface import TrackerStatus
 from pinstate.pin import Pin
@@ -17,6 +17,7 @@ from tests.node.content.upkeep_rig import (
     CIDS,
     FOURTH,
     RECOVER_S,
+    task_of,
     upkeep,
 )
 
@@ -102,3 +103,30 @@ async def test_ipfs_daemons_are_connected_when_the_own_one_is_back(autojump_cloc
         await trio.sleep(60)
 
     assert [_ipfs(FOURTH).addresses] == member.ipfs.dialled
+
+
+@pytest.mark.parametrize(
+    ("error", "has_daemon", "fails"),
+    [
+        (IPFSError("forbidden"), True, True),
+        (IPFSError("this action must be run in online mode"), True, False),
+        (IPFSError("this peer has no IPFS daemon"), False, False),
+        (None, True, False),
+    ],
+    ids=["refused", "offline", "no daemon", "apart"],
+)
+async def test_connections_fail_only_while_the_own_daemon_does(
+    autojump_clock, error, has_daemon, fails
+) -> None:
+    member = Member()
+    member.directory.ipfs = {OTHER: _ipfs(FOURTH)}
+    member.ipfs.unreachable = {_ipfs(FOURTH).addresses}
+    member.ipfs.error, member.ipfs.has_daemon = error, has_daemon
+
+    async with upkeep(member) as content:
+        task = task_of(content, "ipfs-connections")
+        await trio.sleep(200)
+        assert fails == task.is_failing == bool(task.total_failures)
+        member.ipfs.error = None
+        await trio.sleep(31)
+        assert not task.is_failing
