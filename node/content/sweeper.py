@@ -58,7 +58,7 @@ class Sweeper:
             await self._consensus.index.wait_until_complete()
             if (latest := self.live_members()) != live:
                 live, since, due_at = latest, trio.current_time(), -math.inf
-            if trio.current_time() >= due_at:
+            if trio.current_time() >= due_at and self._consensus.peer_id in self._consensus.peers():
                 # Sync first. A peer that lags may have an old configuration with a single voter,
                 # whose clock would then count as the majority.
                 await self._pins.latest_state()

@@ -15,7 +15,9 @@ import trio
 
 from node.content.moves import Moves
 from node.content.replication.reconciler import Reconciler
+from node.errors import IPFSError
 from node.http.rest.metrics import MetricsHandlers
+from node.tracker.pinning.block_pulls import BlockPulls
 from node.work.task import FAILING_AFTER_S, BackgroundTask
 from raft_over_libp2p.errors import ProposalRefused
 from tests.content_simulation.cluster import Cluster
@@ -23,6 +25,7 @@ from tests.content_simulation.journal import BLOCKS
 from tests.content_simulation.machine import Machine
 from tests.content_simulation.seams import CURRENT
 from tests.content_simulation.stage import lone_block, pin, scenario
+from tests.content_simulation.test_transfers import stored_on
 
 _MANUAL = Path(__file__).resolve().parents[2] / "docs/monitoring.md"
 _ALL_TASKS = {"repins": True, "has_database": True, "scrub_interval_s": 200, "repair_after_s": 20}
@@ -162,3 +165,40 @@ async def test_no_task_fails_beside_a_store_a_go_holder_and_a_member_without_kub
 
     assert not without_kubo.backend.ipfs.is_configured
     assert warnings == await _task_problems(plain) == []
+
+
+@scenario(has_transfers=True, **_ALL_TASKS)
+async def test_no_content_task_fails_on_a_peer_that_waits_to_join(cluster: Cluster) -> None:
+    waiting, other = cluster.machines
+    other.crash(math.inf)
+    waiting.lose_raft_folder()
+    waiting.restores = True
+
+    await trio.sleep(3 * FAILING_AFTER_S)
+
+    assert waiting.backend.restore.is_running
+    assert _failing_in_metrics(waiting) == []
+
+
+@pytest.fixture
+def _few_pushes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.content.transfer.block_pushes._MAX_PUSHES", 2)
+
+
+@pytest.mark.usefixtures("_few_pushes")
+@scenario(size=3, has_go_holder=True, has_transfers=True)
+async def test_failing_pushes_to_one_holder_leave_room_for_another(cluster: Cluster) -> None:
+    source, full, go = cluster.machines
+    *refused, file = await stored_on(source, 3)
+
+    with (
+        patch.object(BlockPulls, "note_wait"),
+        patch.object(full.backend.ipfs, "put_blocks", side_effect=IPFSError("no space")),
+    ):
+        for each in refused:
+            await pin(source, each.cid, source, full)
+        await trio.sleep(100)
+        await pin(source, file.cid, source, go)
+        await trio.sleep(200)
+
+    assert file.is_on(go)

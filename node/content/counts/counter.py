@@ -168,9 +168,10 @@ class CopyCounter:
             self._obstacle = ""
         except RaftError as error:
             self._obstacle = str(error)
-            if not isinstance(error, IndexesUnfinished | NotReady):
+            is_member = self._consensus.peer_id in self._consensus.peers()
+            if is_member and not isinstance(error, IndexesUnfinished | NotReady):
                 raise
-            # A long start is no failure. This raises only if the build of the indexes has stopped.
+            # A long start or join is no failure. This raises only if the build of the indexes has stopped.
             with trio.move_on_after(0):
                 await self._consensus.index.wait_until_complete()
         finally:

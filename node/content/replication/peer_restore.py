@@ -69,9 +69,8 @@ class PeerRestore:
 
     async def run(self) -> None:
         """Restore this peer, and return."""
-        worker = Worker(
-            "peer-restore", self._restore, logger=logger, retry=Backoff(_POLL_S, _POLL_S)
-        )
+        retry = Backoff(_POLL_S, _POLL_S)
+        worker = Worker("peer-restore", self._restore, logger=logger, retry=retry)
         self.tasks, self.is_running = (worker,), True
         self._stalls_at = trio.current_time() + STALL_S
         try:
@@ -93,6 +92,9 @@ class PeerRestore:
         """Give other holders to the pins of removed members. Return why that is not done yet."""
         own, can_begin = self._consensus.peer_id.multihash, False
         try:
+            while self._consensus.peer_id not in self._consensus.peers():  # It waits to join.
+                await trio.sleep(_POLL_S)
+                self._stalls_at = trio.current_time() + STALL_S
             await self._pins.latest_state()
             self._consensus.index.check_complete()  # The members could change during a wait.
             members = frozenset(peer.multihash for peer in self._consensus.peers())

@@ -121,7 +121,7 @@ class BlockPushes:
             self._push,
             logger=logger,
             errors=(RaftError,),
-            max_keys=_MAX_PUSHES,
+            max_keys=_MAX_PUSHES * _MAX_LOOKS,  # The failing pushes to one holder must not fill it.
             retry=_RETRY,
             rest_factor=3,
             at_once=8,
