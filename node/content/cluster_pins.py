@@ -355,8 +355,7 @@ class ClusterPins:
         return pinset_of(self._consensus)
 
     def _get(self, cid: bytes) -> Pin:
-        pin = self.find(cid)
-        if pin is None:
+        if (pin := self.find(cid)) is None:
             raise NotPinned
         return pin
 

@@ -63,9 +63,7 @@ class Repinning:
     async def _repin(self, pins: Sequence[Pin], leaving: Collection[bytes] = ()) -> list[str]:
         """Give ``pins`` their minimum of holders without the silent and the ``leaving`` members."""
         members = frozenset(peer.multihash for peer in self._consensus.peers())
-        goal = Goal(
-            fills=False, excluded=members.difference(self._sweeper.live_members()).union(leaving)
-        )
+        goal = Goal(fills=False, excluded=(members - self._sweeper.live_members()).union(leaving))
         known = self._reconciler.known_copies()
         plans = await self._reconciler.plan(pins, goal, known)
         return results_of(plans, await self._reconciler.apply(plans, known))

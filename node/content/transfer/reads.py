@@ -119,8 +119,7 @@ class HeldBlocks:
             yield blocks
 
     def _report(self, holder: PeerID, cid: bytes) -> None:
-        pin = self._get(cid)
-        if pin is not None and pin.type != PinType.META:
+        if (pin := self._get(cid)) and pin.type != PinType.META:
             self._repair.add(holder, cid)
 
     async def _pins_of(self, root: bytes) -> list[Pin]:

@@ -250,15 +250,13 @@ class VerifyRound:
     async def _explain_each(
         self, peer: PeerID, unclear: dict[bytes, tuple[PinResult, Verification]]
     ) -> None:
-        infos: dict[bytes, PinInfo] = {}
-
         async def explain(cid: bytes) -> None:
             await self._explain(peer, *unclear[cid], infos.pop(cid))
 
         asking = self._trackers.status_pages(peer, list(unclear), timeout_s=limits.STATUS_S)
         async with aclosing(asking) as pages:
             async for page in pages:
-                infos |= {info.cid: info for info in page}
+                infos = {info.cid: info for info in page}
                 while few := list(infos)[: limits.MAX_CONCURRENT_STATUSES]:
                     all_or_raise(await ask_all(few, explain))  # Each lost pin needs a call.
 
