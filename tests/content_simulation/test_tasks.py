@@ -176,7 +176,7 @@ async def test_no_content_task_fails_on_a_peer_that_waits_to_join(cluster: Clust
 
     await trio.sleep(3 * FAILING_AFTER_S)
 
-    assert waiting.backend.restore.is_running
+    assert waiting.backend.content.restore.is_running
     assert _failing_in_metrics(waiting) == []
 
 
