@@ -216,9 +216,6 @@ TRACKER_SYNC_S: Final = 10.0
 """For one attempt of the tracker to get in sync."""
 UPLOAD_IN_DOUBT_S: Final = 300.0
 """How long an upload stays pinned if its commit has an unknown outcome."""
-FIRST_RECHECK_PAUSE_S: Final = 0.25
-"""Before holders are asked a second time whether they store a pin. Each pause is twice as long."""
-LONGEST_RECHECK_PAUSE_S: Final = 30.0
 CONFIRM_S: Final = 5.0
 """For a member to confirm that it stores a pin, or to tell its time."""
 QUICK_MOVE_S: Final = 1.0

@@ -118,7 +118,6 @@ def polling_worker(
     return Worker(
         name,
         step,
-        logger=logger,
         errors=(RaftError, ValueError),
         interval_s=poll_s,
         delay_s=poll_s,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
 from typing import TYPE_CHECKING, Final
@@ -21,7 +20,6 @@ if TYPE_CHECKING:
     from node.consensus import Consensus
     from node.swarm.addresses import SwarmAddresses
 
-logger = logging.getLogger(__name__)
 
 _CHECK_EVERY_S: Final = 0.5
 _LOST_S: Final = 3.0
@@ -54,9 +52,7 @@ class ConditionMonitor:
         self._leaderless_since: float | None = None
         self._reported_reason = ""
         """Why there is no leader, as it was last reported."""
-        self.tasks = (
-            Worker("condition-log", self._check, logger=logger, interval_s=_CHECK_EVERY_S),
-        )
+        self.tasks = (Worker("condition-log", self._check, interval_s=_CHECK_EVERY_S),)
 
     async def _check(self) -> None:
         status = self._consensus.status()

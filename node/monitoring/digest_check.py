@@ -14,7 +14,6 @@ Each member asks each other one for its recent checkpoints (:mod:`node.pinset.di
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
@@ -30,12 +29,10 @@ from node.rpc.errors import MethodMissing, RpcError
 from node.rpc.peer_report import PinsetReport
 from node.rpc.pinset_digests import PINSET_DIGESTS, PinsetDigests
 from node.work.worker import Worker
-from raft_over_libp2p.errors import ProposalRefused
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
 
-logger = logging.getLogger(__name__)
 
 INTERVAL_S: Final = 120.0
 """Between two comparisons with a member whose pinset is equal, or that has no digests."""
@@ -61,14 +58,7 @@ class DigestCheck:
         self._events = events
         self._results: dict[PeerID, _Result] = {}
         self._due_at: dict[PeerID, float] = {}
-        worker = Worker(
-            "pinset-comparison",
-            self._compare_due,
-            logger=logger,
-            errors=(ProposalRefused,),
-            interval_s=RETRY_S,
-            delay_s=RETRY_S,
-        )
+        worker = Worker("pinset-comparison", self._compare_due, interval_s=RETRY_S, delay_s=RETRY_S)
         self.tasks = (worker,)
 
     def reports(self) -> Mapping[str, PinsetReport]:

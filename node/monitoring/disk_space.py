@@ -6,7 +6,6 @@ the peer cannot record the pins on its IPFS daemon, take a snapshot, or start ag
 
 from __future__ import annotations
 
-import logging
 import os
 import shutil
 from collections.abc import Sequence
@@ -26,7 +25,6 @@ from raft_over_libp2p.limits import MIB, RESERVED_DISK_BYTES
 if TYPE_CHECKING:
     from node.consensus import Consensus
 
-logger = logging.getLogger(__name__)
 
 CHECK_S: Final = 1.0
 FULL_BYTES: Final = 1 * MIB
@@ -52,9 +50,7 @@ class DiskSpace:
         """Why the latest measurement lacks a folder."""
         self._one_thread = trio.CapacityLimiter(1)
         retry = Backoff(CHECK_S, CHECK_S)
-        self.tasks = (
-            Worker("disk-space", self._check, logger=logger, interval_s=CHECK_S, retry=retry),
-        )
+        self.tasks = (Worker("disk-space", self._check, interval_s=CHECK_S, retry=retry),)
 
     def report(self) -> DiskReport:
         """Return the state of the disk. The free space is up to ``CHECK_S`` old."""

@@ -9,7 +9,6 @@ asked again only if somebody looks at the size, or if the informer measures too 
 
 from __future__ import annotations
 
-import logging
 import math
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
@@ -29,7 +28,6 @@ from node.work.worker import Worker
 if TYPE_CHECKING:
     from node.ipfs.daemon import IPFSDaemon
 
-logger = logging.getLogger(__name__)
 
 DISK_FULL: Final = "the IPFS disk is full; free space, then `raft-node pin recover`"
 LIMIT_REACHED: Final = "IPFS is full; raise Datastore.StorageMax, or remove pins"
@@ -57,7 +55,6 @@ class IPFSSpace:
         worker = Worker(
             "ipfs-space",
             self._check_own,
-            logger=logger,
             errors=CALL_FAILED,
             interval_s=CHECK_S,
             retry=Backoff(CHECK_S, CHECK_S),

@@ -15,7 +15,6 @@ until all members have done what the pinset says.
 
 from __future__ import annotations
 
-import logging
 import math
 from collections import deque
 from collections.abc import Iterable, Iterator
@@ -56,7 +55,6 @@ if TYPE_CHECKING:
     from node.consensus import Consensus
     from node.peers.directory import Directory
 
-logger = logging.getLogger(__name__)
 
 MAX_WATCHES: Final = 64
 """Open watches of one peer."""
@@ -126,16 +124,13 @@ class Watches:
         self._checks = WorkQueue(
             "watch-statuses",
             self._check,
-            logger=logger,
             errors=CALL_FAILED,
             max_keys=MAX_FOLLOWED_PINS,
-            retry=Backoff(limits.FIRST_RECHECK_PAUSE_S, limits.LONGEST_RECHECK_PAUSE_S),
             batch_keys=limits.MAX_CONCURRENT_STATUSES,
         )
         self._search = Worker(
             "watch-search",
             self._find_unfinished,
-            logger=logger,
             errors=CALL_FAILED,
             retry=Backoff(SURVEY_EVERY_S, SURVEY_EVERY_S),
         )

@@ -5,7 +5,6 @@ The samples come from this peer's own counters. They are kept in memory, so a re
 
 from __future__ import annotations
 
-import logging
 import time
 from collections import deque
 from dataclasses import dataclass
@@ -22,7 +21,6 @@ from pinstate.pin_json import time_text
 if TYPE_CHECKING:
     from node.consensus import Consensus
 
-logger = logging.getLogger(__name__)
 
 _LONGEST_INTERVAL_S: Final = 2 * limits.LATENCY_SAMPLE_S
 """A longer time between two readings is a gap: the process did not run."""
@@ -75,11 +73,7 @@ class WriteHistory:
         self._samples: deque[tuple[_Reading, Measurements]] = deque(
             maxlen=round(limits.HISTORY_S / limits.LATENCY_SAMPLE_S) + 1
         )
-        self.tasks = (
-            Worker(
-                "write-history", self._sample, logger=logger, interval_s=limits.LATENCY_SAMPLE_S
-            ),
-        )
+        self.tasks = (Worker("write-history", self._sample, interval_s=limits.LATENCY_SAMPLE_S),)
 
     def body(self) -> HistoryBody:
         """Return the samples that are at most ``HISTORY_S`` old."""

@@ -58,7 +58,7 @@ class AddressSync:
     def __post_init__(self) -> None:
         self._answered: object = None
         retry = Backoff(_CHECK_EVERY_S, _CHECK_EVERY_S)
-        worker = Worker("address-sync", self._sync, logger=logger, errors=CALL_FAILED, retry=retry)
+        worker = Worker("address-sync", self._sync, errors=CALL_FAILED, retry=retry)
         self.tasks = (worker,)
 
     async def _sync(self) -> float:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -19,8 +18,6 @@ from node.tracker.pinning.scheduler import Scheduler
 from node.tracker.statuses import Statuses
 from node.work.worker import Worker
 from raft_over_libp2p.errors import ProposalRefused, StorageError
-
-logger = logging.getLogger(__name__)
 
 _MAX_RESTARTS_IN_A_ROW: Final = 10
 """If more checks in a row find their connection closed, the cause is a proxy with a short idle timeout."""
@@ -46,8 +43,6 @@ class DaemonWatch:
             Worker(
                 "ipfs-watch",
                 self._watch,
-                logger=logger,
-                errors=(IPFSError, StorageError),
                 interval_s=limits.IPFS_CHECK_INTERVAL_S,
                 retry=STEADY_RETRY,
             ),

@@ -7,8 +7,6 @@ from typing import Final
 from node import limits
 from node.work.backoff import Backoff
 
-QUICK_RETRY: Final = Backoff(limits.FIRST_RECHECK_PAUSE_S, limits.LONGEST_RECHECK_PAUSE_S)
-"""For work whose obstacle usually goes within seconds."""
 STEADY_RETRY: Final = Backoff(limits.IPFS_CHECK_INTERVAL_S, limits.IPFS_CHECK_INTERVAL_S)
 """For cheap steps that all pins wait for."""
 QUEUE_MEMORY_PINS: Final = 8192

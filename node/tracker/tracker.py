@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing, suppress
 from pathlib import Path
@@ -39,8 +38,6 @@ from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.changes import Change, Changes
 from raft_over_libp2p.errors import DiskFull, ProposalRefused, StorageError
-
-logger = logging.getLogger(__name__)
 
 _RECOVERABLE: Final = (
     TrackerStatus.PIN_ERROR | TrackerStatus.UNPIN_ERROR | TrackerStatus.UNEXPECTEDLY_UNPINNED
@@ -116,7 +113,7 @@ class IPFSTracker:
         self._watch.on_stop += [self.scrub.note_stop, healer.note_stop]
         self._watch.on_stop += [verifier.forget_all, owned_pins.made.clear]
         self._opened = AsyncExitStack()
-        self._start = Worker("tracker-start", self._prepare, logger=logger, retry=STEADY_RETRY)
+        self._start = Worker("tracker-start", self._prepare, errors=(), retry=STEADY_RETRY)
         self._tasks_in_sync = (*self._watch.tasks, *scheduler.tasks, *verifier.tasks, *healer.tasks)
         self.tasks = (self._start, *comparisons.tasks, *self._tasks_in_sync, *self.scrub.tasks)
         """All tasks that :meth:`run` runs."""

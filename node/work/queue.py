@@ -12,7 +12,6 @@ Invariants:
 from __future__ import annotations
 
 import heapq
-import logging
 import math
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Hashable, Iterable
@@ -24,9 +23,11 @@ from weakref import WeakValueDictionary
 import trio
 
 from node.work.backoff import Backoff
-from node.work.task import BackgroundTask, Errors
+from node.work.task import EXPECTED_ERRORS, BackgroundTask, Errors
 
 K = TypeVar("K", bound=Hashable)
+
+QUICK_RETRY: Final = Backoff(0.25, 30.0)
 
 
 class LongJobs(NamedTuple):
@@ -81,10 +82,9 @@ class WorkQueue(BackgroundTask, Generic[K]):
         name: str,
         job: Callable[[list[K]], Awaitable[None]],
         *,
-        logger: logging.Logger,
-        errors: Errors = (),
+        errors: Errors = EXPECTED_ERRORS,
         max_keys: int,
-        retry: Backoff,
+        retry: Backoff = QUICK_RETRY,
         retries_all: bool = True,
         rest_factor: float = 0.0,
         batch_keys: int = 1,
@@ -96,7 +96,6 @@ class WorkQueue(BackgroundTask, Generic[K]):
         Args:
             name: see ``BackgroundTask``.
             job: does the work for some keys.
-            logger: see ``BackgroundTask``.
             errors: after one of these, all keys of the job are retried.
             max_keys: the most keys in the queue, and the most finished keys whose pauses are remembered.
             retry: the pauses of a key.
@@ -107,7 +106,7 @@ class WorkQueue(BackgroundTask, Generic[K]):
             long_jobs: the rule for jobs that take long.
 
         """
-        super().__init__(name, logger, errors)
+        super().__init__(name, job, errors)
         self._job = job
         self._max_keys = max_keys
         self._retry = retry

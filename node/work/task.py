@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import logging
 from abc import ABC, abstractmethod
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Final, TypeAlias
 
 import trio
+
+from node.errors import IPFSError
+from raft_over_libp2p.errors import RaftError
 
 FAILING_AFTER_S: Final = 120.0
 """A task is *failing* if the same work has failed for this time. An election or a restart takes less."""
@@ -16,6 +20,10 @@ FAILING_ATTEMPTS: Final = 3
 MAX_ERROR_CHARS: Final = 300
 
 Errors: TypeAlias = tuple[type[Exception], ...]
+EXPECTED_ERRORS: Final[Errors] = (RaftError, IPFSError)
+"""The failures of the cluster, the disk and the IPFS daemon, which a task survives by default.
+
+A task passes ``errors=()`` if it must handle them itself, because an aborted attempt would lose work."""
 
 
 class TaskFailed(Exception):
@@ -25,8 +33,8 @@ class TaskFailed(Exception):
 class BackgroundTask(ABC):
     """The name and the latest results of a task. Times are on trio's clock."""
 
-    def __init__(self, name: str, logger: logging.Logger, errors: Errors) -> None:
-        """Operators see ``name``. The task survives ``errors``, also in a group, and logs to ``logger``."""
+    def __init__(self, name: str, work: Callable[..., object], errors: Errors) -> None:
+        """Operators see ``name``. The task survives ``errors``, and logs as the module of ``work`` does."""
         self.name = name
         self.succeeded_at: float | None = None
         self.failed_at: float | None = None
@@ -36,7 +44,9 @@ class BackgroundTask(ABC):
         self.consecutive_failures = 0
         self.is_failing = False
         self._first_failed_at = 0.0
-        self._logger = logger
+        self._logger = logging.getLogger(
+            (work.func if isinstance(work, partial) else work).__module__
+        )
         self._errors: Errors = (TaskFailed, *errors)
 
     @property

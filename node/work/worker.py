@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import math
 from collections.abc import Awaitable, Callable
 from typing import Final
@@ -10,7 +9,7 @@ from typing import Final
 import trio
 
 from node.work.backoff import Backoff
-from node.work.task import BackgroundTask, Errors
+from node.work.task import EXPECTED_ERRORS, BackgroundTask, Errors
 
 _RETRY: Final = Backoff(1.0, 30.0)
 
@@ -27,8 +26,7 @@ class Worker(BackgroundTask):
         name: str,
         step: Callable[[], Awaitable[float | None]],
         *,
-        logger: logging.Logger,
-        errors: Errors = (),
+        errors: Errors = EXPECTED_ERRORS,
         interval_s: float = math.inf,
         delay_s: float = 0.0,
         rest_factor: float = 0.0,
@@ -42,7 +40,6 @@ class Worker(BackgroundTask):
         Args:
             name: see ``BackgroundTask``.
             step: does the work. If it returns seconds, they replace the next interval.
-            logger: see ``BackgroundTask``.
             errors: see ``BackgroundTask``.
             interval_s: the pause after a success.
             delay_s: the pause before the first step.
@@ -53,7 +50,7 @@ class Worker(BackgroundTask):
             at_once: the number of steps that run side by side, each with pauses of its own.
 
         """
-        super().__init__(name, logger, errors)
+        super().__init__(name, step, errors)
         self._step = step
         self._interval_s = interval_s
         self._delay_s = delay_s

@@ -13,7 +13,6 @@ the counts. Only such a list shows a pin that somebody has removed on a running 
 
 from __future__ import annotations
 
-import logging
 import math
 import time
 from collections.abc import Callable
@@ -46,8 +45,6 @@ from node.rpc.remote_method import Method
 from node.work.backoff import Backoff
 from node.work.worker import Worker
 from raft_over_libp2p.errors import NotReady, ProposalRefused, RaftError
-
-logger = logging.getLogger(__name__)
 
 PAUSE_FACTOR: Final = 20
 """The pause after a count is this many times its cost."""
@@ -99,13 +96,9 @@ class CopyCounter:
         self._waiting = trio.lowlevel.ParkingLot()
         """The tasks that wait for the next count with new lists."""
         self._seen_index = 0
+        # Longer pauses after a failure would let the counts go stale.
         self._worker = Worker(
-            "copy-count",
-            self._step,
-            logger=logger,
-            errors=(RaftError,),
-            interval_s=_POLL_S,
-            retry=Backoff(_POLL_S, _POLL_S),  # Longer pauses would let the counts go stale.
+            "copy-count", self._step, interval_s=_POLL_S, retry=Backoff(_POLL_S, _POLL_S)
         )
         self.tasks = (self._worker,)
 

@@ -5,7 +5,6 @@ Go and Python members put their current time into the status of a CID that is no
 
 from __future__ import annotations
 
-import logging
 import math
 import statistics
 import time
@@ -22,9 +21,7 @@ from node.rpc.asking import ask_all
 from node.tracker.interface import CLOCK_CID, TrackerStatus
 from node.work.worker import Worker
 from pinstate.pin import NANOSECONDS_PER_S
-from raft_over_libp2p.errors import ProposalRefused, RaftError
-
-logger = logging.getLogger(__name__)
+from raft_over_libp2p.errors import ProposalRefused
 
 _TOLERANCE_NS: Final = round(limits.CLOCK_TOLERANCE_S * NANOSECONDS_PER_S)
 
@@ -56,8 +53,6 @@ class Clocks:
             Worker(
                 "clock-check",
                 self._compare,
-                logger=logger,
-                errors=(RaftError,),
                 interval_s=limits.CLOCK_CHECK_S,
                 delay_s=limits.CLOCK_CHECK_S,
             ),

@@ -69,7 +69,7 @@ class Informer:
         """The last answer of the IPFS daemon, which may be down now."""
         self._due_at, self._next_subscriber = -math.inf, trio.Event()
         pause_s = limits.MIN_METRICS_INTERVAL_S
-        self.tasks = (Worker("informer", self._publish_when_due, logger=_log, interval_s=pause_s),)
+        self.tasks = (Worker("informer", self._publish_when_due, interval_s=pause_s),)
 
     async def _publish_when_due(self) -> None:
         """Publish after the interval, for a new subscriber, or when ``is_closed`` changes."""

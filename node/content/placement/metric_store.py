@@ -106,9 +106,7 @@ class MetricStore:
         """When this peer started, or when it ran again after a suspension."""
         self.ignored = 0
         """Received metrics that were ignored: malformed, or about another peer."""
-        self.tasks = (
-            Worker("metric-expiry", self._check, logger=_log, interval_s=config.check_interval_s),
-        )
+        self.tasks = (Worker("metric-expiry", self._check, interval_s=config.check_interval_s),)
 
     def names(self) -> list[str]:
         """Return the names of the metrics that members publish."""

@@ -70,7 +70,7 @@ class PeerRestore:
     async def run(self) -> None:
         """Restore this peer, and return."""
         retry = Backoff(_POLL_S, _POLL_S)
-        worker = Worker("peer-restore", self._restore, logger=logger, retry=retry)
+        worker = Worker("peer-restore", self._restore, retry=retry)
         self.tasks, self.is_running = (worker,), True
         self._stalls_at = trio.current_time() + STALL_S
         try:

@@ -8,7 +8,6 @@ again if it missed changes, or if there were more moves than it can watch.
 
 from __future__ import annotations
 
-import logging
 import math
 from contextlib import suppress
 from dataclasses import dataclass
@@ -35,8 +34,6 @@ from pinstate.pin import Pin
 from pinstate.pin_protobuf import decode_pin
 from raft_over_libp2p.errors import ProposalRefused, RaftError
 
-logger = logging.getLogger(__name__)
-
 MAX_WATCHED_MOVES: Final = 20_000
 """Unfinished moves that a member keeps in memory, at about 400 bytes each."""
 _ERRORS: Final = (RaftError, ValueError)
@@ -56,21 +53,18 @@ class UnfinishedMoves:
         self._watched = WorkQueue(
             "moves",
             self._finish_watched,
-            logger=logger,
             errors=_ERRORS,
             max_keys=MAX_WATCHED_MOVES,
-            retry=Backoff(limits.FIRST_RECHECK_PAUSE_S, limits.LONGEST_RECHECK_PAUSE_S),
             batch_keys=limits.BACKGROUND_BATCH_PINS,
         )
         poll_s = min(self._interval_s, limits.LIVE_MEMBERS_CHECK_S)
         search = Worker(
             "move-search",
             self._search_if_due,
-            logger=logger,
             errors=_ERRORS,
             interval_s=poll_s,
             delay_s=poll_s,
-            retry=Backoff(self._interval_s, self._interval_s),
+            retry=Backoff(poll_s, self._interval_s),
         )
         self.tasks = self._watched, search
         self._searched_at = -math.inf

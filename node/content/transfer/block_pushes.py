@@ -48,7 +48,6 @@ from node.work.queue import LongJobs, WorkQueue
 from node.work.task import TaskFailed
 from node.work.worker import Worker
 from pinstate.cid import cid_text
-from raft_over_libp2p.errors import RaftError
 
 logger = logging.getLogger(__name__)
 
@@ -119,8 +118,6 @@ class BlockPushes:
         self._pushes = WorkQueue(
             "block-pushes",
             self._push,
-            logger=logger,
-            errors=(RaftError,),
             max_keys=_MAX_PUSHES * _MAX_LOOKS,  # The failing pushes to one holder must not fill it.
             retry=_RETRY,
             rest_factor=3,
@@ -130,20 +127,13 @@ class BlockPushes:
         self._looks = WorkQueue(
             "push-checks",
             self._look,
-            logger=logger,
-            errors=(RaftError,),
             max_keys=_MAX_LOOKS,
             retry=_RETRY,
             rest_factor=3,
             at_once=_MAX_LOOKS,
         )
         schedule = Worker(
-            "push-schedule",
-            self._queue_looks,
-            logger=logger,
-            errors=(RaftError,),
-            interval_s=_GO_LOOK_S,
-            delay_s=_GO_LOOK_S,
+            "push-schedule", self._queue_looks, interval_s=_GO_LOOK_S, delay_s=_GO_LOOK_S
         )
         has_blocks = self._ipfs.is_configured and not self._ipfs.is_store
         self.tasks = (schedule, self._looks, self._pushes) if has_blocks else ()

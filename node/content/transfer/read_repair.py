@@ -9,7 +9,6 @@ Invariants:
 
 from __future__ import annotations
 
-import logging
 from typing import Final
 
 import trio
@@ -23,8 +22,6 @@ from node.work.backoff import Backoff
 from node.work.queue import WorkQueue
 from node.work.task import TaskFailed
 from pinstate.cid import cid_text
-
-logger = logging.getLogger(__name__)
 
 _MAX_COPIES: Final = 256
 """At most this many reported copies are tracked. Further damage is left to a later read or the scrub."""
@@ -40,7 +37,6 @@ class ReadRepair:
         self._queue = WorkQueue(
             "read-repair",
             self._verify,
-            logger=logger,
             errors=CALL_FAILED,
             max_keys=_MAX_COPIES,
             retry=Backoff(2.0, 30.0),

@@ -44,14 +44,7 @@ def ipfs_connections(consensus: Consensus, directory: Directory, ipfs: IPFSDaemo
             await _connect_all(ipfs, daemons)
             due_at = trio.current_time() + pause_s
 
-    return Worker(
-        "ipfs-connections",
-        step,
-        logger=logger,
-        errors=(IPFSError,),
-        interval_s=_PAUSES.first_s,
-        delay_s=_PAUSES.first_s,
-    )
+    return Worker("ipfs-connections", step, interval_s=_PAUSES.first_s, delay_s=_PAUSES.first_s)
 
 
 async def _connect_all(ipfs: IPFSDaemon, daemons: Mapping[str, Sequence[str]]) -> None:

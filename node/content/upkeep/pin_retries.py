@@ -7,15 +7,11 @@ from typing import Final
 
 import trio
 
-from node import limits
 from node.consensus import Consensus
 from node.consensus.interface import pinset_of
-from node.errors import IPFSError
 from node.tracker.interface import PinTracker
-from node.work.backoff import Backoff
 from node.work.worker import Worker
 from pinstate.cid import cid_text
-from raft_over_libp2p.errors import RaftError
 
 logger = logging.getLogger(__name__)
 
@@ -37,11 +33,4 @@ def pin_retries(consensus: Consensus, tracker: PinTracker, interval_s: float) ->
         took_s = min(trio.current_time() - started, len(pinset_of(consensus)) * _LISTED_PIN_S)
         return max(interval_s, RETRY_PAUSE_FACTOR * took_s)
 
-    return Worker(
-        "pin-retries",
-        retry_all,
-        logger=logger,
-        errors=(IPFSError, RaftError),
-        delay_s=interval_s,
-        retry=Backoff(limits.BACKGROUND_RETRY_S, min(interval_s, limits.BACKGROUND_RETRY_S)),
-    )
+    return Worker("pin-retries", retry_all, delay_s=interval_s)

@@ -9,7 +9,6 @@ Invariants:
 
 from __future__ import annotations
 
-import logging
 import math
 from collections import OrderedDict
 from collections.abc import Callable
@@ -39,8 +38,6 @@ from node.work.task import TaskFailed
 from node.work.worker import Worker
 from pinstate.pin import NANOSECONDS_PER_S
 from raft_over_libp2p.errors import RaftError, StorageError
-
-logger = logging.getLogger(__name__)
 
 _AT_ONCE: Final = 4
 _MAX_COPIES: Final = 16_384
@@ -103,13 +100,7 @@ class Healer:
         """The copies for which the latest replacement of altered blocks has failed."""
         self._copies: OrderedDict[bytes, _Copy] = OrderedDict()
         self._reviewed_cid = b""
-        queue = partial(
-            WorkQueue[bytes],
-            logger=logger,
-            errors=(IPFSError, RaftError),
-            max_keys=_MAX_COPIES,
-            retry=_RETRY,
-        )
+        queue = partial(WorkQueue[bytes], max_keys=_MAX_COPIES, retry=_RETRY)
         self._queue = queue(
             "healing", self._attempt, retries_all=False, rest_factor=_REST_FACTOR, at_once=_AT_ONCE
         )
@@ -118,14 +109,12 @@ class Healer:
         self._replacer = Worker(
             "altered-blocks",
             self._replace_altered,
-            logger=logger,
+            errors=(),
             interval_s=_LONG_RUN_S,
             queue_length=self._with_altered.__len__,
             has_failed_work=lambda: any(cid in self._copies for cid in self._unreplaced),
         )
-        review = Worker(
-            "damage-review", self._review_and_save, logger=logger, errors=(StorageError,)
-        )
+        review = Worker("damage-review", self._review_and_save)
         self.tasks = (review, self._suspects, self._failed_pins, self._queue, self._replacer)
         """They need a pinset that is in sync."""
         self._verifier.on_result = self._note_result

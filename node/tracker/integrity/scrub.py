@@ -119,9 +119,7 @@ class Scrub:
         self._checker = trio.lowlevel.ParkingLot()
         self._nursery: trio.Nursery
         """Runs the batches during :meth:`run`."""
-        worker = partial(
-            Worker, logger=logger, errors=(StorageError,), retry=Backoff(_PAUSE_S, TICK_S)
-        )
+        worker = partial(Worker, retry=Backoff(_PAUSE_S, TICK_S))
         self._searcher = worker("scrub-suspects", self._follow_stored, interval_s=TICK_S)
         checks = worker(
             "scrub", self._check_next, interval_s=0, has_failed_work=self._has_unchecked

@@ -10,7 +10,6 @@ Invariants:
 
 from __future__ import annotations
 
-import logging
 import math
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
@@ -24,15 +23,12 @@ import trio
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon, short_question
 from node.ipfs.integrity import Fault
-from node.tracker.limits import QUICK_RETRY
 from node.tracker.ownership.damage_marks import Damage
 from node.tracker.share import Share
 from node.tracker.verification import DAMAGED, NO_PIN, Finding, Verification
 from node.work.queue import LongJobs, WorkQueue
 from pinstate.pin import PinMode
 from raft_over_libp2p.errors import StorageError
-
-logger = logging.getLogger(__name__)
 
 _SMALL_AT_ONCE: Final = 8
 _LARGE_AT_ONCE: Final = 4
@@ -92,7 +88,7 @@ class Verifier:
         self._share = share
         self._damage = damage
         self._jobs: dict[bytes, _Job] = {}
-        queue = partial(WorkQueue[bytes], logger=logger, max_keys=_MAX_JOBS, retry=QUICK_RETRY)
+        queue = partial(WorkQueue[bytes], errors=(), max_keys=_MAX_JOBS)
         self._groups = queue(
             "verify-batches", self._run_group, batch_keys=_GROUP_PINS, at_once=_SMALL_AT_ONCE
         )

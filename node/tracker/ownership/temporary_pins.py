@@ -30,7 +30,7 @@ from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.blocks import codec_and_multihash
 from node.ipfs.daemon import IPFSDaemon
 from node.pinset.holders import is_holder
-from node.tracker.limits import BATCH_S, QUICK_RETRY, USUAL_BATCH_S
+from node.tracker.limits import BATCH_S, USUAL_BATCH_S
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.work.batch_size import BatchSize
 from node.work.queue import WorkQueue
@@ -120,13 +120,7 @@ class TemporaryPins:
         self._questions, self._pins = _Calls(PATIENCE_S), _Calls(PIN_PATIENCE_S)
         self._size = BatchSize(_PINNED_TOGETHER, USUAL_BATCH_S)
         self._has_dropped = False
-        queue = partial(
-            WorkQueue[bytes],
-            logger=logger,
-            errors=(IPFSError, RaftError),
-            max_keys=MAX_WAITING_PINS,
-            retry=QUICK_RETRY,
-        )
+        queue = partial(WorkQueue[bytes], max_keys=MAX_WAITING_PINS)
         self._new = queue("temporary-pin-checks", self._ask, batch_keys=_ASKED_TOGETHER)
         self._present = queue("temporary-pin-batches", self._pin_small, batch_keys=self._size.pins)
         """The jobs whose root block the daemon has. They gather while a shared call runs."""

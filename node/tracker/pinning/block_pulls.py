@@ -9,7 +9,6 @@ Invariants:
 
 from __future__ import annotations
 
-import logging
 import math
 from collections.abc import Callable
 from contextlib import aclosing
@@ -22,14 +21,10 @@ import trio
 from node import limits
 from node.blocks.dag_repair import BlockList, DagRepair
 from node.blocks.sources import BlockSearch, BlockSources
-from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
 from node.tracker.share import Share
 from node.work.backoff import Backoff
 from node.work.queue import LongJobs, WorkQueue
-from raft_over_libp2p.errors import RaftError
-
-logger = logging.getLogger(__name__)
 
 _MAX_PULLS: Final = 4096
 _CUT_OFF_S: Final = 10.0
@@ -51,8 +46,6 @@ class BlockPulls:
         self._queue = WorkQueue(
             "block-pulls",
             self._pull,
-            logger=logger,
-            errors=(IPFSError, RaftError),
             max_keys=_MAX_PULLS,
             retry=Backoff(2.0, 60.0),
             retries_all=False,  # On a full disk, each retry would download blocks in vain.

@@ -96,7 +96,7 @@ class DaemonComparisons:
         self._requests = trio.lowlevel.ParkingLot()
         no_pause = Backoff(0, 0)  # The callers wait, and decide when to retry.
         self.tasks = (
-            Worker("ipfs-comparison", self._run_next, logger=logger, interval_s=0, retry=no_pause),
+            Worker("ipfs-comparison", self._run_next, errors=(), interval_s=0, retry=no_pause),
         )
 
     @property

@@ -11,7 +11,6 @@ Invariants:
 
 from __future__ import annotations
 
-import logging
 from collections import Counter, OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
 from heapq import nsmallest
@@ -31,8 +30,6 @@ from node.tracker.scratch import Scratch
 from node.work.worker import Worker
 from pinstate.pin_protobuf import decode_pin, encode_pin
 from raft_over_libp2p.errors import StorageError
-
-logger = logging.getLogger(__name__)
 
 _SCHEMA: Final = """
     CREATE TABLE parked (
@@ -230,7 +227,7 @@ class OperationQueue:
     def worker(self, name: str, step: Callable[[], Awaitable[None]], at_once: int = 1) -> Worker:
         """Return a task that repeats ``step``, which waits for operations. Their statuses show errors."""
         return Worker(
-            name, step, logger=logger, interval_s=0, queue_length=self.__len__, at_once=at_once
+            name, step, errors=(), interval_s=0, queue_length=self.__len__, at_once=at_once
         )
 
     def pause(self) -> None:

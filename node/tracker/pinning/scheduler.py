@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -15,7 +14,7 @@ from node.config.settings import TrackerConfig
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon, NoProviderError
 from node.tracker.interface import TrackerStatus
-from node.tracker.limits import PAGE_PINS, QUICK_RETRY
+from node.tracker.limits import PAGE_PINS
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.ownership.pinset_histories import mode_of
 from node.tracker.pinning.block_pulls import BlockPulls
@@ -26,12 +25,10 @@ from node.tracker.pinning.single_pin import fetch_and_pin
 from node.tracker.pinning.unpin_batches import UnpinBatches
 from node.tracker.pinning.unpin_evidence import UnpinEvidence
 from node.tracker.share import Share
-from node.work.queue import WorkQueue
+from node.work.queue import QUICK_RETRY, WorkQueue
 from node.work.worker import Worker
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 from raft_over_libp2p.errors import RaftError
-
-logger = logging.getLogger(__name__)
 
 _MAX_STALLED_PINS: Final = 65_536
 """A further stalled pin gets its error only in its next attempt."""
@@ -80,9 +77,8 @@ class Scheduler:
         self._stalled = WorkQueue(
             "pin-timeouts",
             self._time_out,
-            logger=logger,
+            errors=(),
             max_keys=_MAX_STALLED_PINS,
-            retry=QUICK_RETRY,
             batch_keys=PAGE_PINS,
         )
         """Pins that fetched nothing. They fail after ``pin_timeout``, also while they wait for a worker."""

@@ -11,7 +11,6 @@ gathered after that, and end with the operation. So two peers never release in r
 
 from __future__ import annotations
 
-import logging
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
@@ -27,8 +26,6 @@ from node.tracker.pinning.operation_queue import OperationQueue, Operations
 from node.work.queue import WorkQueue
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import RaftError
-
-logger = logging.getLogger(__name__)
 
 
 class Witnesses(Protocol):
@@ -51,16 +48,9 @@ class _Waiting(WorkQueue[bytes]):
         check: Callable[[_Waiting, list[bytes]], Awaitable[None]],
         batch_pins: int,
     ) -> None:
-        super().__init__(
-            name,
-            partial(check, self),
-            logger=logger,
-            errors=(RaftError,),
-            # A removed key keeps its place until its job ends.
-            max_keys=tracker_limits.QUEUE_MEMORY_PINS + batch_pins,
-            retry=tracker_limits.QUICK_RETRY,
-            batch_keys=batch_pins,
-        )
+        # A removed key keeps its place until its job ends.
+        max_keys = tracker_limits.QUEUE_MEMORY_PINS + batch_pins
+        super().__init__(name, partial(check, self), max_keys=max_keys, batch_keys=batch_pins)
         self.in_memory: dict[bytes, Operation] = {}
         self._overflow = OperationQueue(operations, name)
 

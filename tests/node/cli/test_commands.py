@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import logging
 import re
 import resource
 import socket
@@ -13,6 +12,7 @@ import time
 from pathlib import Path
 
 import pytest
+import trio
 
 from node.client.addresses import base_url
 from node.config import ServiceJSON
@@ -506,7 +506,7 @@ def test_verbose_status_lists_the_background_tasks(
     run: Run, consensus: FakeConsensus, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     overview = fake_overview(consensus, FakeDirectory(), FakeTracker())
-    overview.member_tasks = lambda: [Worker("scrub", None, logger=logging.getLogger(__name__))]
+    overview.member_tasks = lambda: [Worker("scrub", trio.sleep_forever)]
     monkeypatch.setattr("tests.node.fakes.fake_overview", lambda *_: overview)
     with serving(consensus, tmp_path) as url:
         ran = run("--host", url, "status", "--verbose")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import logging
 from dataclasses import replace
 from pathlib import Path
 
@@ -41,7 +40,7 @@ async def three_tasks() -> list[Worker]:
     async def fail() -> None:
         raise TaskFailed(ERROR)
 
-    options = {"logger": logging.getLogger(__name__), "retry": Backoff(60, 60)}
+    options = {"retry": Backoff(60, 60)}
     tasks = [
         Worker("good", trio.lowlevel.checkpoint, **options),
         Worker("late", fail, delay_s=100, **options),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import math
 from collections import defaultdict
 from itertools import pairwise
@@ -17,7 +16,7 @@ from node.work.task import FAILING_AFTER_S, TaskFailed
 
 
 def started(nursery: trio.Nursery, job, keys=(), **options) -> WorkQueue:
-    defaults = {"logger": logging.getLogger(__name__), "max_keys": 100, "retry": Backoff(2, 60)}
+    defaults = {"max_keys": 100, "retry": Backoff(2, 60)}
     queue = WorkQueue("test", job, **defaults | options)
     nursery.start_soon(queue.run)
     for key in keys:
@@ -208,9 +207,7 @@ async def test_successes_of_other_keys_do_not_hide_a_failing_key(autojump_clock)
             raise TaskFailed("broken")
         queue.retry(*keys)
 
-    queue = WorkQueue(
-        "test", job, logger=logging.getLogger(__name__), max_keys=2, retry=Backoff(1, 5)
-    )
+    queue = WorkQueue("test", job, max_keys=2, retry=Backoff(1, 5))
     queue.add("good")
     queue.add("bad")
     async with trio.open_nursery() as nursery:

@@ -20,7 +20,6 @@ def failing(request):
                 raise error
 
         options = {
-            "logger": logging.getLogger(__name__),
             "errors": (OSError,),
             "retry": Backoff(1, 30),
         }

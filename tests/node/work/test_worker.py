@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import logging
-
 import pytest
 import trio
 
@@ -21,7 +19,7 @@ def worker_of(times: list[float], results: list, **options) -> Worker:
             raise TaskFailed
         return result
 
-    return Worker("test", step, logger=logging.getLogger(__name__), **options)
+    return Worker("test", step, **options)
 
 
 @pytest.mark.parametrize(
