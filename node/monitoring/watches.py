@@ -18,7 +18,7 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Final, Self
 from weakref import WeakSet
 
@@ -41,7 +41,6 @@ from node.content.status.cluster_status import ClusterStatus
 from node.monitoring.events import NAME_WAIT_S
 from node.rpc.asking import all_or_raise, ask_all
 from node.rpc.errors import CALL_FAILED
-from node.rpc.iteration import closing
 from node.tracker.interface import TrackerStatus
 from node.work.backoff import Backoff
 from node.work.queue import WorkQueue
@@ -304,10 +303,12 @@ class Watches:
         if self._changes is None:
             return math.inf
         with trio.CancelScope() as self._searching:
-            infos = self._pins.status_all(_UNFINISHED, most=MAX_FOLLOWED_PINS)
-            async with closing(infos):
-                async for info in infos:
-                    if info.cid not in self._followed and not self._follow(info.cid):
+            async with aclosing(
+                self._pins.status_all(_UNFINISHED, most=MAX_FOLLOWED_PINS)
+            ) as pages:
+                async for _, page in pages:
+                    new = (info.cid for info in page.reported if info.cid not in self._followed)
+                    if not all(map(self._follow, new)):
                         break
         return SURVEY_EVERY_S
 

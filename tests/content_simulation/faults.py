@@ -85,7 +85,7 @@ FAULTS = (
     # Make before break.
     _fault(
         "allocated counts as stored",
-        "content.members.holders:Holders._reporting",
+        "content.members.holders:Holders.reporting",
         "self._is_copy(info, allocated[info.cid])",
         "True",
         *_LOST,

@@ -25,7 +25,13 @@ from node.content.placement.replaced_pins import marked
 from node.content.replication.progress import Progress
 from node.content.status.pinning_service_status import Outcomes
 from node.content.status.status_table import StatusTable
-from node.content.status.survey_result import GlobalPinInfo, PinSurvey, Survey, Surveyed
+from node.content.status.survey_result import (
+    GlobalPinInfo,
+    PinSurvey,
+    Survey,
+    Surveyed,
+    survey_pages,
+)
 from node.errors import IPFSError
 from node.http.backend import Backend
 from node.http.pinning_service import build_pinning_service
@@ -408,7 +414,7 @@ class FakeClusterPins:
     def status_all(
         self, wanted: TrackerStatus | None = None, *, is_local: bool = False
     ) -> PinSurvey:
-        return PinSurvey(lambda: self._survey(wanted, is_local=is_local))
+        return survey_pages(lambda: self._survey(wanted, is_local=is_local))
 
     async def _survey(self, wanted: TrackerStatus | None, *, is_local: bool = False) -> Survey:
         peers = [self.consensus.peer_id] if is_local else self.consensus.peers()

@@ -16,13 +16,14 @@ from node.consensus.services import consensus_methods
 from node.content.members.go_services import ContentServices
 from node.content.members.survey_service import unusual_stream
 from node.content.parts import ContentParts
-from node.content.status.survey_result import status_without_asking
+from node.content.status.survey_result import GlobalPinInfo, PinSurvey, status_without_asking
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
 from node.tracker.interface import USUAL, PinInfo, TrackerStatus
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import NANOSECONDS_PER_S, Pin
+from pinstate.pin_protobuf import decode_pin
 from tests.node.cluster_fakes import Member
 from tests.node.world import PEERS, World, a_world
 
@@ -182,3 +183,13 @@ async def surveying(
             )
         yield cluster
         nursery.cancel_scope.cancel()
+
+
+async def infos_of(found: PinSurvey) -> list[GlobalPinInfo]:
+    """Return an object for each result, also for the pins that no member reported."""
+    infos = []
+    async for survey, page in found:
+        pins = [decode_pin(value, cid) for cid, value in page.plain]
+        infos += page.reported
+        infos += [GlobalPinInfo(p.cid, p, peers) for p in pins if (peers := survey.peers_of(p))]
+    return infos

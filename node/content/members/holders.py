@@ -89,7 +89,7 @@ class Holders:
 
         """
         inquiry = Inquiry()
-        reported = await self._reporting(pins, inquiry, staying)
+        reported = await self.reporting(pins, inquiry, staying)
         whole: dict[bytes, set[bytes]] = {pin.cid: set() for pin in pins}
         ready = [pin.cid for pin in pins if len(reported[pin.cid]) >= needed_copies(pin)]
 
@@ -100,23 +100,22 @@ class Holders:
                     whole[cid].add(peer.multihash)
 
         await ask_all(self._consensus.peers(), verify)
-        found = await self._reporting(pins, inquiry, whole)
+        found = await self.reporting(pins, inquiry, whole)
         sharing = [PeerID(peer) for peer, ipfs in inquiry.ipfs_ids.items() if ipfs == apart_from]
         shared = [pin.cid for pin in pins if any(is_holder(peer, pin) for peer in sharing)]
         return _distinct(pins, found, inquiry) | dict.fromkeys(shared, frozenset())
 
     async def reporting(
-        self, pins: Sequence[Pin], inquiry: Inquiry
+        self,
+        pins: Sequence[Pin],
+        inquiry: Inquiry,
+        among: Mapping[bytes, Collection[bytes]] | None = None,
     ) -> dict[bytes, frozenset[bytes]]:
         """Return, by CID, the multihashes of the allocated members that report each pin as stored.
 
-        A member counts only if it knows this version of the pin, or the current one.
+        A member counts only if it knows this version of the pin, or the current one. ``among`` names
+        the only members to ask, by CID.
         """
-        return await self._reporting(pins, inquiry, None)
-
-    async def _reporting(
-        self, pins: Sequence[Pin], inquiry: Inquiry, among: Mapping[bytes, Collection[bytes]] | None
-    ) -> dict[bytes, frozenset[bytes]]:
         found: dict[bytes, set[bytes]] = {pin.cid: set() for pin in pins}
 
         async def ask(peer: PeerID) -> None:

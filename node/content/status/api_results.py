@@ -50,7 +50,7 @@ class Templates(Generic[_T]):
 async def pin_statuses(found: PinSurvey) -> AsyncGenerator[list[PinStatus]]:
     """Yield :func:`pin_status_of` all results, in lists that may be empty."""
     templates = None
-    async with aclosing(found.pages()) as pages:
+    async with aclosing(found) as pages:
         async for survey, page in pages:
             templates = templates or Templates(survey, lambda _pin, peers: _peer_statuses(peers))
             statuses = list(map(pin_status_of, page.reported))

@@ -23,7 +23,12 @@ from node.content.placement.copy_rules import (
 )
 from node.content.placement.orphaned_pins import Orphans
 from node.content.status.shards import needed_parts
-from node.content.status.survey_result import GlobalPinInfo, PinSurvey, status_without_asking
+from node.content.status.survey_result import (
+    GlobalPinInfo,
+    PinSurvey,
+    status_without_asking,
+    survey_pages,
+)
 from node.content.status.surveyor import Surveyor
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
@@ -100,11 +105,11 @@ class ClusterStatus:
 
         ``Surveyor.statuses`` describes the arguments.
         """
-        return PinSurvey(partial(self._surveyor.statuses, wanted, is_local=is_local, most=most))
+        return survey_pages(partial(self._surveyor.statuses, wanted, is_local=is_local, most=most))
 
     def recover_all(self, *, is_local: bool = False) -> PinSurvey:
         """Have all members retry failed operations, and iterate over the new status of these pins."""
-        return PinSurvey(partial(self._surveyor.recover, is_local=is_local))
+        return survey_pages(partial(self._surveyor.recover, is_local=is_local))
 
     async def _ask_holders(
         self,

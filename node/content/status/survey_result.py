@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import (
     AsyncGenerator,
-    AsyncIterator,
     Awaitable,
     Callable,
     Iterator,
@@ -19,7 +18,7 @@ from collections.abc import (
 from contextlib import aclosing
 from dataclasses import dataclass
 from itertools import chain, islice
-from typing import Final, NamedTuple, Self
+from typing import Final, NamedTuple, TypeAlias
 
 import trio
 
@@ -209,46 +208,17 @@ def _page(infos: Sequence[GlobalPinInfo], plain: Sequence[tuple[bytes, bytes]] =
     return StatusPage([info for info in infos if info.peers], plain)
 
 
-class PinSurvey:
-    """An async iterator over the status of all pins on all members, in no fixed order.
-
-    The members are asked at the same time when the iteration begins. It may be left early.
-    """
-
-    def __init__(self, ask: Callable[[], Awaitable[Survey]]) -> None:
-        self._ask = ask
-        self._survey: Survey | None = None
-        self._pages: AsyncIterator[StatusPage]
-        self._found: Iterator[GlobalPinInfo] = iter(())
-
-    async def pages(self) -> AsyncGenerator[tuple[Survey, StatusPage]]:
-        """Yield the same results as the iteration, without objects for the pins that nobody reported."""
-        survey = await self._ask()
-        async with aclosing(survey.table):
-            async for page in reading(survey.state, survey.pages()):
-                yield survey, page
-                await trio.lowlevel.checkpoint()
-
-    def __aiter__(self) -> Self:
-        return self
-
-    async def __anext__(self) -> GlobalPinInfo:
-        while (info := next(self._found, None)) is None:
-            if self._survey is None:
-                self._survey = await self._ask()
-                self._pages = reading(self._survey.state, self._survey.pages())
-            else:
-                await trio.lowlevel.checkpoint()
-            self._found = _one_by_one(self._survey, await anext(self._pages))
-        return info
+PinSurvey: TypeAlias = AsyncGenerator[tuple[Survey, StatusPage]]
+"""The status of all pins on all members, in no fixed order."""
 
 
-def _one_by_one(survey: Survey, page: StatusPage) -> Iterator[GlobalPinInfo]:
-    yield from page.reported
-    for cid, value in page.plain:
-        pin = decode_pin(value, cid)
-        if peers := survey.peers_of(pin):
-            yield GlobalPinInfo(cid, pin, peers)
+async def survey_pages(ask: Callable[[], Awaitable[Survey]]) -> PinSurvey:
+    """Ask the members when the iteration begins, and yield their answers in pages."""
+    survey = await ask()
+    async with aclosing(survey.table):
+        async for page in reading(survey.state, survey.pages()):
+            yield survey, page
+            await trio.lowlevel.checkpoint()
 
 
 def status_without_asking(peer: PeerID, pin: Pin) -> TrackerStatus | None:

@@ -87,7 +87,7 @@ def status_lines(found: PinSurvey) -> AsyncGenerator[bytes]:
 
 async def _lines(found: PinSurvey) -> AsyncGenerator[bytes]:
     templates = None
-    async with aclosing(found.pages()) as pages:
+    async with aclosing(found) as pages:
         async for survey, page in pages:
             templates = templates or Templates(survey, _template)
             size = max(1, _CHUNK_STATUSES // max(1, len(survey.members)))

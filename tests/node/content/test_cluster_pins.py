@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import sqlite3
+from contextlib import aclosing
+
 import pytest
 
 from node.content.cluster_pins import NotPinned, PinConflict
@@ -20,6 +23,7 @@ from raft_over_libp2p.errors import NoLeader
 from tests.node.cluster_fakes import OTHER, OWN, THIRD, Member, Tracker
 from tests.node.fake_content import FakeContent
 from tests.node.memory_streams import MemorySwarm
+from tests.node.survey_rig import infos_of
 
 CID = raw_sha256_cid(b"content")
 NEW_CID = raw_sha256_cid(b"new content")
@@ -207,7 +211,7 @@ async def test_statuses_of_all_members_are_merged_by_cid(autojump_clock) -> None
         theirs.report(TrackerStatus.PINNED, *cids)
         member.client.answer(theirs)
 
-    found = {info.cid: info async for info in member.content().status.status_all()}
+    found = {info.cid: info for info in await infos_of(member.content().status.status_all())}
 
     assert set(cids) == set(found)
     expected = {
@@ -224,7 +228,7 @@ async def test_wanted_statuses_are_passed_on_to_the_members() -> None:
     member = _member(EVERYWHERE)
     member.tracker.report(TrackerStatus.PINNED, CID)
 
-    found = [info async for info in member.content().status.status_all(TrackerStatus.PIN_ERROR)]
+    found = await infos_of(member.content().status.status_all(TrackerStatus.PIN_ERROR))
 
     assert not found
     assert {(OTHER, "PinTracker.StatusAll", b"\x04"), (THIRD, "PinTracker.StatusAll", b"\x04")} == {
@@ -236,9 +240,7 @@ async def test_pins_of_a_member_that_does_not_answer_are_among_the_errors(autoju
     member = _member(_pin(1, OTHER_ID), _pin(1, THIRD_ID, cid=NEW_CID))
     member.client.replies[OTHER, "PinTracker.StatusAll"] = [CallOutcomeUnknown("stream reset")]
 
-    [found] = [
-        info async for info in member.content().status.status_all(TrackerStatus.CLUSTER_ERROR)
-    ]
+    [found] = await infos_of(member.content().status.status_all(TrackerStatus.CLUSTER_ERROR))
 
     assert CID == found.cid
     assert "stream reset" == found.peers[OTHER].error
@@ -249,7 +251,7 @@ async def test_status_is_remote_at_a_silent_member_that_does_not_hold_the_pin() 
     member.tracker.report(TrackerStatus.PINNED, CID)
     member.client.replies[OTHER, "PinTracker.StatusAll"] = [CallOutcomeUnknown("stream reset")]
 
-    [found] = [info async for info in member.content().status.status_all()]
+    [found] = await infos_of(member.content().status.status_all())
 
     assert TrackerStatus.REMOTE is found.peers[OTHER].status
     assert not found.peers[OTHER].error
@@ -265,7 +267,8 @@ async def test_replies_before_a_broken_stream_are_kept(autojump_clock) -> None:
     ]
 
     found = {
-        info.cid: info.peers[OTHER].status async for info in member.content().status.status_all()
+        info.cid: info.peers[OTHER].status
+        for info in await infos_of(member.content().status.status_all())
     }
 
     assert {CID: TrackerStatus.PINNED, NEW_CID: TrackerStatus.CLUSTER_ERROR} == found
@@ -278,7 +281,7 @@ async def test_member_with_endless_replies_is_cut_off(autojump_clock, monkeypatc
     theirs.report(TrackerStatus.UNPINNING, *(raw_sha256_cid(bytes([n])) for n in range(50)))
     member.client.answer(theirs)
 
-    found = [info async for info in member.content().status.status_all()]
+    found = await infos_of(member.content().status.status_all())
 
     assert 11 == len(found)
     [held] = [info for info in found if info.cid == CID]
@@ -289,7 +292,7 @@ async def test_frozen_member_delays_the_statuses_for_a_limited_time(autojump_clo
     member = _member(_pin(1, OTHER_ID))
     member.client.replies[OTHER, "PinTracker.StatusAll"] = [None]
 
-    [found] = [info async for info in member.content().status.status_all()]
+    [found] = await infos_of(member.content().status.status_all())
 
     assert "did not answer within" in found.peers[OTHER].error
 
@@ -298,26 +301,29 @@ async def test_own_ipfs_daemon_that_is_down_is_reported_like_a_member(autojump_c
     member = _member(_pin(1, OWN_ID))
     member.tracker.error = IPFSUnavailable("connection refused")
 
-    [found] = [info async for info in member.content().status.status_all(is_local=True)]
+    [found] = await infos_of(member.content().status.status_all(is_local=True))
 
     assert "connection refused" == found.peers[OWN].error
     assert not member.client.calls
 
 
-async def test_survey_may_be_left_early() -> None:
+async def test_survey_that_is_left_early_frees_its_table() -> None:
     member = _member(EVERYWHERE, EVERYWHERE.replace(cid=NEW_CID))
     member.tracker.report(TrackerStatus.PINNED, CID, NEW_CID)
 
-    async for info in member.content().status.status_all(is_local=True):
-        assert info.cid in {CID, NEW_CID}
-        break  # A forgotten async generator would warn, which fails the test.
+    async with aclosing(member.content().status.status_all(is_local=True)) as pages:
+        survey, _ = await anext(pages)
+        assert survey.table.get(CID)
+
+    with pytest.raises(sqlite3.ProgrammingError, match="closed"):
+        survey.table.get(CID)
 
 
 async def test_recovering_all_pins_asks_all_members() -> None:
     member = _member(EVERYWHERE)
     member.tracker.report(TrackerStatus.PIN_ERROR, CID)
 
-    [found] = [info async for info in member.content().status.recover_all()]
+    [found] = await infos_of(member.content().status.recover_all())
 
     assert [OWN] == list(found.peers)
     assert {"Cluster.RecoverAllLocal"} == {method for _, method, _ in member.client.calls}
@@ -340,8 +346,8 @@ async def test_members_answer_all_questions_over_rpc(autojump_clock, nursery) ->
     pins = member.content().status
 
     found = [await pins.status(CID), await pins.recover(CID)]
-    found += [info async for info in pins.status_all(TrackerStatus.PIN_ERROR)]
-    found += [info async for info in pins.recover_all()]
+    found += await infos_of(pins.status_all(TrackerStatus.PIN_ERROR))
+    found += await infos_of(pins.recover_all())
 
     assert [TrackerStatus.PIN_ERROR] * 4 == [info.peers[OTHER].status for info in found]
     assert [TrackerStatus.PIN_ERROR] == content.wanted

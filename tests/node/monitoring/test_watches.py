@@ -21,7 +21,7 @@ from node.api.events import (
     event_from_json,
     event_to_json,
 )
-from node.content.status.survey_result import GlobalPinInfo
+from node.content.status.survey_result import GlobalPinInfo, PinSurvey, StatusPage
 from node.monitoring import watches
 from node.monitoring.watches import Watches
 from node.tracker.interface import PinInfo, TrackerStatus
@@ -71,9 +71,9 @@ class World:
         info = PinInfo(cid=cid, status=status, since=0, peer=OWN)
         return GlobalPinInfo(cid, found or Pin(), {OWN: info})
 
-    async def status_all(self, wanted: TrackerStatus, *, most: int) -> AsyncIterator[GlobalPinInfo]:
+    async def status_all(self, wanted: TrackerStatus, *, most: int) -> PinSurvey:
         for each in [key for key, status in self.unfinished.items() if status & wanted][:most]:
-            yield await self.status(each)
+            yield None, StatusPage([await self.status(each)])
 
 
 @asynccontextmanager

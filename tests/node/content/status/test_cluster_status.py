@@ -16,6 +16,7 @@ from pinstate.cid import raw_sha256_cid
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
 from pinstate.state import PinState
 from tests.node.cluster_fakes import OTHER, OWN, THIRD, Member
+from tests.node.survey_rig import infos_of
 
 CID = raw_sha256_cid(b"content")
 STATUS, STATUS_ALL = "PinTracker.Status", "PinTracker.StatusAll"
@@ -51,8 +52,8 @@ def _without_ipfs(pin: Pin) -> Member:
 async def test_pin_that_no_member_holds_is_an_error(pin: Pin, peer: object, reason: str) -> None:
     pins = _without_ipfs(pin).content().status
 
-    [listed] = [info async for info in pins.status_all()]
-    [filtered] = [info async for info in pins.status_all(ANY_ERROR)]
+    [listed] = await infos_of(pins.status_all())
+    [filtered] = await infos_of(pins.status_all(ANY_ERROR))
 
     for found in (await pins.status(CID), listed, filtered):
         assert [peer] == [each for each, info in found.peers.items() if info.status & ANY_ERROR]
@@ -87,7 +88,7 @@ async def test_meta_pin_is_not_listed_as_an_error_if_a_member_is_down(pin: Pin) 
     member = _without_ipfs(pin.replace(type=PinType.META))
     member.client.replies[OTHER, STATUS_ALL] = [CallNotSent("connection refused")]
 
-    assert [] == [info async for info in member.content().status.status_all(FAILED)]
+    assert [] == await infos_of(member.content().status.status_all(FAILED))
 
 
 async def test_sharded_file_with_a_copy_of_each_part_is_no_error_if_a_member_is_down() -> None:
@@ -166,7 +167,7 @@ async def test_filter_for_errors_makes_go_members_tell_queued_pins_and_failed_re
     member.consensus.pins, member.consensus.members = PinState([Pin.of(CID)]), [OWN, OTHER]
     member.client.replies[OTHER, STATUS_ALL] = [_reply(TrackerStatus.PIN_QUEUED)]
 
-    assert [] == [info async for info in member.content().status.status_all(FAILED)]
+    assert [] == await infos_of(member.content().status.status_all(FAILED))
 
     filters = [go_msgpack.unpack_first(argument) for _, _, argument in member.client.calls]
     assert [FAILED | FETCHING, TrackerStatus.UNPIN_ERROR] == filters
@@ -179,7 +180,7 @@ async def test_pin_that_waits_for_a_dead_ipfs_daemon_is_an_error() -> None:
         cid=CID, status=TrackerStatus.PIN_QUEUED, since=1, peer=OWN, error="refused"
     )
 
-    found = [info async for info in member.content().status.status_all(FAILED)]
+    found = await infos_of(member.content().status.status_all(FAILED))
     found.append(await member.content().status.status(CID))
 
     assert [TrackerStatus.PIN_ERROR] * 2 == [info.peers[OWN].status for info in found]
@@ -197,7 +198,10 @@ async def test_direct_pin_of_a_go_member_is_listed_with_its_true_status(
     member.client.replies[OTHER, STATUS_ALL] = [_reply(TrackerStatus.UNEXPECTEDLY_UNPINNED)]
     member.client.replies[OTHER, STATUS] = _reply(status)
 
-    found = [info.peers[OTHER].status async for info in member.content().status.status_all(wanted)]
+    found = [
+        info.peers[OTHER].status
+        for info in await infos_of(member.content().status.status_all(wanted))
+    ]
 
     assert ([status] if wanted is None or wanted & status else []) == found
 
@@ -208,7 +212,11 @@ async def test_pin_with_too_few_holders_is_an_error_that_hides_no_copy() -> None
     member.tracker.report(TrackerStatus.PINNED, CID)
     pins = member.content().status
 
-    found = [info.peers[OWN] for wanted in (FAILED, None) async for info in pins.status_all(wanted)]
+    found = [
+        info.peers[OWN]
+        for wanted in (FAILED, None)
+        for info in await infos_of(pins.status_all(wanted))
+    ]
     found.append((await pins.status(CID)).peers[OWN])
 
     assert ["CLUSTER_ERROR", "PINNED", "PINNED"] == [info.status.name for info in found]

@@ -30,7 +30,7 @@ from raft_over_libp2p.errors import RaftError
 from raft_over_libp2p.types import ServerID
 from tests.long_cases import first_in_ci
 from tests.node.cluster_fakes import THIRD as STRANGER
-from tests.node.survey_rig import Cluster, pin_of, surveying
+from tests.node.survey_rig import Cluster, infos_of, pin_of, surveying
 
 PINNED, QUEUED = TrackerStatus.PINNED, TrackerStatus.PIN_QUEUED
 
@@ -42,7 +42,7 @@ async def _table(cluster: Cluster, found: PinSurvey) -> dict[str, str]:
             info.peers[peer].status.name.lower() if peer in info.peers else "-"
             for peer in cluster.peers
         )
-        async for info in found
+        for info in await infos_of(found)
     }
 
 
@@ -96,7 +96,7 @@ async def test_templates_give_the_same_results_as_single_pins(
         await _mixed_pins(cluster)
         cluster.world.swarm.down.add(cluster.peers[2])
         pins = cluster.parts[0].status
-        infos = [info async for info in pins.status_all(wanted)]
+        infos = await infos_of(pins.status_all(wanted))
         lines = b"".join([piece async for piece in status_lines(pins.status_all(wanted))])
         results = [one async for page in pin_statuses(pins.status_all(wanted)) for one in page]
 
@@ -267,7 +267,7 @@ async def test_malformed_list_is_a_failure_of_its_member(
         await cluster.add(pin_of(1))
         _answer_with(cluster, *replies)
 
-        [info] = [info async for info in cluster.parts[0].status.status_all(FAILED)]
+        [info] = await infos_of(cluster.parts[0].status.status_all(FAILED))
 
     assert [cluster.peers[2]] == list(info.peers)
     assert reason in info.peers[cluster.peers[2]].error
@@ -328,7 +328,7 @@ async def test_pinned_is_never_false_while_pins_change_and_members_lag(
             for tracker in cluster.trackers:
                 tracker.busy_s, tracker.fetch_s = draw.random(), draw.random() * 2
             began = trio.current_time()
-            for info in [info async for info in draw.choice(cluster.parts).status.status_all()]:
+            for info in await infos_of(draw.choice(cluster.parts).status.status_all()):
                 for peer in (peer for peer, one in info.peers.items() if one.status is PINNED):
                     assert trackers[peer].has_held(info.cid, began)
                     claims += 1
