@@ -13,13 +13,13 @@ from pinstate.cid import cid_text
 
 if TYPE_CHECKING:
     from node.tracker.integrity.scrub import Scrub
-    from node.tracker.ownership.damage_marks import Damage
+    from node.tracker.ownership.damage_marks import DamageMarks
 
 _OVERDUE_GRACE_S: Final = 3600.0
 _MAX_NAME_CHARS: Final = 60
 
 
-def checks_report(damage: Damage, scrub: Scrub) -> ChecksReport | None:
+def checks_report(damage: DamageMarks, scrub: Scrub) -> ChecksReport | None:
     """Return what this member knows about the blocks of its copies. None until its record is open."""
     if not damage.is_open:
         return None

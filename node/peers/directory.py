@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import KW_ONLY, dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -49,25 +49,19 @@ class _Turn:
     pause_s: float = _PAUSES.first_s
 
 
+@dataclass(eq=False, repr=False)
 class Directory:
     """Describes this peer and the members."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        addresses: SwarmAddresses,
-        client: RpcClient,
-        ipfs: IPFSDaemon,
-        *,
-        peername: str,
-        version: str,
-    ) -> None:
-        self._consensus = consensus
-        self._addresses = addresses
-        self._client = client
-        self._ipfs = ipfs
-        self._peername = peername
-        self._version = version
+    _consensus: Consensus
+    _addresses: SwarmAddresses
+    _client: RpcClient
+    _ipfs: IPFSDaemon
+    _: KW_ONLY
+    peername: str
+    version: str
+
+    def __post_init__(self) -> None:
         self._latest: dict[PeerID, PeerDescription] = {}
         self._names: dict[PeerID, str] = {}
         """What each member or former member last called itself. The latest answer is last."""
@@ -120,7 +114,7 @@ class Directory:
         members = self._consensus.peers()
         rivals = members if peer in members else (*members, *self._names, peer)
         names = {each: self._names.get(each, "") for each in rivals}
-        names[self._consensus.peer_id] = self._peername
+        names[self._consensus.peer_id] = self.peername
         name, end = names[peer], f"...{str(peer)[-6:]}"
         if not name:
             return end
@@ -174,8 +168,8 @@ class Directory:
     async def describe_self(self) -> PeerDescription:
         """Return the description of this peer. Asks its IPFS daemon."""
         ipfs = await self._describe_ipfs(self._ipfs.identity)
-        own = description_of(self._consensus, self._addresses, self._version)
-        return replace(own, ipfs=ipfs, peername=self._peername)
+        own = description_of(self._consensus, self._addresses, self.version)
+        return replace(own, ipfs=ipfs, peername=self.peername)
 
     async def _describe_ipfs(
         self, identity: Callable[[], Awaitable[IPFSDescription]]
@@ -190,15 +184,15 @@ class Directory:
     async def _describe_briefly(self, peer: PeerID) -> PeerDescription:
         if peer != self._consensus.peer_id:
             # Only a member of this version is known to accept the argument.
-            is_alike = self.latest(peer).version == self._version
+            is_alike = self.latest(peer).version == self.version
             return await self._ask(peer, is_brief=is_alike)
         ipfs = await self._describe_ipfs(self._ipfs.recent.identity)
         return PeerDescription(
             id=str(peer),
             addresses=self._addresses.own_lines(),
-            version=self._version,
+            version=self.version,
             ipfs=ipfs,
-            peername=self._peername,
+            peername=self.peername,
         )
 
     async def describe_peer(self, peer: PeerID) -> PeerDescription:

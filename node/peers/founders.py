@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final, Literal
 
@@ -45,25 +46,22 @@ _CLAIM_S: Final = 40.0
 """For ``Cluster.TakePlace``. The member dials and asks other peers, and then removes one."""
 
 
+@dataclass(eq=False, repr=False)
 class Founders:
     """The rounds of one peer, and its answers to those of the others."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        places: Places,
-        calls: FounderCalls,
-        addresses: SwarmAddresses,
-        report: Callable[[Literal["info", "error"], str], None],
-    ) -> None:
-        """``report`` tells the operator of a founding, a replacement or a conflict."""
-        self._consensus = consensus
-        self._places = places
-        self._calls = calls
-        self._addresses = addresses
-        self._report = report
-        self._founding = ListFounding(consensus.raft, places)
-        self._replacing = Replacing(consensus, places, calls, partial(report, "info"))
+    _consensus: Consensus
+    _places: Places
+    _calls: FounderCalls
+    _addresses: SwarmAddresses
+    _report: Callable[[Literal["info", "error"], str], None]
+    """Tells the operator of a founding, a replacement or a conflict."""
+
+    def __post_init__(self) -> None:
+        self._founding = ListFounding(self._consensus.raft, self._places)
+        self._replacing = Replacing(
+            self._consensus, self._places, self._calls, partial(self._report, "info")
+        )
         self._reports: dict[str, Report] = {}
         """Those of the last round, by entry."""
         self._may_claim_until = -math.inf

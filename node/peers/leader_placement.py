@@ -20,6 +20,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection
+from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -67,26 +68,20 @@ class _Offer(NamedTuple):
     """The members that this voter reaches and the leader does not."""
 
 
+@dataclass(eq=False, repr=False)
 class LeaderPlacement:
     """Transfers this peer's leadership if another voter reaches more members, or more of them directly."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        client: RpcClient,
-        *,
-        silent_members: Callable[[], Collection[str]],
-        name_of: Callable[[PeerID], str],
-        report: Callable[[str], None],
-        relay: Callable[[], RelayReport] = RelayReport,
-    ) -> None:
-        """``silent_members`` returns the IDs of the members that do not respond to this peer's Raft."""
-        self._consensus = consensus
-        self._client = client
-        self._silent_members = silent_members
-        self._name_of = name_of
-        self._report = report
-        self._relay = relay
+    _consensus: Consensus
+    _client: RpcClient
+    _: KW_ONLY
+    silent_members: Callable[[], Collection[str]]
+    """Returns the IDs of the members that do not respond to this peer's Raft."""
+    name_of: Callable[[PeerID], str]
+    report: Callable[[str], None]
+    relay: Callable[[], RelayReport] = RelayReport
+
+    def __post_init__(self) -> None:
         self._relayed_since: dict[str, float] = {}
 
     async def run(self) -> None:
@@ -115,14 +110,14 @@ class LeaderPlacement:
     def _relayed(self) -> set[PeerID]:
         """Return the members that have been relayed for ``_LASTING_S``; none unless this peer leads."""
         now, raft = trio.current_time(), self._consensus.raft
-        relayed = self._relay().relayed.keys() & raft.configuration().ids if raft.is_leader else ()
+        relayed = self.relay().relayed.keys() & raft.configuration().ids if raft.is_leader else ()
         since = self._relayed_since = {peer: self._relayed_since.get(peer, now) for peer in relayed}
         return {PeerID.parse(peer) for peer in since if now - since[peer] >= _LASTING_S}
 
     def _silent(self) -> list[PeerID]:
         """Return the members that do not respond; none unless this peer leads."""
         is_leader = self._consensus.raft.is_leader
-        return list(map(PeerID.parse, self._silent_members())) if is_leader else []
+        return list(map(PeerID.parse, self.silent_members())) if is_leader else []
 
     async def _best_offer(self) -> _Offer | None:
         """Ask the voters whom they reach, if this peer leads and does not reach all members directly."""
@@ -171,7 +166,7 @@ class LeaderPlacement:
         ask = partial(
             PEER_REPORT.call, self._client, argument=None, timeout_s=limits.OVERVIEW_CALL_S
         )
-        reports = {str(own): self._relay()}
+        reports = {str(own): self.relay()}
         answers = await ask_all(sorted(members - {own}), ask)
         reports |= {str(peer): its.relay for peer, its in successes(answers).items() if its.relay}
         is_complete = all(isinstance(each, PeerReport | MethodMissing) for each in answers.values())
@@ -188,16 +183,16 @@ class LeaderPlacement:
         return True
 
     async def _transfer(self, offer: _Offer) -> None:
-        voter = self._name_of(offer.voter)
-        names = ", ".join(sorted(map(self._name_of, offer.stranded or self._relayed())))
+        voter = self.name_of(offer.voter)
+        names = ", ".join(sorted(map(self.name_of, offer.stranded or self._relayed())))
         if offer.stranded:
             reason = f"this peer cannot reach {names}, but {voter} can"
         else:
             reason = f"this peer reaches {names} only through a relay, and {voter} needs fewer relayed links"
-        self._report(f"{reason}; asking {voter} to lead")
+        self.report(f"{reason}; asking {voter} to lead")
         try:
             await self._consensus.transfer_leadership(offer.voter)
         except OutcomeUnknown as error:
-            self._report(f"it is unknown whether {voter} leads now: {error}")
+            self.report(f"it is unknown whether {voter} leads now: {error}")
         except RaftError as error:
-            self._report(f"the transfer of leadership to {voter} failed: {error}")
+            self.report(f"the transfer of leadership to {voter} failed: {error}")

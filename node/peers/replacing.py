@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -37,20 +38,14 @@ if TYPE_CHECKING:
 _REMOVE_S: Final = 10.0
 
 
+@dataclass(eq=False, repr=False)
 class Replacing:
     """The part of a member in the replacement of lost peers."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        places: Places,
-        calls: FounderCalls,
-        report: Callable[[str], None],
-    ) -> None:
-        self._consensus = consensus
-        self._places = places
-        self._calls = calls
-        self._report = report
+    _consensus: Consensus
+    _places: Places
+    _calls: FounderCalls
+    _report: Callable[[str], None]
 
     # -- learning the places
 

@@ -24,6 +24,7 @@ import logging
 import shutil
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from enum import Enum, auto
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -81,23 +82,16 @@ class _Answer(Enum):
     SILENT = auto()
 
 
+@dataclass(eq=False, repr=False)
 class Return:
     """Makes a peer a member again after it has left its cluster, or was stopped while it joined."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        client: RpcClient,
-        note: AbsenceNote,
-        joiner: Joiner,
-        connected_peers: Callable[[], Sequence[str]] = tuple,
-    ) -> None:
-        """``connected_peers()`` returns multiaddrs. They may be of members that this peer has never known."""
-        self._connected_peers = connected_peers
-        self._consensus = consensus
-        self._client = client
-        self._note = note
-        self._joiner = joiner
+    _consensus: Consensus
+    _client: RpcClient
+    _note: AbsenceNote
+    _joiner: Joiner
+    _connected_peers: Callable[[], Sequence[str]] = tuple
+    """Returns multiaddrs. They may be of members that this peer has never known."""
 
     async def run(self) -> None:
         """Return when this peer is a member, and delete the note.

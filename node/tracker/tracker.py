@@ -21,7 +21,7 @@ from node.tracker.integrity.scrub import Scrub
 from node.tracker.integrity.verifier import Verifier
 from node.tracker.interface import USUAL, PinInfo, TrackerStatus
 from node.tracker.limits import STEADY_RETRY
-from node.tracker.ownership.damage_marks import Damage
+from node.tracker.ownership.damage_marks import DamageMarks
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.ownership.pinset_histories import PinsetHistories
 from node.tracker.pinning.daemon_comparison import DaemonComparisons
@@ -70,7 +70,7 @@ class IPFSTracker:
         scratch = record.parent
         self._share = share = Share(consensus.peer_id, ipfs, self._catch_up)
         self._operations = operations = Operations(scratch, self._report_loss)
-        self.damage = Damage(clock)
+        self.damage = DamageMarks(clock)
         histories = PinsetHistories(consensus, ipfs, self._catch_up, self._review, clock)
         self.owned_pins = owned_pins = OwnedPins(
             histories, self.damage, ipfs, self._catch_up, self._review, scratch

@@ -251,7 +251,7 @@ FAULTS = (
     # Heal.
     _fault(
         "a restart forgets damage",
-        "tracker.ownership.damage_marks:Damage.open",
+        "tracker.ownership.damage_marks:DamageMarks.open",
         "self._record, self.latest_error, self.is_open =",
         "self._count = 0; self._record, self.latest_error, self.is_open =",
         "known damage is reported",

@@ -15,7 +15,7 @@ import math
 import time
 from collections import deque
 from collections.abc import Callable, Collection, Sequence
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 from typing import Final
 
 import trio
@@ -79,22 +79,18 @@ class _Kept:
     """When the metric expires. Both times are on trio's clock."""
 
 
+@dataclass(eq=False, repr=False)
 class MetricStore:
     """Knows the newest metrics of all members, including this peer."""
 
-    def __init__(
-        self,
-        floodsub: Floodsub,
-        members: Callable[[], Collection[PeerID]],
-        config: MetricsConfig,
-        *,
-        clock: Callable[[], int] = time.time_ns,
-    ) -> None:
-        """Receive the metrics of ``members`` from ``floodsub``, whose topic is ``TOPIC``."""
-        self._floodsub = floodsub
-        self._members = members
-        self._config = config
-        self._clock = clock
+    _floodsub: Floodsub
+    """Its topic is ``TOPIC``."""
+    _members: Callable[[], Collection[PeerID]]
+    _config: MetricsConfig
+    _: KW_ONLY
+    clock: Callable[[], int] = time.time_ns
+
+    def __post_init__(self) -> None:
         self._metrics: dict[PeerID, dict[str, _Kept]] = {}
         self._silent: set[PeerID] = set()
         self._awaited: dict[PeerID, float] = {}
@@ -106,7 +102,9 @@ class MetricStore:
         """When this peer started, or when it ran again after a suspension."""
         self.ignored = 0
         """Received metrics that were ignored: malformed, or about another peer."""
-        self.tasks = (Worker("metric-expiry", self._check, interval_s=config.check_interval_s),)
+        self.tasks = (
+            Worker("metric-expiry", self._check, interval_s=self._config.check_interval_s),
+        )
 
     def names(self) -> list[str]:
         """Return the names of the metrics that members publish."""
@@ -141,11 +139,11 @@ class MetricStore:
     def publish(self, metric: Metric) -> None:
         """Send a metric of this peer to the other members, and keep it as if it was received."""
         self._floodsub.publish(encode_metric(metric))
-        self._keep(metric, (metric.expires - self._clock()) / NANOSECONDS_PER_S)
+        self._keep(metric, (metric.expires - self.clock()) / NANOSECONDS_PER_S)
 
     def _receive(self, publisher: PeerID, data: bytes) -> None:
         try:
-            metric = decode_metric(data, publisher, now=self._clock())
+            metric = decode_metric(data, publisher, now=self.clock())
         except ValueError as error:
             self.ignored += 1
             _log.debug("ignored a metric of %s: %s", publisher, error)
@@ -189,7 +187,7 @@ class MetricStore:
         for peer, metrics in self._metrics.items():
             for metric in [kept.metric for kept in metrics.values() if kept.deadline <= now]:
                 del metrics[metric.name]
-                self._alerts.appendleft(Alert(metric, self._clock()))
+                self._alerts.appendleft(Alert(metric, self.clock()))
                 _log.info("the metric %s of %s expired", metric.name, peer)
                 if metric.name == PING:
                     self._silent.add(peer)

@@ -23,7 +23,7 @@ import trio
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon, short_question
 from node.ipfs.integrity import Fault
-from node.tracker.ownership.damage_marks import Damage
+from node.tracker.ownership.damage_marks import DamageMarks
 from node.tracker.share import Share
 from node.tracker.verification import DAMAGED, NO_PIN, Finding, Verification
 from node.work.queue import LongJobs, WorkQueue
@@ -82,7 +82,7 @@ class _Job:
 class Verifier:
     """Runs verifications on request. The caller gets each error as a result, and decides about a retry."""
 
-    def __init__(self, ipfs: IPFSDaemon, share: Share, damage: Damage) -> None:
+    def __init__(self, ipfs: IPFSDaemon, share: Share, damage: DamageMarks) -> None:
         self.on_result: Callable[[bytes, Result], None] = lambda _cid, _result: None
         self._ipfs = ipfs
         self._share = share

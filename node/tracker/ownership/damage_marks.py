@@ -40,7 +40,7 @@ class Mark(NamedTuple):
     """Begins with ``DAMAGED``. Empty for a suspect copy."""
 
 
-class Damage:
+class DamageMarks:
     """The table ``damaged`` of the record. Methods that read it raise ``StorageError``."""
 
     def __init__(self, clock: Callable[[], int]) -> None:

@@ -35,7 +35,7 @@ from node.ipfs.daemon import HeldPin, IPFSDaemon
 from node.pinlist.owner_mark import NAME_PREFIX
 from node.tracker.limits import BATCH_S
 from node.tracker.ownership.adoption import find_copy, fits
-from node.tracker.ownership.damage_marks import Damage
+from node.tracker.ownership.damage_marks import DamageMarks
 from node.tracker.ownership.pin_record import Entry, PinRecord
 from node.tracker.ownership.pinset_histories import PinsetHistories, mode_of
 from node.tracker.scratch import CidTable
@@ -60,7 +60,7 @@ class OwnedPins:
     """The cluster's pins on one IPFS daemon. Methods raise ``IPFSError`` and ``StorageError``."""
 
     histories: PinsetHistories
-    damage: Damage
+    damage: DamageMarks
     _ipfs: IPFSDaemon
     _pinset: Callable[[], PinState]
     _review: Callable[[bytes], None]
