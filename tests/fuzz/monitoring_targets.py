@@ -49,7 +49,7 @@ def verify_reply(data: bytes) -> None:
 
 def blocks_request(data: bytes) -> None:
     request = READ_BLOCKS.argument.decode(encode_bytes(data))
-    assert READ_BLOCKS.argument.decode(READ_BLOCKS.reply.encode(request)) == request
+    assert READ_BLOCKS.argument.decode(READ_BLOCKS.argument.encode(request)) == request
 
 
 def blocks_reply(data: bytes) -> None:
