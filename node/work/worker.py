@@ -29,7 +29,6 @@ class Worker(BackgroundTask):
         errors: Errors = EXPECTED_ERRORS,
         interval_s: float = math.inf,
         delay_s: float = 0.0,
-        rest_factor: float = 0.0,
         retry: Backoff = _RETRY,
         queue_length: Callable[[], int | None] = lambda: None,
         has_failed_work: Callable[[], bool] = lambda: False,
@@ -43,7 +42,6 @@ class Worker(BackgroundTask):
             errors: see ``BackgroundTask``.
             interval_s: the pause after a success.
             delay_s: the pause before the first step.
-            rest_factor: each pause is at least this many times as long as the step before it.
             retry: the pauses after failures.
             queue_length: counts the items that wait for the step.
             has_failed_work: while it returns True, a success does not end a series of failures.
@@ -54,7 +52,6 @@ class Worker(BackgroundTask):
         self._step = step
         self._interval_s = interval_s
         self._delay_s = delay_s
-        self._rest_factor = rest_factor
         self._retry = retry
         self._queue_length = queue_length
         self._has_failed_work = has_failed_work
@@ -66,7 +63,7 @@ class Worker(BackgroundTask):
         return self._queue_length()
 
     def wake(self) -> None:
-        """Skip the present or the next interval. A rest, or the pause after a failure, still applies."""
+        """Skip the present or the next interval. The pause after a failure still applies."""
         self._woken.set()
 
     async def run(self) -> None:
@@ -90,12 +87,10 @@ class Worker(BackgroundTask):
                     await self._woken.wait()
             if self._woken.is_set():
                 self._woken = trio.Event()
-            began_at = trio.current_time()
             wait_s = await self._attempt()
             retry_s = self._retry.after(retry_s) if wait_s is None else 0.0
-            now = trio.current_time()
-            due_at = now + (wait_s or 0.0)
-            await trio.sleep(max(retry_s, self._rest_factor * (now - began_at)))
+            due_at = trio.current_time() + (wait_s or 0.0)
+            await trio.sleep(retry_s)
 
     async def _attempt(self) -> float | None:
         """Run the step. Return the next interval, or None after a failure."""

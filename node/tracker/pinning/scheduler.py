@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -36,6 +37,7 @@ _FAILED: Final = "failed"
 """The lane of the operations that wait for ``recover``."""
 
 
+@dataclass(eq=False, repr=False)
 class Scheduler:
     """The unfinished operations, and the tasks that run them.
 
@@ -44,28 +46,21 @@ class Scheduler:
     So the result does not depend on the order of events.
     """
 
-    def __init__(
-        self,
-        owned_pins: OwnedPins,
-        ipfs: IPFSDaemon,
-        config: TrackerConfig,
-        share: Share,
-        operations: Operations,
-        *,
-        scratch: Path,
-        touch: Callable[[bytes], None],
-        report_outage: Callable[[Exception], None],
-        clock: Callable[[], int],
-    ) -> None:
-        """``touch`` is called with each CID that is planned anew, or whose operation has ended."""
-        self._owned_pins = owned_pins
-        self._ipfs = ipfs
-        self._config = config
-        self._share = share
-        self._operations = operations
-        self._touch = touch
-        self._report_outage = report_outage
-        self._clock = clock
+    _owned_pins: OwnedPins
+    _ipfs: IPFSDaemon
+    _config: TrackerConfig
+    _share: Share
+    _operations: Operations
+    _: KW_ONLY
+    scratch: Path
+    touch: Callable[[bytes], None]
+    """Called with each CID that is planned anew, or whose operation has ended."""
+    report_outage: Callable[[Exception], None]
+    clock: Callable[[], int]
+
+    def __post_init__(self) -> None:
+        owned_pins, ipfs, config = self._owned_pins, self._ipfs, self._config
+        share, operations = self._share, self._operations
         self.on_success: Callable[[bytes], None] = lambda _cid: None
         self.on_failure: Callable[[bytes], None] = lambda _cid: None
         """Called with the CID of a pin that the daemon has refused, or that got no more blocks."""
@@ -82,14 +77,14 @@ class Scheduler:
             batch_keys=PAGE_PINS,
         )
         """Pins that fetched nothing. They fail after ``pin_timeout``, also while they wait for a worker."""
-        self.pulls = BlockPulls(ipfs, share, scratch, self._start_again)
+        self.pulls = BlockPulls(ipfs, share, self.scratch, self._start_again)
         self._unpin_batches = UnpinBatches(
-            owned_pins, share, operations, self._unpin_queue, self._end, report_outage
+            owned_pins, share, operations, self._unpin_queue, self._end, self.report_outage
         )
         released = self._unpin_queue if ipfs.is_store else self._unpin_batches.queue
         self.evidence = UnpinEvidence(owned_pins, operations, released.put)
         self.pin_batches = PinBatches(
-            owned_pins, ipfs, share, operations, self._queue, self._end, report_outage
+            owned_pins, ipfs, share, operations, self._queue, self._end, self.report_outage
         )
         self._pin_queues = (*self.pin_batches.queues, self._queue, self._slow_queue)
         self._unpin_queues = (self._unpin_batches.queue, self._unpin_queue)
@@ -138,7 +133,7 @@ class Scheduler:
                 self._plan(cid, pins[cid], self._operations.get(cid) if cid in known else None)
 
     def _plan(self, cid: bytes, pin: Pin | None, old: Operation | None) -> None:
-        self._touch(cid)
+        self.touch(cid)
         if old is not None:
             if pin is None or (old.pin and _task(old.pin) != _task(pin)):
                 self.pulls.discard(cid)
@@ -192,7 +187,7 @@ class Scheduler:
         )
 
     def _oldest_with_priority(self) -> float:
-        return self._clock() - self._config.priority_pin_max_age_s * NANOSECONDS_PER_S
+        return self.clock() - self._config.priority_pin_max_age_s * NANOSECONDS_PER_S
 
     def _forget(self, operation: Operation) -> None:
         self._operations.remove(operation)
@@ -263,7 +258,7 @@ class Scheduler:
                 elif not await self._unpin_batches.unpin([operation]):
                     operation.interrupt()
             except IPFSUnavailable as error:
-                self._report_outage(error)
+                self.report_outage(error)
                 operation.interrupt()
             except (IPFSError, RaftError) as error:
                 operation.fail(str(error))
@@ -282,7 +277,7 @@ class Scheduler:
         else:
             self._operations.remove(operation)
             self.pulls.discard(operation.cid)
-            self._touch(operation.cid)
+            self.touch(operation.cid)
             self.on_success(operation.cid)
 
     async def _pin(self, operation: Operation, pin: Pin) -> None:

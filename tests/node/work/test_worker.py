@@ -27,11 +27,10 @@ def worker_of(times: list[float], results: list, **options) -> Worker:
     [
         ({"delay_s": 2, "interval_s": 9}, [None, 3], [], [2, 12, 16]),
         ({}, [], [0.5, 0.6, 7], [0, 1, 7]),
-        ({"rest_factor": 5}, [], [2], [0, 6]),
         ({}, [TaskFailed, TaskFailed, 1, TaskFailed], [1.5, 3.5], [0, 2, 5, 7, 9]),
         ({"at_once": 2, "interval_s": 11}, [], [], [0, 0, 12, 12]),
     ],
-    ids=["intervals", "wake-ups", "rest", "failures", "side by side"],
+    ids=["intervals", "wake-ups", "failures", "side by side"],
 )
 async def test_worker_runs_its_steps_on_time(
     autojump_clock, nursery, options, results, wakes, expected
