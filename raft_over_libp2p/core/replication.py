@@ -341,9 +341,9 @@ class Replication:
             self.send_empty()
 
     def send_empty(self) -> None:
-        """Send an empty AppendEntries at the match index, unless entries or a snapshot are due."""
+        """Send an empty AppendEntries at the match index, unless entries, a probe or a snapshot are due."""
         log = self._state.log
-        is_sent = self.next_index > log.last_index
+        is_sent = self.next_index > log.last_index and not self.owes_round_trip
         is_idle = is_sent and self.mode in {ProgressMode.PROBE, ProgressMode.REPLICATE}
         prev_term = log.term(self.match_index)
         if is_idle and prev_term is not None:

@@ -433,3 +433,25 @@ def test_appends_and_snapshots_are_never_mixed_up() -> None:
     assert solo.progress("b").match_index == 0
     assert "another RPC" in solo.progress("b").last_error
     assert not [c for c in solo.calls if isinstance(c.request, AppendEntriesRequest) and c is call]
+
+
+def test_commit_index_does_not_replace_the_probe_after_a_lost_snapshot() -> None:
+    """An acknowledgement at the match index would let an idle leader assume that the snapshot arrived."""
+    solo = leader()
+    solo.acknowledge_all("b")
+    solo.acknowledge_all("c")
+    solo.propose(b"x")
+    solo.persist()
+    solo.acknowledge_all("c")
+    for _ in range(2):
+        solo.respond(solo.appends("b")[-1], solo.reject(15, storage=True))
+        keep_in_touch(solo, 0.2, "c")
+    assert solo.finish_snapshot().index == 16
+    (call,) = sent(solo, "b")
+
+    solo.fail(call)
+    solo.fail(solo.heartbeats("b")[0])  # The peer may have restarted, so the commit index is due.
+    solo.now += 0.2  # Both timers expire in one turn.
+    solo.wait(0.01)
+
+    assert {16} == {each.request.prev_log_index for each in solo.appends("b")}
