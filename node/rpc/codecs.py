@@ -36,7 +36,7 @@ class Codec(Generic[T]):
             value = self.parse(data)
             for cid in self.cids(value):
                 check_cid_bytes(cid)
-        except (ValueError, msgspec.DecodeError, RecursionError) as error:
+        except (ValueError, MalformedMessage, msgspec.DecodeError, RecursionError) as error:
             raise MalformedMessage(f"malformed {self.subject}: {error}") from error
         return value
 

@@ -24,16 +24,16 @@ from node.rpc.codecs import (
     option,
 )
 from node.rpc.limits import MAX_GARBAGE_REPLY_BYTES
-from node.rpc.peer_description import STANDING, decode_description, encode_description
-from node.rpc.peer_report import decode_report, encode_report
+from node.rpc.peer_description import STANDING, encode_description, parse_description
+from node.rpc.peer_report import encode_report, parse_report
 from node.rpc.remote_method import RemoteMethod, SinkMethod
 from node.rpc.statuses import STATUSES_REPLY, STATUSES_REQUEST
 from node.rpc.unusual import ANSWER, QUESTION
 from node.rpc.verify import VERIFY_REPLY, VERIFY_REQUEST
 from node.rpc.wire import ServiceID
 
-_DESCRIPTION: Final = Codec("description of a peer", encode_description, decode_description)
-_REPORT: Final = Codec("report of a peer", encode_report, decode_report)
+_DESCRIPTION: Final = Codec("description of a peer", encode_description, parse_description)
+_REPORT: Final = Codec("report of a peer", encode_report, parse_report)
 
 # Go and Python peers serve these. IPFS Cluster 1.1.6 lets no peer call another method of a member.
 CLUSTER_ID: Final = RemoteMethod("Cluster", "ID", option("brief"), _DESCRIPTION)

@@ -21,7 +21,6 @@ from node.rpc.wire import decode_object, encode_object, read_map, read_text, wit
 from node.swarm.addresses import is_loopback
 from node.swarm.limits import MAX_ADDRESS_BYTES
 from pinstate import go_msgpack
-from raft_over_libp2p.errors import MalformedMessage
 
 _CACHED_TEXTS: Final = 1024
 """Each member regularly asks all others, and each answer names all members. Their IDs and addresses are
@@ -92,34 +91,26 @@ def encode_version(version: str) -> bytes:
     return encode_object({"v": version})
 
 
-def decode_description(data: bytes) -> PeerDescription:
-    """Decode the reply of ``Cluster.ID``; unknown fields are ignored.
-
-    Raises:
-        MalformedMessage: the reply is not a description.
-
-    """
-    try:
-        fields = read_map(decode_object(data))
-        ipfs = read_map(fields.get("ip") or {})
-        return PeerDescription(
-            id=_peer_text(fields.get("i")),
-            addresses=_multiaddr_texts(fields.get("a")),
-            cluster_peers=tuple(map(_peer_text, _items(fields.get("cp")))),
-            cluster_peers_addresses=_multiaddr_texts(fields.get("cpa")),
-            version=read_text(fields.get("v")),
-            commit=read_text(fields.get("c")),
-            rpc_protocol_version=read_text(fields.get("rv")),
-            error=read_text(fields.get("e")),
-            ipfs=IPFSDescription(
-                id=_peer_text(ipfs["i"]) if ipfs.get("i") else "",
-                addresses=_multiaddr_texts(ipfs.get("a")),
-                error=read_text(ipfs.get("e")),
-            ),
-            peername=read_text(fields.get("pn")),
-        )
-    except (ValueError, MalformedMessage) as error:
-        raise MalformedMessage(f"malformed description of a peer: {error}") from error
+def parse_description(data: bytes) -> PeerDescription:
+    """Decode the reply of ``Cluster.ID``; unknown fields are ignored."""
+    fields = read_map(decode_object(data))
+    ipfs = read_map(fields.get("ip") or {})
+    return PeerDescription(
+        id=_peer_text(fields.get("i")),
+        addresses=_multiaddr_texts(fields.get("a")),
+        cluster_peers=tuple(map(_peer_text, _items(fields.get("cp")))),
+        cluster_peers_addresses=_multiaddr_texts(fields.get("cpa")),
+        version=read_text(fields.get("v")),
+        commit=read_text(fields.get("c")),
+        rpc_protocol_version=read_text(fields.get("rv")),
+        error=read_text(fields.get("e")),
+        ipfs=IPFSDescription(
+            id=_peer_text(ipfs["i"]) if ipfs.get("i") else "",
+            addresses=_multiaddr_texts(ipfs.get("a")),
+            error=read_text(ipfs.get("e")),
+        ),
+        peername=read_text(fields.get("pn")),
+    )
 
 
 class Standing(NamedTuple):

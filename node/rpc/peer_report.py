@@ -17,7 +17,6 @@ from node import limits
 from node.rpc.wire import decode_bytes, encode_bytes
 from pinstate.cid import cid_text, parse_cid
 from raft_over_libp2p.core.status import CoreStatus
-from raft_over_libp2p.errors import MalformedMessage
 
 MAX_NAMED_PINS: Final = 5
 """Of the pins with a block that no member has."""
@@ -188,23 +187,15 @@ def encode_report(report: PeerReport) -> bytes:
     return encode_bytes(json.dumps(fields).encode())
 
 
-def decode_report(data: bytes) -> PeerReport:
-    """Decode the reply of ``PEER_REPORT``. Unknown fields are ignored, and all numbers are finite.
-
-    Raises:
-        MalformedMessage: ``data`` is something else.
-
-    """
-    try:
-        report = msgspec.json.decode(decode_bytes(data), type=PeerReport)
-        if report.content and (checks := report.content.checks):
-            cids = (cid_text(parse_cid(text)) for text in checks.without_source[:MAX_NAMED_PINS])
-            checks = replace(checks, without_source=tuple(cids))
-            report = replace(report, content=replace(report.content, checks=checks))
-        if report.leader is None:
-            return report
-        datetime.fromisoformat(report.leader.since)
-    except (ValueError, RecursionError) as error:
-        raise MalformedMessage(f"malformed report of a peer: {error}") from error
+def parse_report(data: bytes) -> PeerReport:
+    """Decode the reply of ``PEER_REPORT``. Unknown fields are ignored, and all numbers are finite."""
+    report = msgspec.json.decode(decode_bytes(data), type=PeerReport)
+    if report.content and (checks := report.content.checks):
+        cids = (cid_text(parse_cid(text)) for text in checks.without_source[:MAX_NAMED_PINS])
+        checks = replace(checks, without_source=tuple(cids))
+        report = replace(report, content=replace(report.content, checks=checks))
+    if report.leader is None:
+        return report
+    datetime.fromisoformat(report.leader.since)
     round_trip_s = min(report.leader.round_trip_s, limits.MAX_OPERATION_TIMEOUT_S)
     return replace(report, leader=replace(report.leader, round_trip_s=round_trip_s))

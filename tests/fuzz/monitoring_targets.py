@@ -6,13 +6,13 @@ from node.consensus.topology import relayed_pairs
 from node.monitoring.member_version import version_of
 from node.monitoring.pinset_overview import pinset_views
 from node.rpc.blocks import READ_BLOCKS, BlocksReply, BlocksRequest
+from node.rpc.methods import PEER_REPORT
 from node.rpc.peer_report import (
     DiskReport,
     FailingTasks,
     PeerReport,
     PinsetReport,
     RelayReport,
-    decode_report,
     encode_report,
 )
 from node.rpc.pinset_digests import PINSET_DIGESTS, PinsetDigests
@@ -29,7 +29,7 @@ def pinset_digests(data: bytes) -> None:
 
 
 def member_report(data: bytes) -> None:
-    report = decode_report(encode_bytes(data))
+    report = PEER_REPORT.reply.decode(encode_bytes(data))
     assert version_of(report, "").version
     for pair, relay in relayed_pairs("abc", {"a": report.relay or RelayReport()}).items():
         assert sorted([*pair, relay]) == ["a", "b", "c"]

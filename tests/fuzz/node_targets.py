@@ -36,7 +36,8 @@ from node.http.server.request import IncomingRequest
 from node.ipfs.repo_info import REPO_GC, REPO_SIZE, encode_garbage, encode_repo_stat
 from node.peers.discovery import MemberFinder, _Announcements
 from node.rpc import wire
-from node.rpc.peer_description import decode_description, encode_description
+from node.rpc.methods import CLUSTER_ID
+from node.rpc.peer_description import encode_description
 from node.rpc.pin_status import with_flag
 from node.rpc.server import RpcServer
 from node.swarm.addresses import Peerstore, SwarmAddresses
@@ -185,8 +186,8 @@ def rpc_header(data: bytes) -> None:
 
 
 def description(data: bytes) -> None:
-    found = decode_description(data)
-    assert found == decode_description(encode_description(found))
+    found = CLUSTER_ID.reply.decode(data)
+    assert found == CLUSTER_ID.reply.decode(encode_description(found))
 
 
 def pin_info(data: bytes) -> None:

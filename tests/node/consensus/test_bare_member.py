@@ -27,8 +27,8 @@ from node.rpc import methods
 from node.rpc.asking import ask_description
 from node.rpc.client import RpcClient
 from node.rpc.errors import CallNotSent, RemoteError
-from node.rpc.peer_description import PeerDescription, decode_description, encode_description
-from node.rpc.peer_report import decode_report
+from node.rpc.methods import CLUSTER_ID, PEER_REPORT
+from node.rpc.peer_description import PeerDescription, encode_description
 from node.rpc.server import RpcServer
 from node.rpc.unusual import ANSWER, QUESTION, Closing, Question
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID, ErrorType, ServiceID, encode_bytes
@@ -134,7 +134,7 @@ async def test_bare_member_describes_itself_as_a_peer_without_ipfs(pair: Pair) -
         described = await ask_description(pair.client, pair.served.peer_id)
         streamed = await pair.stream(methods.CLUSTER_ID_STREAM)
         streamed += await pair.stream(methods.CLUSTER_PEERS)
-        report = decode_report(await pair.call(methods.PEER_REPORT))
+        report = PEER_REPORT.reply.decode(await pair.call(methods.PEER_REPORT))
         for method in (methods.REPO_STAT, methods.SWARM_PEERS, methods.REPO_GC_LOCAL):
             with pytest.raises(RemoteError, match="this peer has no IPFS daemon"):
                 await pair.call(method)
@@ -144,7 +144,7 @@ async def test_bare_member_describes_itself_as_a_peer_without_ipfs(pair: Pair) -
     assert (f"{pair.served.listen_addrs[0]}/p2p/{own}",) == described.addresses
     assert ((own,), "", "") == (described.cluster_peers, described.error, described.ipfs.id)
     assert "no IPFS daemon" in described.ipfs.error
-    assert [described] * 2 == list(map(decode_description, streamed))
+    assert [described] * 2 == list(map(CLUSTER_ID.reply.decode, streamed))
     assert not report.has_ipfs
 
 

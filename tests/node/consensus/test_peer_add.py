@@ -15,8 +15,8 @@ from node.consensus.policy import policy_of
 from node.peers.directory import Directory
 from node.rpc.client import RpcClient
 from node.rpc.errors import RemoteError
-from node.rpc.methods import CLUSTER_PEER_ADD
-from node.rpc.peer_description import PeerDescription, decode_description, encode_description
+from node.rpc.methods import CLUSTER_ID, CLUSTER_PEER_ADD
+from node.rpc.peer_description import PeerDescription, encode_description
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID, encode_bytes
 from tests.node.fakes import FakeIPFS
@@ -81,7 +81,9 @@ async def bootstrap(world: World, peer: PeerID, added: PeerID | None = None) -> 
     """Call the member as ``peer`` does, and return its answer."""
     argument = encode_bytes((added or peer).multihash)
     client = RpcClient(world.swarm.host(peer))
-    return decode_description(await client.call(MEMBER, CLUSTER_PEER_ADD, argument, timeout_s=30))
+    return CLUSTER_ID.reply.decode(
+        await client.call(MEMBER, CLUSTER_PEER_ADD, argument, timeout_s=30)
+    )
 
 
 async def test_go_peer_is_added_with_the_address_at_which_it_answers(

@@ -7,7 +7,8 @@ import pytest
 
 from node.consensus import topology
 from node.consensus.topology import Topology, relayed_pairs
-from node.rpc.peer_report import MAX_CIRCUITS, PeerReport, RelayReport, decode_report, encode_report
+from node.rpc.methods import PEER_REPORT
+from node.rpc.peer_report import MAX_CIRCUITS, PeerReport, RelayReport, encode_report
 from raft_over_libp2p.errors import MalformedMessage
 from tests.node.circuits import relay_report_of
 
@@ -82,7 +83,7 @@ def test_report_of_the_relay_counts_only_for_members_without_their_own():
 def test_report_carries_a_limited_number_of_circuits():
     def sent(relay):
         report = PeerReport(has_ipfs=False, is_disk_full=False, leader=None, relay=relay)
-        return decode_report(encode_report(report)).relay
+        return PEER_REPORT.reply.decode(encode_report(report)).relay
 
     relay = RelayReport(is_enabled=True, relayed={"a": "h"}, carried=(("b", "c"),))
     assert (relay, None) == (sent(relay), sent(None))

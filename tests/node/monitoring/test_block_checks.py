@@ -9,13 +9,8 @@ import pytest
 
 from node.cli.overview import print_overview
 from node.content.counts.copy_counts import CopyCounts
-from node.rpc.peer_report import (
-    ChecksReport,
-    ContentReport,
-    PeerReport,
-    decode_report,
-    encode_report,
-)
+from node.rpc.methods import PEER_REPORT
+from node.rpc.peer_report import ChecksReport, ContentReport, PeerReport, encode_report
 from node.rpc.wire import encode_bytes
 from pinstate.cid import cid_text, raw_sha256_cid
 from pinstate.pin import Pin
@@ -139,7 +134,7 @@ def test_report_with_malformed_checks_is_refused(checks: dict) -> None:
     report = {"has_ipfs": True, "is_disk_full": False, "leader": None, "content": content}
 
     with pytest.raises(MalformedMessage):
-        decode_report(encode_bytes(json.dumps(report).encode()))
+        PEER_REPORT.reply.decode(encode_bytes(json.dumps(report).encode()))
 
 
 async def test_scrub_and_repair_that_are_off_are_notes_and_no_problems(capsys) -> None:

@@ -20,7 +20,7 @@ from node.rpc.client import RpcClient
 from node.rpc.errors import RemoteError
 from node.rpc.methods import PEER_REPORT
 from node.rpc.peer_description import PeerDescription, encode_description
-from node.rpc.peer_report import DiskReport, PeerReport, decode_report, encode_report
+from node.rpc.peer_report import DiskReport, PeerReport, encode_report
 from node.rpc.server import RpcServer
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID, ErrorType, encode_bytes
 from raft_over_libp2p.core.ready import Role
@@ -284,7 +284,7 @@ GOOD = {
 )
 def test_malformed_report_of_a_peer_is_refused(text: str) -> None:
     with pytest.raises(MalformedMessage):
-        decode_report(encode_bytes(text.encode()))
+        PEER_REPORT.reply.decode(encode_bytes(text.encode()))
 
 
 def _leads(body: dict, peer: PeerID) -> bool:

@@ -13,13 +13,8 @@ from node.cli.overview import print_tasks
 from node.http.rest.metrics import MetricsHandlers
 from node.monitoring.ipfs_space import DISK_FULL, LIMIT_REACHED
 from node.monitoring.task_status import failing_tasks, task_status
-from node.rpc.peer_report import (
-    ContentReport,
-    FailingTasks,
-    PeerReport,
-    decode_report,
-    encode_report,
-)
+from node.rpc.methods import PEER_REPORT
+from node.rpc.peer_report import ContentReport, FailingTasks, PeerReport, encode_report
 from node.rpc.wire import decode_bytes
 from node.work.backoff import Backoff
 from node.work.task import TaskFailed, run_all
@@ -88,7 +83,9 @@ async def test_report_has_a_field_for_tasks_only_while_one_keeps_failing(autojum
     )
 
     assert "failing_tasks" not in json.loads(decode_bytes(quiet))
-    assert decode_report(failing).failing_tasks == FailingTasks(count=1, name="bad", error=ERROR)
+    assert PEER_REPORT.reply.decode(failing).failing_tasks == FailingTasks(
+        count=1, name="bad", error=ERROR
+    )
 
 
 @pytest.mark.parametrize("wrong", [{"count": -1}, {"name": "x" * 129}, {"error": "x" * 1025}])
@@ -96,7 +93,7 @@ def test_report_of_failing_tasks_is_bounded(wrong: dict) -> None:
     failing = replace(FailingTasks(count=1, name="scrub", error=""), **wrong)
 
     with pytest.raises(MalformedMessage):
-        decode_report(encode_report(replace(HEALTHY, failing_tasks=failing)))
+        PEER_REPORT.reply.decode(encode_report(replace(HEALTHY, failing_tasks=failing)))
 
 
 @pytest.mark.parametrize(

@@ -12,12 +12,8 @@ from keys.peer_id import PeerID
 from node.errors import IPFSUnavailable
 from node.peers.directory import Directory
 from node.rpc.errors import CallNotSent
-from node.rpc.peer_description import (
-    IPFSDescription,
-    PeerDescription,
-    decode_description,
-    encode_description,
-)
+from node.rpc.methods import CLUSTER_ID
+from node.rpc.peer_description import IPFSDescription, PeerDescription, encode_description
 from node.rpc.wire import EMPTY_STRUCT, ServiceID, encode_object
 from tests.node.fakes import A, B, C, FakeIPFS
 
@@ -162,7 +158,7 @@ async def test_description_has_the_addresses_of_members_only() -> None:
     own = await directory.describe_self()
 
     assert own.cluster_peers_addresses == (f"/ip4/127.0.0.1/tcp/2/p2p/{B}",)
-    assert own == decode_description(
+    assert own == CLUSTER_ID.reply.decode(
         await directory.methods()["Cluster.ID"](PeerID.parse(B), EMPTY_STRUCT)
     )
 
@@ -180,7 +176,7 @@ async def test_regular_question_of_a_member_is_answered_without_the_list_of_memb
 
     async def members(caller: str, argument: bytes) -> int:
         reply = await describe(PeerID.parse(caller), argument)
-        return len(decode_description(reply).cluster_peers)
+        return len(CLUSTER_ID.reply.decode(reply).cluster_peers)
 
     assert await members(B, encode_object({"brief": True})) == 0
     assert await members(B, EMPTY_STRUCT) == 3

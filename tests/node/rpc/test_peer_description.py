@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.rpc.methods import CLUSTER_ID
 from node.rpc.peer_description import (
     IPFSDescription,
     PeerDescription,
-    decode_description,
     encode_description,
     encode_version,
 )
@@ -63,7 +63,7 @@ def test_a_description_is_written_as_go_writes_it(
 
 @pytest.mark.parametrize(("data", "description"), DESCRIPTIONS)
 def test_a_description_of_gos_is_read(data: bytes, description: PeerDescription) -> None:
-    assert description == decode_description(data)
+    assert description == CLUSTER_ID.reply.decode(data)
 
 
 def test_the_version_is_written_as_go_writes_it() -> None:
@@ -73,18 +73,20 @@ def test_the_version_is_written_as_go_writes_it() -> None:
 def test_unknown_fields_are_ignored() -> None:
     fields = msgpack.unpackb(FULL, raw=True) | {b"zz": [1, {b"a": None}], 7: 8}
 
-    assert decode_description(FULL) == decode_description(msgpack.packb(fields, use_bin_type=False))
+    assert CLUSTER_ID.reply.decode(FULL) == CLUSTER_ID.reply.decode(
+        msgpack.packb(fields, use_bin_type=False)
+    )
 
 
 @pytest.mark.parametrize("length", range(len(FULL)))
 def test_a_description_cut_short_is_refused(length: int) -> None:
     with pytest.raises(MalformedMessage):
-        decode_description(FULL[:length])
+        CLUSTER_ID.reply.decode(FULL[:length])
 
 
 def test_bytes_behind_a_description_are_refused() -> None:
     with pytest.raises(MalformedMessage):
-        decode_description(FULL + b"\xc0")
+        CLUSTER_ID.reply.decode(FULL + b"\xc0")
 
 
 @pytest.mark.parametrize(
@@ -95,10 +97,10 @@ def test_a_description_with_a_wrong_field_is_refused(change: dict[bytes, object]
     fields = msgpack.unpackb(FULL, raw=True) | change
 
     with pytest.raises(MalformedMessage):
-        decode_description(msgpack.packb(fields, use_bin_type=False))
+        CLUSTER_ID.reply.decode(msgpack.packb(fields, use_bin_type=False))
 
 
 @given(st.binary(max_size=80))
 def test_no_bytes_at_all_make_the_decoder_fail_otherwise(data: bytes) -> None:
     with contextlib.suppress(MalformedMessage):
-        decode_description(data)
+        CLUSTER_ID.reply.decode(data)

@@ -13,7 +13,8 @@ from node.config import Folder, load_config
 from node.errors import ConfigError
 from node.ipfs.daemon import _read_identity
 from node.maintenance.folder_setup import NewPeer, create_folder
-from node.rpc.peer_description import PeerDescription, decode_description, encode_description
+from node.rpc.methods import CLUSTER_ID
+from node.rpc.peer_description import PeerDescription, encode_description
 from node.swarm.addresses import Peerstore, SwarmAddresses, own_addresses
 from node.swarm.cluster_names import with_peer_ids
 from node.tracker.pin_info import _read_addresses
@@ -41,7 +42,7 @@ def test_a_received_description_has_its_id_once() -> None:
     twice = (f"{HERE}/p2p/{A}/p2p/{A}",)
     sent = PeerDescription(id=str(A), addresses=twice, cluster_peers_addresses=twice)
 
-    received = decode_description(encode_description(sent))
+    received = CLUSTER_ID.reply.decode(encode_description(sent))
 
     assert (f"{HERE}/p2p/{A}",) == received.addresses == received.cluster_peers_addresses
 

@@ -20,8 +20,8 @@ from node.ipfs.daemon import RemovedBlock
 from node.ipfs.repo_info import REPO_GC, REPO_GC_UNLESS, REPO_SIZE
 from node.rpc.client import RpcClient
 from node.rpc.errors import CallOutcomeUnknown, RemoteError
-from node.rpc.methods import PIN_TRACKER_STATUS, PIN_TRACKER_STATUS_ALL, REPO_GC_LOCAL
-from node.rpc.peer_description import PeerDescription, decode_description
+from node.rpc.methods import CLUSTER_ID, PIN_TRACKER_STATUS, PIN_TRACKER_STATUS_ALL, REPO_GC_LOCAL
+from node.rpc.peer_description import PeerDescription
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID, ObjectReader, encode_bytes, encode_object
 from node.tracker.interface import PinInfo, TrackerStatus
@@ -70,7 +70,7 @@ def _content_of(method: str, replies: list[bytes]) -> FakeContent:
             own = PeerDescription(id=str(garbage.peer), peername=garbage.peername)
             return FakeContent(descriptions=[own], removed=garbage.removed)
         case "Cluster.IDStream" | "Cluster.Peers":
-            return FakeContent(descriptions=list(map(decode_description, replies)))
+            return FakeContent(descriptions=list(map(CLUSTER_ID.reply.decode, replies)))
         case _:
             return FakeContent(statuses=list(map(decode_pin_info, replies)))
 
