@@ -181,3 +181,23 @@ async def test_pinning_service_deletes_a_pin_with_those_that_it_replaces(cluster
     assert (await asked.request(f"DELETE /pins/{third.text}", api="pinning")).is_success
 
     assert 0 == len(cluster.pinset.state)
+
+
+@scenario()
+async def test_requests_for_one_cid_share_an_attempt(cluster: Cluster) -> None:
+    asked, holder = cluster.machines
+    file = File("twice")
+    committed = Pin.of(
+        file.cid,
+        allocations=[holder.peer.multihash],
+        replication_factor_min=1,
+        replication_factor_max=1,
+    )
+    await pin(asked, file.cid, holder)
+    asked.kubo.add_blocks(file.blocks)
+
+    async with trio.open_nursery() as nursery:
+        for _ in range(3):
+            nursery.start_soon(asked.backend.pins.keep, committed, trio.current_time() + 10)
+
+    assert file.cid in asked.kubo.pins

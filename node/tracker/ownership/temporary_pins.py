@@ -134,7 +134,9 @@ class TemporaryPins:
         if (job := self._jobs.get(pin.cid) or self._add(pin)) is None:
             return
         job.pin = pin
-        tried = job.next_attempt = job.next_attempt or trio.Event()
+        if job.next_attempt is None:
+            job.next_attempt = trio.Event()
+        tried = job.next_attempt
         if not job.is_running:
             self._ask_soon(pin.cid)
         while not tried.is_set():
