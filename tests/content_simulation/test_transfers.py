@@ -242,3 +242,17 @@ async def test_store_lists_no_tasks_for_pushes(cluster: Cluster) -> None:
 
     names = [{task["name"] for task in status.objects[0]["tasks"]} for status in statuses]
     assert [False, True] == ["block-pushes" in each for each in names]
+
+
+@scenario(has_transfers=True, has_go_holder=True)
+async def test_damaged_copy_fails_no_push_task(cluster: Cluster) -> None:
+    """The pin's status shows the damage already."""
+    [old], [go] = cluster.python_machines, set(cluster.machines) - set(cluster.python_machines)
+    [file] = await stored_on(old, 1)
+    del old.kubo.blocks[next(iter(file.leaves))]
+    await old.request(f"POST /pins/{file.text}/recover")
+
+    await pin(old, file.cid, old, go)
+    await trio.sleep(200)
+
+    assert [] == [task.name for task in old.backend.overview.member_tasks() if task.is_failing]

@@ -11,7 +11,7 @@ Invariants:
 4. A push changes no pin. All work follows from the holder's statuses, so a restart loses none.
 5. A holder is not asked while the counts of copies are current, and say that it lacks nothing.
 6. A failed push is repeated while the holder lacks the pin. No task fails because a member or its IPFS
-   daemon is known to be down, or because a store takes no blocks.
+   daemon is known to be down, because a store takes no blocks, or because this copy is known to be damaged.
 """
 
 from __future__ import annotations
@@ -43,6 +43,7 @@ from node.rpc.errors import CALL_FAILED, MethodMissing, reason_of
 from node.tracker.interface import TrackerStatus
 from node.tracker.limits import PAGE_PINS
 from node.tracker.ownership.owned_pins import covers
+from node.tracker.verification import DAMAGED
 from node.work.backoff import Backoff
 from node.work.queue import LongJobs, WorkQueue
 from node.work.task import TaskFailed
@@ -262,7 +263,8 @@ class BlockPushes:
             await self._trackers.recover(peer, cid)
             lack.is_sent, lack.has_failed = is_sent_now, False
         except (TooFewCopies, *CALL_FAILED) as error:
-            self._fail_unless_normal(peer, f"did not get {cid_text(cid)}", error)
+            if not (await self._trackers.status(self._own, cid)).error.startswith(DAMAGED):
+                self._fail_unless_normal(peer, f"did not get {cid_text(cid)}", error)
         finally:
             holder.pushes -= 1
         self._pushes.pause((peer, cid))
