@@ -39,7 +39,8 @@ async def check_all(cluster: Cluster) -> None:
 
 def _check_tasks(machine: Machine) -> None:
     for task in machine.backend.overview.member_tasks():
-        if task.is_failing:
+        # An old Kubo cannot drop altered blocks, and no recovery ends that.
+        if task.is_failing and (task.name != "altered-blocks" or machine.kubo.has_drop):
             violated("no false alarm", f"{task.name} keeps failing on {machine}: {task.last_error}")
 
 
