@@ -69,8 +69,7 @@ class PeerRestore:
 
     async def run(self) -> None:
         """Restore this peer, and return."""
-        retry = Backoff(_POLL_S, _POLL_S)
-        worker = Worker("peer-restore", self._restore, retry=retry)
+        worker = Worker("peer-restore", self._restore, retry=Backoff(_POLL_S, _POLL_S))
         self.tasks, self.is_running = (worker,), True
         self._stalls_at = trio.current_time() + STALL_S
         try:
