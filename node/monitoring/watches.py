@@ -127,12 +127,8 @@ class Watches:
             max_keys=MAX_FOLLOWED_PINS,
             batch_keys=limits.MAX_CONCURRENT_STATUSES,
         )
-        self._search = Worker(
-            "watch-search",
-            self._find_unfinished,
-            errors=CALL_FAILED,
-            retry=Backoff(SURVEY_EVERY_S, SURVEY_EVERY_S),
-        )
+        retry = Backoff(SURVEY_EVERY_S, SURVEY_EVERY_S)
+        self._search = Worker("watch-search", self._find_unfinished, retry=retry)
         self._searching = trio.CancelScope()
         self.tasks = self._checks, self._search
         self._is_overrun = False

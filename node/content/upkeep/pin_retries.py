@@ -7,9 +7,11 @@ from typing import Final
 
 import trio
 
+from node import limits
 from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.tracker.interface import PinTracker
+from node.work.backoff import Backoff
 from node.work.worker import Worker
 from pinstate.cid import cid_text
 
@@ -33,4 +35,5 @@ def pin_retries(consensus: Consensus, tracker: PinTracker, interval_s: float) ->
         took_s = min(trio.current_time() - started, len(pinset_of(consensus)) * _LISTED_PIN_S)
         return max(interval_s, RETRY_PAUSE_FACTOR * took_s)
 
-    return Worker("pin-retries", retry_all, delay_s=interval_s)
+    pause_s = min(interval_s, limits.BACKGROUND_RETRY_S)
+    return Worker("pin-retries", retry_all, delay_s=interval_s, retry=Backoff(pause_s, pause_s))
