@@ -1,7 +1,7 @@
 """Moves blocks between members over the cluster's connections, so their IPFS daemons need not be connected.
 
 - ``sources`` asks the members for blocks. It keeps their order, their failures and the pace of the calls.
-  Its ``BlockSearch`` takes any blocks, for a pull or a healing.
+  ``BlockSearch`` fetches blocks in any order, to complete a stalled pin or to heal a damaged copy.
 - ``read_search`` takes the blocks in order, for a read.
 - ``dag_repair`` walks through a DAG, and searches for its missing and altered blocks.
 - ``upload_content`` reads the blocks of an upload. ``fan_out`` shares that read between the holders, and

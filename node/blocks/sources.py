@@ -119,7 +119,7 @@ class BlockSources:
         ipfs: IPFSDaemon,
         misses: Counter[PeerID],
     ) -> AsyncGenerator[Reply]:
-        """Ask the most promising member, again and again, until no CID is ``wanted`` from any.
+        """Yield replies until ``wanted`` has no CID left. Members without recent failures are asked first.
 
         The caller reduces ``wanted`` after each reply, and keeps ``misses`` for its whole search.
         """
@@ -170,7 +170,7 @@ class BlockSources:
             return Reply(member, [Miss.SILENT], str(error)[:200])
         source.pace(trio.current_time() - asked_at)
         source.hands_out, source.failed_at = True, {}
-        # Only a streamed reply is unchecked. In another one, wrong data says nothing about the copy.
+        # The sender checks hashes unless it streams. So only streamed bad data shows damage on its disk.
         wrong = Miss.LACKS if request.is_streamed else Miss.UNREADABLE
         answers: list[bytes | Miss] = []
         for cid, data in zip(request.cids, sent.blocks, strict=False):
@@ -182,7 +182,7 @@ class BlockSources:
 
 
 class BlockSearch:
-    """The search of one repair, which takes any blocks. It does not ask a silent or unable member again."""
+    """Fetches blocks in any order. It skips a member after a timeout, or if the member serves no blocks."""
 
     def __init__(self, sources: BlockSources | None, ipfs: IPFSDaemon, pin: Pin | None) -> None:
         self.unsure: set[PeerID] = set()

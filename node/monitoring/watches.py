@@ -171,7 +171,7 @@ class Watches:
         """Feed the watches until cancelled."""
         try:
             async with trio.open_nursery() as nursery:
-                # It also runs without a watch. Otherwise it could stay marked as failing.
+                # This task also runs while no watch is open, so that an earlier failure gets cleared.
                 nursery.start_soon(self._search.run)
                 while True:
                     await self._is_wanted.wait()

@@ -91,7 +91,7 @@ class Return:
     _note: AbsenceNote
     _joiner: Joiner
     _connected_peers: Callable[[], Sequence[str]] = tuple
-    """Returns multiaddrs. They may be of members that this peer has never known."""
+    """Returns the multiaddrs of the connected peers, which may be members that this peer never knew."""
 
     async def run(self) -> None:
         """Return when this peer is a member, and delete the note.

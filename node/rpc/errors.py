@@ -11,7 +11,7 @@ from node.rpc.wire import ErrorType
 from raft_over_libp2p.errors import RaftError
 
 NOT_FOUND: Final = ("rpc: can't find service ", "rpc: can't find method ")
-"""How gorpc's errors about a missing method begin. An unreadable request is a server error, too."""
+"""The prefixes of gorpc's errors for a missing method. ``ErrorType.SERVER`` also covers bad requests."""
 
 
 class RpcError(Exception):
@@ -44,7 +44,7 @@ class MethodMissing(RemoteError):
 
 
 CALL_FAILED: Final = (RpcError, IPFSError, RaftError, trio.TooSlowError)
-"""The errors of a question to any member. This peer answers its own questions without the RPC."""
+"""The errors of a call to a member. They include local errors, because a peer calls itself directly."""
 
 
 def reason_of(error: Exception) -> str:

@@ -8,7 +8,7 @@ from node import limits
 from node.work.backoff import Backoff
 
 STEADY_RETRY: Final = Backoff(limits.IPFS_CHECK_INTERVAL_S, limits.IPFS_CHECK_INTERVAL_S)
-"""For cheap steps that all pins wait for."""
+"""A constant retry interval, for cheap tasks whose failure blocks all pinning."""
 QUEUE_MEMORY_PINS: Final = 8192
 """Operations that each queue keeps in memory. The others wait on disk."""
 PARKED_AT_ONCE: Final = 128

@@ -1,4 +1,4 @@
-"""Runs the work that a member does in the background. It knows nothing about pins or members.
+"""Generic tools for background tasks: periodic workers, retry queues, backoff and batching.
 
 A ``Worker`` repeats one step. A ``WorkQueue`` runs a job for each key that is added. Both are a
 ``BackgroundTask``, which records the results. ``Backoff`` computes all growing pauses. ``BatchSize`` and

@@ -21,7 +21,7 @@ MAX_ERROR_CHARS: Final = 300
 
 Errors: TypeAlias = tuple[type[Exception], ...]
 EXPECTED_ERRORS: Final[Errors] = (RaftError, IPFSError)
-"""The failures of the cluster, the disk and the IPFS daemon, which a task survives by default.
+"""By default, a task records these errors of Raft, the disk and the IPFS daemon, and then retries.
 
 A task passes ``errors=()`` if it must handle them itself, because an aborted attempt would lose work."""
 

@@ -15,7 +15,7 @@ _RETRY: Final = Backoff(1.0, 30.0)
 
 
 class Worker(BackgroundTask):
-    """Runs a step after each interval, and when it is woken.
+    """Calls the function ``step`` periodically. :meth:`wake` triggers the next call early.
 
     A step that returns is a success. So the step after a failure must try the failed work again, or
     ``has_failed_work`` must report that work. A step that waits for its own work has an interval of 0.

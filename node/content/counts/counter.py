@@ -76,7 +76,7 @@ class CopyCounter:
     """Large tables are files in this folder."""
     clock: Callable[[], int] = time.time_ns
     repair_queue: RepairQueue | None = None
-    """None in follower mode."""
+    """Receives the pins that lack copies. It is None with ``follower_mode``, which forbids repairs."""
 
     def __post_init__(self) -> None:
         queue = self.repair_queue

@@ -39,7 +39,7 @@ class Lack(NamedTuple):
 
 
 class MissingCopies:
-    """The result of that survey. A set of members is an integer with one bit for each."""
+    """The pins that each member lacks. A set of members is an integer with one bit for each."""
 
     def __init__(self, members: Sequence[Surveyed], table: StatusTable, pin_count: int) -> None:
         self.members = members
@@ -55,12 +55,12 @@ class MissingCopies:
             for ipfs_id, count in users.items()
             if count > 1
         ]
-        """The holders on each IPFS daemon that has several."""
+        """The sets of holders that share an IPFS daemon."""
         most_s = pin_count * SILENCE_PER_PIN_S
         self.cost_s = max(
             (min(m.cost_s, most_s) if m.failure else m.cost_s for m in members), default=0
         )
-        """The time that the lists took. A member that failed may have hung, which costs nothing."""
+        """The time that the members spent on their lists, without the waits for members that hung."""
         self._table = table
 
     def _set_of(self, members: Iterable[Surveyed]) -> int:

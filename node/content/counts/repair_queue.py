@@ -81,7 +81,7 @@ class RepairQueue:
         self.absent_since: dict[bytes, float] = {}
         """When a count first missed each of the members that are absent now."""
         self.failure = ""
-        """Why a count has lost the timers and the queue. It stays until their pins have been due again."""
+        """The storage error that reset this queue. It stays until the dropped pins could be queued again."""
         self._failed_at = -math.inf
         self._consensus = consensus
         self._folder = folder

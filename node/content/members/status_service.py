@@ -42,7 +42,7 @@ _POLLS: Final = Backoff(0.002, SETTLE_S, growth=1.2)
 
 
 class Settled(NamedTuple):
-    """A status, with what an upload must know about the copy."""
+    """The status of a pin on one member, and whether an upload must have that copy verified."""
 
     info: PinInfo
     must_verify: bool = False
@@ -64,7 +64,7 @@ SETTLED: Final = PIN_TRACKER_SETTLED.with_codecs(CID, Codec("status of a CID", _
 
 
 def status_methods(consensus: Consensus, tracker: PinTracker) -> dict[str, Method]:
-    """Return the handlers of both methods by their names."""
+    """Return the handlers of ``PinTracker.Statuses`` and ``PinTracker.Settled`` by their names."""
 
     async def sync(timeout_s: float) -> None:
         # Without a request, the leader sends the commit index only after ``commit_timeout``.

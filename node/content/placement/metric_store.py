@@ -84,7 +84,7 @@ class MetricStore:
     """Knows the newest metrics of all members, including this peer."""
 
     _floodsub: Floodsub
-    """Its topic is ``TOPIC``."""
+    """The subscription to ``TOPIC``, over which members exchange their metrics."""
     _members: Callable[[], Collection[PeerID]]
     _config: MetricsConfig
     _: KW_ONLY

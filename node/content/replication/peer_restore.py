@@ -1,4 +1,4 @@
-"""Gives a peer that replaces a lost one its content, before it reports that it is ready.
+"""Restores the content of a lost peer on its replacement, which is not ready until then.
 
 A peer that joins with a list of founders repairs the pins of removed holders at once, and then fetches its
 pins. The repair is left out if the automatic one is off. That one also takes the pins that this misses.

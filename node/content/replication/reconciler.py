@@ -58,7 +58,7 @@ class Reconciler:
     _surveyor: Surveyor
 
     def known_copies(self) -> KnownCopies:
-        """Begin a round, in which no copy is known yet."""
+        """Return an empty record of copies, which one pass over the pins shares between its plans."""
         return KnownCopies(self._consensus, self._holders, self._surveyor)
 
     def candidates(self) -> Candidates:

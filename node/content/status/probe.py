@@ -1,4 +1,4 @@
-"""Checks that a member's short list of missing pins can be believed.
+"""Checks that a member is up to date, so that its list of missing pins is complete.
 
 A member that lags, or has no IPFS daemon, lists nothing either. So before it lists, a member must show that
 it knows the latest pin, and that its IPFS daemon works. A Python member shows both in the opening of its
@@ -53,7 +53,7 @@ class Probe:
         member.failure = f"it did not answer within {PROBE_S:g} s"
 
     def accept(self) -> None:
-        """Let the member pass, and give it time for its list."""
+        """Mark the probe as passed, and remove its deadline so that the member can list its pins."""
         if not self.timeout.cancel_called:
             self.timeout.deadline, self.passed_at = math.inf, trio.current_time()
             self._member.failure = ""

@@ -262,7 +262,7 @@ class SurveyRound:
         return True
 
     def _is_current(self, member: Surveyed, opening: Opening) -> bool:
-        """Make check 1."""
+        """Tell whether ``member`` has applied this peer's log up to the index at which the survey began."""
         return opening.applied_index >= self._question.index and (
             member.peer == self._consensus.peer_id
             or is_one_history(opening.lineage, lineage_of(self._consensus))

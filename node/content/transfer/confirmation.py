@@ -135,7 +135,7 @@ class Confirmation:
         is_first = holder.verification is None
         if is_listed or holder.is_verifying or report.info.error.startswith(DAMAGED):
             await self._verify(holder)
-        # A new report must follow a verification. That is needless if the holder refuses it at once.
+        # After a verification, the status must be read again, unless the holder cannot verify at all.
         found = holder.verification if is_first else None
         return is_listed and found is not None and found.finding is Finding.UNSUPPORTED
 

@@ -70,7 +70,7 @@ class _TakesNoBlocks(GaveUp):
 
 @dataclass(slots=True)
 class Recipient:
-    """A holder, and how far the blocks have got to it."""
+    """A holder, and the progress of the transfer to it."""
 
     peer: PeerID
     patience_s: float

@@ -53,7 +53,7 @@ class ReadRepair:
     async def _verify(self, copies: list[tuple[PeerID, bytes]]) -> None:
         holder, cid = copy = copies[0]
         if copy not in self._reported:
-            return  # No read has reported it during its pause. Its pauses start anew.
+            return  # No read has reported this copy again, so its backoff is reset.
         self._reported.remove(copy)
         began_at = trio.current_time()
         with trio.move_on_after(_VERIFY_S):

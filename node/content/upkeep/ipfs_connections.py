@@ -21,7 +21,7 @@ logger = logging.getLogger(__name__)
 
 _PAUSES: Final = Backoff(limits.FIRST_SWARM_CONNECT_PAUSE_S, limits.SWARM_CONNECT_INTERVAL_S)
 _OFFLINE: Final = "online mode"
-"""In the error of a Kubo that runs with ``--offline``."""
+"""Kubo's error contains this text if Kubo runs with ``--offline``."""
 
 
 def ipfs_connections(consensus: Consensus, directory: Directory, ipfs: IPFSDaemon) -> Worker:
@@ -60,5 +60,5 @@ async def _connect_all(ipfs: IPFSDaemon, daemons: Mapping[str, Sequence[str]]) -
             await ipfs.connect(daemons[name])
 
     for name, failure in (await ask_all(sorted(daemons.keys() - connected), connect)).items():
-        if failure:  # The daemons may be apart. The members then carry the blocks.
+        if failure:  # Members transfer the blocks if their daemons cannot connect.
             logger.debug("not connected to the IPFS daemon at %s: %s", daemons[name], failure)

@@ -25,7 +25,7 @@ _LISTED_PIN_S: Final = 0.0001
 
 
 def pin_retries(consensus: Consensus, tracker: PinTracker, interval_s: float) -> Worker:
-    """Return the task."""
+    """Return the worker that calls ``tracker.recover_all`` every ``interval_s``."""
 
     async def retry_all() -> float:
         started = trio.current_time()

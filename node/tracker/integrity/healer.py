@@ -72,7 +72,7 @@ class _Copy:
     tried_at: float = -math.inf
     """When the latest finished attempt began."""
     spared_until: float = -math.inf
-    """The review does not heal it before this time."""
+    """The task ``damage-review`` does not queue this copy for healing before this time."""
 
 
 @dataclass(eq=False, repr=False)
@@ -94,7 +94,7 @@ class Healer:
         self._damage = self._owned_pins.damage
         self._altered = AlteredBlocks(self._ipfs, self._scratch)
         self._attempts: dict[bytes, _Attempt] = {}
-        """Those that were requested or have begun. The other keys of ``_queue`` wait for their retry."""
+        """The requested and running healing attempts. The other keys of ``_queue`` wait for their retry."""
         self._with_altered: dict[bytes, _Attempt] = {}
         self._unreplaced: list[bytes] = []
         """The copies for which the latest replacement of altered blocks has failed."""
@@ -116,7 +116,7 @@ class Healer:
         )
         review = Worker("damage-review", self._review_and_save)
         self.tasks = (review, self._suspects, self._failed_pins, self._queue, self._replacer)
-        """They need a pinset that is in sync."""
+        """Start these tasks only after the pinset is in sync with a leader."""
         self._verifier.on_result = self._note_result
 
     # -- requests
@@ -226,7 +226,7 @@ class Healer:
         elif mark.error:
             if trio.current_time() >= self._copies.get(cid, _Copy()).spared_until:
                 self._queue.add(cid)
-        elif not self._ipfs.can_verify:  # A store can lose that ability at its first verification.
+        elif not self._ipfs.can_verify:  # A store may turn out to be unable to verify.
             await self._damage.clear(cid)
         elif is_wanted:
             self._suspects.add(cid)
@@ -271,7 +271,7 @@ class Healer:
             await self._end(cid, error)
             return
         self._with_altered[cid] = attempt
-        self._queue.pause(cid)  # Otherwise the pauses would start anew.
+        self._queue.pause(cid)  # Otherwise the queue would reset this CID's backoff.
         self._queue.add(cid, after_s=math.inf)
         self._replacer.wake()
 

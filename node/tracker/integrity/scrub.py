@@ -83,7 +83,7 @@ class _Batch:
     """The end of its range, unless it is out of turn."""
     failed_pins: int = 0
     error: str = ""
-    """Why it has checked none of its pins, or could not save a result."""
+    """Why the batch has checked none of its pins, or could not save a result."""
     ended: trio.Event = field(default_factory=trio.Event)
 
 

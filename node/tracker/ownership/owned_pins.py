@@ -75,7 +75,7 @@ class OwnedPins:
         """Recent pins that the daemon did not have before. It has just found each of their blocks."""
         self._locks: WeakValueDictionary[bytes, trio.Lock] = WeakValueDictionary()
         self._unmade = CidTable(self._scratch, on_loss=lambda _error: None)
-        """The pins that this run has recorded, and not made yet. Its loss only causes verifications."""
+        """CIDs recorded since the start but not pinned yet. Losing this table only adds verifications."""
 
     @asynccontextmanager
     async def open(self, record: Path, *, inline: bool) -> AsyncIterator[None]:

@@ -98,7 +98,7 @@ class Scheduler:
             *self._unpin_batches.tasks,
             self._worker("unpins", self._unpin_queue, limits.CONCURRENT_UNPINS),
         )
-        """They run no operation before the first :meth:`resume`."""
+        """These tasks run no operation before the first :meth:`resume`."""
 
     @property
     def queue_length(self) -> int:

@@ -39,7 +39,7 @@ class Witnesses(Protocol):
 
 
 class _Waiting(WorkQueue[bytes]):
-    """Unpins of one kind. If there are too many for the memory, they take turns in it."""
+    """A queue of removed or of moved pins. Beyond its limit, they rotate between memory and disk."""
 
     def __init__(
         self,
