@@ -24,6 +24,7 @@ class CustomAllocator:
         self._allocator = allocator
         self._monitor = monitor
         self._name_of = name_of
+        self._log_level = logging.WARNING
 
     def rank(self, pin: Pin, chosen: Sequence[bytes], others: Sequence[bytes]) -> list[bytes]:
         """Return those of ``others`` that the allocator accepts (``node.content.placement.allocation.Rank``).
@@ -37,14 +38,19 @@ class CustomAllocator:
         try:
             accepted = list(islice(self._allocator(pin, candidates), len(peers)))
         except Exception as error:
-            logger.debug("the allocator failed", exc_info=True)
-            raise NotEnoughPeers(
-                f"the allocator failed: {type(error).__name__}: {error}"
+            raise self._failure(
+                f"the allocator failed: {type(error).__name__}: {error}", error
             ) from error
         if not all(isinstance(each, Candidate) and each.peer_id in peers for each in accepted):
-            raise NotEnoughPeers("the allocator must return some of the candidates that it got")
+            raise self._failure("the allocator must return some of the candidates that it got")
         ranked = dict.fromkeys(peers[candidate.peer_id] for candidate in accepted)
         return [peer for peer in ranked if peer not in chosen]
+
+    def _failure(self, text: str, cause: Exception | None = None) -> NotEnoughPeers:
+        """Warn of the first failure, because a repair in the background has no caller to tell."""
+        logger.log(self._log_level, "%s", text, exc_info=cause)
+        self._log_level = logging.DEBUG
+        return NotEnoughPeers(text)
 
     def _describe(self, peer: PeerID, *, is_holder: bool) -> Candidate:
         latest = ((name, self._monitor.latest(name).get(peer)) for name in self._monitor.names())

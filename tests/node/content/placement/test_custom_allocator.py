@@ -68,3 +68,14 @@ def test_current_and_named_holders_stay_whatever_the_allocator_returns() -> None
 def test_pin_is_refused_if_the_allocator_fails(allocator, told: str) -> None:
     with pytest.raises(NotEnoughPeers, match=told):
         holders(allocator, 2)
+
+
+@pytest.mark.parametrize("allocator", [lambda *_: 1 / 0, lambda *_: ["no candidate"]])
+def test_failing_allocator_is_one_warning(allocator, caplog) -> None:
+    rank = CustomAllocator(allocator, SimpleNamespace(names=list), NAMES.get).rank
+
+    for _ in range(3):
+        with pytest.raises(NotEnoughPeers) as raised:
+            rank(pin(1), [], [PEERS["a"].multihash])
+
+    assert [str(raised.value)] == [r.message for r in caplog.records if r.levelname == "WARNING"]
