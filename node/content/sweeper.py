@@ -32,11 +32,38 @@ from raft_over_libp2p.errors import RaftError
 
 logger = logging.getLogger(__name__)
 
-NOT_DONE: Final = "could not be moved or removed yet"
-"""The result for a pin that the next sweep must try again."""
+
+class Undone(str):
+    """The result for a pin that must be tried again. The text says why."""
+
+    __slots__ = ()
+
+
+CHANGED: Final = Undone("the pins or the members changed meanwhile")
 
 Sweep: TypeAlias = Callable[[frozenset[bytes], float], Awaitable[None]]
 """Takes the live members, and for how many seconds they have been the same."""
+
+
+class Results:
+    """What has become of the pins of one pass."""
+
+    def __init__(self) -> None:
+        self.obstacle = ""
+        """The latest ``Undone`` result; empty if all is done."""
+        self._counts: Counter[str] = Counter()
+
+    def add(self, results: Sequence[str]) -> None:
+        """Count the result of each pin of a batch."""
+        for result in results:
+            if is_undone := isinstance(result, Undone):
+                self.obstacle = result
+            self._counts["could not be moved or removed yet" if is_undone else result] += 1
+
+    def log(self) -> None:
+        """Log how many pins had each result."""
+        if self._counts:
+            logger.info("pins: %s", ", ".join(f"{n} {text}" for text, n in self._counts.items()))
 
 
 @dataclass(eq=False, repr=False)
@@ -90,21 +117,20 @@ class Sweeper:
         search: PinSearch,
         act: Callable[[Sequence[Pin]], Awaitable[list[str]]],
         is_due: Callable[[Pin], bool] = lambda _pin: True,
-    ) -> bool:
-        """Call ``act`` with the hits, slowly enough for other operations. Tell whether all is done."""
-        results: Counter[str] = Counter()
-        live = self.live_members()
+    ) -> str:
+        """Call ``act`` with the hits, slowly enough for other operations. Return ``Results.obstacle``."""
+        results, live = Results(), self.live_members()
         async with aclosing(self._consensus.index.find(search)) as pages:
             async for page in pages:
                 due = [hit.pin for hit in page if is_due(hit.pin)]
                 for start in range(0, len(due), limits.BACKGROUND_BATCH_PINS):
                     if self.live_members() != live:
-                        return False  # Other pins are due now.
+                        return CHANGED  # Other pins are due now.
                     began = trio.current_time()
-                    results.update(await act(due[start : start + limits.BACKGROUND_BATCH_PINS]))
+                    results.add(await act(due[start : start + limits.BACKGROUND_BATCH_PINS]))
                     await rest(began)
-        log_results(results)
-        return NOT_DONE not in results
+        results.log()
+        return results.obstacle
 
 
 def polling_worker(
@@ -124,9 +150,3 @@ def polling_worker(
         retry=Backoff(poll_s, min(sync_interval_s, limits.BACKGROUND_RETRY_S)),
         queue_length=queue_length,
     )
-
-
-def log_results(results: Counter[str]) -> None:
-    """Log how many pins had each result."""
-    if results:
-        logger.info("pins: %s", ", ".join(f"{n} {result}" for result, n in results.items()))

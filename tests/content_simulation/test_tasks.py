@@ -14,6 +14,8 @@ import pytest
 import trio
 
 from node.content.moves import Moves
+from node.content.placement.allocation import NotEnoughPeers
+from node.content.replication.progress import ALLOCATOR_FAILED
 from node.content.replication.reconciler import Reconciler
 from node.errors import IPFSError
 from node.http.rest.metrics import MetricsHandlers
@@ -55,8 +57,8 @@ def _failing_in_metrics(machine: Machine) -> list[str]:
     return re.findall(r'ipfscluster_task_is_failing\{task="(.*)"\} 1', text)
 
 
-async def _store_on(*holders: Machine) -> bytes:
-    cid = lone_block(b"content")
+async def _store_on(*holders: Machine, data: bytes = b"content") -> bytes:
+    cid = lone_block(data)
     for holder in holders:
         holder.kubo._store(cid, BLOCKS[cid][cid])
     await pin(holders[0], cid, *holders)
@@ -111,6 +113,62 @@ async def test_failing_repair_is_one_warning_a_problem_and_a_metric_until_it_wor
     assert warnings == [problem]
     assert await _task_problems(other) == _failing_in_metrics(repairer) == []
     assert cid in running[1].kubo.pins
+
+
+async def _lose_holder_under_failing_allocator(cluster: Cluster, task: str, wait_s: float) -> bytes:
+    """Check that ``task`` fails for one pin, and repairs another. Then correct the allocator."""
+    holder, spare, lost = cluster.machines
+    cluster.connect_kubos([holder, spare])
+    refused = await _store_on(holder, lost)
+    accepted = await _store_on(holder, lost, data=b"accepted")
+
+    def rank(asked, _holders, others):
+        if asked.cid == refused:
+            raise NotEnoughPeers("the allocator failed: KeyError")
+        return others
+
+    with (
+        _task_warnings(cluster) as warnings,
+        patch.object(holder.backend.content.moves, "_rank", rank),
+        patch.object(spare.backend.content.moves, "_rank", rank),
+    ):
+        lost.crash(math.inf)
+        await trio.sleep(wait_s)
+        problems = await _task_problems(holder)
+        *_, dry_run = (await holder.request("GET /raft/repair")).objects
+
+    assert problems
+    assert sorted(problems) == sorted(warnings)
+    assert all(re.search(f"{task} keeps failing: .*failed: KeyError$", each) for each in problems)
+    assert list(dry_run["reasons"]) == [ALLOCATOR_FAILED]
+    assert list(spare.kubo.pins) == [accepted]
+    return refused
+
+
+@pytest.mark.parametrize(("is_manual", "wait_s"), [(False, 260), (True, 20)])
+@scenario(size=3, repair_after_s=200, repins=False)
+async def test_failing_allocator_is_a_problem_until_its_pin_is_repaired(
+    cluster: Cluster, is_manual: bool, wait_s: float
+) -> None:
+    cid = await _lose_holder_under_failing_allocator(cluster, "automatic-repair", 650)
+    holder, spare, _ = cluster.machines
+
+    if is_manual:
+        await holder.request("POST /raft/repair")
+    await trio.sleep(wait_s)
+
+    assert cid in spare.kubo.pins
+    assert await _task_problems(holder) == []
+
+
+@scenario(size=3, repair_after_s=0, repins=True)
+async def test_failing_allocator_is_a_problem_of_repinning(cluster: Cluster) -> None:
+    cid = await _lose_holder_under_failing_allocator(cluster, "repinning", 400)
+    holder, spare, _ = cluster.machines
+    await trio.sleep(60)
+
+    assert cid in spare.kubo.pins
+    assert await _task_problems(holder) == []
 
 
 @scenario(size=3, has_transfers=True, **_ALL_TASKS)

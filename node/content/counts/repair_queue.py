@@ -81,7 +81,7 @@ class RepairQueue:
         self.absent_since: dict[bytes, float] = {}
         """When a count first missed each of the members that are absent now."""
         self.failure = ""
-        """The storage error that reset this queue. It stays until the dropped pins could be queued again."""
+        """Why pins have left this queue unrepaired. It stays until their next attempt, or their repair."""
         self._failed_at = -math.inf
         self._consensus = consensus
         self._folder = folder
@@ -128,7 +128,7 @@ class RepairQueue:
                 self._timers.write("REPLACE INTO timers VALUES (?, ?, ?)", timers)
             self._enqueue(due)
         except ScratchFailed as error:
-            self.failure, self._failed_at = str(error), now
+            self.note_failure(str(error))
             self._timers = self._old_timers = None
             self._drop_queue()
 
@@ -136,7 +136,8 @@ class RepairQueue:
         """End the count. The holders that are ``gone`` were removed, or have no IPFS daemon."""
         now = trio.current_time()
         self._old_timers, self._valid_until = None, self._counted_at + counts.lifetime_s
-        restart_s = self._retry_s + 2 * counts.lifetime_s if self._timers else 0
+        lacks_copies = self._timers or counts.too_few or (self.overdue and counts.unknown)
+        restart_s = self._retry_s + 2 * counts.lifetime_s if lacks_copies else 0
         if self._failed_at + restart_s < self._counted_at:
             self.failure = ""
         self.silent = frozenset(PeerID.parse(peer).multihash for peer in counts.unknown_members)
@@ -151,6 +152,10 @@ class RepairQueue:
         self._searched &= self.overdue
 
     # -- the queue
+
+    def note_failure(self, reason: str) -> None:
+        """Set :attr:`failure`."""
+        self.failure, self._failed_at = reason, trio.current_time()
 
     def length(self) -> int:
         """Return the number of queued pins."""

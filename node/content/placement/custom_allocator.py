@@ -47,7 +47,7 @@ class CustomAllocator:
         return [peer for peer in ranked if peer not in chosen]
 
     def _failure(self, text: str, cause: Exception | None = None) -> NotEnoughPeers:
-        """Warn of the first failure, because a repair in the background has no caller to tell."""
+        """Log the first failure as a warning, so that the programmer sees its traceback."""
         logger.log(self._log_level, "%s", text, exc_info=cause)
         self._log_level = logging.DEBUG
         return NotEnoughPeers(text)

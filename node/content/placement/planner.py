@@ -41,11 +41,8 @@ class Candidates:
         return frozenset(able_peers(self.metrics))
 
     def best(self, pin: Pin, holders: Sequence[bytes], among: frozenset[bytes]) -> Sequence[bytes]:
-        """Return those of ``among`` that may join ``holders``, the best first."""
-        try:
-            return best_candidates(pin, holders, among.difference(holders), self.metrics, self.rank)
-        except NotEnoughPeers:
-            return ()
+        """Return those of ``among`` that may join ``holders``, the best first. Raises as ``rank`` does."""
+        return best_candidates(pin, holders, among.difference(holders), self.metrics, self.rank)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,6 +69,8 @@ class Plan:
     """The members that store the content or can fetch it, and that are to keep it."""
     copies: frozenset[bytes]
     """The allocated members that store the content."""
+    allocator_error: str = ""
+    """Why a program's allocator has failed for this pin. That must not stop the plans of other pins."""
 
     @property
     def has_too_few_holders(self) -> bool:
@@ -116,17 +115,21 @@ def plan(
     # A surplus holder returns only if it takes pins. Otherwise a repair would reverse a drain.
     surplus = sorted((p for p in allocated[most:] if p in able), key=lambda p: p not in copies)
     holders = list(dict.fromkeys([*(p for p in allocated[:most] if p in usable), *surplus]))[:most]
-    if len(holders) < (most if goal.fills else needed_copies(pin)):
-        holders += candidates.best(pin, holders, able)[: most - len(holders)]
-    if goal.spreads and copies.issuperset(holders):
-        holders = _spread(pin, holders, candidates, able)
+    error = ""
+    try:
+        if len(holders) < (most if goal.fills else needed_copies(pin)):
+            holders += candidates.best(pin, holders, able)[: most - len(holders)]
+        if goal.spreads and copies.issuperset(holders):
+            holders = _spread(pin, holders, candidates, able)
+    except NotEnoughPeers as failure:
+        error = str(failure)
     new = list(dict.fromkeys([*holders, *(p for p in allocated if p in candidates.members)]))
-    if not goal.fills and len(holders) < needed_copies(pin):
-        # Re-pinning finds a pin by its removed holder, so that holder stays until it is replaced.
+    if error or (not goal.fills and len(holders) < needed_copies(pin)):
+        # The next attempt finds a pin by its removed holder, so that holder stays until it is replaced.
         new += [peer for peer in allocated if peer not in new][: max(0, most - len(new))]
     if not holders or (len(new) <= most and set(new) == set(allocated)):
-        return Plan(pin, pin, frozenset(holders), copies)
-    return Plan(pin, pin.replace(allocations=tuple(new)), frozenset(holders), copies)
+        return Plan(pin, pin, frozenset(holders), copies, error)
+    return Plan(pin, pin.replace(allocations=tuple(new)), frozenset(holders), copies, error)
 
 
 def _spread(

@@ -5,7 +5,6 @@ Only the member that counts the copies has such pins in its ``RepairQueue``.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
@@ -21,7 +20,7 @@ from node.content.placement.copy_rules import FAILED
 from node.content.placement.metric_store import MetricStore
 from node.content.placement.planner import Goal
 from node.content.replication.reconciler import Reconciler, results_of
-from node.content.sweeper import log_results, polling_worker
+from node.content.sweeper import Results, polling_worker
 from node.work.task import TaskFailed
 
 
@@ -44,14 +43,14 @@ class AutomaticRepair:
         if self._queue.has_due(self._able()):
             await self._pins.latest_state()
             self._consensus.index.check_complete()
-            results: Counter[str] = Counter()
+            results = Results()
             async with aclosing(self._queue.due(self._able)) as batches:
                 async for overdue, unhealable in batches:
                     began = trio.current_time()
-                    results.update(await self._repair(overdue, is_overdue=True))
-                    results.update(await self._repair(unhealable, is_overdue=False))
+                    results.add(await self._repair(overdue, is_overdue=True))
+                    results.add(await self._repair(unhealable, is_overdue=False))
                     await rest(began)
-            log_results(results)
+            results.log()
         if self._queue.failure:
             raise TaskFailed(self._queue.failure)
 
@@ -70,6 +69,9 @@ class AutomaticRepair:
             # A Go member unpins what is allocated to others, and it may have the only copy.
             if plan.copies and (known.unhealable(plan.old) or (is_overdue and plan.lacks_copies))
         ]
+        for plan in plans:
+            if plan.allocator_error:
+                self._queue.note_failure(plan.allocator_error)
         retried = FAILED if is_overdue else None  # A retry could interrupt a slow fetch.
         return results_of(plans, await self._reconciler.apply(plans, known, retried=retried))
 

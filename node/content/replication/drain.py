@@ -31,6 +31,7 @@ from node.content.placement.planner import Goal, Plan
 from node.content.replication.drain_verification import DrainVerification, Stored
 from node.content.replication.known_copies import KnownCopies
 from node.content.replication.progress import (
+    ALLOCATOR_FAILED,
     BATCH_PINS,
     NO_COPY,
     NOT_STORED,
@@ -308,7 +309,8 @@ def _count_unfinished(plan: Plan, peer: PeerID, inquiry: Inquiry, progress: Prog
     pin = plan.new
     others = [holder for holder in pin.allocations or () if holder != peer.multihash]
     if plan.has_too_few_holders:
-        progress.add(pin, TOO_FEW, is_stuck=True, is_waiting=plan.is_fetching)
+        reason = ALLOCATOR_FAILED if plan.allocator_error else TOO_FEW
+        progress.add(pin, reason, is_stuck=True, is_waiting=plan.is_fetching)
     elif not plan.is_fetching and inquiry.distinct(plan.holders) != plan.holders:
         progress.add(pin, SHARED, is_stuck=True, is_waiting=False)
     elif not is_holder(peer, pin):

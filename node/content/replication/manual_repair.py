@@ -16,6 +16,7 @@ from node.content.members.holders import Inquiry
 from node.content.placement.copy_rules import needed_copies
 from node.content.placement.planner import Goal, Plan
 from node.content.replication.progress import (
+    ALLOCATOR_FAILED,
     NO_COPY,
     NOT_STORED,
     NOT_VERIFIED,
@@ -91,7 +92,9 @@ class Repair:
             holders = storing if pin.is_everywhere else plan.holders
             lacking = holders - plan.copies
             progress.without_copy += not plan.copies
-            if len(holders) < needed_copies(pin):
+            if plan.allocator_error:
+                progress.add(pin, ALLOCATOR_FAILED, is_stuck=True, is_waiting=bool(lacking))
+            elif len(holders) < needed_copies(pin):
                 progress.add(pin, TOO_FEW, is_stuck=True, is_waiting=bool(lacking))
             elif pin.is_everywhere and lacking and lacking <= inquiry.failed - candidates.able:
                 progress.add(pin, MEMBER_DOWN, is_stuck=True, is_waiting=False)

@@ -24,7 +24,7 @@ from node.content.cluster_pins import ClusterPins
 from node.content.placement.planner import Goal
 from node.content.replication.known_copies import KnownCopies
 from node.content.replication.reconciler import Reconciler, results_of
-from node.content.sweeper import NOT_DONE, Sweeper
+from node.content.sweeper import Sweeper, Undone
 from node.pinset.search import PinSearch
 from node.tracker.interface import PinTracker, TrackerStatus
 from node.work.backoff import Backoff
@@ -102,19 +102,19 @@ class PeerRestore:
                 return self._tracker.outage or "this peer is no member yet"
             if not self.repairs:
                 return ""
-            is_done, known = True, self._reconciler.known_copies()
+            obstacle, known = "", self._reconciler.known_copies()
             for holder in sorted(await self._consensus.index.allocated_peers() - members):
                 # Without a candidate, a pin would lose the removed holder and get no other.
                 if own not in self._reconciler.candidates().able:
                     return "this peer takes no new pins"
-                fill = partial(self._fill, members, known)
-                is_done &= await self._sweeper.sweep(PinSearch(allocated_to=holder), fill)
+                search, fill = PinSearch(allocated_to=holder), partial(self._fill, members, known)
+                obstacle = await self._sweeper.sweep(search, fill) or obstacle
         except (RaftError, ValueError) as error:
             return str(error) or type(error).__name__
         finally:
             if not can_begin:
                 self._stalls_at = trio.current_time() + STALL_S
-        return "" if is_done else "their other holders do not answer, or the pins changed"
+        return obstacle
 
     async def _fill(
         self, members: frozenset[bytes], known: KnownCopies, pins: Sequence[Pin]
@@ -123,7 +123,7 @@ class PeerRestore:
         plans = await self._reconciler.plan(pins, Goal(spared=members), known)
         # A holder that has not answered may have a copy.
         unknown = [
-            NOT_DONE
+            Undone("their other holders do not answer")
             for plan in plans
             if not plan.copies and known.inquiry.failed.intersection(plan.old.allocations or ())
         ]
@@ -131,7 +131,7 @@ class PeerRestore:
         applied = await self._reconciler.apply(plans, known)
         if applied.planned:
             self._stalls_at = trio.current_time() + STALL_S
-        return results_of(plans, applied) + unknown
+        return [*results_of(plans, applied), *unknown]
 
 
 async def wait_for_backlog(tracker: PinTracker, made_before_ns: int) -> int:

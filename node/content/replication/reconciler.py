@@ -27,7 +27,7 @@ from node.content.placement.planner import Candidates, Goal, Plan, plan
 from node.content.placement.replaced_pins import marked, predecessor_of, successor_of, unmarked
 from node.content.replication.known_copies import KnownCopies
 from node.content.status.surveyor import Surveyor
-from node.content.sweeper import NOT_DONE
+from node.content.sweeper import CHANGED, Undone
 from node.rpc.errors import CALL_FAILED
 from node.tracker.interface import TrackerStatus
 from pinstate.pin import Pin, PinType
@@ -158,6 +158,7 @@ def results_of(plans: Sequence[Plan], applied: Applied) -> list[str]:
     """Return a text for each pin that was to change, and for each that stays short of holders."""
     changing = [plan.old.cid for plan in plans if plan.new != plan.old]
     return [
-        *("allocated to other peers" if cid in applied.planned else NOT_DONE for cid in changing),
-        *(_TOO_FEW for plan in plans if plan.has_too_few_holders),
+        *("allocated to other peers" if cid in applied.planned else CHANGED for cid in changing),
+        *(_TOO_FEW for plan in plans if plan.has_too_few_holders and not plan.allocator_error),
+        *(Undone(plan.allocator_error) for plan in plans if plan.allocator_error),
     ]

@@ -51,14 +51,14 @@ class Repinning:
         def is_due(pin: Pin) -> bool:
             return self._sweeper.is_responsible(pin, live, unchanged_s)
 
-        is_done = True
+        obstacle = ""
         for holder in sorted(await self._consensus.index.allocated_peers() - live):
             if self._sweeper.live_members() != live:
                 return  # The next sweep begins at once.
             search = PinSearch(allocated_to=holder)
-            is_done &= await self._sweeper.sweep(search, self._repin, is_due)
-        if not is_done:
-            raise TaskFailed("pins got no other holders: they or the members changed meanwhile")
+            obstacle = await self._sweeper.sweep(search, self._repin, is_due) or obstacle
+        if obstacle:
+            raise TaskFailed(f"pins got no other holders: {obstacle}")
 
     async def _repin(self, pins: Sequence[Pin], leaving: Collection[bytes] = ()) -> list[str]:
         """Give ``pins`` their minimum of holders without the silent and the ``leaving`` members."""

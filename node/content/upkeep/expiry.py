@@ -16,7 +16,7 @@ from node.content.cluster_pins import ClusterPins
 from node.content.members.clocks import Clocks
 from node.content.moves import Moves
 from node.content.status.shards import parts_of
-from node.content.sweeper import NOT_DONE, Sweeper
+from node.content.sweeper import CHANGED, Sweeper, Undone
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
 from node.pinset.search import PinSearch
@@ -38,7 +38,6 @@ class Expiry:
     _ipfs: IPFSDaemon
 
     def __post_init__(self) -> None:
-        self._obstacle = ""
         self.tasks = (self._sweeper.worker("expiry", self._remove_expired),)
 
     async def _remove_expired(self, live: frozenset[bytes], _unchanged_s: float) -> None:
@@ -54,23 +53,21 @@ class Expiry:
 
         # A user may have extended a pin while the clocks were read.
         await self._pins.latest_state()
-        self._obstacle = "the pins or the members changed meanwhile"
         remove = partial(self._remove, now=now)
-        if not await self._sweeper.sweep(PinSearch(expired_at=now), remove, is_due):
-            raise TaskFailed(f"expired pins were not removed: {self._obstacle}")
+        if obstacle := await self._sweeper.sweep(PinSearch(expired_at=now), remove, is_due):
+            raise TaskFailed(f"expired pins were not removed: {obstacle}")
 
     async def _remove(self, pins: Sequence[Pin], now: int) -> list[str]:
-        changes, results = [], []
+        changes, results = [], list[str]()
         for pin in pins:
             try:
                 if pin.type != PinType.META or await self._remove_parts(pin, now):
                     changes.append((pin, None))
             except IPFSError as error:
-                self._obstacle = str(error)
                 if self._ipfs.has_daemon:  # Otherwise the next nearest member removes it.
-                    results.append(NOT_DONE)
+                    results.append(Undone(error))
         done = await self._moves.commit(changes)
-        return results + ["expired and removed" if is_done else NOT_DONE for is_done in done]
+        return results + ["expired and removed" if is_done else CHANGED for is_done in done]
 
     async def _remove_parts(self, root: Pin, now: int) -> bool:
         """Remove the parts of an expired sharded file. Return False if a user added it again."""

@@ -102,6 +102,7 @@ def test_failing_allocator_adds_no_holder() -> None:
         raise NotEnoughPeers("the allocator failed")
 
     assert "a" == planned("a", "a", rank=rank)
+    assert "ax" == planned("ax", "a", factors=(1, 2), rank=rank)  # The next attempt finds it by x.
 
 
 @pytest.mark.parametrize(

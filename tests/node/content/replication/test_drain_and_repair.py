@@ -14,10 +14,12 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.content.members.member_trackers import VERIFY_WAIT_S
+from node.content.placement.allocation import NotEnoughPeers
 from node.content.placement.planner import Plan
 from node.content.replication.drain import BLOCKED, COMMIT_S, NOT_HELD, Drain
 from node.content.replication.manual_repair import MEMBER_DOWN
 from node.content.replication.progress import (
+    ALLOCATOR_FAILED,
     BATCH_PINS,
     MAX_EXAMPLES,
     NO_COPY,
@@ -605,3 +607,16 @@ async def test_allocator_gets_the_stored_pin_in_a_drain(autojump_clock: object) 
     )
 
     assert [OTHER, THIRD] == holders(member)
+
+
+async def test_drain_names_a_failing_allocator_and_keeps_the_holder(autojump_clock: object) -> None:
+    member = member_with(pin_on(THIRD))
+
+    def rank(*_: object) -> list[bytes]:
+        raise NotEnoughPeers("the allocator failed")
+
+    drain = member.content(cordon=Cordon(member), rank=rank).drain
+    progress = await last_of(drain.run_round(THIRD, timeout_s=5))
+
+    assert [ALLOCATOR_FAILED] == list(progress.reasons)
+    assert [THIRD] == holders(member)
