@@ -16,7 +16,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import aclosing
 from dataclasses import KW_ONLY, dataclass
-from itertools import islice
 from pathlib import Path
 from typing import Final
 
@@ -30,6 +29,7 @@ from node.ipfs.integrity import Fault, Flaw
 from node.ipfs.links import RAW, links_of
 from node.pinset.scratch_tables import ScratchTables, marks
 from node.rpc.asking import ask_all
+from node.work.batches import batched
 
 _PAGE_BLOCKS: Final = 64
 _FETCH_S: Final = 5.0
@@ -47,8 +47,7 @@ class BlockList(ScratchTables):
 
     async def add(self, cids: Iterable[bytes]) -> None:
         """Append those of ``cids`` that were never in the list."""
-        rest = iter(cids)
-        while page := list(islice(rest, _PAGE_BLOCKS)):
+        for page in batched(cids, _PAGE_BLOCKS):
             rows = marks(len(page), "(?)")
             self.write(f"INSERT OR IGNORE INTO blocks VALUES {rows}", [page])
             await trio.lowlevel.checkpoint()

@@ -25,7 +25,7 @@ from node.consensus_config import ConsensusConfig
 from node.errors import IPFSUnavailable
 from node.pinset.stored_state import pages_of
 from node.rpc import methods
-from node.rpc.asking import all_or_raise, ask_all, ask_description
+from node.rpc.asking import ask_description, call_each
 from node.rpc.client import RpcClient
 from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.peer_report import ContentReport, PeerReport, why_not_ready
@@ -103,7 +103,7 @@ class BareMember:
         yield await self._describe(self._consensus.peer_id)
 
     async def _peers(self, _: None) -> AsyncIterator[PeerDescription]:
-        for peer in all_or_raise(await ask_all(self._consensus.peers(), self._describe)).values():
+        for peer in await call_each(self._describe, self._consensus.peers()):
             yield peer
 
     async def _report(self, _caller: PeerID, _: None) -> PeerReport:

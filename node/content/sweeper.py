@@ -26,6 +26,7 @@ from node.content.placement.metric_store import MetricStore
 from node.peers.directory import Directory
 from node.pinset.search import PinSearch
 from node.work.backoff import Backoff
+from node.work.batches import batched
 from node.work.worker import Worker
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import RaftError
@@ -123,11 +124,11 @@ class Sweeper:
         async with aclosing(self._consensus.index.find(search)) as pages:
             async for page in pages:
                 due = [hit.pin for hit in page if is_due(hit.pin)]
-                for start in range(0, len(due), limits.BACKGROUND_BATCH_PINS):
+                for batch in batched(due, limits.BACKGROUND_BATCH_PINS):
                     if self.live_members() != live:
                         return CHANGED  # Other pins are due now.
                     began = trio.current_time()
-                    results.add(await act(due[start : start + limits.BACKGROUND_BATCH_PINS]))
+                    results.add(await act(batch))
                     await rest(began)
         results.log()
         return results.obstacle

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
-from itertools import islice
 from typing import Final, TypeAlias, TypeVar
 
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
-from node import limits
 from node.api.errors import BROKEN_LIST
 from node.http.errors import EXPECTED_ERRORS
 
@@ -161,15 +159,6 @@ class ArrayResponse:
                 body = b"," + json_line(batch).removeprefix(b"[")
                 batch = await anext(batches, None)
         await send({"type": "http.response.body", "body": body})
-
-
-def in_batches(
-    items: Iterable[_ItemT], size: int = limits.MAX_STREAM_CHUNK_PINS
-) -> Iterator[list[_ItemT]]:
-    """Yield ``items`` in lists of at most ``size``."""
-    iterator = iter(items)
-    while batch := list(islice(iterator, size)):
-        yield batch
 
 
 def json_line(item: object) -> bytes:

@@ -21,11 +21,12 @@ from node.content.placement.replaced_pins import successor_of
 from node.content.status.cluster_status import ClusterStatus
 from node.content.status.pinning_service_status import OUTCOMES, Exceptions, Outcomes, outcome_of
 from node.content.status.survey_result import GlobalPinInfo, Survey
-from node.http.concurrent import call_each
 from node.http.errors import APIError, bad_request
-from node.http.json_objects import in_batches, parse_object
+from node.http.json_objects import parse_object
 from node.http.pin_options import cid_of
 from node.pinset.search import Hit, PinSearch
+from node.rpc.asking import call_each
+from node.work.batches import batched
 from pinstate.pin import PinType
 from pinstate.pin_json import parse_time
 
@@ -160,12 +161,12 @@ class PinLister:
             async with aclosing(index.find(search)) as pages:
                 async for hits in pages:
                     likely = (hit for hit in hits if exceptions.outcome(hit) in wanted.outcomes)
-                    for batch in in_batches(likely, size):
+                    for batch in batched(likely, size):
                         yield batch
             return
         async with aclosing(exceptions.find(search)) as found:
             async for rows in found:
-                for some in in_batches((row for row in rows if row[2] in wanted.outcomes), size):
+                for some in batched((row for row in rows if row[2] in wanted.outcomes), size):
                     # A pin that was written again since the survey has another place in the list.
                     times = {cid: created_ms for created_ms, cid, _ in some}
                     hits = await index.get_all(list(times))

@@ -23,7 +23,7 @@ import trio
 from keys.peer_id import PeerID
 from node.consensus.digests import own_digests
 from node.monitoring.events import Events
-from node.rpc.asking import all_or_raise, ask_all
+from node.rpc.asking import call_each
 from node.rpc.client import RpcClient
 from node.rpc.errors import MethodMissing, RpcError
 from node.rpc.peer_report import PinsetReport
@@ -83,7 +83,7 @@ class DigestCheck:
                 self._due_at[peer] = 0
             elif self._due_at[peer] <= now and own_digests(self._consensus).by_index:
                 due.append(peer)
-        all_or_raise(await ask_all(due, self._ask))
+        await call_each(self._ask, due)
 
     async def _ask(self, peer: PeerID) -> None:
         try:

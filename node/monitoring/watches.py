@@ -39,7 +39,7 @@ from node.api.results import PinStatus
 from node.content.status.api_results import pin_status_of
 from node.content.status.cluster_status import ClusterStatus
 from node.monitoring.events import NAME_WAIT_S
-from node.rpc.asking import all_or_raise, ask_all
+from node.rpc.asking import call_each
 from node.rpc.errors import CALL_FAILED
 from node.tracker.interface import TrackerStatus
 from node.work.backoff import Backoff
@@ -311,7 +311,7 @@ class Watches:
     async def _check(self, cids: list[bytes]) -> None:
         for cid in cids:
             self._checks.retry(cid)
-        all_or_raise(await ask_all(cids, self._check_one))
+        await call_each(self._check_one, cids)
 
     async def _check_one(self, cid: bytes) -> None:
         pin = self._pins.find(cid)

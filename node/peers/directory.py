@@ -20,7 +20,7 @@ from node.consensus.services import description_of
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.recent import TOO_SLOW
-from node.rpc.asking import all_or_raise, ask_all, ask_description
+from node.rpc.asking import ask_description, call_each
 from node.rpc.client import RpcClient
 from node.rpc.methods import CLUSTER_ID
 from node.rpc.peer_description import IPFSDescription, PeerDescription
@@ -87,7 +87,7 @@ class Directory:
         while True:
             turns = {peer: turns.get(peer) or _Turn() for peer in self._consensus.peers()}
             due = [peer for peer, turn in turns.items() if turn.due_at <= trio.current_time()]
-            found = all_or_raise(await ask_all(due, self._describe_briefly))
+            found = dict(zip(due, await call_each(self._describe_briefly, due), strict=True))
             self._latest = {peer: found.get(peer) or self.latest(peer) for peer in turns}
             for peer in due:
                 turn = turns[peer]
@@ -161,9 +161,7 @@ class Directory:
             while peer not in self._names and (await self.describe_peer(peer)).error:  # noqa: ASYNC110
                 await trio.sleep(_ASK_NAME_AGAIN_S)
 
-        async with trio.open_nursery() as nursery:
-            for peer in peers:
-                nursery.start_soon(learn, peer)
+        await call_each(learn, list(peers))
 
     async def describe_self(self) -> PeerDescription:
         """Return the description of this peer. Asks its IPFS daemon."""
@@ -219,5 +217,5 @@ class Directory:
     async def describe_peers(self) -> Sequence[PeerDescription]:
         """Return the descriptions of all members, sorted by ID, as :meth:`describe_peer` does."""
         peers = sorted(self._consensus.peers())
-        self._latest = all_or_raise(await ask_all(peers, self.describe_peer))
+        self._latest = dict(zip(peers, await call_each(self.describe_peer, peers), strict=True))
         return list(self._latest.values())

@@ -13,6 +13,7 @@ from node.rpc.errors import CALL_FAILED, RpcError
 from node.rpc.limits import DESCRIBE_S
 from node.rpc.methods import CLUSTER_ID, CLUSTER_PEERS
 from node.rpc.peer_description import PeerDescription
+from raft_over_libp2p.raft.single_error import single_error
 
 K = TypeVar("K")
 R = TypeVar("R")
@@ -40,12 +41,14 @@ def successes(answers: Mapping[K, R | Exception]) -> dict[K, R]:
     return {key: answer for key, answer in answers.items() if not isinstance(answer, Exception)}
 
 
-def all_or_raise(answers: Mapping[K, R | Exception]) -> dict[K, R]:
-    """Return ``answers``, or raise the first error among them."""
+async def call_each(function: Callable[[K], Awaitable[R]], arguments: Sequence[K]) -> list[R]:
+    """Do as :func:`ask_all`, but return a list. When all calls have ended, raise the first failure."""
+    with single_error():
+        answers = await ask_all(range(len(arguments)), lambda number: function(arguments[number]))
     for answer in answers.values():
         if isinstance(answer, Exception):
             raise answer
-    return successes(answers)
+    return list(successes(answers).values())
 
 
 async def ask_description(

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Reversible, Sequence
-from itertools import islice
 from typing import Final, NamedTuple
 
 from node.content.members.member_trackers import SILENCE_PER_PIN_S
@@ -17,6 +16,7 @@ from node.content.status.survey_result import Surveyed
 from node.content.status.survey_round import Plan
 from node.tracker.interface import TrackerStatus
 from node.tracker.verification import UNHEALABLE
+from node.work.batches import batched
 
 _BATCH_PINS: Final = 64
 _LACKING: Final = FAILED | FETCHING
@@ -68,8 +68,7 @@ class MissingCopies:
 
     def lacks(self) -> Iterator[list[Lack]]:
         """Yield the pins that a member lacks, in batches. Raises ``ScratchFailed``."""
-        rows = self._table.by_cid()
-        while batch := list(islice(rows, _BATCH_PINS)):
+        for batch in batched(self._table.by_cid(), _BATCH_PINS):
             yield [self._lack(cid, reports) for cid, reports in batch]
 
     def _lack(self, cid: bytes, reports: Reports) -> Lack:

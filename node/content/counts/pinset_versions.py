@@ -16,6 +16,7 @@ from weakref import WeakSet
 from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.content.placement.pin_placement import Placement, placement_in, placement_of
+from node.work.batches import batched
 from pinstate.limits import PAGE_PINS
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.pin import Pin
@@ -92,8 +93,8 @@ def changed_pins(old: Version, new: Version) -> Iterator[list[Changed]]:
 
 
 def _looked_up(old: Version, new: Version, cids: list[bytes]) -> Iterator[list[Changed]]:
-    for start in range(0, len(cids), _LOOKUP_PINS):
-        pairs = ((old.state.get(c), new.state.get(c)) for c in cids[start : start + _LOOKUP_PINS])
+    for batch in batched(cids, _LOOKUP_PINS):
+        pairs = ((old.state.get(c), new.state.get(c)) for c in batch)
         yield [(_placement(a), _placement(b)) for a, b in pairs if a != b]
 
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
-from itertools import islice
 from typing import Final
 
 from node.content.counts.pinset_versions import Changed, Version, changed_pins
 from node.content.placement.pin_placement import Placement
+from node.work.batches import batched
 from pinstate.limits import PAGE_PINS
 from pinstate.state import PinState
 
@@ -42,9 +42,9 @@ class PlacementCounts:
             counts.update(after for _, after in batch if after)
             yield []
             if len(counts) > MAX_PLACEMENTS:
-                yield from _batches(counts)
+                yield from batched(counts.items(), PAGE_PINS)
                 counts, has_all = Counter(), False
-        yield from _batches(counts)
+        yield from batched(counts.items(), PAGE_PINS)
         if has_all:
             self._last = version, +counts
 
@@ -57,9 +57,3 @@ class PlacementCounts:
             version = self._last[0]
             if version.written is None or version.writes > max(len(version.state), PAGE_PINS):
                 self._last = None
-
-
-def _batches(counts: Counter[Placement]) -> Iterator[list[tuple[Placement, int]]]:
-    items = iter(counts.items())
-    while batch := list(islice(items, PAGE_PINS)):
-        yield batch

@@ -17,7 +17,7 @@ from node.content.members.status_service import Settled, own_statuses, statuses_
 from node.content.members.verify_service import verify
 from node.ipfs.daemon import IPFSDaemon, RepoStat
 from node.ipfs.repo_info import REPO_SIZE
-from node.rpc.asking import all_or_raise, ask_all
+from node.rpc.asking import ask_all, call_each
 from node.rpc.client import RpcClient
 from node.rpc.errors import MethodMissing, reason_of
 from node.rpc.iteration import closing
@@ -28,6 +28,7 @@ from node.rpc.unusual import Answer, Question
 from node.rpc.verify import MAX_AGE_S, MAX_VERIFY_PINS, VerifyRequest
 from node.tracker.interface import PinInfo, PinTracker, TrackerStatus
 from node.tracker.verification import Finding, Verification
+from node.work.batches import batched
 from pinstate.pin import PinMode
 from pinstate.state import PinState
 from raft_over_libp2p.errors import MalformedMessage
@@ -84,14 +85,17 @@ class MemberTrackers:
 
         A status may have only the timestamp and the allocations of its pin.
         """
-        for start in range(0, len(cids), MAX_STATUS_PINS):
-            page = cids[start : start + MAX_STATUS_PINS]
+
+        async def ask(cid: bytes) -> PinInfo:
+            with trio.fail_after(timeout_s):
+                return replace(await self.status(peer, cid), cid=cid)
+
+        for page in batched(cids, MAX_STATUS_PINS):
             if found := await self._at_once(peer, page, timeout_s):
                 yield [each.info for each in found]
                 continue
-            for first in range(0, len(page), limits.MAX_CONCURRENT_STATUSES):
-                few = page[first : first + limits.MAX_CONCURRENT_STATUSES]
-                yield await self._one_by_one(peer, few, timeout_s)
+            for few in batched(page, limits.MAX_CONCURRENT_STATUSES):
+                yield await call_each(ask, few)
 
     async def _at_once(
         self, peer: PeerID, cids: Sequence[bytes], timeout_s: float, *, settles: bool = False
@@ -108,16 +112,6 @@ class MemberTrackers:
         except MethodMissing:
             return []
         return statuses_in(reply, peer, cids)
-
-    async def _one_by_one(
-        self, peer: PeerID, cids: Sequence[bytes], timeout_s: float
-    ) -> list[PinInfo]:
-        async def ask(cid: bytes) -> PinInfo:
-            with trio.fail_after(timeout_s):
-                return replace(await self.status(peer, cid), cid=cid)
-
-        found = all_or_raise(await ask_all(cids, ask))
-        return [found[cid] for cid in cids]
 
     async def recover(self, peer: PeerID, cid: bytes) -> PinInfo:
         """Have ``peer`` retry a failed operation on ``cid``, and return the new status."""
@@ -175,9 +169,9 @@ class MemberTrackers:
         A verification counts if it began at or after the given time on trio's clock. So a call with the
         same times continues the PENDING ones. A member without the method finds UNSUPPORTED.
         """
-        cids, found = list(began), dict[bytes, Verification]()
-        for start in range(0, len(cids), MAX_VERIFY_PINS):
-            page, now = cids[start : start + MAX_VERIFY_PINS], trio.current_time()
+        found: dict[bytes, Verification] = {}
+        for page in batched(list(began), MAX_VERIFY_PINS):
+            now = trio.current_time()
             ages = [(cid, min(max(0.0, now - began[cid]), MAX_AGE_S)) for cid in page]
             request = VerifyRequest(pins=ages, wait_s=VERIFY_WAIT_S, heals=heals)
             found.update(zip(page, await self._verify(peer, request), strict=True))

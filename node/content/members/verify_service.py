@@ -5,9 +5,8 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-import trio
-
 from node.content.members.go_services import in_time
+from node.rpc.asking import call_each
 from node.rpc.error_codes import ANSWERED_ERRORS
 from node.rpc.methods import PIN_TRACKER_VERIFY
 from node.rpc.remote_method import Method
@@ -30,20 +29,17 @@ async def verify(tracker: PinTracker, request: VerifyRequest) -> VerifyReply:
     by_age: dict[float, list[bytes]] = {}
     for cid, max_age_s in dict(request.pins).items():
         by_age.setdefault(max_age_s, []).append(cid)
+    verify_batch = partial(tracker.verify, wait_s=request.wait_s, heals=request.heals)
     found: dict[bytes, Verification] = {}
 
-    async def run(cids: list[bytes], max_age_s: float) -> None:
-        wait_s, heals = request.wait_s, request.heals
+    async def run(age_s: float) -> None:
+        cids = by_age[age_s]
         try:
-            found.update(
-                await tracker.verify(cids, max_age_s=max_age_s, wait_s=wait_s, heals=heals)
-            )
+            found.update(await verify_batch(cids, max_age_s=age_s))
         except ANSWERED_ERRORS as error:
             found.update(dict.fromkeys(cids, Verification(Finding.NOT_CHECKED, str(error))))
 
-    async with trio.open_nursery() as nursery:
-        for max_age_s, cids in by_age.items():
-            nursery.start_soon(run, cids, max_age_s)
+    await call_each(run, list(by_age))
     results = (found[cid] for cid, _ in request.pins)
     return VerifyReply(results=[(finding.value, _short(reason)) for finding, reason in results])
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from itertools import islice
 from typing import Final
 
 import trio
 
 from node.content.status.cluster_status import ClusterStatus
-from node.rpc.asking import all_or_raise, ask_all
+from node.rpc.asking import call_each
 from node.tracker.interface import TrackerStatus
+from node.work.batches import batched
 from pinstate.cid import parse_cid
 from pinstate.pin import Pin, PinType
 
@@ -73,7 +73,7 @@ class Progress:
 
     def batches(self, pins: Iterator[Pin]) -> Iterator[list[Pin]]:
         """Yield ``pins`` in batches and count them. The root of a sharded file has no content of its own."""
-        while batch := list(islice(pins, BATCH_PINS)):
+        for batch in batched(pins, BATCH_PINS):
             self.checked += len(batch)
             yield [pin for pin in batch if pin.type != PinType.META]
 
@@ -101,7 +101,7 @@ class Progress:
             )
 
         cids = [cid for unfinished in self.reasons.values() for cid in unfinished.examples]
-        texts = all_or_raise(await ask_all(cids, explain))
+        texts = dict(zip(cids, await call_each(explain, cids), strict=True))
         for unfinished in self.reasons.values():
             unfinished.examples = {cid: texts[cid] for cid in unfinished.examples}
         self.is_complete = True

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
-from itertools import islice
 from pathlib import Path
 from typing import Final
 
@@ -19,6 +18,7 @@ from node.pinset.scratch_tables import ScratchTables
 from node.pinset.search import Hit, PinSearch
 from node.pinset.stored_state import reading
 from node.tracker.interface import TrackerStatus
+from node.work.batches import batched
 from pinstate.limits import PAGE_PINS
 from pinstate.pin import PinType
 
@@ -85,10 +85,7 @@ class Exceptions:
                 lambda pin: self._storing.isdisjoint(pin.allocations or ()),
             )
         found: dict[bytes, str] = {}
-        reported = survey.reported()
-        async for infos in reading(
-            survey.state, iter(lambda: list(islice(reported, _CHUNK_PINS)), [])
-        ):
+        async for infos in reading(survey.state, batched(survey.reported(), _CHUNK_PINS)):
             for info in infos:
                 if info.pin.cid and (outcome := await self._outcome(info)) != self.usual:
                     found[info.cid] = outcome

@@ -17,7 +17,7 @@ from collections.abc import (
 )
 from contextlib import aclosing
 from dataclasses import dataclass
-from itertools import chain, islice
+from itertools import chain
 from typing import Final, NamedTuple, TypeAlias
 
 import trio
@@ -29,6 +29,7 @@ from node.pinset.holders import is_holder
 from node.pinset.stored_state import reading
 from node.rpc.pin_size import PinSize
 from node.tracker.interface import USUAL, PinInfo, TrackerStatus
+from node.work.batches import batched
 from pinstate.pin import Pin, PinType
 from pinstate.pin_protobuf import decode_pin
 from pinstate.state import PinState
@@ -140,9 +141,7 @@ class Survey:
     def pages(self) -> Iterator[StatusPage]:
         """Yield all results. Each page takes a few milliseconds at most."""
         if not self.needs_scan:
-            found = self.reported()
-            while infos := list(islice(found, _PAGE_REPORTED)):
-                yield _page(infos)
+            yield from map(_page, batched(self.reported(), _PAGE_REPORTED))
             return
         rows = self.table.by_cid()
         ahead = next(rows, None)

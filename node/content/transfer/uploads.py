@@ -47,6 +47,7 @@ from node.content.transfer.delivery import Delivery, TooFewCopies
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
 from node.pinset.holders import is_holder
+from node.rpc.asking import call_each
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.work.call_groups import MAX_GROUP_ITEMS, CallGroups
 from pinstate.cid import cid_text
@@ -139,10 +140,7 @@ class Uploads:
                     note_blocks(await self._read(page[-1], is_local=is_local))
                 except _FAILED as error:
                     failures.append((page[-1], error))
-            with single_error():
-                async with trio.open_nursery() as nursery:
-                    for upload in () if failures else page:
-                        nursery.start_soon(store_one, upload)
+            await call_each(store_one, () if failures else page)
         if failures:
             stored = sum(root in holders for root in roots) if is_pinned else 0
             await self._fail(failures, stored, len(roots))

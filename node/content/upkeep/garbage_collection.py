@@ -59,6 +59,7 @@ from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.ownership.temporary_pins import is_one_block
 from node.tracker.verification import DAMAGED, Finding
 from node.work.backoff import Backoff
+from node.work.batches import batched
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
 from pinstate.pin_protobuf import decode_pin
@@ -193,10 +194,7 @@ class GarbageCollection:
                 without_ipfs={m.peer for m in survey.members if not m.has_ipfs},
             )
             exposed_count, restoring = 0, Counter[PeerID]()
-            suspects = self._suspects(survey)
-            async for batch in reading(
-                survey.state, iter(lambda: list(islice(suspects, _BATCH_PINS)), [])
-            ):
+            async for batch in reading(survey.state, batched(self._suspects(survey), _BATCH_PINS)):
                 found = [risk for risk in batch if risk and not risk.is_exposed]
                 found += await self._ask([r.pin.cid for r in batch if r and r.is_exposed], risks)
                 for risk in found:
@@ -284,8 +282,8 @@ class GarbageCollection:
         while risks.by_cid and trio.current_time() < min(until, progress_at + SETTLE_S):
             await trio.sleep(next(pauses))
             cids, left = list(risks.by_cid), []
-            for start in range(0, len(cids), _BATCH_PINS):
-                left += await self._ask(cids[start : start + _BATCH_PINS], risks)
+            for batch in batched(cids, _BATCH_PINS):
+                left += await self._ask(batch, risks)
             if len(left) < len(cids):
                 progress_at = trio.current_time()
             risks.by_cid = {risk.pin.cid: risk for risk in left}

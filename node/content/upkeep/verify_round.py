@@ -30,11 +30,12 @@ from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
 from node.pinset.holders import is_holder
 from node.pinset.stored_state import look_up, pages_of
-from node.rpc.asking import all_or_raise, ask_all
+from node.rpc.asking import call_each
 from node.rpc.errors import CALL_FAILED, MethodMissing, reason_of
 from node.rpc.verify import MAX_VERIFY_PINS
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.verification import DAMAGED, NO_PIN, Finding, Verification
+from node.work.batches import batched
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
 from pinstate.state import PinState
@@ -177,9 +178,8 @@ class VerifyRound:
     async def _step(self, unfinished: list[PinResult]) -> list[PinResult]:
         """Ask each holder once, and take the finished pins out of ``unfinished``."""
         began = trio.current_time()
-        async with trio.open_nursery() as nursery:
-            for peer in sorted({peer for result in unfinished for peer in result.waiting}):
-                nursery.start_soon(self._ask, peer, [r for r in unfinished if peer in r.waiting])
+        holders = sorted({peer for result in unfinished for peer in result.waiting})
+        await call_each(lambda p: self._ask(p, [r for r in unfinished if p in r.waiting]), holders)
         finished = [result for result in unfinished if not result.waiting]
         unfinished[:] = [result for result in unfinished if result.waiting]
         orphans = Orphans(self._consensus.peer_id, self._consensus.peers(), self._without_ipfs)
@@ -238,27 +238,22 @@ class VerifyRound:
                 result.end(peer, Condition.HEALED if is_healed else Condition.WHOLE)
             elif finding is Finding.DAMAGED:
                 result.end(peer, Condition.DAMAGED, reason)
-        unclear = {cid: (by_cid[cid], v) for cid, v in found.items() if v.finding in _UNCLEAR}
+        unclear = [cid for cid, each in found.items() if each.finding in _UNCLEAR]
+
+        async def explain(info: PinInfo) -> None:
+            await self._explain(peer, by_cid[info.cid], found[info.cid], info)
+
+        asking = self._trackers.status_pages(peer, unclear, timeout_s=limits.STATUS_S)
         try:
-            await self._explain_each(peer, unclear)
+            async with aclosing(asking) as pages:
+                async for page in pages:
+                    for few in batched(page, limits.MAX_CONCURRENT_STATUSES):
+                        await call_each(explain, few)  # Each lost pin needs a call.
         except MethodMissing:
             self._without_ipfs.add(peer)
         except CALL_FAILED as error:
             return reason_of(error)
         return ""
-
-    async def _explain_each(
-        self, peer: PeerID, unclear: dict[bytes, tuple[PinResult, Verification]]
-    ) -> None:
-        async def explain(cid: bytes) -> None:
-            await self._explain(peer, *unclear[cid], infos.pop(cid))
-
-        asking = self._trackers.status_pages(peer, list(unclear), timeout_s=limits.STATUS_S)
-        async with aclosing(asking) as pages:
-            async for page in pages:
-                infos = {info.cid: info for info in page}
-                while few := list(infos)[: limits.MAX_CONCURRENT_STATUSES]:
-                    all_or_raise(await ask_all(few, explain))  # Each lost pin needs a call.
 
     async def _explain(
         self, peer: PeerID, result: PinResult, verification: Verification, report: PinInfo

@@ -15,11 +15,12 @@ from node.content.upkeep.garbage_collection import UNLISTED, Refusal
 from node.errors import IPFSError
 from node.http.backend import Backend
 from node.http.errors import APIError
-from node.http.json_objects import JSONObject, Lines, in_batches, json_response
+from node.http.json_objects import JSONObject, Lines, json_response
 from node.http.proxy.command import Command
 from node.http.proxy.replies import streamed
 from node.ipfs.daemon import RepoStat
 from node.rpc.asking import ask_all, successes
+from node.work.batches import batched
 from pinstate.cid import cid_text
 
 
@@ -86,7 +87,7 @@ class RepoCommands:
             ]
             if lists_errors:
                 lines += ({"Key": None, "Error": error} for error in errors)
-            for batch in in_batches(lines):
+            for batch in batched(lines, limits.MAX_STREAM_CHUNK_PINS):
                 yield batch
         if failed:
             is_refused = len(failed) == sum(isinstance(garbage, Refusal) for garbage in members)

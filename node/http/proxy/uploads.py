@@ -16,11 +16,12 @@ from typing import Any, Final
 from starlette.requests import Request
 from starlette.types import ASGIApp
 
+from node import limits
 from node.errors import IPFSError
 from node.http.backend import Backend
 from node.http.body import BodyStream
 from node.http.errors import APIError
-from node.http.json_objects import JSONObject, Lines, in_batches
+from node.http.json_objects import JSONObject, Lines
 from node.http.pin_options import pin_options
 from node.http.proxy.command import Command
 from node.http.proxy.replies import streamed
@@ -30,6 +31,7 @@ from node.ipfs.commands import checked
 from node.ipfs.importer import MAX_ROOTS, query_of
 from node.ipfs.multipart import NO_FILE, BadUpload, boundary_of, checked_body
 from node.rpc.iteration import closing
+from node.work.batches import batched
 from pinstate.cid import parse_cid
 
 _UNSUPPORTED_FLAGS: Final = ("inline", "preserve-mode", "preserve-mtime")
@@ -103,7 +105,7 @@ class UploadCommands:
         for root in roots:
             await self._fetch_links(root, timeout_s)
         await self._uploads.store([*roots], pin, is_local=is_local, timeout_s=timeout_s)
-        for batch in in_batches(lines):
+        for batch in batched(lines, limits.MAX_STREAM_CHUNK_PINS):
             yield batch
 
     async def _fetch_links(self, root: bytes, timeout_s: float) -> None:

@@ -29,12 +29,13 @@ from starlette.routing import Route
 from node import limits
 from node.http.backend import Backend
 from node.http.body import BodyStream
-from node.http.concurrent import call_each
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure, bad_request
-from node.http.json_objects import JSONObject, StreamResponse, in_batches, parse_object
+from node.http.json_objects import JSONObject, StreamResponse, parse_object
 from node.http.paths import had_last_slash
 from node.http.pin_options import cid_of, timeout_of
 from node.http.rest.pin_import import PinImport
+from node.rpc.asking import call_each
+from node.work.batches import batched
 
 _RETRY_EVERY_S: Final = 0.5
 """An election takes about a second."""
@@ -86,7 +87,7 @@ async def _results(
 
     async with aclosing(_read_lines(body)) as pieces:
         async for lines in pieces:
-            for batch in in_batches(lines, limits.MAX_CONCURRENT_CHANGES):
+            for batch in batched(lines, limits.MAX_CONCURRENT_CHANGES):
                 yield await call_each(run, batch)
 
 

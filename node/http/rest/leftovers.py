@@ -20,11 +20,12 @@ from starlette.routing import Route
 
 from node.http.backend import Backend
 from node.http.body import read_body
-from node.http.concurrent import call_each
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure, bad_request
-from node.http.json_objects import JSONObject, StreamResponse, in_batches, parse_object
+from node.http.json_objects import JSONObject, StreamResponse, parse_object
 from node.http.pin_options import cid_of, pin_options, timeout_of
+from node.rpc.asking import call_each
 from node.rpc.iteration import closing
+from node.work.batches import batched
 from pinstate.cid import cid_text
 from pinstate.pin import DEPTH_OF_MODE, PinMode
 
@@ -118,7 +119,7 @@ async def _results(
         async with closing(leftovers):
             async for found in leftovers:
                 chosen = (each for each in found if named is None or each[0] in named)
-                for batch in in_batches(chosen, MAX_CONCURRENT_LEFTOVERS):
+                for batch in batched(chosen, MAX_CONCURRENT_LEFTOVERS):
                     yield await call_each(run, batch)
                 if named is not None and not missing:
                     break  # The IPFS daemon need not be asked about the other leftovers.

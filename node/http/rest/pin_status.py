@@ -15,12 +15,13 @@ from node import limits
 from node.content.placement.copy_rules import FAILED
 from node.content.status.survey_result import GlobalPinInfo
 from node.http.backend import Backend
-from node.http.concurrent import call_each
 from node.http.errors import APIError
-from node.http.json_objects import JSONObject, StreamResponse, in_batches, json_response
+from node.http.json_objects import JSONObject, StreamResponse, json_response
 from node.http.pin_options import cid_of
 from node.http.rest.status_json import pin_info_to_json, status_lines
+from node.rpc.asking import call_each
 from node.tracker.interface import QUEUED, TrackerStatus
+from node.work.batches import batched
 from raft_over_libp2p.errors import ProposalRefused, RaftError
 
 _FILTERS: Final = {
@@ -90,7 +91,7 @@ class PinStatusHandlers:
     async def _get_each(
         self, cids: list[bytes], query: QueryParams
     ) -> AsyncGenerator[list[JSONObject]]:
-        for batch in in_batches(cids, limits.MAX_CONCURRENT_STATUSES):
+        for batch in batched(cids, limits.MAX_CONCURRENT_STATUSES):
             found = await call_each(partial(self._status, query), batch)
             yield [pin_info_to_json(info) for info in found]
 

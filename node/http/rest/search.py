@@ -15,12 +15,13 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from keys.peer_id import PeerID
+from node import limits
 from node.api.search_query import SEARCH_PATH
 from node.http.backend import Backend
-from node.http.json_objects import in_batches
 from node.http.rest.pins import PinHandlers
 from node.http.search_options import cursor_of, limit_of, place_of, search_of
 from node.pinset.search import Hit, PinSearch
+from node.work.batches import batched
 from pinstate.cid import InvalidCid, parse_cid
 from pinstate.pin_json import peer_text, pin_to_json, time_text
 
@@ -75,7 +76,7 @@ class SearchHandlers:
         everyone = [peer.multihash for peer in members]
         name_of = cache(self._name_of)
         found: list[object] = []
-        for batch in in_batches(hits):
+        for batch in batched(hits, limits.MAX_STREAM_CHUNK_PINS):
             for pin, created_ms in batch:
                 holders = everyone if pin.is_everywhere else pin.allocations or ()
                 created_ns = min(max(created_ms, 0), _LAST_MS) * _NANOSECONDS_PER_MS

@@ -17,8 +17,9 @@ from msgspec import Raw
 from keys.peer_id import PeerID
 from node.content.status.api_results import PIN_TIME, Templates, status_text
 from node.content.status.survey_result import GlobalPinInfo, PinSurvey, Survey
-from node.http.json_objects import JSONObject, in_batches, json_line, marked_if_broken
+from node.http.json_objects import JSONObject, json_line, marked_if_broken
 from node.tracker.interface import PinInfo
+from node.work.batches import batched
 from pinstate import pin_pb2
 from pinstate.cid import cid_text, cid_texts
 from pinstate.pin import LAST_TIME_UNIX_S, Pin
@@ -91,9 +92,9 @@ async def _lines(found: PinSurvey) -> AsyncGenerator[bytes]:
         async for survey, page in pages:
             templates = templates or Templates(survey, _template)
             size = max(1, _CHUNK_STATUSES // max(1, len(survey.members)))
-            for infos in in_batches(page.reported, size):
+            for infos in batched(page.reported, size):
                 yield b"".join(json_line(pin_info_to_json(info)) for info in infos)
-            for pins in in_batches(page.plain, size):
+            for pins in batched(page.plain, size):
                 if lines := _plain_lines(pins, survey, templates):
                     yield lines
 

@@ -21,6 +21,7 @@ from node.pinset.scratch_tables import marks
 from node.tracker import limits
 from node.tracker.ownership.pin_record import PinRecord, Write, for_each
 from node.tracker.verification import NO_SOURCE
+from node.work.batches import batched
 from pinstate.cid import cid_text
 from raft_over_libp2p.errors import StorageError
 
@@ -169,9 +170,8 @@ class DamageMarks:
 
     async def save_all(self) -> None:
         """Write the changes whose write has failed."""
-        cids = list(self._unsaved)
-        for start in range(0, len(cids), limits.PAGE_PINS):
-            await self._save(cids[start : start + limits.PAGE_PINS])
+        for page in batched(list(self._unsaved), limits.PAGE_PINS):
+            await self._save(page)
 
     def _set(self, cid: bytes, old: Mark | None, new: Mark | None) -> None:
         self._count += bool(new) - bool(old)

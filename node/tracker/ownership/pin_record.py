@@ -9,7 +9,6 @@ import sqlite3
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
-from itertools import islice
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeAlias
 
@@ -21,6 +20,7 @@ from node.consensus.history import History
 from node.pinset.connections import connect
 from node.pinset.database import is_disk_full
 from node.pinset.scratch_tables import marks
+from node.work.batches import batched
 from pinstate.cid import parse_cid
 from pinstate.pin import PinMode
 from raft_over_libp2p.errors import DiskFull, StorageError
@@ -204,7 +204,7 @@ class PinRecord:
         try:
             with file.open() as lines, self._writer:
                 cids = (parse_cid(text) for line in lines for text in line.split())
-                while page := list(islice(cids, limits.RECORD_PAGE_PINS)):
+                for page in batched(cids, limits.RECORD_PAGE_PINS):
                     rows = marks(len(page), "(?)")
                     self._writer.execute(f"INSERT OR IGNORE INTO pins (cid) VALUES {rows}", page)
             self._writer.execute("PRAGMA wal_checkpoint")  # This makes them durable.

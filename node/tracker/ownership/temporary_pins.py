@@ -30,9 +30,10 @@ from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.blocks import codec_and_multihash
 from node.ipfs.daemon import IPFSDaemon
 from node.pinset.holders import is_holder
+from node.rpc.asking import call_each
 from node.tracker.limits import BATCH_S, USUAL_BATCH_S
 from node.tracker.ownership.owned_pins import OwnedPins
-from node.work.batch_size import BatchSize
+from node.work.batches import BatchSize
 from node.work.queue import WorkQueue
 from node.work.task import TaskFailed
 from pinstate.pin import Pin, PinMode, PinType
@@ -234,10 +235,7 @@ class TemporaryPins:
 
         if len(roots := [pin.cid for pin in pins if pin.cid not in whole]) > 1:
             await check(roots)
-        async with trio.open_nursery() as nursery:
-            for root in roots:
-                if root not in whole:
-                    nursery.start_soon(check, [root])
+        await call_each(check, [[root] for root in roots if root not in whole])
         return [pin for pin in pins if pin.cid in whole]
 
     async def _pin(self, cids: list[bytes]) -> None:

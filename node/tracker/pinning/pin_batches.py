@@ -29,7 +29,7 @@ from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.pinning.operation import Operation
 from node.tracker.pinning.operation_queue import OperationQueue, Operations
 from node.tracker.share import Share
-from node.work.batch_size import BatchSize
+from node.work.batches import BatchSize
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import StorageError
 

@@ -26,6 +26,7 @@ from node.tracker.pinning.single_pin import fetch_and_pin
 from node.tracker.pinning.unpin_batches import UnpinBatches
 from node.tracker.pinning.unpin_evidence import UnpinEvidence
 from node.tracker.share import Share
+from node.work.batches import batched
 from node.work.queue import QUICK_RETRY, WorkQueue
 from node.work.worker import Worker
 from pinstate.pin import NANOSECONDS_PER_S, Pin
@@ -123,9 +124,7 @@ class Scheduler:
 
     def plan_changed(self, pins: Mapping[bytes, Pin | None]) -> None:
         """Call :meth:`restart` and :meth:`plan` for pins that have changed. Most have no operation."""
-        cids = list(pins)
-        for start in range(0, len(cids), PAGE_PINS):
-            page = cids[start : start + PAGE_PINS]
+        for page in batched(pins, PAGE_PINS):
             known = self._operations.among(page)
             for cid in page:
                 if cid in known:

@@ -26,7 +26,7 @@ from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.pinning.operation import Operation
 from node.tracker.pinning.operation_queue import OperationQueue, Operations
 from node.tracker.share import Share
-from node.work.batch_size import BatchSize
+from node.work.batches import BatchSize, batched
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import RaftError
 
@@ -98,7 +98,6 @@ class UnpinBatches:
 
 def _parts(batch: Sequence[Operation]) -> list[list[Operation]]:
     """Split ``batch`` into one group for each call. A group of one operation is left to the workers."""
-    moved, size = [operation for operation in batch if operation.moved], limits.CONCURRENT_UNPINS
     parts = [[operation for operation in batch if not operation.moved]]
-    parts += [moved[start : start + size] for start in range(0, len(moved), size)]
+    parts += batched((each for each in batch if each.moved), limits.CONCURRENT_UNPINS)
     return [part for part in parts if len(part) > 1]

@@ -11,13 +11,14 @@ import pytest
 
 from keys.peer_id import PeerID
 from node.content.status.survey_result import GlobalPinInfo
+from node.http.rest.pin_status import PinStatusHandlers
 from node.http.rest.status_json import pin_info_to_json
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import parse_cid
 from pinstate.pin import Pin
 from pinstate.pin_json import parse_time, pin_from_json
 from pinstate.state import PinState
-from raft_over_libp2p.errors import InconsistentState, NoLeader
+from raft_over_libp2p.errors import InconsistentState, NoLeader, NotReady
 from tests.node.fakes import (
     CID_ABSENT,
     CID_V0,
@@ -184,3 +185,16 @@ async def test_peer_that_is_not_in_sync_says_so_with_a_status(
         answer = await client.get(path)
 
     assert expected == (answer.status_code, answer.headers.get("X-Raft-In-Sync"))
+
+
+async def test_cids_that_fail_together_get_the_answer_of_one_cid(tmp_path, monkeypatch) -> None:
+    async def refuse(*_: object, **__: object) -> None:
+        raise NotReady("this peer still loads its pinset")
+
+    async with api_client(_consensus(), tmp_path) as client:
+        monkeypatch.setattr(PinStatusHandlers, "_status", refuse)
+        one = await client.get(f"/pins?cids={CID_V0}")
+        two = await client.get(f"/pins?cids={CID_V0},{CID_V1}")
+
+    assert "still loads" in one.text
+    assert (one.status_code, one.json()) == (two.status_code, two.json())

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from node.tracker.interface import TrackerStatus
-from node.work.batch_size import BatchSize
+from node.work.batches import BatchSize
 from pinstate.pin import PinMode
 from tests.node.fake_ipfs import Refused
 from tests.node.tracker_rig import cid, on_other_peer, pin, running

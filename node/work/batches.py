@@ -1,11 +1,22 @@
-"""Adapts the number of pins in one call to the speed of the IPFS daemon."""
+"""Splits work into batches, and adapts their size to the speed of the IPFS daemon."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from itertools import islice
+from typing import TypeVar
 
 import trio
+
+T = TypeVar("T")
+
+
+def batched(items: Iterable[T], size: int) -> Iterator[list[T]]:
+    """Yield ``items`` in lists of at most ``size``. Python 3.11 lacks ``itertools.batched``."""
+    rest = iter(items)
+    while batch := list(islice(rest, size)):
+        yield batch
 
 
 class BatchSize:
