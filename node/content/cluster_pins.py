@@ -18,9 +18,10 @@ from node import limits
 from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.content.members.clocks import Clocks
-from node.content.moves import Moves, has_surplus
+from node.content.moves import Moves
 from node.content.placement.allocation import CannotAllocate
 from node.content.placement.follower_mode import FollowerMode
+from node.content.placement.pin_placement import has_surplus
 from node.content.placement.replaced_pins import marked, unmarked
 from node.content.status.shards import parts_of
 from node.ipfs.daemon import IPFSDaemon

@@ -22,6 +22,7 @@ from node.content.members.holders import Holders
 from node.content.placement.allocation import CannotAllocate, Rank, choose_allocations
 from node.content.placement.copy_rules import needed_to_drop
 from node.content.placement.metric_store import MetricStore
+from node.content.placement.pin_placement import has_surplus
 from node.content.placement.planner import Candidates
 from pinstate.pin import Pin
 
@@ -116,11 +117,6 @@ class Moves:
 
     def _members(self) -> list[bytes]:
         return [peer.multihash for peer in self._consensus.peers()]
-
-
-def has_surplus(pin: Pin) -> bool:
-    """Tell whether ``pin`` has more holders than it wants, because a move is not finished."""
-    return 0 < pin.replication_factor_max < len(pin.allocations or ())
 
 
 async def rest(began: float) -> None:

@@ -83,7 +83,7 @@ class ContentParts:
             consensus, directory, trackers, folder=scratch, clock=clock
         )
         self.status = status = ClusterStatus(
-            consensus, directory, trackers, holders, self.sizes, surveyor, ipfs, clock
+            consensus, trackers, holders, self.sizes, surveyor, ipfs
         )
         self.outcomes = Outcomes(status, surveyor)
         queue = RepairQueue(consensus, config.repair_after_s, scratch) if may_write else None

@@ -4,17 +4,20 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator
 from contextlib import asynccontextmanager
+from typing import TypeVar
+
+T = TypeVar("T", bound=AsyncIterable[object])
 
 
 @asynccontextmanager
-async def closing(items: AsyncIterable[object]) -> AsyncIterator[None]:
+async def closing(items: T) -> AsyncIterator[T]:
     """Close ``items`` at the end of the block if they come from an async generator.
 
     Otherwise a generator that is left early would run its ``finally`` blocks only when it is
     garbage-collected. ``contextlib.aclosing`` does the same, but does not accept other iterators.
     """
     try:
-        yield
+        yield items
     finally:
         if isinstance(items, AsyncGenerator):
             await items.aclose()

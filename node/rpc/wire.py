@@ -112,8 +112,12 @@ def encode_error_answer(
     service_id: ServiceID, text: str, error_type: ErrorType = ErrorType.APPLICATION
 ) -> bytes:
     """Return the whole answer to a call that failed. A long ``text`` is cut."""
-    text = text.encode("utf-8", "replace")[:MAX_RPC_ERROR_BYTES].decode("utf-8", "ignore")
-    return encode_response_header(ResponseHeader(service_id, text, error_type)) + NIL
+    return encode_response_header(ResponseHeader(service_id, shortened(text), error_type)) + NIL
+
+
+def shortened(text: str, max_bytes: int = MAX_RPC_ERROR_BYTES) -> str:
+    """Return the start of ``text`` that fits into ``max_bytes`` of valid UTF-8."""
+    return text.encode(errors="replace")[:max_bytes].decode(errors="ignore")
 
 
 def encode_bytes(data: bytes) -> bytes:

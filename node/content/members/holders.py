@@ -41,9 +41,13 @@ class Inquiry:
     """They or their IPFS daemons did not answer. They are not asked again, because that is slow."""
     without_ipfs: set[bytes] = field(default_factory=set)
     ipfs_ids: dict[bytes, str] = field(default_factory=dict)
+    lacks: dict[bytes, dict[bytes, PinInfo]] = field(default_factory=dict)
+    """The reports that show no copy in the latest batch, by CID and member."""
 
     def note(self, member: bytes, info: PinInfo) -> None:
         """Remember what the status of one of its pins shows about ``member``."""
+        if info.status is not TrackerStatus.PINNED:
+            self.lacks.setdefault(info.cid, {})[member] = info
         if info.ipfs_id:
             self.ipfs_ids[member] = info.ipfs_id
         if is_outage(info):
@@ -116,6 +120,7 @@ class Holders:
         A member counts only if it knows this version of the pin, or the current one. ``among`` names
         the only members to ask, by CID.
         """
+        inquiry.lacks.clear()
         found: dict[bytes, set[bytes]] = {pin.cid: set() for pin in pins}
 
         async def ask(peer: PeerID) -> None:

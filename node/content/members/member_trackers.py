@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
-from typing import Final
+from typing import Final, TypeAlias, TypeVar
 
 import trio
 
@@ -14,6 +14,7 @@ from node import limits
 from node.consensus import Consensus
 from node.content.members.go_services import RECOVER, RECOVER_ALL, STATUS, STATUS_ALL
 from node.content.members.status_service import Settled, own_statuses, statuses_in
+from node.content.members.survey_service import ListsUnusual, list_unusual
 from node.content.members.verify_service import verify
 from node.ipfs.daemon import IPFSDaemon, RepoStat
 from node.ipfs.repo_info import REPO_SIZE
@@ -32,6 +33,9 @@ from node.work.batches import batched
 from pinstate.pin import PinMode
 from pinstate.state import PinState
 from raft_over_libp2p.errors import MalformedMessage
+
+_T = TypeVar("_T")
+Stream: TypeAlias = AbstractAsyncContextManager[AsyncIterator[_T]]
 
 VERIFY_WAIT_S: Final = 1.0
 """For a member to verify a batch. Longer verifications go on, and are asked about again."""
@@ -201,34 +205,23 @@ class MemberTrackers:
     ) -> PinInfo:
         return replace(await method.call(self._client, peer, cid, timeout_s=timeout_s), peer=peer)
 
-    @asynccontextmanager
-    async def statuses(
-        self, peer: PeerID, wanted: TrackerStatus, *, timeout_s: float
-    ) -> AsyncIterator[AsyncIterator[PinInfo]]:
-        """Yield an iterator over the ``wanted`` statuses of ``peer``. Each may take ``timeout_s``."""
+    def statuses(self, peer: PeerID, wanted: TrackerStatus, *, timeout_s: float) -> Stream[PinInfo]:
+        """Stream the ``wanted`` statuses of ``peer``. Each may take ``timeout_s``."""
         if peer == self._own:
-            infos = self.own_tracker.status_all(wanted or None)
-            async with closing(infos):
-                yield infos
-            return
-        async with STATUS_ALL.stream(self._client, peer, wanted, timeout_s=timeout_s) as infos:
-            yield infos
+            return closing(self.own_tracker.status_all(wanted or None))
+        return STATUS_ALL.stream(self._client, peer, wanted, timeout_s=timeout_s)
 
-    @asynccontextmanager
-    async def recovered(
-        self, peer: PeerID, *, timeout_s: float
-    ) -> AsyncIterator[AsyncIterator[PinInfo]]:
-        """Have ``peer`` retry its failed operations, and yield an iterator over their new statuses."""
+    def recovered(self, peer: PeerID, *, timeout_s: float) -> Stream[PinInfo]:
+        """Have ``peer`` retry its failed operations, and stream their new statuses."""
         if peer == self._own:
-            infos = self.own_tracker.recover_all()
-            async with closing(infos):
-                yield infos
-            return
-        async with RECOVER_ALL.stream(self._client, peer, None, timeout_s=timeout_s) as infos:
-            yield infos
+            return closing(self.own_tracker.recover_all())
+        return RECOVER_ALL.stream(self._client, peer, None, timeout_s=timeout_s)
 
-    def unusual(
-        self, peer: PeerID, question: Question, *, timeout_s: float
-    ) -> AbstractAsyncContextManager[AsyncIterator[Answer]]:
-        """Ask another member for its unusual statuses. Each answer may take ``timeout_s``."""
-        return PIN_TRACKER_UNUSUAL.stream(self._client, peer, question, timeout_s=timeout_s)
+    def unusual(self, peer: PeerID, question: Question) -> Stream[Answer] | None:
+        """Stream the unusual statuses of ``peer``. Return None if this peer's own tracker cannot."""
+        if peer != self._own:
+            timeout_s = limits.SURVEY_PAUSE_S
+            return PIN_TRACKER_UNUSUAL.stream(self._client, peer, question, timeout_s=timeout_s)
+        if isinstance(self.own_tracker, ListsUnusual):
+            return closing(list_unusual(question, self._consensus, self.own_tracker))
+        return None

@@ -9,10 +9,10 @@ from node.consensus import Consensus
 from node.consensus.lineage import catch_up, lineage_of
 from node.content.placement.copy_rules import FAILED, FETCHING, with_failure_shown
 from node.rpc.iteration import closing
-from node.rpc.limits import MAX_RPC_ERROR_BYTES
 from node.rpc.methods import PIN_TRACKER_UNUSUAL
 from node.rpc.streaming import StreamingMethod
 from node.rpc.unusual import Answer, Batch, Closing, Opening, Question, Report
+from node.rpc.wire import shortened
 from node.tracker.interface import USUAL, PinInfo, PinTracker, TrackerStatus
 from pinstate.pin import Pin, PinType
 
@@ -38,15 +38,15 @@ def unusual_stream(consensus: Consensus, tracker: PinTracker) -> dict[str, Strea
     """Return the RPC method, or nothing if a program's own tracker cannot serve it."""
     if not isinstance(tracker, ListsUnusual):
         return {}
-    return PIN_TRACKER_UNUSUAL.stream_handler(lambda question: answer(question, consensus, tracker))
+    return PIN_TRACKER_UNUSUAL.stream_handler(lambda asked: list_unusual(asked, consensus, tracker))
 
 
-async def answer(
+async def list_unusual(
     question: Question, consensus: Consensus, tracker: ListsUnusual
 ) -> AsyncGenerator[Answer]:
     """Yield the replies to ``question``."""
     await catch_up(consensus, question.index, question.wait_s)
-    usual, outage = tracker.usual(_EVERYWHERE), _short(tracker.outage)
+    usual, outage = tracker.usual(_EVERYWHERE), shortened(tracker.outage)
     yield Opening(
         applied_index=consensus.raft.applied_index,
         lineage=lineage_of(consensus),
@@ -61,8 +61,7 @@ async def answer(
     stuck = FETCHING if outage and FAILED in wanted else 0
     if outage:  # The opening has told this for all pins without an operation.
         wanted &= ~TrackerStatus.CLUSTER_ERROR
-    batches = tracker.unusual(wanted | stuck, is_fresh=question.is_fresh)
-    async with closing(batches):
+    async with closing(tracker.unusual(wanted | stuck, is_fresh=question.is_fresh)) as batches:
         async for infos in batches:
             reports = [
                 report_of(with_failure_shown(info))
@@ -77,9 +76,5 @@ async def answer(
 def report_of(info: PinInfo) -> Report:
     """Return the fields of ``info`` that differ from pin to pin, in the ranges that SQLite has."""
     since = max(-_MAX_INT64, min(info.since, _MAX_INT64))
-    error = info.error and _short(info.error)
+    error = info.error and shortened(info.error)
     return info.cid, int(info.status), since, error, info.attempts, info.is_priority
-
-
-def _short(error: str) -> str:
-    return error.encode(errors="replace")[:MAX_RPC_ERROR_BYTES].decode(errors="ignore")

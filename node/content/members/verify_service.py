@@ -11,6 +11,7 @@ from node.rpc.error_codes import ANSWERED_ERRORS
 from node.rpc.methods import PIN_TRACKER_VERIFY
 from node.rpc.remote_method import Method
 from node.rpc.verify import MAX_REASON_BYTES, VerifyReply, VerifyRequest
+from node.rpc.wire import shortened
 from node.tracker.interface import PinTracker
 from node.tracker.verification import Finding, Verification, Verifies
 
@@ -41,8 +42,4 @@ async def verify(tracker: PinTracker, request: VerifyRequest) -> VerifyReply:
 
     await call_each(run, list(by_age))
     results = (found[cid] for cid, _ in request.pins)
-    return VerifyReply(results=[(finding.value, _short(reason)) for finding, reason in results])
-
-
-def _short(reason: str) -> str:
-    return reason.encode(errors="replace")[:MAX_REASON_BYTES].decode(errors="ignore")
+    return VerifyReply(results=[(f.value, shortened(why, MAX_REASON_BYTES)) for f, why in results])

@@ -21,12 +21,13 @@ class Placement(NamedTuple):
     is_meta: bool
 
     @property
-    def has_surplus(self) -> bool:
-        return 0 < self.replication_factor_max < len(self.allocations)
-
-    @property
     def is_everywhere(self) -> bool:
         return self.replication_factor_min < 0
+
+
+def has_surplus(pin: Pin | Placement) -> bool:
+    """Tell whether ``pin`` has more holders than it wants, because a move is not finished."""
+    return 0 < pin.replication_factor_max < len(pin.allocations or ())
 
 
 def placement_of(pin: Pin) -> Placement:

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field
 from typing import Final
 
 from node.consensus import Consensus
@@ -22,7 +21,7 @@ from node.content.status.survey_result import Survey
 from node.content.status.surveyor import Surveyor
 from node.pinset.holders import is_holder
 from node.pinset.scratch_tables import ScratchFailed
-from node.tracker.interface import PinInfo, TrackerStatus
+from node.tracker.interface import PinInfo
 from node.tracker.verification import UNHEALABLE
 from pinstate.pin import Pin
 
@@ -32,22 +31,11 @@ MAX_ASKED_PINS: Final = 2000
 """In a pinset of up to this size, the holders are asked about each pin."""
 
 
-@dataclass(slots=True)
-class _Answers(Inquiry):
-    lacks: dict[bytes, dict[bytes, PinInfo]] = field(default_factory=dict)
-    """The reports that show no copy in the latest batch, by CID and member."""
-
-    def note(self, member: bytes, info: PinInfo) -> None:
-        Inquiry.note(self, member, info)
-        if info.status is not TrackerStatus.PINNED:
-            self.lacks.setdefault(info.cid, {})[member] = info
-
-
 class KnownCopies:
     """The copies in one round. Close it after a :meth:`survey`."""
 
     def __init__(self, consensus: Consensus, holders: Holders, surveyor: Surveyor) -> None:
-        self.inquiry = _Answers()
+        self.inquiry = Inquiry()
         self._consensus = consensus
         self._holders = holders
         self._surveyor = surveyor
@@ -79,18 +67,13 @@ class KnownCopies:
         The members ``without`` do not count, and are not asked: they may be down.
         """
         members = self._consensus.peers()
-        found, asked = {}, []
+        found, asked = {}, {}
         for pin in pins:
             holders = [peer.multihash for peer in members if is_holder(peer, pin)]
             found[pin.cid] = self._surveyed(pin).intersection(holders).difference(without)
-            others = tuple(p for p in holders if p not in found[pin.cid] and p not in without)
-            if len(others) == len(holders):
-                asked.append(pin)
-            elif others:
-                asked.append(pin.replace(allocations=others, replication_factor_min=1))
-        self.inquiry.lacks.clear()
-        answers = await self._holders.reporting(asked, self.inquiry)
-        return found | {cid: found[cid] | copies for cid, copies in answers.items()}
+            asked[pin.cid] = set(holders).difference(found[pin.cid], without)
+        answers = await self._holders.reporting(pins, self.inquiry, asked)
+        return {cid: found[cid] | copies for cid, copies in answers.items()}
 
     def lacks(self, pin: Pin) -> Mapping[bytes, PinInfo]:
         """Return the reports of the holders that lacked ``pin`` in the latest call of :meth:`of`."""

@@ -19,9 +19,9 @@ from node import limits
 from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.content.cluster_pins import ClusterPins
-from node.content.moves import has_surplus, rest
+from node.content.moves import rest
 from node.content.placement.allocation import nearest_peers
-from node.content.placement.pin_placement import PAGE_PAUSE_S, placement_in
+from node.content.placement.pin_placement import PAGE_PAUSE_S, has_surplus, placement_in
 from node.content.placement.replaced_pins import may_be_marked, successor_of
 from node.content.replication.reconciler import Reconciler
 from node.pinset.stored_state import look_up, pages_of
@@ -125,7 +125,7 @@ class UnfinishedMoves:
         unwatched: list[bytes] = []
         async for page in pages_of(pinset_of(self._consensus)):
             for cid, value in page:
-                may_be_open = placement_in(value).has_surplus or may_be_marked(value)
+                may_be_open = has_surplus(placement_in(value)) or may_be_marked(value)
                 began = self._began.get(cid, self._unwatched_since)
                 if may_be_open and not self._notice(decode_pin(value, cid), began):
                     unwatched.append(cid)

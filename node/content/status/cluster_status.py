@@ -32,7 +32,6 @@ from node.content.status.survey_result import (
 from node.content.status.surveyor import Surveyor
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
-from node.peers.directory import Directory
 from node.pinset.search import PinIndex
 from node.rpc.asking import ask_all
 from node.rpc.errors import MethodMissing, reason_of
@@ -47,13 +46,11 @@ class ClusterStatus:
     """The status of the cluster's pins, as any member can read it."""
 
     _consensus: Consensus
-    _directory: Directory
     _trackers: MemberTrackers
     _holders: Holders
     _sizes: PinSizes
     _surveyor: Surveyor
     _ipfs: IPFSDaemon
-    _clock: Callable[[], int]
 
     @property
     def index(self) -> PinIndex:
@@ -181,14 +178,4 @@ class ClusterStatus:
 
     def _info_of(self, peer: PeerID, cid: bytes, status: TrackerStatus, error: str = "") -> PinInfo:
         """Return a status that ``peer`` did not report itself."""
-        known = self._directory.latest(peer)
-        return PinInfo(
-            cid=cid,
-            status=status,
-            since=self._clock(),
-            peer=peer,
-            peername=known.peername,
-            ipfs_id=known.ipfs.id,
-            ipfs_addresses=known.ipfs.remote_addresses,
-            error=error,
-        )
+        return self._surveyor.described(peer).info(cid, status, self._surveyor.clock(), error)

@@ -40,7 +40,7 @@ from node.content.members.member_trackers import (
     may_be_stored_directly,
     silence_s,
 )
-from node.content.members.survey_service import ListsUnusual, answer, report_of
+from node.content.members.survey_service import report_of
 from node.content.placement.copy_rules import FETCHING, UNPINNING, as_holder_of, with_failure_shown
 from node.content.status.probe import Probe, newest_pins
 from node.content.status.status_table import StatusTable
@@ -213,16 +213,10 @@ class SurveyRound:
 
     async def _ask_unusual(self, number: int) -> bool:
         """Read the unusual statuses of a member. Return False if it must be asked in Go's way."""
-        peer, tracker = self._members[number].peer, self._trackers.own_tracker
-        if peer == self._consensus.peer_id:
-            if not isinstance(tracker, ListsUnusual):
-                return False
-            async with aclosing(answer(self._question, self._consensus, tracker)) as own:
-                return await self._read_unusual(number, own)
-        with suppress(MethodMissing):
-            asking = self._trackers.unusual(peer, self._question, timeout_s=limits.SURVEY_PAUSE_S)
-            async with asking as answers:
-                return await self._read_unusual(number, answers)
+        if asking := self._trackers.unusual(self._members[number].peer, self._question):
+            with suppress(MethodMissing):
+                async with asking as answers:
+                    return await self._read_unusual(number, answers)
         return False
 
     async def _read_unusual(self, number: int, answers: AsyncIterator[Answer]) -> bool:

@@ -106,7 +106,7 @@ class Surveyor:
 
     async def _ask(self, plan: Plan, table: StatusTable) -> Survey:
         peers = [self._consensus.peer_id] if plan.is_local else self._consensus.peers()
-        members = list(map(self._described, peers))
+        members = list(map(self.described, peers))
         state = await SurveyRound(self._consensus, self._trackers, plan, members, table).run()
         survey = Survey(
             state=state, members=members, table=table, wanted=plan.wanted, time=self.clock()
@@ -118,7 +118,8 @@ class Surveyor:
                 await self._mark_orphans(survey.orphans, table)
         return survey
 
-    def _described(self, peer: PeerID) -> Surveyed:
+    def described(self, peer: PeerID) -> Surveyed:
+        """Return what this peer knows about ``peer`` without asking it."""
         known = self._directory.latest(peer)
         return Surveyed(
             peer=peer,

@@ -364,9 +364,8 @@ async def removed_blocks(ipfs: IPFSDaemon) -> list[RemovedBlock]:
     """
     listed: list[RemovedBlock] = []
     unlisted, cause = 0, ""
-    blocks = ipfs.collect_garbage()
     try:
-        async with closing(blocks):
+        async with closing(ipfs.collect_garbage()) as blocks:
             async for block in blocks:
                 cause = cause or block.error
                 if len(listed) < MAX_LISTED_GARBAGE:

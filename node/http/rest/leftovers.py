@@ -115,8 +115,7 @@ async def _results(
         return line | {"outcome": "done", "error": ""}
 
     if owned_pins is not None:  # A peer without an IPFS daemon has no leftovers.
-        leftovers = owned_pins.leftovers()
-        async with closing(leftovers):
+        async with closing(owned_pins.leftovers()) as leftovers:
             async for found in leftovers:
                 chosen = (each for each in found if named is None or each[0] in named)
                 for batch in batched(chosen, MAX_CONCURRENT_LEFTOVERS):
