@@ -284,6 +284,7 @@ class Member:
         """Return the background tasks of all parts, sorted by name."""
         tasks = [
             *(self._tracker.tasks if isinstance(self._tracker, IPFSTracker) else ()),
+            *(self.founders.tasks if self.founders else ()),
             *self._content.tasks,
             *self._monitor.tasks,
             *self._held_blocks.tasks,

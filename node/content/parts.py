@@ -97,7 +97,7 @@ class ContentParts:
         self.call_groups = groups = CallGroups(CALL_FAILED)
         delivery = partial(Delivery, consensus.peer_id, trackers, ipfs, client, directory, groups)
         self.uploads = Uploads(consensus, pins, moves, trackers, owned_pins, ipfs, groups, delivery)
-        self.pushes = BlockPushes(
+        pushes = BlockPushes(
             consensus, trackers, ipfs, directory, delivery, lambda: self.counter.counts
         )
 
@@ -114,12 +114,14 @@ class ContentParts:
         self._unfinished_moves: UnfinishedMoves | None = None
         self._workers = [
             *self.clocks.tasks,
+            *pushes.tasks,
             *self.repinning.tasks,
             pin_retries(consensus, tracker, config.pin_recover_interval_s),
             ipfs_connections(consensus, directory, ipfs),
         ]
         if queue is not None:
             self._unfinished_moves = UnfinishedMoves(consensus, pins, reconciler, interval_s)
+            self._workers += self._unfinished_moves.tasks
             self._workers += Expiry(consensus, pins, moves, self.clocks, sweeper, ipfs).tasks
             self._workers += AutomaticRepair(
                 consensus, pins, reconciler, monitor, queue, interval_s
@@ -128,20 +130,13 @@ class ContentParts:
     @property
     def tasks(self) -> tuple[BackgroundTask, ...]:
         """The background tasks of all parts."""
-        parts = self.counter, self.pushes, self.restore, self._unfinished_moves
-        return *self._workers, *(task for part in parts if part for task in part.tasks)
+        return *self._workers, *self.counter.tasks, *self.restore.tasks
 
     async def run(self) -> None:
         """Run the parts until cancelled, except ``restore``."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.call_groups.run)
             nursery.start_soon(self.counter.run)
-            nursery.start_soon(run_all, self.pushes.tasks)
-            await self.run_upkeep()
-
-    async def run_upkeep(self) -> None:
-        """Run the tasks of ``replication`` and ``upkeep`` until cancelled."""
-        async with trio.open_nursery() as nursery:
             if self._unfinished_moves:
-                nursery.start_soon(self._unfinished_moves.run)
+                nursery.start_soon(self._unfinished_moves.follow_pinset)
             await run_all(self._workers)

@@ -36,6 +36,7 @@ from node.monitoring.log_output import LogOutput
 from node.monitoring.start_report import report_start
 from node.peers.returning import HistoryUnproven
 from node.pinset.database import DatabaseDamaged
+from node.work.task import first_error
 from raft_over_libp2p.errors import (
     CorruptLog,
     CorruptSnapshot,
@@ -150,7 +151,7 @@ async def _run(
             try:
                 await _run_once(daemon, peer, connections, signals, has_started)
             except* tuple(next_steps) as errors:
-                error = _first_of(errors)
+                error = first_error(errors)
                 logger.warning("%s. %s", error, next_steps.pop(type(error)))
             if signals.stop.is_set():
                 return
@@ -161,10 +162,6 @@ def _read_peer(daemon: Daemon) -> StoredPeer:
     config, _ = check_files(daemon.folder, daemon.environ, daemon.read_config)
     daemon.log.set_levels(daemon.log_levels, config.log_level)
     return StoredPeer.read(config, daemon.environ)
-
-
-def _first_of(errors: Exception) -> Exception:
-    return _first_of(errors.exceptions[0]) if isinstance(errors, ExceptionGroup) else errors
 
 
 async def _run_once(

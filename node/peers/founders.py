@@ -28,6 +28,9 @@ from node.rpc.error_codes import decode_error
 from node.rpc.errors import MethodMissing, RemoteError, RpcError
 from node.rpc.methods import REACHES
 from node.rpc.remote_method import Method
+from node.work.backoff import Backoff
+from node.work.task import TaskFailed, run_all
+from node.work.worker import Worker
 from raft_over_libp2p.errors import NoLeader
 from raft_over_libp2p.raft.founding import ListFounding, ask_each, several_clusters
 from raft_over_libp2p.transport.founders import Stage
@@ -74,6 +77,8 @@ class Founders:
         """Whether this peer replaces a non-voter."""
         self.has_started = trio.Event()
         """Set when Raft runs, and this peer has founded a cluster or may ask to join one."""
+        worker = Worker("founders", self._keep_places, errors=(), interval_s=0, retry=Backoff(0, 0))
+        self.tasks = (worker,)
 
     def methods(self) -> dict[str, Method]:
         """Return the RPC methods that this peer serves."""
@@ -108,26 +113,32 @@ class Founders:
             StorageError: the first configuration or the places cannot be stored.
 
         """
-        founding, raft = self._founding, self._consensus.raft
+        founding = self._founding
         founding.hold("this peer has no cluster yet, and asks the listed peers")
         while not founding.is_over and (obstacle := await self._advance()):
             founding.hold(obstacle)
             await trio.sleep(_WAITING_ROUND_S)
         founding.start()
         self.has_started.set()
-        while True:
-            members = raft.configuration()
-            await self._ask_all()
-            self._compare_clusters()
-            if self._own_entries():  # New peers claim their places only at listed members.
-                listed = {entry: report.peer for entry, report in self._reports.items()}
-                await self._replacing.learn_names(listed, self._addresses.own)
-                if trio.current_time() < self._may_claim_until and not self.conflict:
-                    await self._claim_place()
-            with trio.move_on_after(_MEMBER_ROUND_S):
-                await trio.sleep(_WAITING_ROUND_S)
-                while raft.configuration() == members:
-                    await raft.changed()
+        await run_all(self.tasks)
+
+    async def _keep_places(self) -> None:
+        """Make one round as a member, and wait for the next one."""
+        raft, refusal = self._consensus.raft, ""
+        members = raft.configuration()
+        await self._ask_all()
+        self._compare_clusters()
+        if self._own_entries():  # New peers claim their places only at listed members.
+            listed = {entry: report.peer for entry, report in self._reports.items()}
+            await self._replacing.learn_names(listed, self._addresses.own)
+            if trio.current_time() < self._may_claim_until and not self.conflict:
+                refusal = await self._claim_place()
+        with trio.move_on_after(_MEMBER_ROUND_S):
+            await trio.sleep(_WAITING_ROUND_S)
+            while raft.configuration() == members:
+                await raft.changed()
+        if refusal:
+            raise TaskFailed(f"cannot claim this peer's entry in the list of founders: {refusal}")
 
     async def _advance(self) -> str:
         """Make one round. Return what to wait for, or "" if Raft may start."""

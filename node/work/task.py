@@ -69,8 +69,7 @@ class BackgroundTask(ABC):
         self.consecutive_failures, self.is_failing = 0, False
 
     def _note_failure(self, error: Exception) -> None:
-        while isinstance(error, ExceptionGroup):
-            error = error.exceptions[0]
+        error = first_error(error)
         self.failed_at = now = trio.current_time()
         text = (str(error) or type(error).__name__)[:MAX_ERROR_CHARS]
         self.last_error = text.encode(errors="replace").decode()  # A path need not be UTF-8.
@@ -84,6 +83,11 @@ class BackgroundTask(ABC):
             self._logger.warning("the background task %s keeps failing: %s", self.name, text)
         else:
             self._logger.debug("the background task %s failed: %s", self.name, text)
+
+
+def first_error(error: Exception) -> Exception:
+    """Return ``error``, or the first error inside it if it is a group."""
+    return first_error(error.exceptions[0]) if isinstance(error, ExceptionGroup) else error
 
 
 async def run_all(tasks: Iterable[BackgroundTask]) -> None:

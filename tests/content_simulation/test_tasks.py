@@ -86,7 +86,7 @@ async def test_status_and_manual_list_each_task_of_a_member_once(cluster: Cluste
     assert [task["name"] for task in status["tasks"]] == sorted(made) == sorted(set(made))
     section = _MANUAL.read_text().partition("## Background tasks")[2].partition("\n## ")[0]
     first_cells = "".join(re.findall(r"(?m)^\|[^|]*", section))
-    assert sorted(re.findall("`(.*?)`", first_cells)) == sorted(made)
+    assert sorted(re.findall("`(.*?)`", first_cells)) == sorted([*made, "founders"])
 
 
 @pytest.mark.parametrize("broken", [(Reconciler, "plan"), (Moves, "commit")], ids=["plan", "write"])

@@ -199,7 +199,7 @@ async def test_members_outlive_a_pinset_that_is_unreadable_for_a_while(cluster: 
 
 
 def failing_tasks(machine: Machine) -> dict[str, str]:
-    tasks = machine.backend.content.pushes.tasks
+    tasks = [task for task in machine.backend.content.tasks if "push" in task.name]
     return {task.name: task.last_error for task in tasks if task.is_failing}
 
 

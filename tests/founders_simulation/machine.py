@@ -222,7 +222,7 @@ class Process:
         self._host.serve(PROTOCOL_ID, RpcServer(methods, policy_of(consensus)).handle)
         async with trio.open_nursery() as nursery:
             self._host.start_serving(nursery)
-            self.consensus = consensus
+            self.consensus, self.founders = consensus, founders
             nursery.start_soon(founders.run)
             nursery.start_soon(membership.run)
 

@@ -7,12 +7,16 @@ from dataclasses import replace
 from functools import wraps
 from inspect import signature
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 import trio
 
 from keys import Identity
 from node.peers.founder_calls import REPORT_FOUNDING, Report
+from node.peers.replacing import Replacing
+from node.work.task import FAILING_AFTER_S
+from raft_over_libp2p.errors import ProposalRefused
 from raft_over_libp2p.raft.founding import ListReport, Seat, several_clusters
 from raft_over_libp2p.transport.founders import Stage
 from tests.compatibility.releases import extract_release, python_of
@@ -121,6 +125,25 @@ async def test_blank_peer_at_an_unlisted_ip_address_replaces_nobody(world: World
     await trio.sleep(HEALING_S)
 
     assert {old, pod.peer} < set(a.consensus.peers())
+
+
+@in_a_world
+async def test_refused_late_claim_is_a_failing_task_until_it_succeeds(world: World) -> None:
+    *_, replaced = await founded(world)
+    replaced.wipe()
+    replaced.announced, replaced.unknown_until = ip_address(9), trio.current_time() + 60
+    await restart(replaced)
+    await trio.sleep(50)
+    [task] = replaced.process.founders.tasks
+
+    with patch.object(Replacing, "give_place", side_effect=ProposalRefused("out of order")):
+        await trio.sleep(FAILING_AFTER_S + 50)
+    assert task.is_failing
+    assert "out of order" in task.last_error
+    await trio.sleep(30)
+
+    assert not task.consecutive_failures
+    assert await becomes_whole(world), describe(world)
 
 
 @in_a_world

@@ -222,6 +222,9 @@ class IPFS:
     unreachable: set[tuple[str, ...]] = field(default_factory=set)
     cluster_dags: dict[bytes, list[bytes]] = field(default_factory=dict)
 
+    async def pinned_among(self, _cids: object) -> dict:
+        return {}
+
     async def links(self, cid: bytes, *, is_offline: bool) -> list[bytes]:
         if self.error is not None:
             raise self.error

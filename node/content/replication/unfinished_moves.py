@@ -27,7 +27,6 @@ from node.content.replication.reconciler import Reconciler
 from node.pinset.stored_state import look_up, pages_of
 from node.work.backoff import Backoff
 from node.work.queue import WorkQueue
-from node.work.task import run_all
 from node.work.worker import Worker
 from pinstate.log_op import LogOpType
 from pinstate.pin import Pin
@@ -75,25 +74,23 @@ class UnfinishedMoves:
         self._has_missed_changes = False
         self._has_unwatched = False
 
-    async def run(self) -> None:
-        """Follow the pinset until cancelled."""
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(run_all, self.tasks)
-            with suppress(ProposalRefused):  # This peer is shut down.
-                async for change in self._consensus.changes():
-                    now = trio.current_time()
-                    if change.ops is None:
-                        self._has_missed_changes, self._unwatched_since = True, now
-                        self._began.clear()
-                    for op in change.ops or ():
-                        if op.type == LogOpType.PIN and not self._notice(op.subject, now):
-                            self._unwatched_since = now
-                        old = op.subject.pin_update
-                        if op.type == LogOpType.UNPIN and old and old in self._watched:
-                            # The successor is gone, so unmark the replaced pin now. Otherwise it would
-                            # be removed when a user pins the successor again.
-                            self._watched.end_pause(old)
-                            self._watched.add(old)
+    async def follow_pinset(self) -> None:
+        """Give the new moves to ``tasks``, until cancelled."""
+        with suppress(ProposalRefused):  # This peer is shut down.
+            async for change in self._consensus.changes():
+                now = trio.current_time()
+                if change.ops is None:
+                    self._has_missed_changes, self._unwatched_since = True, now
+                    self._began.clear()
+                for op in change.ops or ():
+                    if op.type == LogOpType.PIN and not self._notice(op.subject, now):
+                        self._unwatched_since = now
+                    old = op.subject.pin_update
+                    if op.type == LogOpType.UNPIN and old and old in self._watched:
+                        # The successor is gone, so unmark the replaced pin now. Otherwise it would
+                        # be removed when a user pins the successor again.
+                        self._watched.end_pause(old)
+                        self._watched.add(old)
 
     def _notice(self, pin: Pin, began: float) -> bool:
         """Watch ``pin`` if it is being moved or replaced. Return False if too many are watched already."""

@@ -34,6 +34,7 @@ from node.rpc.errors import CALL_FAILED, RemoteError, RpcError, reason_of
 from node.rpc.methods import BLOCK_STREAM, PIN_TRACKER_STATUSES
 from node.work.backoff import Backoff
 from node.work.call_groups import CallGroups
+from node.work.task import first_error
 from raft_over_libp2p.raft.single_error import single_error
 
 SPARE_HOLDER_S: Final = 5.0
@@ -175,7 +176,7 @@ class Delivery:
                 else:
                     failed[holder.peer] = GaveUp("it shares the IPFS daemon of another holder")
             except* (GaveUp, *CALL_FAILED) as errors:
-                failed[holder.peer] = _first_of(errors)
+                failed[holder.peer] = first_error(errors)
             ended.release()
 
         def copies() -> int:
@@ -278,10 +279,6 @@ class Delivery:
             else:
                 return
             await trio.sleep(pause_s)
-
-
-def _first_of(error: Exception) -> Exception:
-    return _first_of(error.exceptions[0]) if isinstance(error, ExceptionGroup) else error
 
 
 def _spare_wait_s(holders: Sequence[Recipient]) -> float:

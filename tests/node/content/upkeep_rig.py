@@ -42,7 +42,13 @@ def parts_for(member: Member, *, disable_repinning: bool = False) -> ContentPart
         pin_recover_interval_s=RECOVER_S,
         disable_repinning=disable_repinning,
     )
-    return member.answer_statuses().content(settings=vars(config))
+    return without_counts(member.answer_statuses().content(settings=vars(config)))
+
+
+def without_counts(content: ContentParts) -> ContentParts:
+    """Turn off the count of copies, which needs real members."""
+    content.counter.run = trio.sleep_forever
+    return content
 
 
 @asynccontextmanager
@@ -53,7 +59,7 @@ async def upkeep(
     member.consensus.pins = PinState(pins)
     content = parts_for(member, disable_repinning=disable_repinning)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(content.run_upkeep)
+        nursery.start_soon(content.run)
         await trio.testing.wait_all_tasks_blocked()
         yield content
         nursery.cancel_scope.cancel()

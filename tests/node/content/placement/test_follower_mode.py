@@ -15,6 +15,7 @@ from pinstate.pin import NANOSECONDS_PER_S, Pin
 from pinstate.pin_json import pin_to_json
 from pinstate.state import PinState
 from tests.node.cluster_fakes import OTHER, OWN, Member
+from tests.node.content.upkeep_rig import without_counts
 from tests.node.fakes import FakeConsensus, api_config, client_of, fake_backend, pinning_service
 
 STORED = Pin.of(raw_sha256_cid(b"stored"))
@@ -71,7 +72,7 @@ async def test_follower_expires_moves_and_replaces_nothing(
     content = member.answer_statuses().content(settings=settings)
 
     with trio.move_on_after(600):
-        await content.run_upkeep()
+        await without_counts(content).run()
     await content.repinning.vacate(OWN)
 
     changed = {*member.consensus.unpinned, *(pin.cid for pin in member.consensus.committed)}

@@ -106,8 +106,7 @@ async def repairing(settings: Sequence[float | None] = (AFTER_S,) * 3) -> AsyncI
             methods = consensus_methods(consensus) | services.methods() | counter.methods()
             server = RpcServer(methods, streams=services.streams())
             host.serve(PROTOCOL_ID, server.handle)
-            nursery.start_soon(counter.run)
-            nursery.start_soon(parts.run_upkeep)
+            nursery.start_soon(parts.run)
         yield cluster
         nursery.cancel_scope.cancel()
 

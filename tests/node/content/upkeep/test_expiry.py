@@ -152,7 +152,7 @@ async def test_live_members_share_the_pins_of_a_dead_one(autojump_clock) -> None
             await three.leader.log_pin(held_by(dead.peer_id.multihash, cid))
         for consensus in live:
             member = Member(consensus=consensus, monitor=monitor)
-            nursery.start_soon(parts_for(member).run_upkeep)
+            nursery.start_soon(parts_for(member).run)
         await trio.sleep(1)
 
         three.cut_off(dead.peer_id)
