@@ -119,7 +119,7 @@ class Sweeper:
         act: Callable[[Sequence[Pin]], Awaitable[list[str]]],
         is_due: Callable[[Pin], bool] = lambda _pin: True,
     ) -> str:
-        """Call ``act`` with the hits, slowly enough for other operations. Return ``Results.obstacle``."""
+        """Call ``act`` with the hits, in paced batches. Return why a pin needs another try, or nothing."""
         results, live = Results(), self.live_members()
         async with aclosing(self._consensus.index.find(search)) as pages:
             async for page in pages:

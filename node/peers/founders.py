@@ -77,6 +77,7 @@ class Founders:
         """Whether this peer replaces a non-voter."""
         self.has_started = trio.Event()
         """Set when Raft runs, and this peer has founded a cluster or may ask to join one."""
+        # The step pauses by itself, because a change of the members must end that pause.
         worker = Worker("founders", self._keep_places, errors=(), interval_s=0, retry=Backoff(0, 0))
         self.tasks = (worker,)
 
@@ -137,7 +138,8 @@ class Founders:
             await trio.sleep(_WAITING_ROUND_S)
             while raft.configuration() == members:
                 await raft.changed()
-        if refusal:
+        if refusal:  # Without the claim, a lost peer would stay a member.
+            self._may_claim_until = trio.current_time() + _LATE_CLAIM_S
             raise TaskFailed(f"cannot claim this peer's entry in the list of founders: {refusal}")
 
     async def _advance(self) -> str:

@@ -42,7 +42,10 @@ def successes(answers: Mapping[K, R | Exception]) -> dict[K, R]:
 
 
 async def call_each(function: Callable[[K], Awaitable[R]], arguments: Sequence[K]) -> list[R]:
-    """Do as :func:`ask_all`, but return a list. When all calls have ended, raise the first failure."""
+    """Call ``function`` with all ``arguments`` at once, and return the results in their order.
+
+    An error of ``CALL_FAILED`` cancels no other call. That of the earliest argument is raised at the end.
+    """
     with single_error():
         answers = await ask_all(range(len(arguments)), lambda number: function(arguments[number]))
     for answer in answers.values():

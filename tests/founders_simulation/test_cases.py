@@ -137,7 +137,7 @@ async def test_refused_late_claim_is_a_failing_task_until_it_succeeds(world: Wor
     [task] = replaced.process.founders.tasks
 
     with patch.object(Replacing, "give_place", side_effect=ProposalRefused("out of order")):
-        await trio.sleep(FAILING_AFTER_S + 50)
+        await trio.sleep(4 * FAILING_AFTER_S)
     assert task.is_failing
     assert "out of order" in task.last_error
     await trio.sleep(30)

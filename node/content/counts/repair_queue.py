@@ -81,7 +81,7 @@ class RepairQueue:
         self.absent_since: dict[bytes, float] = {}
         """When a count first missed each of the members that are absent now."""
         self.failure = ""
-        """Why pins have left this queue unrepaired. It stays until their next attempt, or their repair."""
+        """Why pins have left this queue unrepaired. The automatic repair reports it."""
         self._failed_at = -math.inf
         self._consensus = consensus
         self._folder = folder
@@ -136,9 +136,10 @@ class RepairQueue:
         """End the count. The holders that are ``gone`` were removed, or have no IPFS daemon."""
         now = trio.current_time()
         self._old_timers, self._valid_until = None, self._counted_at + counts.lifetime_s
+        # A failure lasts until its pins have had their next attempt, or until no pin lacks a copy.
         lacks_copies = self._timers or counts.too_few or (self.overdue and counts.unknown)
-        restart_s = self._retry_s + 2 * counts.lifetime_s if lacks_copies else 0
-        if self._failed_at + restart_s < self._counted_at:
+        failure_lasts_s = self._retry_s + 2 * counts.lifetime_s if lacks_copies else 0
+        if self._failed_at + failure_lasts_s < self._counted_at:
             self.failure = ""
         self.silent = frozenset(PeerID.parse(peer).multihash for peer in counts.unknown_members)
         self._answering = frozenset(PeerID.parse(peer).multihash for peer in counts.holders)
@@ -154,7 +155,7 @@ class RepairQueue:
     # -- the queue
 
     def note_failure(self, reason: str) -> None:
-        """Set :attr:`failure`."""
+        """Record why pins are not repaired before their next attempt."""
         self.failure, self._failed_at = reason, trio.current_time()
 
     def length(self) -> int:

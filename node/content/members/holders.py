@@ -42,7 +42,7 @@ class Inquiry:
     without_ipfs: set[bytes] = field(default_factory=set)
     ipfs_ids: dict[bytes, str] = field(default_factory=dict)
     lacks: dict[bytes, dict[bytes, PinInfo]] = field(default_factory=dict)
-    """The reports that show no copy in the latest batch, by CID and member."""
+    """The reports that show no copy in the latest call of ``Holders.reporting``, by CID and member."""
 
     def note(self, member: bytes, info: PinInfo) -> None:
         """Remember what the status of one of its pins shows about ``member``."""

@@ -218,7 +218,7 @@ class MemberTrackers:
         return RECOVER_ALL.stream(self._client, peer, None, timeout_s=timeout_s)
 
     def unusual(self, peer: PeerID, question: Question) -> Stream[Answer] | None:
-        """Stream the unusual statuses of ``peer``. Return None if this peer's own tracker cannot."""
+        """Stream the unusual statuses of ``peer``. Return None for this peer if its tracker cannot."""
         if peer != self._own:
             timeout_s = limits.SURVEY_PAUSE_S
             return PIN_TRACKER_UNUSUAL.stream(self._client, peer, question, timeout_s=timeout_s)

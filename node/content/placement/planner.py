@@ -41,7 +41,7 @@ class Candidates:
         return frozenset(able_peers(self.metrics))
 
     def best(self, pin: Pin, holders: Sequence[bytes], among: frozenset[bytes]) -> Sequence[bytes]:
-        """Return those of ``among`` that may join ``holders``, the best first. Raises as ``rank`` does."""
+        """Return those of ``among`` that may join ``holders``, the best first. Raises ``NotEnoughPeers``."""
         return best_candidates(pin, holders, among.difference(holders), self.metrics, self.rank)
 
 
@@ -70,7 +70,7 @@ class Plan:
     copies: frozenset[bytes]
     """The allocated members that store the content."""
     allocator_error: str = ""
-    """Why a program's allocator has failed for this pin. That must not stop the plans of other pins."""
+    """The error of a program's allocator. It is not raised, so that other pins still get their plans."""
 
     @property
     def has_too_few_holders(self) -> bool:
@@ -89,7 +89,7 @@ class Plan:
 
     def can_spare(self, members: Collection[bytes]) -> bool:
         """Tell whether the pin is allocated to some of ``members``, but other holders have all its copies."""
-        is_complete = not (self.is_fetching or self.has_too_few_holders)
+        is_complete = not (self.is_fetching or self.has_too_few_holders or self.allocator_error)
         is_named = any(peer in members for peer in self.old.allocations or ())
         return is_complete and is_named and self.holders.isdisjoint(members)
 
@@ -138,7 +138,8 @@ def _spread(
     """Replace each holder that shares its group, if the best candidate for its place is less crowded."""
     for holder in holders[::-1]:
         rest = [peer for peer in holders if peer != holder]
-        if crowded := crowding(holder, rest, candidates.metrics):
+        crowded, others = crowding(holder, rest, candidates.metrics), able.difference(rest)
+        if crowded and any(crowding(peer, rest, candidates.metrics) < crowded for peer in others):
             best = candidates.best(pin, rest, able)
             if best and crowding(best[0], rest, candidates.metrics) < crowded:
                 holders = [*rest, best[0]]

@@ -308,7 +308,7 @@ def _sort(
 def _count_unfinished(plan: Plan, peer: PeerID, inquiry: Inquiry, progress: Progress) -> None:
     pin = plan.new
     others = [holder for holder in pin.allocations or () if holder != peer.multihash]
-    if plan.has_too_few_holders:
+    if plan.has_too_few_holders or plan.allocator_error:
         reason = ALLOCATOR_FAILED if plan.allocator_error else TOO_FEW
         progress.add(pin, reason, is_stuck=True, is_waiting=plan.is_fetching)
     elif not plan.is_fetching and inquiry.distinct(plan.holders) != plan.holders:

@@ -26,7 +26,7 @@ ROUND_GAP_S: Final = 300.0
 TOO_FEW: Final = (
     "too few members take pins (see `status`); add one, or lower the replication factor"
 )
-ALLOCATOR_FAILED: Final = "the program's allocator failed; this peer has logged its first error"
+ALLOCATOR_FAILED: Final = "the program's allocator failed; the program's log has its first error"
 SHARED: Final = "holders share an IPFS daemon, which is one copy; give each member its own"
 NOT_STORED: Final = "a holder does not store the content yet"
 NO_COPY: Final = "no holder stores the content yet; an IPFS daemon that has it must be reachable"

@@ -75,7 +75,7 @@ class UnfinishedMoves:
         self._has_unwatched = False
 
     async def follow_pinset(self) -> None:
-        """Give the new moves to ``tasks``, until cancelled."""
+        """Queue each pin that begins a move or a replacement, until cancelled."""
         with suppress(ProposalRefused):  # This peer is shut down.
             async for change in self._consensus.changes():
                 now = trio.current_time()

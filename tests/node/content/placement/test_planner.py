@@ -97,6 +97,13 @@ def test_spreading_obeys_an_allocator_that_prefers_one_group() -> None:
     assert "ab" == planned("ab", "ab", SPREAD, rank=lambda _pin, _holders, others: sorted(others))
 
 
+def test_spreading_asks_no_allocator_if_no_group_is_less_crowded() -> None:
+    def rank(*_: object) -> list[bytes]:
+        pytest.fail("a failure of this allocator would make a healthy pin stuck")
+
+    assert "ab" == planned("ab", "ab", SPREAD, able="ab", rank=rank)
+
+
 def test_failing_allocator_adds_no_holder() -> None:
     def rank(*_: object) -> list[bytes]:
         raise NotEnoughPeers("the allocator failed")

@@ -609,14 +609,16 @@ async def test_allocator_gets_the_stored_pin_in_a_drain(autojump_clock: object) 
     assert [OTHER, THIRD] == holders(member)
 
 
-async def test_drain_names_a_failing_allocator_and_keeps_the_holder(autojump_clock: object) -> None:
-    member = member_with(pin_on(THIRD))
+def failing_rank(*_: object) -> list[bytes]:
+    raise NotEnoughPeers("the allocator failed")
 
-    def rank(*_: object) -> list[bytes]:
-        raise NotEnoughPeers("the allocator failed")
 
-    drain = member.content(cordon=Cordon(member), rank=rank).drain
+@pytest.mark.parametrize("held", [[THIRD], [OTHER, THIRD]], ids=["only copy", "above the minimum"])
+async def test_drain_names_a_failing_allocator_and_keeps_the_holder(autojump_clock, held) -> None:
+    member = member_with(pin_on(*held).replace(replication_factor_min=1))
+
+    drain = member.content(cordon=Cordon(member), rank=failing_rank).drain
     progress = await last_of(drain.run_round(THIRD, timeout_s=5))
 
     assert [ALLOCATOR_FAILED] == list(progress.reasons)
-    assert [THIRD] == holders(member)
+    assert held == holders(member)
