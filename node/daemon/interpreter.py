@@ -15,6 +15,7 @@ _GC_THRESHOLDS: Final = (50_000, 20, 100)
 _SWITCH_INTERVAL_S: Final = 0.0001
 """While a thread encodes a snapshot, the trio thread waits this long after each system call. With
 Python's 5 ms, a commit would take more than 100 ms."""
+_KEPT_FREE_BYTES: Final = 16 * 1024 * 1024
 
 
 def sort_in(folder: Path, environ: Mapping[str, str]) -> None:
@@ -35,3 +36,13 @@ def tune_interpreter() -> None:
     gc.freeze()
     gc.set_threshold(*_GC_THRESHOLDS)
     sys.setswitchinterval(_SWITCH_INTERVAL_S)
+    _keep_freed_buffers()
+
+
+def _keep_freed_buffers() -> None:
+    """Have glibc reuse the buffers of reads, which it would unmap and fault in again each time.
+
+    glibc keeps free memory of twice the largest buffer that was freed so far (mallopt(3),
+    ``M_MMAP_THRESHOLD``). The pages of this buffer are never touched.
+    """
+    bytes(_KEPT_FREE_BYTES // 2)

@@ -1,4 +1,4 @@
-"""No peer tunes the allocator. The test needs a new process, because such a tuning is for good."""
+"""Only the daemon tunes the allocator. The test needs a new process, because the tuning is for good."""
 
 from __future__ import annotations
 
@@ -39,9 +39,9 @@ print(maps_a_large_buffer())
 
 @pytest.mark.slow
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="reads the counters of glibc")
-def test_no_peer_makes_glibc_keep_large_buffers(
+def test_daemon_makes_glibc_keep_large_buffers_and_an_embedded_peer_does_not(
     tmp_path: Path,
 ) -> None:
     command, root = [sys.executable, "-c", _PROGRAM, tmp_path], Path(__file__).parents[3]
 
-    assert ["True", "True"] == subprocess.check_output(command, cwd=root, text=True).split()
+    assert ["True", "False"] == subprocess.check_output(command, cwd=root, text=True).split()
