@@ -41,6 +41,8 @@ MAX_FETCH_S: Final = 120.0
 """How long a holder's growing repository counts as a sign that the holder fetches the content."""
 MAX_VERIFY_S: Final = 4 * 3600.0
 """From the start of a delivery, for a holder to verify and heal a copy that it had before."""
+_HEAD_START_S: Final = 0.05
+"""The spare holders of small content are polled only after this time."""
 _SHARED_POLLS_S: Final = 2.0
 """An upload polls its holders alone after this time, because a shared poll waits for its slowest pin."""
 _POLL_PAUSES: Final = Backoff(0.005, limits.MAX_STATUS_PAUSE_S, growth=1.2)
@@ -91,7 +93,16 @@ class Confirmation:
             TooFewCopies: they did not, or the pin was removed or got other holders.
 
         """
-        return await self._delivery.gather(peers, needed, partial(self._wait_until_stored, pin))
+        holders = [self._delivery.recipient(peer) for peer in peers]
+        holders.sort(key=lambda h: (h.peer != self._own, not h.has_blocks, h.transfer_s))
+        spare = holders[needed if needed > 0 else limits.EVERYWHERE_COPIES :]
+
+        async def wait(recipient: Recipient) -> None:
+            if recipient.has_blocks and recipient in spare:
+                await trio.sleep(_HEAD_START_S)
+            await self._wait_until_stored(pin, recipient)
+
+        return await self._delivery.gather(peers, needed, wait)
 
     async def verify(self, peers: Iterable[PeerID]) -> bool:
         """Have ``peers`` verify and heal their copies, and tell whether all found them whole."""

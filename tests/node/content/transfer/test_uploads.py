@@ -92,14 +92,14 @@ async def test_blocks_and_pin_go_where_ipfs_cluster_puts_them(
     assert ([(False, True)] if is_pinned else []) == cluster.kept
 
 
-async def test_small_upload_asks_each_other_holder_only_once(
+async def test_small_upload_asks_only_the_fastest_other_holder_and_only_once(
     cluster: Cluster, autojump_clock: object
 ) -> None:
     cluster.holders[OTHER].block_s = 0.01
 
     await store(cluster)
 
-    assert [[PIN_TRACKER_STATUSES]] * 2 == [cluster.holders[peer].calls for peer in (OTHER, THIRD)]
+    assert [[], [PIN_TRACKER_STATUSES]] == [cluster.holders[peer].calls for peer in (OTHER, THIRD)]
 
 
 async def test_spare_holder_is_asked_if_the_fastest_one_does_not_pin(
