@@ -42,7 +42,8 @@ MAX_FETCH_S: Final = 120.0
 MAX_VERIFY_S: Final = 4 * 3600.0
 """From the start of a delivery, for a holder to verify and heal a copy that it had before."""
 _HEAD_START_S: Final = 0.05
-"""The spare holders of small content are polled only after this time."""
+"""An upload first polls only as many holders as it needs. After this delay, it also polls the other
+holders that have its blocks. A small upload is usually confirmed by then, which saves those calls."""
 _SHARED_POLLS_S: Final = 2.0
 """An upload polls its holders alone after this time, because a shared poll waits for its slowest pin."""
 _POLL_PAUSES: Final = Backoff(0.005, limits.MAX_STATUS_PAUSE_S, growth=1.2)
