@@ -4,49 +4,48 @@ from __future__ import annotations
 
 import json
 import random
-import socket
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from typing import Final, Literal, TypeAlias
 from urllib.parse import parse_qs, urlsplit
 
 import trio
 
-from tests.chaos.api_client import Connection
+from tests.chaos.api_client import Answer
 
 Lie: TypeAlias = Literal["none", "stale read", "forgotten write", "refusal of what was done"]
 
 _LIE_ODDS: Final = 0.02
-_MAX_HEAD_BYTES: Final = 8192
+_MAX_DELAY_S: Final = 0.01
 
 
 class BrokenServer:
-    """Serves the part of a peer's API that :class:`~tests.chaos.workload.Workload` uses."""
+    """Serves the part of a peer's API that :class:`~tests.chaos.workload.Workload` uses.
 
-    def __init__(self, lie: Lie, port: int, seed: int) -> None:
+    A later write can hide a lie, so the order of the calls must depend on the seed alone. The server
+    therefore has no socket, and stands in for its own connections.
+    """
+
+    def __init__(self, lie: Lie, seed: int) -> None:
         self.number = 1
         self.pins: dict[str, str] = {}
         self.lies = 0
         self._lie = lie
-        self._port = port
         self._dice = random.Random(seed)
         self._before: dict[str, str] = {}
         """The value of each CID before its last write."""
 
-    def connection(self) -> Connection:
-        return Connection(lambda: socket.socket(socket.AF_INET, socket.SOCK_STREAM), self._port)
+    def connection(self) -> BrokenServer:
+        return self
 
-    async def serve(self, stream: trio.SocketStream) -> None:
-        data = b""
-        async with stream:
-            while chunk := await stream.receive_some(_MAX_HEAD_BYTES):
-                data += chunk
-                while b"\r\n\r\n" in data:
-                    head, _, data = data.partition(b"\r\n\r\n")
-                    await stream.send_all(self._answer(head.decode()))
+    def close(self) -> None:
+        pass
 
-    def _answer(self, head: str) -> bytes:
-        method, target, _ = head.split("\r\n", maxsplit=1)[0].split(" ")
+    async def request(self, method: str, target: str, **_: float) -> Answer:
+        await trio.sleep(self._dice.random() * _MAX_DELAY_S)
+        answer = self._answer(method, target)
+        await trio.sleep(self._dice.random() * _MAX_DELAY_S)
+        return answer
+
+    def _answer(self, method: str, target: str) -> Answer:
         url = urlsplit(target)
         cid = url.path.rpartition("/")[2]
         if method == "GET":
@@ -64,7 +63,7 @@ class BrokenServer:
             return _response(503, {"outcome": "not-done", "message": "refused"})
         return _response(200, {"cid": cid, "name": name})
 
-    def _read(self, cid: str) -> bytes:
+    def _read(self, cid: str) -> Answer:
         pins = self._before if cid in self._before and self._lies("stale read") else self.pins
         if not pins.get(cid):
             return _response(404, {"outcome": "not-done", "message": "not pinned"})
@@ -76,19 +75,5 @@ class BrokenServer:
         return lies
 
 
-def _response(status: int, body: dict[str, str]) -> bytes:
-    text = json.dumps(body).encode()
-    head = f"HTTP/1.1 {status} X\r\nContent-Length: {len(text)}\r\n"
-    return f"{head}X-Raft-Consistency: linearizable\r\n\r\n".encode() + text
-
-
-@asynccontextmanager
-async def serve_broken(lie: Lie, seed: int) -> AsyncIterator[BrokenServer]:
-    """Run a :class:`BrokenServer` on loopback inside the block."""
-    async with trio.open_nursery() as nursery:
-        listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
-        port = listeners[0].socket.getsockname()[1]
-        server = BrokenServer(lie, port, seed)
-        nursery.start_soon(trio.serve_listeners, server.serve, listeners)
-        yield server
-        nursery.cancel_scope.cancel()
+def _response(status: int, body: dict[str, str]) -> Answer:
+    return Answer(status, {"x-raft-consistency": "linearizable"}, json.dumps(body).encode())

@@ -6,10 +6,14 @@ import shutil
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
+from random import Random
+from unittest.mock import patch
 
 import pytest
+import trio
+import trio.testing
 
-from tests.chaos.broken_server import BrokenServer, Lie, serve_broken
+from tests.chaos.broken_server import BrokenServer, Lie
 from tests.chaos.checking import build_checker
 from tests.chaos.history import (
     ABSENT,
@@ -44,18 +48,28 @@ class _Bounded(Workload):
             self.end()
 
 
-async def _recorded(lie: Lie, seed: int) -> tuple[list[Operation], BrokenServer]:
-    async with serve_broken(lie, seed) as server:
-        workload = _Bounded(seed, [server], clients=8)
-        await workload.run()
+def _recorded(lie: Lie, seed: int) -> tuple[list[Operation], BrokenServer]:
+    server = BrokenServer(lie, seed)
+    workload = _Bounded(seed, [server], clients=8)
+    with patch.multiple("trio._core._run", _ALLOW_DETERMINISTIC_SCHEDULING=True, _r=Random(seed)):
+        trio.run(workload.run, clock=trio.testing.MockClock(autojump_threshold=0))
     assert lie == "none" or server.lies > 0
     return workload.history, server
 
 
+def test_a_seed_gives_the_same_overlapping_calls_each_time() -> None:
+    first, second = (_recorded("forgotten write", 2)[0] for _ in range(2))
+
+    assert [(c.client, c.cid, c.value) for c in first] == [
+        (c.client, c.cid, c.value) for c in second
+    ]
+    assert first != sorted(first, key=lambda call: call.invoke_ns)
+
+
 @pytest.mark.go
 @pytest.mark.slow
-async def test_a_sound_server_is_found_sound(checker: Path, tmp_path: Path) -> None:
-    history, server = await _recorded("none", 1)
+def test_a_sound_server_is_found_sound(checker: Path, tmp_path: Path) -> None:
+    history, server = _recorded("none", 1)
 
     judgement = judge(checker, history, server.pins, tmp_path)
 
@@ -67,10 +81,10 @@ async def test_a_sound_server_is_found_sound(checker: Path, tmp_path: Path) -> N
 @pytest.mark.go
 @pytest.mark.slow
 @pytest.mark.parametrize("lie", ["stale read", "forgotten write", "refusal of what was done"])
-async def test_a_server_that_lies_now_and_then_is_found_out_and_drawn(
+def test_a_server_that_lies_now_and_then_is_found_out_and_drawn(
     checker: Path, tmp_path: Path, lie: Lie
 ) -> None:
-    history, server = await _recorded(lie, 2)
+    history, server = _recorded(lie, 2)
 
     judgement = judge(checker, history, server.pins, tmp_path)
 
@@ -87,8 +101,8 @@ def _drawings(folder: Path) -> set[str]:
 
 @pytest.mark.go
 @pytest.mark.slow
-async def test_one_stale_read_among_many_is_found(checker: Path, tmp_path: Path) -> None:
-    history, server = await _recorded("none", 3)
+def test_one_stale_read_among_many_is_found(checker: Path, tmp_path: Path) -> None:
+    history, server = _recorded("none", 3)
     place, stale = _stale_read(history)
 
     judgement = judge(
