@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 _LOOK_EVERY_S = 2
 _DROP_S = 12
 """Longer than a ``repo/verify`` and the one with ``drop`` that follows it."""
+_VERIFY_S = 5
+"""Longer than the verification of one copy."""
 
 
 def blocks_of(pin: Pin) -> Iterable[bytes]:
@@ -137,9 +139,9 @@ class Damage:
                 self.was_harmed(machine, pin.cid), "status is true", f"{subject} {info['error']}"
             )
             is_same = machine.pinned_at[pin.cid] < asked_at and pin.cid in machine.kubo.pins
-            if is_same and not (
-                self.is_known(machine, pin) or self.was_whole(machine, pin, asked_at)
-            ):
+            # The report may be about earlier damage, whose mark a running verification will remove.
+            since = asked_at - _VERIFY_S if (machine, pin.cid) in self._known_since else asked_at
+            if is_same and not (self.is_known(machine, pin) or self.was_whole(machine, pin, since)):
                 self._journal.note(machine, "reports damage", f"of {pin.cid_text}: {info['error']}")
                 self._known_since[machine, pin.cid] = trio.current_time()
 

@@ -168,6 +168,8 @@ class Machine:
         self.has_store = profile.has_store and number == 1
         self.fetched_until: dict[bytes, float] = {}
         """When the last pin of each CID in its store ended; infinite while it runs."""
+        self.recovered_at: dict[bytes, float] = defaultdict(lambda: -math.inf)
+        """When its tracker last carried out ``Recover`` for each CID."""
         self.kubo = KuboModel(number, lambda: cluster.rng.random() ** 2 * profile.kubo_s)
         self.kubo.has_drop = not (profile.has_old_kubo and number == 2)
         self.can_verify = not (self.is_go or self.has_store)

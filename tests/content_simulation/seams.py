@@ -17,6 +17,7 @@ from unittest.mock import patch
 import trio
 
 from node.content.moves import Moves
+from node.tracker.tracker import IPFSTracker
 from raft_over_libp2p import DataFolder
 from raft_over_libp2p.oplog import OpFSM
 from tests.content_simulation.journal import Journal
@@ -98,7 +99,12 @@ def _clock_defaults() -> list[tuple[dict[str, Any], str]]:
 @contextmanager
 def replaced(rng: Random, journal: Journal, *, has_tiny_limits: bool) -> Iterator[None]:
     """Make every member of the block depend on ``rng`` alone."""
-    apply, commit = OpFSM._apply, Moves.commit
+    apply, commit, recover = OpFSM._apply, Moves.commit, IPFSTracker.recover
+
+    async def recover_and_report(tracker, cid):
+        info = await recover(tracker, cid)
+        CURRENT.get().machine.recovered_at[cid] = trio.current_time()
+        return info
 
     async def commit_late(moves, changes):
         if changes:
@@ -128,6 +134,7 @@ def replaced(rng: Random, journal: Journal, *, has_tiny_limits: bool) -> Iterato
         "node.monitoring.digest_check.DigestCheck._report": _report_difference,
         "node.monitoring.digest_check.INTERVAL_S": 15,
         "node.content.moves.Moves.commit": commit_late,
+        "node.tracker.tracker.IPFSTracker.recover": recover_and_report,
         "node.member.DHT": _Idle,
         "raft_over_libp2p.oplog.OpFSM._apply": apply_and_report,
         "raft_over_libp2p.raft.driver.SystemRandom": lambda: rng,
