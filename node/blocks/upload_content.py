@@ -146,12 +146,12 @@ class UploadContent:
                     if len(others) == MAX_REMOVED_BLOCKS:
                         break
         try:
-            await self._ipfs.remove_block(self.altered)
+            await self._ipfs.remove_if_altered(self.altered)
         except IPFSError:
             return False
         for cid in others:
             with suppress(IPFSError):
-                await self._ipfs.remove_block(cid)
+                await self._ipfs.remove_if_altered(cid)
         return True
 
     async def batches(self) -> AsyncGenerator[list[Block]]:

@@ -16,7 +16,6 @@ from dataclasses import dataclass
 from itertools import groupby, takewhile
 from typing import Any, Final
 
-import trio
 from multicodec import Code
 
 from keys.peer_id import PeerID
@@ -29,7 +28,6 @@ from node.rpc.iteration import closing
 from pinstate.cid import cid_text, cid_texts, parse_cid, read_varint
 
 _QUESTIONS_AT_ONCE: Final = 256
-_REMOVE_BLOCK_S: Final = 30.0
 _RAW: Final = 0x55
 _V0_PREFIX: Final = b"\x12\x20"
 """The start of a CID of version 0, which is a bare SHA-256 multihash."""
@@ -227,13 +225,9 @@ class BlockCommands(Commands):
 
     async def remove_block(self, cid: bytes) -> None:
         """Remove a block. It is an error if a pin covers it, or if the daemon lacks it."""
-        # To check the pins, the daemon reads all pinned nodes. It may search for a missing one.
-        with trio.move_on_after(_REMOVE_BLOCK_S):
-            query = {"arg": cid_text(cid), "offline": "true"}
-            if error := await self._ask("block/rm", query, lambda answer: answer.get("Error")):
-                raise IPFSError(str(error))
-            return
-        raise IPFSError(f"the IPFS daemon has not removed the block in {_REMOVE_BLOCK_S:g} s")
+        query = {"arg": cid_text(cid), "offline": "true"}
+        if error := await self._ask("block/rm", query, lambda answer: answer.get("Error")):
+            raise IPFSError(str(error))
 
     async def _refs(self, *roots: bytes, fetch_s: float = 0) -> AsyncGenerator[bytes]:
         """Yield the CIDs below ``roots``.

@@ -16,7 +16,10 @@ import re
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import suppress
 from enum import StrEnum
+from functools import cached_property
 from typing import Final, NamedTuple
+
+import trio
 
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs import hashes
@@ -32,6 +35,8 @@ ALTERED_ADVICE: Final = (
 """For an upload that meets an altered block. Kubo overwrites no block."""
 _SMALL_DAGS_BYTES: Final = 2 * 1024 * 1024
 """Of all exports in one :meth:`IntegrityCommands.whole_among`."""
+_REMOVE_BLOCK_S: Final = 30.0
+"""Before a removal, the daemon reads all pinned nodes. It may search for a missing one."""
 _WRONG_HASH: Final = "block in storage has different hash than requested"
 _FAILED_LINK: Final = re.compile(r'could not load link "(\w+)"')
 # The later alternatives are the errors of a block that `ipfs add --nocopy` left in a file.
@@ -141,6 +146,23 @@ class IntegrityCommands(BlockCommands):
         if hashes.can_check(cid):
             return hashes.is_intact(cid, data)
         return await self.put_like(cid, data) == [cid]
+
+    @cached_property
+    def removal_lock(self) -> trio.Lock:
+        """The lock that a task holds from finding a block altered until it has removed the block.
+
+        Otherwise another task could replace the block in between, and the good data would be removed.
+        """
+        return trio.Lock()
+
+    async def remove_if_altered(self, cid: bytes) -> None:
+        """Read a block, and remove it if it has a wrong hash. Raise ``IPFSError`` if a pin prevents that."""
+        with trio.move_on_after(_REMOVE_BLOCK_S):
+            async with self.removal_lock:
+                if await self.read_checked(cid) is Flaw.ALTERED:
+                    await self.remove_block(cid)
+            return
+        raise IPFSError(f"the IPFS daemon has not removed the block in {_REMOVE_BLOCK_S:g} s")
 
     async def altered_blocks(self, *, drops: bool) -> AsyncGenerator[bytes]:
         """Read the whole repository, and yield the blocks with a wrong hash. Their CIDs are all raw.

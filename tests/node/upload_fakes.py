@@ -135,7 +135,7 @@ class Cluster(FakeIPFS):
     async def find_fault(self, _root: bytes, *, is_recursive: bool) -> None:
         return None
 
-    async def remove_block(self, cid: bytes) -> None:
+    async def remove_if_altered(self, cid: bytes) -> None:
         if self.own.had_pin:
             raise IPFSError("pinned via another block")
         self.altered = {data for data in self.altered if raw_sha256_cid(data) != cid}

@@ -68,9 +68,10 @@ class AlteredBlocks:
             return self._error
         self._error = ""
         try:
-            if await self._put(held):
-                await self._check_repository()
-                await self._drop(held, search, on_drop)
+            async with self._ipfs.removal_lock:
+                if await self._put(held):
+                    await self._check_repository()
+                    await self._drop(held, search, on_drop)
         except IPFSUnavailable as error:
             logger.debug("altered blocks are not replaced: %s", error)
         except (IPFSError, StorageError) as error:

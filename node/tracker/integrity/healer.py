@@ -249,7 +249,7 @@ class Healer:
             await self._damage.mark(cid, f"{DAMAGED}: {fault}")
         # The daemon refuses this for a pinned block. Otherwise it can now fetch the block from anywhere.
         with suppress(IPFSError):
-            await self._ipfs.remove_block(fault.cid)
+            await self._ipfs.remove_if_altered(fault.cid)
             self._verifier.forget(cid)
             self._on_healed(cid)
         self._request(cid, trio.current_time())
