@@ -107,13 +107,15 @@ def test_seeds_pass_and_reach_every_kind_of_event() -> None:
 
 @pytest.mark.slow
 def test_seed_gives_the_same_content_run_in_another_process() -> None:
-    replay = subprocess.run(
+    with subprocess.Popen(
         [sys.executable, "-m", "tests.content_simulation", "--seed", "1"],
         cwd=Path(__file__).parents[2],
         env=os.environ | {"PYTHONHASHSEED": "1"},
-        capture_output=True,
+        stdout=subprocess.PIPE,
         text=True,
-        check=True,
-    )
+    ) as replay:
+        lines = run_seed(1).lines
+        output, _ = replay.communicate()
 
-    assert [*run_seed(1).lines, "content: 1 seeds, 0 violations"] == replay.stdout.splitlines()
+    assert 0 == replay.returncode
+    assert [*lines, "content: 1 seeds, 0 violations"] == output.splitlines()
