@@ -36,7 +36,7 @@ ALTERED_ADVICE: Final = (
 _SMALL_DAGS_BYTES: Final = 2 * 1024 * 1024
 """Of all exports in one :meth:`IntegrityCommands.whole_among`."""
 _REMOVE_BLOCK_S: Final = 30.0
-"""Before a removal, the daemon reads all pinned nodes. It may search for a missing one."""
+"""The timeout for removing a block. Kubo first reads all pinned nodes, and may wait for a missing one."""
 _WRONG_HASH: Final = "block in storage has different hash than requested"
 _FAILED_LINK: Final = re.compile(r'could not load link "(\w+)"')
 # The later alternatives are the errors of a block that `ipfs add --nocopy` left in a file.
@@ -149,9 +149,9 @@ class IntegrityCommands(BlockCommands):
 
     @cached_property
     def removal_lock(self) -> trio.Lock:
-        """The lock that a task holds from finding a block altered until it has removed the block.
+        """Lets only one task at a time check and remove blocks with a wrong hash.
 
-        Otherwise another task could replace the block in between, and the good data would be removed.
+        Without this lock, one task could remove a block that another task has just repaired.
         """
         return trio.Lock()
 

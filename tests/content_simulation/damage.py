@@ -139,7 +139,7 @@ class Damage:
                 self.was_harmed(machine, pin.cid), "status is true", f"{subject} {info['error']}"
             )
             is_same = machine.pinned_at[pin.cid] < asked_at and pin.cid in machine.kubo.pins
-            # The report may be about earlier damage, whose mark a running verification will remove.
+            # A member reports a healed copy as damaged until the verification of that copy ends.
             since = asked_at - _VERIFY_S if (machine, pin.cid) in self._known_since else asked_at
             if is_same and not (self.is_known(machine, pin) or self.was_whole(machine, pin, since)):
                 self._journal.note(machine, "reports damage", f"of {pin.cid_text}: {info['error']}")

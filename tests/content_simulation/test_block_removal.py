@@ -1,4 +1,4 @@
-"""A member removes a block only if it is altered at that moment."""
+"""A member removes a block only if the block still has a wrong hash."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.content_simulation.stage import File, pin, scenario
 
 
 async def failed_upload(cluster: Cluster, file: File) -> tuple[UploadContent, IPFSDaemon]:
-    """Return an upload that has met an altered leaf on the first Kubo."""
+    """Return an upload that failed because the first member's Kubo has a block with a wrong hash."""
     kubo = cluster.machines[0].kubo
     kubo.add_blocks(file.blocks)
     kubo.damage(next(iter(file.leaves)), "altered")
