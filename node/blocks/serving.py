@@ -13,6 +13,7 @@ import trio
 from keys.peer_id import PeerID
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
+from node.ipfs.integrity import Flaw
 from node.rpc.blocks import FULL_REPLY_BYTES, READ_BLOCKS, BlocksReply, BlocksRequest
 from node.rpc.limits import SERVED_S
 from node.rpc.remote_method import Method
@@ -56,7 +57,8 @@ async def read_own(ipfs: IPFSDaemon, request: BlocksRequest) -> BlocksReply:
             blocks.append(True)
         else:
             # A store may have a block that the daemon beside it lacks.
-            blocks.append(data if isinstance(data, bytes) else ipfs.is_store)
+            may_have = ipfs.is_store or data is Flaw.UNREADABLE
+            blocks.append(data if isinstance(data, bytes) else may_have)
             size_bytes += len(data)
         if size_bytes >= FULL_REPLY_BYTES or trio.current_time() > until:
             break

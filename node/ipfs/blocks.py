@@ -145,6 +145,16 @@ class BlockCommands(Commands):
             absent.update(c for c, e in zip(page, errors, strict=False) if "could not find" in e)
         return absent
 
+    async def some_blocks(self, max_count: int) -> list[bytes]:
+        """Return the first blocks in the daemon's list of its repository. Their CIDs are all raw."""
+        cids: list[bytes] = []
+        # Kubo's AllowedPaths are prefixes, so the path of ``refs`` allows this command, too.
+        async with self._http.post("refs/local", {}, timeout_s=self._request_timeout_s) as answers:
+            while len(cids) < max_count and (page := await answers.next_page()):
+                with checked("refs/local", page):
+                    cids += [parse_cid(answer["Ref"]) for answer in page[: max_count - len(cids)]]
+        return cids
+
     async def links(self, cid: bytes, *, is_offline: bool) -> list[bytes]:
         """Return the CIDs in the block ``cid``, a map of links. Unless ``is_offline``, fetch it."""
         # ``refs`` would need the linked blocks, too.

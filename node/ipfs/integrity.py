@@ -23,7 +23,7 @@ import trio
 
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs import hashes
-from node.ipfs.blocks import BlockCommands
+from node.ipfs.blocks import BlockCommands, codec_and_multihash
 from node.ipfs.car import MAX_BLOCK_BYTES, MAX_HEADER_BYTES
 from node.ipfs.commands import checked
 from pinstate.cid import cid_text, cid_texts, parse_cid, read_varint
@@ -44,6 +44,12 @@ _MISSING: Final = re.compile(
     r"ipld: could not find|block was not found locally|^open .*: no such file or directory$"
 )
 _ALTERED: Final = re.compile(f"{_WRONG_HASH}|^data in file did not match|^(unexpected )?EOF$")
+# Go's texts for EIO, and for EBADMSG and EUCLEAN, with which file systems report a wrong checksum.
+_IO_ERROR: Final = re.compile(r"(^|: )(input/output error|bad message|structure needs cleaning)$")
+_REREADS: Final = 2
+"""How often a block is read again after an I/O error."""
+_OTHER_BLOCKS: Final = 64
+"""If this many other blocks cannot be read either, the whole disk has failed."""
 _CORRUPT: Final = re.compile(r"block (\w+) was corrupt \((.*)\)(, removed)?", re.DOTALL)
 _VERIFY_COMPLETE: Final = "verify complete"
 
@@ -53,6 +59,8 @@ class Flaw(StrEnum):
 
     MISSING = "is missing"
     ALTERED = "has a wrong hash"
+    UNREADABLE = "cannot be read from the disk"
+    """Each read of the block ends with an I/O error, while another block can be read."""
     UNKNOWN = "or one below it is missing or altered"
     """A store tells no more."""
 
@@ -72,6 +80,8 @@ class IntegrityCommands(BlockCommands):
 
     can_verify = True
     """False if :meth:`find_fault` must not be called."""
+    _readable_cid = b""
+    """The block that last showed that the disk works."""
 
     async def find_fault(self, root: bytes, *, is_recursive: bool) -> Fault | None:
         """Read all blocks that a pin of ``root`` covers, and return the first faulty one.
@@ -125,7 +135,45 @@ class IntegrityCommands(BlockCommands):
         return None
 
     async def read_checked(self, cid: bytes) -> bytes | Flaw:
-        """Return the data of a block if it has the right hash, and otherwise what is wrong with it."""
+        """Return the data of a block if it has the right hash, and otherwise what is wrong with it.
+
+        Raises:
+            IPFSError: the read failed for a reason that is no damage of this block.
+
+        """
+        for _ in range(1 + _REREADS):
+            try:
+                return await self._read_once(cid)
+            except IPFSUnavailable:
+                raise
+            except IPFSError as error:
+                if not (_IO_ERROR.search(str(error)) and await self._can_read_other_than(cid)):
+                    raise
+        return Flaw.UNREADABLE
+
+    async def _can_read_other_than(self, cid: bytes) -> bool:
+        """Tell whether the disk returns some other block. This writes nothing, so the disk may be full.
+
+        Kubo always stores another block: the root folder of ``ipfs files``.
+        """
+
+        async def can_read(other: bytes) -> bool:
+            if codec_and_multihash(other)[1] != codec_and_multihash(cid)[1]:
+                with suppress(IPFSError):
+                    await self.get_block(other)
+                    self._readable_cid = other
+                    return True
+            return False
+
+        if self._readable_cid and await can_read(self._readable_cid):
+            return True
+        with suppress(IPFSError), trio.move_on_after(self._request_timeout_s):
+            for other in await self.some_blocks(_OTHER_BLOCKS):
+                if await can_read(other):
+                    return True
+        return False
+
+    async def _read_once(self, cid: bytes) -> bytes | Flaw:
         try:
             data = await self.get_block(cid)
         except IPFSUnavailable:

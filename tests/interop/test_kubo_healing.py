@@ -135,6 +135,29 @@ async def test_only_a_missing_block_or_a_wrong_hash_is_a_fault(kubos) -> None:
             leaf.unlink()
 
 
+async def test_io_errors_are_a_fault_only_while_another_block_can_be_read(kubos) -> None:
+    root = kubos[0].add("the only block of its pin")
+    good = {path: path.read_bytes() for path in kubos[0].folder.glob("blocks/*/*.data")}
+
+    def spoil(path: Path) -> None:
+        path.unlink()
+        path.symlink_to("/proc/self/mem")  # Address 0 is not mapped, so a read fails with EIO.
+
+    try:
+        async with connected(kubos[0]) as daemon:
+            spoil(file_of(kubos[0], root))
+            fault = await daemon.find_fault(parse_cid(root), is_recursive=True)
+            assert Fault(parse_cid(root), Flaw.UNREADABLE) == fault
+            for path in good:
+                spoil(path)
+            with pytest.raises(IPFSError, match="input/output error"):
+                await daemon.find_fault(parse_cid(root), is_recursive=True)
+    finally:
+        for path, data in good.items():
+            path.unlink()
+            path.write_bytes(data)
+
+
 async def test_exports_that_are_requested_together_confirm_only_small_whole_pins(kubos) -> None:
     texts = ["first", "missing leaf", "empty root", "second", token_hex(2_000_000), "after it"]
     roots = [
