@@ -87,6 +87,14 @@ _SETUP: Final = """
     CREATE INDEX IF NOT EXISTS scrub_due_next ON scrub_due (due_at);
     CREATE INDEX IF NOT EXISTS scrub_due_oldest ON scrub_due (checked_at);
     CREATE INDEX IF NOT EXISTS scrub_due_failed ON scrub_due (has_failed) WHERE has_failed;
+    -- node.tracker.ownership.doubts describes the next two tables.
+    CREATE TABLE IF NOT EXISTS daemon_deaths (cid BLOB PRIMARY KEY, count INTEGER, at INTEGER) WITHOUT ROWID;
+    CREATE TABLE IF NOT EXISTS recheck (has_begun INTEGER);
+    -- node.tracker.pinning.absences describes this table.
+    CREATE TABLE IF NOT EXISTS ceded (cid BLOB PRIMARY KEY) WITHOUT ROWID;
+    CREATE TRIGGER IF NOT EXISTS ceded_removed AFTER DELETE ON pins BEGIN
+        DELETE FROM ceded WHERE cid = old.cid;
+    END;
     -- The table of release 0.2 names no history. That release ignores the new tables.
     CREATE TABLE IF NOT EXISTS pinned (cid BLOB PRIMARY KEY) WITHOUT ROWID;
     INSERT OR IGNORE INTO pins (cid) SELECT cid FROM pinned;
