@@ -63,19 +63,39 @@ def check_problems(body: OverviewBody) -> Iterator[str]:
     """Yield a sentence for each lost pin, and for each member with damage or with a scrub that is stuck."""
     lost = pins_without_source(body)
     for cid, name in list(lost.items())[:MAX_NAMED_PINS]:
-        short = name if len(name) <= _MAX_NAME_CHARS else f"{name[:_MAX_NAME_CHARS]}..."
-        yield f"no member has a block of {cid}" + (f" ({short})" if name else "")
+        yield f"no member has a block of {_named(cid, name)}"
     if lost:
         which = "more pins may lack a block; " if len(lost) >= MAX_NAMED_PINS else ""
-        yield f"{which}add the content again; an altered block must go first (docs/troubleshooting.md)"
+        yield f"{which}add the content again with `raft-node add --keep-options`"
+        yield "an altered block must be removed before that upload (docs/troubleshooting.md)"
     for member, checks in checked_members(body):
         name, interval_s = member["name"], checks["scrub_interval_s"]
         if count := checks["damaged"]:
             yield f"{name}: {copies_are(count)} damaged; see `raft-node pin status --filter error`"
+        for pin in (stopped := checks.get("stopped", [])):
+            yield f"{name}: not checked: {_named(pin['cid'], pin['name'])}"
+        if stopped:
+            yield f"{name}: its IPFS daemon died under a check; test its disk, then run `raft-node pin verify`"
         if count := checks["unchecked"]:
             yield f"{name}: the scrub cannot check {count} of its pins; its log tells why"
         elif interval_s and (checks["oldest_check_age_s"] or 0) > 2 * interval_s + _OVERDUE_GRACE_S:
             yield f"{name}: its oldest check is more than twice as old as scrub_interval"
+
+
+def check_doubts(body: OverviewBody) -> Iterator[str]:
+    """Yield the reasons why a copy may be unreadable, although its holder reports it as stored."""
+    for member, checks in checked_members(body):
+        if checks.get("stopped"):
+            yield f"the IPFS daemon of {member['name']} has died twice under the check of a copy"
+        if count := checks["unchecked"]:
+            yield f"{member['name']} cannot check {count} of its copies"
+        if checks.get("is_rechecking"):
+            yield f"{member['name']} may have lost a block, and checks all its copies again"
+
+
+def _named(cid: str, name: str) -> str:
+    short = name if len(name) <= _MAX_NAME_CHARS else f"{name[:_MAX_NAME_CHARS]}..."
+    return f"{cid} ({short})" if name else cid
 
 
 def repairs_by_itself(body: OverviewBody) -> bool:

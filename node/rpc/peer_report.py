@@ -19,7 +19,7 @@ from pinstate.cid import cid_text, parse_cid
 from raft_over_libp2p.core.status import CoreStatus
 
 MAX_NAMED_PINS: Final = 5
-"""Of the pins with a block that no member has."""
+"""The most pins in each list of a ``ChecksReport``."""
 MAX_BYTES: Final = 2**63 - 1
 MAX_CIRCUITS: Final = 4096
 """The most entries in each list of a ``RelayReport``."""
@@ -77,6 +77,10 @@ class ChecksReport:
     """None if its scrub is off, or has not checked every pin yet."""
     unchecked: _Count = 0
     """Pins whose latest check failed for another reason than damage."""
+    stopped: tuple[str, ...] = ()
+    """The CIDs of some pins that are not checked, because the IPFS daemon has died under their checks."""
+    is_rechecking: bool = False
+    """Whether any copy may have lost a block, so that all copies are verified again."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -187,12 +191,16 @@ def encode_report(report: PeerReport) -> bytes:
     return encode_bytes(json.dumps(fields).encode())
 
 
+def _valid_cids(texts: tuple[str, ...]) -> tuple[str, ...]:
+    return tuple(cid_text(parse_cid(text)) for text in texts[:MAX_NAMED_PINS])
+
+
 def parse_report(data: bytes) -> PeerReport:
     """Decode the reply of ``PEER_REPORT``. Unknown fields are ignored, and all numbers are finite."""
     report = msgspec.json.decode(decode_bytes(data), type=PeerReport)
     if report.content and (checks := report.content.checks):
-        cids = (cid_text(parse_cid(text)) for text in checks.without_source[:MAX_NAMED_PINS])
-        checks = replace(checks, without_source=tuple(cids))
+        lost, stopped = _valid_cids(checks.without_source), _valid_cids(checks.stopped)
+        checks = replace(checks, without_source=lost, stopped=stopped)
         report = replace(report, content=replace(report.content, checks=checks))
     if report.leader is None:
         return report

@@ -1,7 +1,7 @@
 """What a holder finds when it verifies a pin, and how a status tells of damage.
 
 A holder *verifies* a pin by reading every block that the pin covers, without the network, and with every
-hash checked. Only a missing block or a wrong hash is damage.
+hash checked. Damage is a missing block, a wrong hash, or a block that the disk fails to read again and again.
 """
 
 from __future__ import annotations
@@ -18,6 +18,8 @@ NO_SOURCE: Final = f"{DAMAGED}, and no member has the block"
 """Begins that error if the holder has asked all members for a block in vain."""
 NO_PIN: Final = "the IPFS daemon has no pin of it"
 """The reason of NOT_CHECKED if there is no copy to read. Other members compare it."""
+DAEMON_DIED: Final = "the IPFS daemon has died"
+"""Begins the reason of NOT_CHECKED if the daemon died under this check, or twice under earlier ones."""
 
 
 class Finding(StrEnum):
@@ -65,4 +67,13 @@ class Verifies(Protocol):
 
     def has_made(self, cid: bytes) -> bool:
         """Tell whether this tracker pinned ``cid`` after the latest write of its pin. False if in doubt."""
+        ...
+
+
+@runtime_checkable
+class ResumesChecks(Protocol):
+    """A tracker that stops the checks under which its IPFS daemon dies."""
+
+    async def resume_checks(self, cids: Sequence[bytes]) -> None:
+        """Allow one more check of each of a page of ``cids``. Only ``pin verify`` may cause this call."""
         ...
