@@ -3,7 +3,7 @@
 - A *removed* pin is released if it is absent after a sync that began later than its operation.
 - A *moved* pin is released if enough of its holders have verified it since this peer learned of the move,
   and report it as stored after that. The temporary pin of an upload is a moved pin. After a restart, the
-  holders verify again.
+  holders verify again. A moved pin also stays while this peer may take it back.
 
 From the start of the operation, this peer no longer reports the content as stored. The reports are
 gathered after that, and end with the operation. So two peers never release in reliance on each other.
@@ -14,11 +14,12 @@ from __future__ import annotations
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
-from typing import Protocol
+from typing import Final, Protocol, TypeAlias
 
 import trio
 
 from node import limits
+from node.errors import IPFSUnavailable
 from node.tracker import limits as tracker_limits
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.pinning.operation import Operation
@@ -26,6 +27,11 @@ from node.tracker.pinning.operation_queue import OperationQueue, Operations
 from node.work.queue import WorkQueue
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import RaftError
+
+_FOR_UPLOAD: Final = "an upload may still need this pin"
+
+TakesBack: TypeAlias = Callable[[Sequence[Pin]], Awaitable[Mapping[bytes, str]]]
+"""Gets moved pins, and returns why some must stay, by CID (``node.content.replication.take_back``)."""
 
 
 class Witnesses(Protocol):
@@ -89,6 +95,7 @@ class UnpinEvidence:
         """This peer's IPFS daemon. A member that shares it holds no other copy."""
         self._owned_pins = owned_pins
         self.holders: Witnesses | None = None
+        self.take_back: TakesBack | None = None
         self._release = release
         # A holder that does not answer must not delay removals.
         self._removed = _Waiting("removed-pins", operations, self._check, limits.RECORD_PAGE_PINS)
@@ -118,13 +125,14 @@ class UnpinEvidence:
         try:
             await self._owned_pins.histories.sync()
             await self._owned_pins.histories.join(*moved)
-            stored = await self._stored_elsewhere(operations)
+            staying = await self.take_back(moved) if self.take_back and moved else {}
+            stored = await self._stored_elsewhere([o for o in operations if o.cid not in staying])
             for operation in operations:
                 cid = operation.cid
                 if waiting.in_memory.get(cid) is not operation:
                     continue
                 is_kept = self._owned_pins.is_kept(cid)
-                operation.error = "an upload may still need this pin" if is_kept else ""
+                operation.error = _FOR_UPLOAD if is_kept else staying.get(cid, "")
                 if not is_kept and (operation.moved is None or cid in stored):
                     waiting.remove(operation)
                     operation.confirmed_time = trio.current_time()
@@ -133,7 +141,7 @@ class UnpinEvidence:
                 elif operation.moved:
                     waiting.end_turn(operation)
                 waiting.retry(cid)
-        except RaftError as error:
+        except (RaftError, IPFSUnavailable) as error:
             for operation in operations:
                 operation.error = str(error)
             await trio.sleep(limits.BACKGROUND_PAUSE_S)  # The next batch would fail, too.

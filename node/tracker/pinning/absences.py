@@ -1,0 +1,178 @@
+"""Tells the pins that moved away in this peer's absence from those that moved in its presence.
+
+This peer is *absent* while it is stopped, is not in sync with a leader, or cannot reach its IPFS daemon. It
+cannot observe what happens then. So it records the opposite: a copy is *ceded* if this peer saw it go to
+other holders, or only keeps it for them. Every other moved copy went in its absence. Invariants:
+
+1. A user's write cedes a copy, unless this peer has been absent for ``BRIEF_S``. So an election changes
+   nothing. A user's write has a new timestamp, and the moves of the cluster keep the old one.
+2. A move of the cluster cedes a copy, unless this peer is absent or has returned within ``SETTLE_S``. So a
+   pin cannot move back and forth while this peer stays present.
+3. A copy stays ceded, also after a restart, until it is unpinned or this peer is to keep it again.
+4. If this peer misses writes while it is present, all pins with a timestamp of that time are ceded.
+
+Times are on the wall clock, because trio's clock stands still while the machine sleeps.
+"""
+
+# ruff: noqa: S608 - only question marks are put into statements
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from itertools import islice
+from typing import Final
+
+from node.consensus import Consensus
+from node.pinset.scratch_tables import marks
+from node.tracker.limits import PAGE_PINS
+from node.tracker.ownership.pinset_histories import PinsetHistories
+from node.tracker.share import Share
+from node.work.batches import batched
+from node.work.worker import Worker
+from pinstate.log_op import LogOp, LogOpType
+from pinstate.pin import NANOSECONDS_PER_S, Pin
+from raft_over_libp2p.errors import RaftError, StorageError
+
+BRIEF_S: Final = 15.0
+"""Go's re-pinning looks like a user's write. By default, it needs a longer absence than this."""
+SETTLE_S: Final = 120.0
+"""The repair goes on moving this peer's pins until it has noticed the return."""
+_CHECK_S: Final = 1.0
+_GAP_S: Final = 3.0
+"""A longer time between two successful checks is an absence."""
+_MAX_UNSAVED_PINS: Final = 65_536
+_CEDE: Final = "INSERT OR IGNORE INTO ceded SELECT cid FROM pins WHERE cid IN ({})"
+_UNCEDE: Final = "DELETE FROM ceded WHERE cid IN ({})"
+
+
+@dataclass(eq=False, repr=False)
+class Absences:
+    """The presence of this peer, and its ceded copies."""
+
+    _consensus: Consensus
+    _histories: PinsetHistories
+    _share: Share
+    _outage: Callable[[], str]
+    _clock: Callable[[], int]
+
+    def __post_init__(self) -> None:
+        self._present_at = self._returned_at = -math.inf
+        self._missed_from, self._missed_until = math.inf, -math.inf
+        """The time of invariant 4."""
+        self._unsaved: dict[bytes, bool] = {}
+        """Whether each of these copies is ceded."""
+        self._saver = Worker("ceded-pins", self._save, queue_length=self._unsaved.__len__)
+        self.tasks = (Worker("presence", self._check, interval_s=_CHECK_S), self._saver)
+
+    @property
+    def present_s(self) -> float:
+        """The time since the latest absence. It is 0 during one."""
+        is_present = self._is_in_sync() and not self._outage()
+        return abs(self._now() - self._returned_at) if is_present else 0
+
+    def moved_in_absence(self, pins: Sequence[Pin]) -> list[Pin]:
+        """Return those of a page of moved ``pins`` that are not ceded. Raises ``StorageError``."""
+        ceded, found = self._ceded_among([pin.cid for pin in pins]), []
+        for pin in (pin for pin in pins if pin.cid not in ceded):
+            if self._missed_from <= (pin.timestamp or 0) / NANOSECONDS_PER_S <= self._missed_until:
+                self.cede(pin.cid)
+            else:
+                found.append(pin)
+        return found
+
+    def cede(self, cid: bytes) -> None:
+        """Record that this peer's copy of ``cid`` is to go, unless this peer is a holder."""
+        if self._share.wanted(cid) is None:
+            self._set(cid, is_ceded=True)
+
+    # -- following the pinset
+
+    def follow(self, ops: Sequence[LogOp] | None) -> None:
+        """Note the next writes, or with None that some were missed. Call this before the share has them."""
+        if not self._histories.has_entered.is_set():
+            return  # This peer replays its log.
+        if ops is None:
+            self._note_missed()
+            return
+        latest: dict[bytes, Pin] = {}
+        try:
+            for page in batched((op.subject for op in ops if op.type == LogOpType.PIN), PAGE_PINS):
+                recorded = self._histories.record.entries([pin.cid for pin in page])
+                ceded = self._ceded_among(list(recorded))
+                for pin in (pin for pin in page if pin.cid in recorded):
+                    if self._stays(pin):
+                        if self._unsaved.get(pin.cid, pin.cid in ceded):
+                            self._set(pin.cid, is_ceded=False)
+                    elif self._cedes(latest.get(pin.cid) or self._share.state.get(pin.cid), pin):
+                        self._set(pin.cid, is_ceded=True)
+                    latest[pin.cid] = pin
+        except StorageError:
+            self._note_missed()
+
+    def _stays(self, pin: Pin) -> bool:
+        staying = (pin.allocations or ())[: max(1, pin.replication_factor_max)]
+        return pin.is_everywhere or self._consensus.peer_id.multihash in staying
+
+    def _cedes(self, old: Pin | None, new: Pin) -> bool:
+        """Tell whether the write of ``new``, in which this peer does not stay, cedes its copy."""
+        if old is None or (new.user_allocations and self._consensus.raft.is_in_sync):
+            return True
+        if old.timestamp != new.timestamp:
+            return self._absent_s() < BRIEF_S
+        return self._stays(old) and self.present_s > SETTLE_S
+
+    def _note_missed(self) -> None:
+        if self._absent_s() < BRIEF_S:
+            self._missed_from = min(self._missed_from, self._present_at - BRIEF_S)
+            self._missed_until = self._now() + _GAP_S
+
+    # -- presence
+
+    async def _check(self) -> None:
+        with suppress(RaftError):  # An absence is no failure of this task.
+            if self._outage():
+                return
+            if not self._is_in_sync():
+                await self._consensus.wait_for_sync()
+                self._share.catch_up()  # These writes belong to the absence.
+            if self._absent_s() > _GAP_S:
+                self._returned_at = self._now()
+            if self._absent_s() >= BRIEF_S:
+                self._missed_from = math.inf
+            self._present_at = self._now()
+
+    def _is_in_sync(self) -> bool:
+        """A process that was suspended has not noticed yet that it lags."""
+        return self._consensus.raft.is_in_sync and self._absent_s() <= _GAP_S
+
+    def _absent_s(self) -> float:
+        return abs(self._now() - self._present_at)
+
+    def _now(self) -> float:
+        return self._clock() / NANOSECONDS_PER_S
+
+    # -- the table
+
+    def _ceded_among(self, cids: Sequence[bytes]) -> set[bytes]:
+        query = f"SELECT cid FROM ceded WHERE cid IN ({marks(len(cids))})"
+        saved = {cid for (cid,) in self._histories.record.read(query, *cids)} if cids else set()
+        return {cid for cid in cids if self._unsaved.get(cid, cid in saved)}
+
+    def _set(self, cid: bytes, *, is_ceded: bool) -> None:
+        if cid in self._unsaved or len(self._unsaved) < _MAX_UNSAVED_PINS:
+            self._unsaved[cid] = is_ceded
+            self._saver.wake()
+        else:
+            self._note_missed()
+
+    async def _save(self) -> None:
+        while page := dict(islice(self._unsaved.items(), PAGE_PINS)):
+            for is_ceded, statement in ((True, _CEDE), (False, _UNCEDE)):
+                if cids := [cid for cid in page if page[cid] == is_ceded]:
+                    await self._histories.record.write(statement.format(marks(len(cids))), cids)
+            for cid, is_ceded in page.items():
+                if self._unsaved[cid] == is_ceded:
+                    del self._unsaved[cid]
