@@ -61,6 +61,10 @@ _PAGE: Final = f"""
     SELECT cid, born, died, crc, value FROM replaced WHERE (cid, born) > (?1, ?2)
     ORDER BY cid, born LIMIT {PAGE_PINS}
 """  # noqa: S608 - a constant
+SQLITE_ERRORS: Final = (sqlite3.Error, UnicodeDecodeError)
+"""Python cannot decode an error of SQLite that quotes a damaged part of the schema."""
+_SQLITE_IOERR_CORRUPTFS: Final = 8458
+"""A read failed with EIO, as it does on a bad sector. Python names this code only with SQLite 3.34."""
 _WRONG_CHECKSUM: Final = "a pin has a wrong checksum"
 _READERS: Final = 3
 """Connections that are opened at once: for the event loop, a snapshot and a digest."""
@@ -69,7 +73,7 @@ _MAX_STATEMENT_ROWS: Final = 128
 
 
 class DatabaseDamaged(StorageError):
-    """The database of the pinset is damaged. The next start builds it from the snapshot and the log."""
+    """The database of the pinset, or the record of pins, is damaged. The next start builds a new one."""
 
 
 class Position(msgspec.Struct, frozen=True):
@@ -143,7 +147,7 @@ class Database:
         try:
             with closing(connection.execute(query, parameters)) as cursor:
                 yield cursor
-        except sqlite3.Error as error:
+        except SQLITE_ERRORS as error:
             raise self.error_of(error) from error
         finally:
             self._give_back(connection)
@@ -153,7 +157,7 @@ class Database:
         connection = self._borrow()
         try:
             return connection.execute(query, parameters).fetchall()
-        except sqlite3.Error as error:
+        except SQLITE_ERRORS as error:
             raise self.error_of(error) from error
         finally:
             self._give_back(connection)
@@ -166,7 +170,7 @@ class Database:
         except IndexError:
             try:
                 return self.connect()
-            except sqlite3.Error as error:
+            except SQLITE_ERRORS as error:
                 raise self.error_of(error) from error
 
     def _give_back(self, connection: sqlite3.Connection) -> None:
@@ -187,7 +191,7 @@ class Database:
         )
         return DatabaseDamaged(self.damage)
 
-    def error_of(self, error: sqlite3.Error) -> StorageError:
+    def error_of(self, error: Exception) -> StorageError:
         """Return the error to raise for ``error``, and record it if it shows damage."""
         return storage_error(self.path, error) if is_passing(error) else self.damaged(str(error))
 
@@ -285,9 +289,24 @@ def execute_rows(
     return selected
 
 
-def is_passing(error: sqlite3.Error) -> bool:
+def has_usable_header(path: Path) -> bool:
+    """Check a file that is not open, for damage that SQLite does not report. Raises ``OSError``.
+
+    SQLite takes an empty file for a new one, and a file with an unknown write version for read-only.
+    """
+    with path.open("rb") as file:
+        try:
+            return file.read(19)[18:] in {b"\1", b"\2"}
+        except OSError as error:
+            if error.errno != errno.EIO:
+                raise
+    return False
+
+
+def is_passing(error: Exception) -> bool:
     """Tell whether ``error`` comes from the disk or the system, and not from the contents of the file."""
-    return getattr(error, "sqlite_errorcode", 0) & 0xFF in {
+    code = getattr(error, "sqlite_errorcode", 0)
+    return code != _SQLITE_IOERR_CORRUPTFS and code & 0xFF in {
         sqlite3.SQLITE_FULL,
         sqlite3.SQLITE_IOERR,
         sqlite3.SQLITE_CANTOPEN,
@@ -306,7 +325,7 @@ def is_disk_full(error: Exception) -> bool:
     )
 
 
-def storage_error(path: Path, error: sqlite3.Error | OSError) -> StorageError:
+def storage_error(path: Path, error: Exception) -> StorageError:
     """Return the error to raise if ``path`` cannot be read or written."""
     return (DiskFull if is_disk_full(error) else StorageError)(f"cannot use {path}: {error}")
 

@@ -69,7 +69,7 @@ class RaftHandlers:
             digest=digest,
             state_error=problem,
             ipfs_peers=self._directory.ipfs_peers(),
-            ipfs_error=own.ipfs.error,
+            ipfs_error=own.ipfs.error or self._tracker.outage,
             queued_pins=self._tracker.queue_length,
             failed_pins=self._tracker.failures,
             search_error=search_error,

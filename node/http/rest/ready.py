@@ -57,7 +57,8 @@ def content_obstacle(backend: Backend) -> Obstacle | None:
     """Return why a ready member should get no uploads, or cannot stand in for another holder."""
     if backend.tracker.outage:
         # This route needs no password, so the message leaves out the IPFS daemon's address.
-        return Obstacle("no-ipfs", "this peer cannot use its IPFS daemon; see `raft-node status`")
+        text = "this peer cannot use its IPFS daemon or its record of pins; see `raft-node status`"
+        return Obstacle("no-ipfs", text)
     if backend.cordon.is_draining:
         return Obstacle("draining", "this peer is drained; remove it, or cancel the drain")
     if backend.content.restore.is_running:

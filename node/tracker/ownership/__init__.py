@@ -3,6 +3,8 @@
 - ``owned_pins`` changes the daemon's pins, under one lock for each CID.
 - ``pin_record`` is the file ``ipfs-pins.sqlite``. ``pinset_histories`` decides which of its entries belong
   to the current history of the pinset. ``damage_marks`` lists the copies that do not count.
+- ``record_schema`` has the tables of that file, and ``record_file`` replaces it if it is damaged.
+  ``lost_marks`` then has all copies verified.
 - ``adoption`` finds an operator's copy, which becomes the cluster's after the commit of its pin.
 - ``temporary_pins`` keeps content until the members that it is allocated to have it.
 

@@ -4,7 +4,6 @@
 
 from __future__ import annotations
 
-import logging
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
@@ -18,89 +17,17 @@ from node import limits
 from node.config.folder import PINNED_BY_GO
 from node.consensus.history import History
 from node.pinset.connections import connect
-from node.pinset.database import is_disk_full
+from node.pinset.database import SQLITE_ERRORS, DatabaseDamaged, is_disk_full, is_passing
 from node.pinset.scratch_tables import marks
+from node.tracker.ownership.record_file import condemn, replace_if_damaged
+from node.tracker.ownership.record_schema import create_tables
 from node.work.batches import batched
 from pinstate.cid import parse_cid
 from pinstate.pin import PinMode
 from raft_over_libp2p.errors import DiskFull, StorageError
 from raft_over_libp2p.threads import run_in_thread
 
-logger = logging.getLogger(__name__)
-
-_SETUP: Final = """
-    -- A power failure may undo the newest transactions, but only from the end.
-    PRAGMA journal_mode = WAL;
-    PRAGMA synchronous = NORMAL;
-    BEGIN;
-    CREATE TABLE IF NOT EXISTS history (
-        number INTEGER, log_id TEXT, cluster_id TEXT, applied_index INTEGER, earlier_pins INTEGER,
-        is_searched INTEGER
-    );
-    INSERT INTO history SELECT 1, '', '', 0, 0, 0 WHERE NOT EXISTS (SELECT * FROM history);
-    CREATE TABLE IF NOT EXISTS pins (
-        cid BLOB PRIMARY KEY, history INTEGER DEFAULT 0, mode INTEGER,
-        is_named INTEGER DEFAULT 0, is_upload INTEGER DEFAULT 0, joined_expired INTEGER DEFAULT 0
-    ) WITHOUT ROWID;
-    CREATE TRIGGER IF NOT EXISTS added AFTER INSERT ON pins BEGIN
-        UPDATE history SET earlier_pins = earlier_pins + 1 WHERE new.history < number;
-    END;
-    CREATE TRIGGER IF NOT EXISTS removed AFTER DELETE ON pins BEGIN
-        UPDATE history SET earlier_pins = earlier_pins - 1 WHERE old.history < number;
-    END;
-    CREATE TRIGGER IF NOT EXISTS moved AFTER UPDATE OF history ON pins BEGIN
-        UPDATE history SET earlier_pins = earlier_pins + (new.history < number) - (old.history < number);
-    END;
-    CREATE TABLE IF NOT EXISTS totals (pins INTEGER);
-    INSERT INTO totals SELECT (SELECT count(*) FROM pins) WHERE NOT EXISTS (SELECT * FROM totals);
-    CREATE TRIGGER IF NOT EXISTS one_more AFTER INSERT ON pins BEGIN
-        UPDATE totals SET pins = pins + 1;
-    END;
-    CREATE TRIGGER IF NOT EXISTS one_less AFTER DELETE ON pins BEGIN
-        UPDATE totals SET pins = pins - 1;
-    END;
-    CREATE TABLE IF NOT EXISTS damaged (cid BLOB PRIMARY KEY, since INTEGER, error TEXT) WITHOUT ROWID;
-    -- The latest million pins that were forgotten. They return if somebody restores the daemon's repository.
-    CREATE TABLE IF NOT EXISTS forgotten (number INTEGER PRIMARY KEY, cid BLOB UNIQUE);
-    CREATE TRIGGER IF NOT EXISTS note_forgotten AFTER DELETE ON pins BEGIN
-        INSERT INTO forgotten (cid) VALUES (old.cid);
-        DELETE FROM forgotten WHERE number <= (SELECT max(number) FROM forgotten) - 1000000;
-    END;
-    CREATE TRIGGER IF NOT EXISTS known_again AFTER INSERT ON pins BEGIN
-        DELETE FROM forgotten WHERE cid = new.cid;
-    END;
-    -- The names of adopted pins. Release 0.3 needs "pins" without new columns.
-    CREATE TABLE IF NOT EXISTS adopted (cid BLOB PRIMARY KEY, name TEXT) WITHOUT ROWID;
-    CREATE TRIGGER IF NOT EXISTS adopted_removed AFTER DELETE ON pins BEGIN
-        DELETE FROM adopted WHERE cid = old.cid;
-    END;
-    CREATE TRIGGER IF NOT EXISTS adopted_replaced AFTER UPDATE OF is_named ON pins BEGIN
-        DELETE FROM adopted WHERE cid = old.cid;
-    END;
-    -- node.tracker.integrity.scrub_record describes the next four tables.
-    CREATE TABLE IF NOT EXISTS scrub (cursor BLOB, time_s REAL, wall_s REAL, is_closed INTEGER);
-    CREATE TABLE IF NOT EXISTS scrub_ranges (last BLOB PRIMARY KEY, checked_at REAL) WITHOUT ROWID;
-    CREATE TABLE IF NOT EXISTS scrub_stored (cid BLOB PRIMARY KEY, stored_at REAL) WITHOUT ROWID;
-    CREATE TABLE IF NOT EXISTS scrub_due (
-        cid BLOB PRIMARY KEY, due_at REAL, checked_at REAL, tries INTEGER, has_failed INTEGER
-    ) WITHOUT ROWID;
-    CREATE INDEX IF NOT EXISTS scrub_due_next ON scrub_due (due_at);
-    CREATE INDEX IF NOT EXISTS scrub_due_oldest ON scrub_due (checked_at);
-    CREATE INDEX IF NOT EXISTS scrub_due_failed ON scrub_due (has_failed) WHERE has_failed;
-    -- node.tracker.ownership.doubts describes the next two tables.
-    CREATE TABLE IF NOT EXISTS daemon_deaths (cid BLOB PRIMARY KEY, count INTEGER, at INTEGER) WITHOUT ROWID;
-    CREATE TABLE IF NOT EXISTS recheck (has_begun INTEGER);
-    -- node.tracker.pinning.absences describes this table.
-    CREATE TABLE IF NOT EXISTS ceded (cid BLOB PRIMARY KEY) WITHOUT ROWID;
-    CREATE TRIGGER IF NOT EXISTS ceded_removed AFTER DELETE ON pins BEGIN
-        DELETE FROM ceded WHERE cid = old.cid;
-    END;
-    -- The table of release 0.2 names no history. That release ignores the new tables.
-    CREATE TABLE IF NOT EXISTS pinned (cid BLOB PRIMARY KEY) WITHOUT ROWID;
-    INSERT OR IGNORE INTO pins (cid) SELECT cid FROM pinned;
-    DELETE FROM pinned;
-    COMMIT;
-"""
+_CURE: Final = "Check its disk, and let the peer's user write this file and its folder"
 _NOTE_STORED: Final = {
     "stored_new": "INSERT ON pins WHEN new.history > 0",
     "stored_again": "UPDATE OF is_named ON pins",
@@ -146,7 +73,7 @@ class Entry(NamedTuple):
 class _Transaction:
     writes: list[Write] = field(default_factory=list)
     is_durable: bool = False
-    error: sqlite3.Error | None = None
+    error: Exception | None = None
 
 
 class PinRecord:
@@ -168,19 +95,7 @@ class PinRecord:
 
         Opening reads the whole file to find damage, so call this in a thread.
         """
-        try:
-            record = cls(path, applied_index, inline=inline)
-        except StorageError as error:
-            if isinstance(error.__cause__, (OSError, sqlite3.OperationalError)):
-                raise  # The file may be intact.
-            damaged = path.with_name(f"{path.name}.damaged")
-            logger.error(  # noqa: TRY400 - a traceback does not help
-                "%s; it was renamed to %s. Content that the cluster pinned earlier may stay on the "
-                "IPFS daemon after it is unpinned", error, damaged.name,
-            )  # fmt: skip
-            path.replace(damaged)
-            path.with_name(f"{path.name}-wal").unlink(missing_ok=True)
-            record = cls(path, applied_index, inline=inline)
+        record = cls(path, applied_index, inline=inline)
         with closing(record._writer), closing(record._reader):
             record._take_over(path.with_name(PINNED_BY_GO))
             yield record
@@ -193,19 +108,25 @@ class PinRecord:
         self._next = _Transaction()
         self._history: History | None = None
         self._notes_stored = False
+        self._has_failed = False
+        self._damage = ""
+        self._is_damaged = trio.Event()
         try:
             path.parent.mkdir(mode=0o700, exist_ok=True)
+            replace_if_damaged(path)
             path.touch(mode=0o600)
             with ExitStack() as on_error:
                 self._writer = connect(path, check_same_thread=False)
                 on_error.callback(self._writer.close)
-                self._writer.executescript(_SETUP)
-                self._writer.execute("SELECT count(*) FROM pins")  # This finds damaged pages.
+                create_tables(self._writer)
+                query = "SELECT 1 FROM sqlite_master WHERE name = 'lost_marks'"
+                self.has_lost_marks = bool(self._writer.execute(query).fetchall())
+                """Whether this record replaces a damaged one, and any copy may lack its mark."""
                 # The reader never waits for the writer's disk.
                 self._reader = connect(path, check_same_thread=False)
                 on_error.pop_all()
-        except (OSError, sqlite3.Error) as error:
-            raise storage_error(f"cannot read {path}", error) from error
+        except (OSError, *SQLITE_ERRORS) as error:
+            raise self._error_of("read", error) from error
 
     def _take_over(self, file: Path) -> None:
         """Add the CIDs in ``file`` if it exists, and delete it."""
@@ -221,6 +142,39 @@ class PinRecord:
             pass
         except (OSError, ValueError, sqlite3.Error) as error:
             raise storage_error(f"cannot take over {file}", error) from error
+
+    # -- failures
+
+    def _error_of(self, verb: str, cause: Exception) -> StorageError:
+        """Note a failure, and return the error to raise."""
+        what = f"cannot {verb} {self._path}"
+        if is_disk_full(cause):  # This is no outage, because unpins must go on to free space.
+            return storage_error(what, cause)
+        self._has_failed = True
+        if not _is_damage(cause):
+            return StorageError(f"{what}: {cause}. {_CURE}")
+        if not self._damage:
+            self._damage = f"{self._path} is damaged, and the next start replaces it: {cause}"
+            condemn(self._path)
+            self._is_damaged.set()
+        return DatabaseDamaged(self._damage)
+
+    async def stop_at_damage(self) -> None:
+        """Raise ``DatabaseDamaged`` as soon as any read or write has met damage."""
+        await self._is_damaged.wait()
+        raise DatabaseDamaged(self._damage)
+
+    async def check_writable(self) -> None:
+        """After a failure, try a write. So the caller gets an error for as long as the failure lasts."""
+        if self._has_failed:
+            # This writes a page. An UPDATE that changes no value would not.
+            await self.write_all([("PRAGMA user_version = 0", ())], is_durable=True)
+            self._has_failed = False
+
+    async def end_lost_marks(self) -> None:
+        """Record that each copy has got a mark."""
+        await self.write("DROP TABLE IF EXISTS lost_marks", ())
+        self.has_lost_marks = False
 
     # -- reading
 
@@ -266,8 +220,8 @@ class PinRecord:
         """Return the rows of ``query``."""
         try:
             return self._reader.execute(query, parameters).fetchall()
-        except sqlite3.Error as error:
-            raise storage_error(f"cannot read {self._path}", error) from error
+        except SQLITE_ERRORS as error:
+            raise self._error_of("read", error) from error
 
     # -- changing
 
@@ -399,7 +353,7 @@ class PinRecord:
                     else:
                         await run_in_thread(self._commit, transaction, index)
         if transaction.error is not None:
-            raise storage_error(f"cannot write {self._path}", transaction.error)
+            raise self._error_of("write", transaction.error)
 
     def _commit(self, transaction: _Transaction, applied_index: int | None) -> None:
         try:
@@ -408,7 +362,7 @@ class PinRecord:
                     self._writer.execute(statement, parameters)
                 if applied_index is not None:
                     self._writer.execute("UPDATE history SET applied_index = ?", (applied_index,))
-        except sqlite3.Error as error:
+        except SQLITE_ERRORS as error:
             transaction.error = error
 
     @contextmanager
@@ -420,9 +374,21 @@ class PinRecord:
             self._writer.execute("PRAGMA synchronous = NORMAL")
 
 
+def _is_damage(error: Exception) -> bool:
+    """Tell whether the contents of the file caused ``error``."""
+    code = getattr(error, "sqlite_errorcode", 0)
+    if isinstance(
+        error, sqlite3.IntegrityError
+    ):  # Only a wrong index of ``forgotten`` causes this.
+        return code == sqlite3.SQLITE_CONSTRAINT_UNIQUE
+    if code == sqlite3.SQLITE_ERROR:  # The start has checked the schema, so the statement is wrong.
+        return False
+    return not (isinstance(error, (OSError, sqlite3.ProgrammingError)) or is_passing(error))
+
+
 def has_entries(path: Path) -> bool:
     """Tell whether a record that is not in use exists at ``path``, and lists any pin."""
-    with suppress(sqlite3.Error, OSError):
+    with suppress(*SQLITE_ERRORS, OSError):
         if path.exists():
             with closing(connect(path)) as record:
                 return bool(record.execute("SELECT 1 FROM pins LIMIT 1").fetchall())

@@ -93,8 +93,9 @@ class PinsetHistories:
         await self.enter_history()
 
     async def enter_history(self) -> None:
-        """Record the history of the pinset, which is in sync."""
+        """Record the history of the pinset, which is in sync. Fails while the record cannot be written."""
         async with self._is_entering:
+            await self.record.check_writable()
             pinset = self._pinset()
             if await self.record.enter(self._consensus.history()) or not self.has_entered.is_set():
                 self.first_pinset = pinset

@@ -1,0 +1,113 @@
+"""The tables of the record of pins.
+
+SQLite has no checksums. So a table has a *mirror*, which is an index of all its columns, and
+``PRAGMA integrity_check`` finds a changed bit by comparing the two. SQLite keeps the mirrors up to date
+under earlier releases, too.
+
+Never change a released definition: a start takes that for damage. Add a table or trigger with a new name.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from typing import Final
+
+from node.pinset.connections import allow_large_sorts
+
+_SETUP: Final = """
+    -- A power failure may undo the newest transactions, but only from the end.
+    PRAGMA journal_mode = WAL;
+    PRAGMA synchronous = NORMAL;
+    BEGIN;
+    CREATE TABLE IF NOT EXISTS history (
+        number INTEGER, log_id TEXT, cluster_id TEXT, applied_index INTEGER, earlier_pins INTEGER,
+        is_searched INTEGER
+    );
+    INSERT INTO history SELECT 1, '', '', 0, 0, 0 WHERE NOT EXISTS (SELECT * FROM history);
+    CREATE TABLE IF NOT EXISTS pins (
+        cid BLOB PRIMARY KEY, history INTEGER DEFAULT 0, mode INTEGER,
+        is_named INTEGER DEFAULT 0, is_upload INTEGER DEFAULT 0, joined_expired INTEGER DEFAULT 0
+    ) WITHOUT ROWID;
+    CREATE TRIGGER IF NOT EXISTS added AFTER INSERT ON pins BEGIN
+        UPDATE history SET earlier_pins = earlier_pins + 1 WHERE new.history < number;
+    END;
+    CREATE TRIGGER IF NOT EXISTS removed AFTER DELETE ON pins BEGIN
+        UPDATE history SET earlier_pins = earlier_pins - 1 WHERE old.history < number;
+    END;
+    CREATE TRIGGER IF NOT EXISTS moved AFTER UPDATE OF history ON pins BEGIN
+        UPDATE history SET earlier_pins = earlier_pins + (new.history < number) - (old.history < number);
+    END;
+    CREATE TABLE IF NOT EXISTS totals (pins INTEGER);
+    INSERT INTO totals SELECT (SELECT count(*) FROM pins) WHERE NOT EXISTS (SELECT * FROM totals);
+    CREATE TRIGGER IF NOT EXISTS one_more AFTER INSERT ON pins BEGIN
+        UPDATE totals SET pins = pins + 1;
+    END;
+    CREATE TRIGGER IF NOT EXISTS one_less AFTER DELETE ON pins BEGIN
+        UPDATE totals SET pins = pins - 1;
+    END;
+    CREATE TABLE IF NOT EXISTS damaged (cid BLOB PRIMARY KEY, since INTEGER, error TEXT) WITHOUT ROWID;
+    -- The latest million pins that were forgotten. They return if somebody restores the daemon's repository.
+    CREATE TABLE IF NOT EXISTS forgotten (number INTEGER PRIMARY KEY, cid BLOB UNIQUE);
+    CREATE TRIGGER IF NOT EXISTS note_forgotten AFTER DELETE ON pins BEGIN
+        INSERT INTO forgotten (cid) VALUES (old.cid);
+        DELETE FROM forgotten WHERE number <= (SELECT max(number) FROM forgotten) - 1000000;
+    END;
+    CREATE TRIGGER IF NOT EXISTS known_again AFTER INSERT ON pins BEGIN
+        DELETE FROM forgotten WHERE cid = new.cid;
+    END;
+    -- The names of adopted pins. Release 0.3 needs "pins" without new columns.
+    CREATE TABLE IF NOT EXISTS adopted (cid BLOB PRIMARY KEY, name TEXT) WITHOUT ROWID;
+    CREATE TRIGGER IF NOT EXISTS adopted_removed AFTER DELETE ON pins BEGIN
+        DELETE FROM adopted WHERE cid = old.cid;
+    END;
+    CREATE TRIGGER IF NOT EXISTS adopted_replaced AFTER UPDATE OF is_named ON pins BEGIN
+        DELETE FROM adopted WHERE cid = old.cid;
+    END;
+    -- node.tracker.integrity.scrub_record describes the next four tables.
+    CREATE TABLE IF NOT EXISTS scrub (cursor BLOB, time_s REAL, wall_s REAL, is_closed INTEGER);
+    CREATE TABLE IF NOT EXISTS scrub_ranges (last BLOB PRIMARY KEY, checked_at REAL) WITHOUT ROWID;
+    CREATE TABLE IF NOT EXISTS scrub_stored (cid BLOB PRIMARY KEY, stored_at REAL) WITHOUT ROWID;
+    CREATE TABLE IF NOT EXISTS scrub_due (
+        cid BLOB PRIMARY KEY, due_at REAL, checked_at REAL, tries INTEGER, has_failed INTEGER
+    ) WITHOUT ROWID;
+    CREATE INDEX IF NOT EXISTS scrub_due_next ON scrub_due (due_at);
+    CREATE INDEX IF NOT EXISTS scrub_due_oldest ON scrub_due (checked_at);
+    CREATE INDEX IF NOT EXISTS scrub_due_failed ON scrub_due (has_failed) WHERE has_failed;
+    -- node.tracker.ownership.doubts describes the next two tables.
+    CREATE TABLE IF NOT EXISTS daemon_deaths (cid BLOB PRIMARY KEY, count INTEGER, at INTEGER) WITHOUT ROWID;
+    CREATE TABLE IF NOT EXISTS recheck (has_begun INTEGER);
+    -- node.tracker.pinning.absences describes this table.
+    CREATE TABLE IF NOT EXISTS ceded (cid BLOB PRIMARY KEY) WITHOUT ROWID;
+    CREATE TRIGGER IF NOT EXISTS ceded_removed AFTER DELETE ON pins BEGIN
+        DELETE FROM ceded WHERE cid = old.cid;
+    END;
+    -- The table of release 0.2 names no history. That release ignores the new tables.
+    CREATE TABLE IF NOT EXISTS pinned (cid BLOB PRIMARY KEY) WITHOUT ROWID;
+    INSERT OR IGNORE INTO pins (cid) SELECT cid FROM pinned;
+    DELETE FROM pinned;
+"""
+_WITHOUT_MIRROR: Final = frozenset({"forgotten", "scrub_stored", "pinned"})
+"""These tables are empty, or have only hints. To compare ``forgotten`` with its index would take seconds."""
+
+
+def create_tables(record: sqlite3.Connection) -> None:
+    """Add what ``record`` lacks, in one transaction. Raises ``sqlite3.Error``."""
+    allow_large_sorts(record)  # The record of an earlier release may be large, and has no mirrors.
+    record.executescript(_SETUP)
+    for table in mirrored_tables(record):
+        columns = ", ".join(row[1] for row in record.execute(f"PRAGMA table_info({table})"))
+        record.execute(f"CREATE INDEX IF NOT EXISTS {table}_mirror ON {table} ({columns})")
+    record.commit()
+    record.execute("PRAGMA temp_store = MEMORY")
+
+
+def mirrored_tables(record: sqlite3.Connection) -> list[str]:
+    """Return the names of this release's tables in ``record`` that get a mirror."""
+    tables = record.execute("SELECT name FROM sqlite_master WHERE type = 'table'")
+    return [n for (n,) in tables if n not in _WITHOUT_MIRROR and f"EXISTS {n} (" in _SETUP]
+
+
+def definitions(record: sqlite3.Connection) -> dict[str, list[str]]:
+    """Return the words that define each table, index and trigger."""
+    rows = record.execute("SELECT lower(name), sql FROM sqlite_master")
+    return {name: str(sql).split() for name, sql in rows}
