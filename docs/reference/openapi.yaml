@@ -44,7 +44,7 @@ paths:
       description: >-
         The answer comes when the pin is committed. Its holders fetch the content afterwards. An earlier pin of the
         CID is replaced.
-      parameters:
+      parameters: &pinParameters
         - {$ref: "#/components/parameters/cidOrPath"}
         - {$ref: "#/components/parameters/timeout"}
         - {$ref: "#/components/parameters/name"}
@@ -59,6 +59,7 @@ paths:
         - {$ref: "#/components/parameters/origins"}
         - {$ref: "#/components/parameters/pin-update"}
         - {$ref: "#/components/parameters/shard-size"}
+        - {$ref: "#/components/parameters/show-replaced"}
       responses:
         "200":
           description: The pin as it was committed.
@@ -378,7 +379,7 @@ paths:
       description: >-
         Each file or folder that has no folder around it gets a recursive pin. No CID is sent before the whole upload
         has succeeded. [Uploads](../uploads.md) says what success means. `timeout` applies to each commit.
-      parameters:
+      parameters: &addParameters
         - name: local
           in: query
           description: Prefer this peer as a holder, and leave it to the other holders to fetch the content.
@@ -446,6 +447,7 @@ paths:
         - {$ref: "#/components/parameters/origins"}
         - {$ref: "#/components/parameters/pin-update"}
         - {$ref: "#/components/parameters/shard-size"}
+        - {$ref: "#/components/parameters/show-replaced"}
       requestBody:
         required: true
         description: >-
@@ -574,6 +576,7 @@ paths:
         - {$ref: "#/components/parameters/origins"}
         - {$ref: "#/components/parameters/pin-update"}
         - {$ref: "#/components/parameters/shard-size"}
+        - {$ref: "#/components/parameters/show-replaced"}
       responses:
         "200":
           description: The pin as it was committed.
@@ -586,6 +589,66 @@ paths:
           description: This peer has no copy that fits the pin, or the CID is pinned in another way.
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/Unknown"}
+        default: {$ref: "#/components/responses/Other"}
+  /raft/keep-options/pins/{cid}:
+    post:
+      operationId: pinKeepingOptions
+      tags: [Content]
+      summary: Add a pin, and keep the stored options
+      description: >-
+        Python only. It works like `POST /pins/{cid}`. A CID that is pinned already
+        [keeps the options](../uploads.md#the-options-of-a-pinned-cid) that the request does not name.
+      parameters: *pinParameters
+      responses:
+        "200":
+          description: The pin as it was committed.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Pin"}
+        default: {$ref: "#/components/responses/Other"}
+  /raft/keep-options/adopt/{cid}:
+    post:
+      operationId: adoptKeepingOptions
+      tags: [Content]
+      summary: Adopt a copy, and keep the stored options
+      description: >-
+        Python only. It works like `POST /raft/adopt/{cid}`. A CID that is pinned already
+        [keeps the options](../uploads.md#the-options-of-a-pinned-cid) that the request does not name.
+      parameters: *pinParameters
+      responses:
+        "200":
+          description: The pin as it was committed.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Pin"}
+        default: {$ref: "#/components/responses/Other"}
+  /raft/keep-options/add:
+    post:
+      operationId: addKeepingOptions
+      tags: [Content]
+      summary: Upload files, and keep the stored options
+      description: >-
+        Python only. It works like `POST /add`. A CID that is pinned already
+        [keeps the options](../uploads.md#the-options-of-a-pinned-cid) that the request does not name.
+      parameters: *addParameters
+      requestBody:
+        required: true
+        description: The files, as for `POST /add`.
+        content:
+          multipart/form-data:
+            schema:
+              type: object
+              additionalProperties: {contentMediaType: application/octet-stream}
+      responses:
+        "200":
+          description: An entry for each file and folder.
+          headers:
+            Trailer: {$ref: "#/components/headers/Trailer"}
+            X-Chunked-Output: {$ref: "#/components/headers/X-Chunked-Output"}
+            Cache-Control: {$ref: "#/components/headers/Cache-Control"}
+          content:
+            application/json:
+              x-itemSchema: {$ref: "#/components/schemas/Added"}
         default: {$ref: "#/components/responses/Other"}
   /raft/leftovers:
     get:
@@ -1407,6 +1470,11 @@ components:
       x-group: Options of a pin
       description: A pinned CID with similar content. The new pin gets its holders and options, and the old pin stays.
       schema: {type: string}
+    show-replaced:
+      name: show-replaced
+      in: query
+      description: Python only. If the request changes options of a stored pin, the answer has the field `replaced`.
+      schema: {type: boolean, default: false}
     shard-size:
       name: shard-size
       in: query
@@ -1646,6 +1714,7 @@ components:
           format: date-time
           description: When the pin was written. The pinset keeps whole seconds.
         expire_at: {type: string, format: date-time, description: When the pin is removed.}
+        replaced: {$ref: "#/components/schemas/Replaced"}
         metadata: {type: [object, "null"], additionalProperties: {type: string}}
         origins:
           type: [array, "null"]
@@ -1740,6 +1809,16 @@ components:
         size: {type: integer, description: "The size of all its blocks in bytes. For a CAR, the length of the file at its root."}
         allocations: {type: array, items: {type: string}, description: The peer IDs of the holders.}
         bytes: {type: integer, description: "How much of the file was read, in a line of progress. For a CAR, the data of all its blocks."}
+        replaced: {$ref: "#/components/schemas/Replaced"}
+    Replaced:
+      description: With `show-replaced`, the `old` and the `new` value of each option that the request has changed.
+      type: object
+      additionalProperties:
+        type: object
+        required: [old, new]
+        properties:
+          old: {description: It is null if the pin did not have the option.}
+          new: {description: It is null if the option is removed.}
     AddFailure:
       description: The last line of an upload that failed after a line of progress.
       type: object

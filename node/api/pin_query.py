@@ -35,6 +35,10 @@ PinFields: TypeAlias = dict[str, Any]
 EXPIRE_IN: Final = "expire_in"
 """The lifetime of a pin, which is sent in the URL and never in JSON. The peer computes the expiry from
 it, because the cluster detects a wrong clock on a peer, but not on a client."""
+KEEP_OPTIONS_PATH: Final = "/raft/keep-options"
+"""The routes below this path keep those options of a stored pin that the request does not name."""
+SHOW_REPLACED: Final = "show-replaced"
+"""The parameter that asks which options of a stored pin the request has replaced."""
 
 _QUERY_NAMES: Final = {
     "name": "name",

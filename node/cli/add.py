@@ -7,11 +7,12 @@ from typing import Final
 
 import click
 
-from node.api.pin_query import query_of
+from node.api.pin_query import SHOW_REPLACED, query_of
 from node.api.upload import Part, Upload, parts_of_path
 from node.cli.console import print_answer, progress_bar
 from node.cli.options import Options, api_options
-from node.cli.pin_options import WAIT_TIMEOUT, fields_of, pin_options
+from node.cli.pin_list import find_pin
+from node.cli.pin_options import WAIT_TIMEOUT, fields_of, pin_options, route_for, warn_of_replaced
 from node.cli.waiting import until_pinned
 
 _ADDER_FLAGS: Final = (
@@ -64,6 +65,8 @@ def add_command(
 
     A PATH may be a pipe, such as /dev/stdin. Several PATHs are put into a new folder.
     The last CID in the output is the pinned one.
+
+    If that CID is pinned already, all its options are replaced, unless you give --keep-options.
     """
     if flags["format"] == "car" and (len(paths) > 1 or Path(paths[0]).is_dir()):
         raise click.UsageError("--format car takes one file")
@@ -78,13 +81,17 @@ def add_command(
     with options.client() as client:
         with progress_bar(sum(part.expected_bytes for part in parts), is_bytes=True) as advance:
             # Errors that follow the first line of a streamed answer could not be read.
-            query |= {"stream-channels": "false"} | query_of(fields)
+            query |= {"stream-channels": "false", SHOW_REPLACED: "true"} | query_of(fields)
             body = Upload(parts, client.daemons.transport.run_blocking, advance)
-            added = client.upload("/add", query, body)
+            added = client.upload(route_for("/add", flags), query, body)
+        for item in added:
+            warn_of_replaced(item, flags)
         for item in added[-1:] if quieter else added:
             text = f"added {item['cid']} {item['name']}"
             print_answer(item, item["cid"] if quiet or quieter else text, is_json=options.is_json)
         if wait and added and not flags["no_pin"]:
+            if flags["keep_options"]:
+                fields = find_pin(client, added[-1]["cid"]) or fields
             until_pinned(client, fields | added[-1], None, wait_timeout)
 
 

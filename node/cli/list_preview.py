@@ -26,7 +26,13 @@ from node.client.answers import Unreachable
 from node.config.settings import ReplicationFactors
 from node.errors import NodeError
 from node.http.api_error import APIError
-from node.http.pin_options import pin_of_json, pin_options, with_given_options
+from node.http.pin_options import (
+    STORED_OPTIONS,
+    changed_options,
+    pin_of_json,
+    pin_options,
+    with_given_options,
+)
 from node.pinlist.reader import Entry
 from node.pinlist.records import PinListError
 from pinstate.pin import Pin, PinMode, PinType
@@ -35,16 +41,6 @@ from pinstate.pin_json import peer_text, pin_from_json, pin_to_json
 if TYPE_CHECKING:
     from node.client.json_client import JSONClient
 
-_OPTIONS: Final = (
-    "name",
-    "mode",
-    "replication_factor_min",
-    "replication_factor_max",
-    "expire_at",
-    "metadata",
-    "origins",
-    "shard_size",
-)
 _PARTS: Final = (PinType.SHARD, PinType.CLUSTER_DAG)
 """The pin types of a sharded file's parts. A part is removed only together with the file's root."""
 _ANY_CID: Final = "bafkqaaa"
@@ -216,10 +212,7 @@ def _refusal(entry: Entry, problem: str) -> PinListError:
 def _change(entry: Entry, old: Pin | None, new: Pin | None, pinset: _Pinset) -> Change:
     options: dict[str, tuple[object, object]] = {}
     if old and new and old != new:
-        before, after = _options_of(old), _options_of(new)
-        options = {
-            name: (value, after[name]) for name, value in before.items() if value != after[name]
-        }
+        options = changed_options(old, new)
         # A peer keeps the holders, unless the list names other members.
         others = {
             peer_text(peer)
@@ -237,12 +230,5 @@ def _change(entry: Entry, old: Pin | None, new: Pin | None, pinset: _Pinset) -> 
 
 
 def _read(entry: Entry) -> dict[str, object]:
-    names = (*_OPTIONS, EXPIRE_IN, "allocations", "user_allocations")
+    names = (*STORED_OPTIONS, EXPIRE_IN, "allocations", "user_allocations")
     return {name: entry.fields[name] for name in names if entry.fields.get(name)}
-
-
-def _options_of(pin: Pin) -> dict[str, object]:
-    """Return the options of ``pin`` for comparison. The expiry is cut to seconds; empty values are None."""
-    fields = pin_to_json(pin)
-    fields["expire_at"] = f"{str(fields['expire_at'])[:19]}Z" if pin.expire_at else None
-    return {name: fields[name] or None for name in _OPTIONS}

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final
 import click
 
 from node.api.errors import ClusterError
-from node.api.pin_query import PinFields, query_of
+from node.api.pin_query import SHOW_REPLACED, PinFields, query_of
 from node.cli import waiting
 from node.cli.console import print_answer
 from node.cli.leftovers import leftovers_command
@@ -23,6 +23,8 @@ from node.cli.pin_options import (
     WAIT_TIMEOUT,
     fields_of,
     pin_options,
+    route_for,
+    warn_of_replaced,
 )
 from node.cli.pin_status import recover_command, status_command
 from node.cli.repair import repair_command
@@ -95,10 +97,12 @@ def pin_add(options: Options, *, items: tuple[str, ...], **flags: object) -> Non
     Returns when a majority of the voters has the pin on disk, and prints how many peers hold the content
     by then. With --wait, it returns when as many peers as --wait-limit hold the content.
 
+    If a CID is pinned already, all its options are replaced, unless you give --keep-options.
+
     A peer never removes a pin that you made with `ipfs add` or `ipfs pin add`, unless you adopt it at
     that peer. --adopt needs the role admin.
 
-    With -, read a list from standard input, as `raft-node pin import` does.
+    With -, read a list from standard input, as `raft-node pin import` does. That always keeps options.
     """
     fields = fields_of(flags)
     if flags["adopt"] and "-" in items:
@@ -193,10 +197,12 @@ def _change_each(
     waits_for_removal = method == "DELETE" and flags["wait"]
     parts = waiting.sharded_parts(client, items) if waits_for_removal else set()
     route = adopt_path if flags.get("adopt") else pin_path
+    if method == "POST":
+        query = query | {SHOW_REPLACED: "true"}
     pins = []
     for item in items:
         try:
-            pin = client.change(method, route(item), query)
+            pin = client.change(method, route_for(route(item), flags), query)
         except Unreachable:
             raise
         except ClusterError as error:
@@ -206,6 +212,7 @@ def _change_each(
                 text += f". {check} the command again, which is harmless"
             raise NodeError(text, error.exit_code) from error
         pins.append(pin)
+        warn_of_replaced(pin, flags)
         is_asked = method == "POST" and not (flags["wait"] or flags["no_status"])
         text = f"{_DONE[method]}  {pin['cid']}"
         if is_asked and not options.is_json:

@@ -7,8 +7,10 @@ from typing import Any
 
 import click
 
-from node.api.pin_query import EXPIRE_IN, PinFields
+from node.api.pin_query import EXPIRE_IN, KEEP_OPTIONS_PATH, PinFields
+from node.cli.console import warn
 from node.cli.options import combined, time_option
+from node.escaping import escape_controls, json_text
 
 NAME = click.option("--name", "-n", default="", metavar="NAME", help="Name of the pin.")
 EXPIRY = time_option("--expire-in", text='Remove the pin after this time, such as "24h".')
@@ -38,6 +40,11 @@ pin_options = combined(
     click.option(
         "--allocations", "--allocs", metavar="ID,ID", help="Peers to pin at, if possible."
     ),
+    click.option(
+        "--keep-options",
+        is_flag=True,
+        help="If the CID is pinned already, change only the options that you give.",
+    ),
 )
 """The options that ``add`` and ``pin add`` have in common."""
 
@@ -61,6 +68,23 @@ def fields_of(flags: Mapping[str, Any]) -> PinFields:
         "origins": _list(flags.get("origins")),
     }
     return {name: value for name, value in fields.items() if value}
+
+
+def route_for(path: str, flags: Mapping[str, Any]) -> str:
+    """Return the API's ``path``, or its counterpart that obeys ``--keep-options``."""
+    return KEEP_OPTIONS_PATH + path.removeprefix("/raft") if flags.get("keep_options") else path
+
+
+def warn_of_replaced(answer: Mapping[str, Any], flags: Mapping[str, Any]) -> None:
+    """Print the options that the request has replaced, with their old values."""
+    if not (replaced := answer.get("replaced")):
+        return
+    warn(f"{answer['cid']} was pinned already, and these options are replaced:")
+    for name, values in replaced.items():
+        old, new = (json_text(values[age]) if values[age] else "none" for age in ("old", "new"))
+        click.echo(escape_controls(f"  {name}: {old} -> {new}"), err=True)
+    if flags.get("keep_options") is False and replaced.keys() - fields_of(flags).keys():
+        click.echo("With --keep-options, a pin keeps the options that you do not give.", err=True)
 
 
 def metadata_pair(text: str) -> tuple[str, str]:

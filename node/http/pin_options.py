@@ -23,6 +23,22 @@ from pinstate.origins import parse_origin
 from pinstate.pin import DEPTH_OF_MODE, LAST_TIME_UNIX_S, NANOSECONDS_PER_S, Pin, PinMode, PinType
 from pinstate.pin_json import parse_time, pin_from_json, pin_to_json
 
+STORED_OPTIONS: Final = (
+    "name",
+    "mode",
+    "replication_factor_min",
+    "replication_factor_max",
+    "expire_at",
+    "metadata",
+    "origins",
+    "shard_size",
+)
+"""The options that the pinset keeps, by their names in JSON."""
+_FLAGS: Final = {
+    **dict.fromkeys(("1", "t", "T", "true", "TRUE", "True"), True),
+    **dict.fromkeys(("0", "f", "F", "false", "FALSE", "False"), False),
+}
+"""The values that Go's ``strconv.ParseBool`` accepts."""
 _META: Final = "meta-"
 _MODES: Final = {"recursive": PinMode.RECURSIVE, "direct": PinMode.DIRECT}
 _FILTERS: Final = {
@@ -66,6 +82,16 @@ def cid_of(text: str) -> bytes:
     """Return the CID in a path, or raise APIError with IPFS Cluster's message."""
     with bad_request("error decoding Cid"):
         return parse_cid(text)
+
+
+def flag(query: QueryParams, name: str, *, default: bool = False) -> bool:
+    """Return the boolean parameter ``name``, or raise ``APIError``."""
+    text = query.get(name)
+    if not text:
+        return default
+    if text not in _FLAGS:
+        raise APIError(400, f"parameter {name} invalid: it is true or false, not {text[:40]!r}")
+    return _FLAGS[text]
 
 
 def timeout_of(query: QueryParams, default_s: float) -> float:
@@ -188,6 +214,19 @@ def with_given_options(
         raise APIError(409, "the CID is a part of a sharded pin, whose options cannot change")
     _check_texts(Pin(metadata=changed.metadata if pin.metadata else None))
     return _accepted(changed, now_ns)
+
+
+def changed_options(old: Pin, new: Pin) -> dict[str, tuple[object, object]]:
+    """Return the old and the new value of each option that differs, as JSON has them."""
+    before, after = _options_of(old), _options_of(new)
+    return {name: (value, after[name]) for name, value in before.items() if value != after[name]}
+
+
+def _options_of(pin: Pin) -> dict[str, object]:
+    """Return the options of ``pin`` for comparison. The expiry is cut to seconds; empty values are None."""
+    fields = pin_to_json(pin)
+    fields["expire_at"] = f"{str(fields['expire_at'])[:19]}Z" if pin.expire_at else None
+    return {name: fields[name] or None for name in STORED_OPTIONS}
 
 
 def _accepted(pin: Pin, now_ns: int) -> Pin:

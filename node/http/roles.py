@@ -56,6 +56,8 @@ REST_ROLES: Final[RouteRoles] = {
     "DELETE /pins": Role.WRITE,
     "POST /pins/{path:path}": Role.WRITE,
     "DELETE /pins/{path:path}": Role.WRITE,
+    "POST /raft/keep-options/add": Role.WRITE,
+    "POST /raft/keep-options/pins/{path:path}": Role.WRITE,
     "POST /pins/recover": Role.WRITE,
     "POST /pins/{cid}/recover": Role.WRITE,
     # These change nothing, but make the members read all their blocks or pins, or write a snapshot.

@@ -42,7 +42,7 @@ async def send_request(app: ASGIApp, line: str, body: bytes) -> Reply:
     """Return the response to ``line``, such as ``GET /pins?local=true``."""
     method, target = line.split()
     path, _, query = target.partition("?")
-    content_type = MULTIPART if path == "/add" else "application/json"
+    content_type = MULTIPART if path.endswith("/add") else "application/json"
     reply, unread = Reply(), [body]
 
     async def receive() -> Message:

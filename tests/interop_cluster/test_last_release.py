@@ -84,3 +84,22 @@ def test_verification_heals_the_other_member(members: list[Member]) -> None:
     assert "healed       1 copy" in run(asked, "pin", "verify", cid)
 
     assert text == damaged.kubo.read(cid)
+
+
+def test_options_are_kept_or_the_old_member_refuses(cluster: Cluster, tmp_path: Path) -> None:
+    old, new = cluster.members
+    cluster.remove_all_pins()
+    cluster.wait_until_ready()
+    file = tmp_path / "file"
+    file.write_bytes(os.urandom(5_000_000))
+    cid = run(new, "add", "-Q", "--name", "contract", file).strip()
+
+    for command in ("add", str(file)), ("pin", "add", cid):
+        refused = new.daemon.command("--host", old.daemon.url, *command, "--keep-options")
+        assert refused.returncode
+        assert "earlier release" in refused.stderr
+        kept = new.daemon.command(*command, "--keep-options", "--wait")
+        assert 0 == kept.returncode
+        assert "warning" not in kept.stderr
+
+    assert 'name: "contract" -> none' in new.daemon.command("add", str(file)).stderr

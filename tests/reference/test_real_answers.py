@@ -212,7 +212,11 @@ def _lists_of_pins(rest: Caller) -> None:
 def _uploads(rest: Caller) -> None:
     files, local = {"file": ("file", b"content")}, {"local": True}
     [added] = rest("POST /add", files=files, params=local | {"meta-owner": "ann"})
-    rest("POST /add", files=files, params=local | {"stream-channels": False})
+    rest("POST /raft/keep-options/add", files=files, params={"meta-kept": "1"})
+    rest("POST /raft/keep-options/pins/{cid}", added["cid"], params={"meta-kept": "1"})
+    shown = {"show-replaced": True}
+    assert rest("POST /pins/{cid}", added["cid"], params=shown | {"name": "a"})["replaced"]
+    rest("POST /add", files=files, params=local | shown | {"stream-channels": False})
     sized = {"size": True}
     rest.until(lambda status: status["size"] == 7, "GET /pins/{cid}", added["cid"], params=sized)
     rest("GET /pins", params=sized | {"cids": added["cid"]})
@@ -291,6 +295,7 @@ def _leftovers(rest: Caller) -> None:
     rest("DELETE /raft/leftovers", content=b"{}", status=400)
     rest("POST /raft/leftovers", json={"cids": [leftover["cid"], LOST]})
     rest("POST /raft/adopt/{cid}", leftover["cid"])
+    rest("POST /raft/keep-options/adopt/{cid}", leftover["cid"])
     rest("POST /raft/adopt/{cid}", leftover["cid"], params={"mode": "direct"}, status=409)
     rest("POST /raft/adopt/{cid}", leftover["cid"], params={"pin-update": A}, status=400)
 

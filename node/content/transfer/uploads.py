@@ -26,7 +26,7 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, nullcontext
 from dataclasses import dataclass
 from functools import partial
@@ -66,6 +66,13 @@ _FAILED: Final = (CannotAllocate, PinConflict, TooFewCopies, IPFSError, RaftErro
 _log = logging.getLogger(__name__)
 
 
+class Stored(NamedTuple):
+    """The result for one root."""
+
+    pin: Pin
+    holders: list[PeerID]
+
+
 class _Upload(NamedTuple):
     """The upload of one root."""
 
@@ -96,9 +103,10 @@ class Uploads:
         is_pinned: bool = True,
         unpinned_blocks: BlockSource | None = None,
         note_blocks: Callable[[int], None] = lambda _count: None,
+        amend: Callable[[Pin, float], Awaitable[Pin]] | None = None,
         timeout_s: float,
-    ) -> list[list[PeerID]]:
-        """Store the content below each of ``roots``. Return the members that each is allocated to.
+    ) -> list[Stored]:
+        """Store the content below each of ``roots``.
 
         Args:
             roots: the CIDs to pin.
@@ -107,6 +115,7 @@ class Uploads:
             is_pinned: if False, only put the blocks on the members that would hold the pins.
             unpinned_blocks: the blocks to send instead of a root's DAG. Used only without ``is_pinned``.
             note_blocks: called with the number of blocks of each root.
+            amend: takes a root's pin and a timeout, and returns the pin to commit instead.
             timeout_s: for each commit.
 
         Raises:
@@ -114,21 +123,24 @@ class Uploads:
             CannotAllocate, PinConflict, TooFewCopies, IPFSError, RaftError: nothing was committed.
 
         """
-        mode = PinMode.RECURSIVE
-        options = options.replace(mode=mode, max_depth=DEPTH_OF_MODE[mode], pin_update=None)
+        options = _recursive(options)
         source = self._ipfs if is_pinned else unpinned_blocks or self._ipfs
         unread = deque(dict.fromkeys(roots))
-        holders: dict[bytes, list[PeerID]] = {}
+        results: dict[bytes, Stored] = {}
         failures: list[tuple[_Upload, Exception]] = []
+
+        async def amended(pin: Pin) -> Pin:
+            return _recursive(await amend(pin, timeout_s)) if amend else pin
 
         async def store_one(upload: _Upload) -> None:
             pin = options.replace(cid=upload.content.cid)
             try:
                 if is_pinned:
-                    pin = await self._pin(pin, upload, is_local=is_local, timeout_s=timeout_s)
+                    wanted = partial(amended, pin)
+                    pin = await self._pin(wanted, upload, is_local=is_local, timeout_s=timeout_s)
                 else:
                     pin = await self._send(pin, upload, is_local=is_local, is_pinned=False)
-                holders[pin.cid] = self._holders_of(pin)
+                results[pin.cid] = Stored(pin, self._holders_of(pin))
             except _FAILED as error:
                 failures.append((upload, error))
 
@@ -142,9 +154,9 @@ class Uploads:
                     failures.append((page[-1], error))
             await call_each(store_one, () if failures else page)
         if failures:
-            stored = sum(root in holders for root in roots) if is_pinned else 0
+            stored = sum(root in results for root in roots) if is_pinned else 0
             await self._fail(failures, stored, len(roots))
-        return [holders[root] for root in roots]
+        return [results[root] for root in roots]
 
     def _upload_of(self, root: bytes, source: BlockSource) -> _Upload:
         content, own = UploadContent(root, self._ipfs, source), self._consensus.peer_id
@@ -192,13 +204,26 @@ class Uploads:
                 while self._owned_pins.is_recorded(content.cid):  # noqa: ASYNC110 - nothing tells when
                     await trio.sleep(_RELEASE_S / 50)
         if await content.remove_altered():
-            return AlteredBlock(content.altered, "it is removed now, so repeat the upload")
+            return AlteredBlock(
+                content.altered, "it is removed now, so repeat the upload with --keep-options"
+            )
         return error
 
-    async def _pin(self, pin: Pin, upload: _Upload, *, is_local: bool, timeout_s: float) -> Pin:
+    async def _pin(
+        self,
+        wanted: Callable[[], Awaitable[Pin]],
+        upload: _Upload,
+        *,
+        is_local: bool,
+        timeout_s: float,
+    ) -> Pin:
         is_safe_here = is_local and self._owned_pins is not None
         async with AsyncExitStack() as kept:
-            pin = await self._keep_and_send(kept, pin, upload, is_local=is_local)
+            sent = await self._keep_and_send(kept, await wanted(), upload, is_local=is_local)
+            # Options that the upload keeps may have changed during the transfer.
+            pin = (await wanted()).replace(
+                allocations=sent.allocations, user_allocations=sent.user_allocations
+            )
             stored = self._pins.find(pin.cid)
             pin = await self._pins.pin(pin, timeout_s=timeout_s)
             try:
@@ -309,6 +334,12 @@ class Uploads:
         order = {peer: place for place, peer in enumerate(pin.allocations or ())}
         holders = [peer for peer in self._consensus.peers() if is_holder(peer, pin)]
         return sorted(holders, key=lambda peer: order.get(peer.multihash, 0))
+
+
+def _recursive(pin: Pin) -> Pin:
+    """Return ``pin`` as an upload writes it: recursive, and not as the update of another pin."""
+    mode = PinMode.RECURSIVE
+    return pin.replace(mode=mode, max_depth=DEPTH_OF_MODE[mode], pin_update=None)
 
 
 def _is_full(page: Sequence[_Upload]) -> bool:

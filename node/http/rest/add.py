@@ -7,10 +7,12 @@ from typing import Final
 from starlette.requests import Request
 from starlette.routing import Route
 
+from node.api.pin_query import KEEP_OPTIONS_PATH
 from node.config.users import Role
 from node.http.backend import Backend
 from node.http.body import BodyStream
 from node.http.json_objects import ArrayResponse, StreamResponse
+from node.http.option_changes import OptionChanges
 from node.http.roles import require_role
 from node.http.upload.request import upload_request
 from node.http.upload.uploader import Uploader, with_failure
@@ -23,17 +25,20 @@ class AddHandlers:
 
     def __init__(self, backend: Backend) -> None:
         self._uploader = Uploader(backend)
-        self._config = backend.config
+        self._backend = backend
 
     def routes(self) -> list[Route]:
-        return [Route("/add", self._add, methods=["POST"])]
+        return [
+            Route(f"{start}/add", self._add, methods=["POST"]) for start in ("", KEEP_OPTIONS_PATH)
+        ]
 
     async def _add(self, request: Request) -> ArrayResponse | StreamResponse:
-        upload = upload_request(request.query_params, self._config)
+        upload = upload_request(request.query_params, self._backend.config)
         if upload.importing.is_nocopy:  # Kubo then reads the files or URLs that the client names.
             require_role(request.scope, Role.ADMIN, "an upload with nocopy")
         content_type = request.headers.get("content-type", "")
-        lines = with_failure(self._uploader.store(upload, content_type, BodyStream(request)))
+        body, changes = BodyStream(request), OptionChanges(self._backend, request)
+        lines = with_failure(self._uploader.store(upload, content_type, body, changes))
         if upload.is_streamed:
             return StreamResponse(lines, _STREAM_HEADERS)
         return ArrayResponse(lines)

@@ -12,13 +12,14 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from node.api.pin_query import KEEP_OPTIONS_PATH
 from node.http.backend import Backend
 from node.http.errors import APIError
 from node.http.json_objects import json_response
+from node.http.option_changes import OptionChanges
 from node.http.pin_options import pin_options, timeout_of
 from node.http.rest.pins import PinHandlers
 from pinstate.pin import Pin
-from pinstate.pin_json import pin_to_json
 
 
 class AdoptHandlers:
@@ -29,14 +30,18 @@ class AdoptHandlers:
         self._paths = PinHandlers(backend)
 
     def routes(self) -> list[Route]:
-        return [Route("/raft/adopt/{path:path}", self._adopt, methods=["POST"])]
+        return [
+            Route(start + "/adopt/{path:path}", self._adopt, methods=["POST"])
+            for start in ("/raft", KEEP_OPTIONS_PATH)
+        ]
 
     async def _adopt(self, request: Request) -> Response:
         config, query = self._backend.config, request.query_params
         timeout_s = timeout_of(query, config.operation_timeout_s)
         options = pin_options(query, defaults=config.replication, now_ns=time.time_ns())
         pin = options.replace(cid=await self._paths.resolve(request.path_params["path"]))
-        return json_response(pin_to_json(await self.adopt(pin, timeout_s=timeout_s)))
+        changes = OptionChanges(self._backend, request)
+        return json_response(await changes.write(self.adopt, pin, timeout_s))
 
     async def adopt(self, pin: Pin, *, timeout_s: float) -> Pin:
         """Do as ``ClusterPins.adopt``. Raises ``APIError``, too."""

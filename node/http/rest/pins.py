@@ -22,11 +22,13 @@ from starlette.responses import Response
 from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from node.api.pin_query import KEEP_OPTIONS_PATH, SHOW_REPLACED
 from node.consensus.interface import pinset_of
 from node.consensus.loading import until_loaded
 from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
 from node.http.json_objects import StreamResponse, json_response, marked_if_broken
+from node.http.option_changes import OptionChanges
 from node.http.pin_options import cid_of, pin_options, timeout_of, wanted_types
 from node.http.roles import REST_ROLES, require_role, role_of
 from node.pinset.stored_state import look_up, pages_of
@@ -48,6 +50,7 @@ class PinHandlers:
     """Handlers of requests about pins."""
 
     def __init__(self, backend: Backend) -> None:
+        self._backend = backend
         self._consensus = backend.consensus
         self._pins = backend.pins
         self._ipfs = backend.ipfs
@@ -58,6 +61,7 @@ class PinHandlers:
     def routes(self) -> list[Route]:
         return [
             Route("/pins/{path:path}", self._add, methods=["POST"]),
+            Route(KEEP_OPTIONS_PATH + "/pins/{path:path}", self._add, methods=["POST"]),
             Route("/pins/{path:path}", self._remove, methods=["DELETE"]),
             Route("/allocations", self._list, methods=["GET"]),
             Route("/allocations/{cid}", self._get, methods=["GET"]),
@@ -72,7 +76,12 @@ class PinHandlers:
 
         async def serve(scope: Scope, receive: Receive, send: Send) -> None:
             handler = app
-            if scope["method"] == "POST" and (cid := _PIN_PATH.fullmatch(scope["path"])):
+            is_plain = SHOW_REPLACED.encode() not in scope["query_string"]
+            if (
+                scope["method"] == "POST"
+                and is_plain
+                and (cid := _PIN_PATH.fullmatch(scope["path"]))
+            ):
                 try:
                     require_role(scope, role)
                     handler = await self._pin(cid[1], scope["query_string"])
@@ -83,7 +92,10 @@ class PinHandlers:
         return serve
 
     async def _add(self, request: Request) -> Response:
-        return await self._pin(request.path_params["path"], request.scope["query_string"])
+        options, timeout_s = self._parse_query(request.scope["query_string"])
+        pin = options.replace(cid=await self.resolve(request.path_params["path"]))
+        changes = OptionChanges(self._backend, request)
+        return json_response(await changes.write(self._pins.pin, pin, timeout_s))
 
     async def _pin(self, path: str, query: bytes) -> Response:
         options, timeout_s = self._parse_query(query)

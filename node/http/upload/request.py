@@ -10,15 +10,10 @@ from starlette.datastructures import QueryParams
 
 from node.config.settings import APIConfig
 from node.http.errors import APIError
-from node.http.pin_options import pin_options, timeout_of
+from node.http.pin_options import flag, pin_options, timeout_of
 from node.ipfs.importer import ImportOptions
 from pinstate.pin import Pin
 
-_FLAGS: Final = {
-    **dict.fromkeys(("1", "t", "T", "true", "TRUE", "True"), True),
-    **dict.fromkeys(("0", "f", "F", "false", "FALSE", "False"), False),
-}
-"""The values that Go's ``strconv.ParseBool`` accepts."""
 _IGNORED: Final = frozenset({"mode", "pin-update"})
 """Options of a pin that IPFS Cluster ignores in an upload."""
 
@@ -79,13 +74,3 @@ def _choice(query: QueryParams, name: str, default: str, other: str) -> str:
     if text not in {default, other}:
         raise APIError(400, f"{name} parameter is invalid: it is {default} or {other}")
     return text
-
-
-def flag(query: QueryParams, name: str, *, default: bool = False) -> bool:
-    """Return the boolean parameter ``name``, or raise ``APIError``."""
-    text = query.get(name)
-    if not text:
-        return default
-    if text not in _FLAGS:
-        raise APIError(400, f"parameter {name} invalid: it is true or false, not {text[:40]!r}")
-    return _FLAGS[text]

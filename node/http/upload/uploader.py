@@ -13,12 +13,13 @@ from typing import Final
 
 import trio
 
-from keys.peer_id import PeerID
 from node.blocks.upload_content import MissingBlocks
+from node.content.transfer.uploads import Stored
 from node.errors import IPFSError
 from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
 from node.http.json_objects import JSONObject, with_error_line
+from node.http.option_changes import OptionChanges
 from node.http.upload.car_blocks import CarBlocks
 from node.http.upload.held_lines import HeldLines
 from node.http.upload.request import UploadRequest
@@ -43,7 +44,11 @@ class Uploader:
         self._scratch_folder = backend.scratch_folder
 
     async def store(
-        self, request: UploadRequest, content_type: str, body: AsyncIterable[bytes]
+        self,
+        request: UploadRequest,
+        content_type: str,
+        body: AsyncIterable[bytes],
+        changes: OptionChanges | None = None,
     ) -> AsyncGenerator[list[JSONObject]]:
         """Store the multipart ``body``, then yield a line for each file and folder.
 
@@ -71,17 +76,25 @@ class Uploader:
                         roots.append(item.cid)
                         self._ipfs.activity.block_bytes += item.car_bytes or item.size_bytes
                     item = await anext(items, None)
-            holders = await self._distribute(request, roots, car if request.is_car else None)
+            stored = await self._distribute(
+                request, roots, car if request.is_car else None, changes
+            )
             async with aclosing(held.pages()) as pages:
                 async for page in pages:
                     for root, line in page:
                         if line["cid"]:
-                            line["allocations"] = list(map(str, holders[root]))
+                            line["allocations"] = list(map(str, stored[root].holders))
+                            if changes and line["cid"] == stored[root].pin.cid_text:
+                                line.update(changes.report(stored[root].pin))
                     yield [line for _, line in page]
 
     async def _distribute(
-        self, request: UploadRequest, roots: list[bytes], car: CarBlocks | None
-    ) -> list[list[PeerID]]:
+        self,
+        request: UploadRequest,
+        roots: list[bytes],
+        car: CarBlocks | None,
+        changes: OptionChanges | None,
+    ) -> list[Stored]:
         def count_blocks(count: int) -> None:
             # ``import_car`` has already counted the blocks of a CAR, which may hold only part of a DAG.
             if car is None:
@@ -95,6 +108,7 @@ class Uploader:
                 is_pinned=request.is_pinned,
                 unpinned_blocks=car,
                 note_blocks=count_blocks,
+                amend=changes.amend if changes else None,
                 timeout_s=request.timeout_s,
             )
         except MissingBlocks as error:

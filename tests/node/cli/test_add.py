@@ -88,7 +88,7 @@ def test_add_sends_its_options_under_the_names_of_ipfs_cluster(
     assert {
         "name": "x", "replication-min": "1", "hash": "blake2b-256", "cid-version": "1",
         "layout": "trickle", "chunker": "rabin", "local": "true", "no-pin": "true",
-        "wrap-with-directory": "true", "stream-channels": "false",
+        "wrap-with-directory": "true", "stream-channels": "false", "show-replaced": "true",
     } == daemon.requests[0].query  # fmt: skip
 
 

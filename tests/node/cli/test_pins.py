@@ -88,7 +88,7 @@ def test_pin_add_sends_its_options_under_the_names_of_ipfs_cluster(
     assert query == {
         "name": "n", "mode": "direct", "replication-min": "2",
         "replication-max": "2", "meta-a": "1=2", "user-allocations": f"{B},{B}",
-        "origins": "/ip4/10.0.0.1/tcp/4001",
+        "origins": "/ip4/10.0.0.1/tcp/4001", "show-replaced": "true",
     }  # fmt: skip
 
 
@@ -332,3 +332,22 @@ def serve_once(data: bytes) -> str:
 
     threading.Thread(target=answer_it).start()
     return f"127.0.0.1:{server.getsockname()[1]}"
+
+
+def test_pin_add_says_what_it_has_replaced(run: Run, daemon: FakeDaemon) -> None:
+    replaced = {"name": {"old": "a\x1b[2J", "new": None}}
+    daemon.answers[f"POST /pins/{CID_V0}"] = ndjson(daemon.example("pin") | {"replaced": replaced})
+
+    ran = run("--host", daemon.url, "pin", "add", "--no-status", CID_V0)
+
+    assert (0, f"added  {CID_V0}\n") == (ran.code, ran.out)
+    assert '  name: "a\\u001b[2J" -> none\nWith --keep-options' in ran.err
+
+
+def test_pin_add_replaces_nothing_at_a_peer_that_cannot_keep_options(
+    run: Run, daemon: FakeDaemon
+) -> None:
+    ran = run("--host", daemon.url, "pin", "add", "--keep-options", CID_V0)
+
+    assert "Go peer" in ran.err
+    assert [f"POST /raft/keep-options/pins/{CID_V0}"] == [each.name for each in daemon.requests]

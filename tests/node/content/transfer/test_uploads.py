@@ -50,7 +50,7 @@ async def store(
     owned_pins = cluster if has_owned_pins else None
     uploads = cluster.content(owned_pins=owned_pins).uploads
     options = pin_of(factor).replace(user_allocations=tuple(peer.multihash for peer in named))
-    [holders] = await uploads.store([ROOT], options, timeout_s=10, **flags)
+    [(_, holders)] = await uploads.store([ROOT], options, timeout_s=10, **flags)
     return holders
 
 
