@@ -12,7 +12,7 @@ from collections.abc import (
     Collection,
     Sequence,
 )
-from contextlib import asynccontextmanager, suppress
+from contextlib import aclosing, asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
@@ -30,7 +30,8 @@ from node.ipfs.blocks import RemovedBlock, RepoStat
 from node.ipfs.commands import checked, http_client, ignore, short_question
 from node.ipfs.dag_pb import DAG_PB, Kind, Link, Node, UnixFS, encode_node
 from node.ipfs.http_client import HTTPClient, Query
-from node.ipfs.integrity import IntegrityCommands
+from node.ipfs.integrity import Flaw, IntegrityCommands
+from node.ipfs.pin_gate import PinGate
 from node.ipfs.recent import RecentAnswers
 from node.rpc.peer_description import IPFSDescription
 from pinstate import base32
@@ -71,7 +72,9 @@ _FETCH_PAUSE_S: Final = 0.3
 """The timeout for the next block of a shared fetch, which is enough for a nearby daemon to send a batch.
 A missing block delays the DAGs after it by this time."""
 _ANY_DAG_PB: Final = bytes([1, DAG_PB, 0x12, 32]) + bytes(32)
-"""A CID of version 1 with sha2-256."""
+"""A CID of version 1 with sha2-256. No block has this hash."""
+_REMOVE_BLOCK_S: Final = 30.0
+"""The timeout for removing a block. Kubo first reads all pinned nodes, and may wait for a missing one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,6 +119,8 @@ class IPFSDaemon(IntegrityCommands):
         self.is_unpin_disabled = config.unpin_disable
         self.pin_timeout_s = config.pin_timeout_s
         self.repogc_timeout_s = config.repogc_timeout_s
+        self.gate = PinGate(self._pass_pin_lock, self._request_timeout_s)
+        """Must be closed during ``collect_garbage`` and ``remove_block``."""
         self.recent = RecentAnswers(self)
         """The daemon's cached responses, which the periodic checks share."""
         self.tells_names = True
@@ -158,6 +163,15 @@ class IPFSDaemon(IntegrityCommands):
         query = {"arg": cid_text(cid), "recursive": "true" if max_depth else "false"}
         query |= {"name": name} if name else {}
         query |= {"offline": "true"} if is_offline else {}
+
+        async def attempt() -> None:
+            if update is not None and max_depth and await self._update_pin(update, cid):
+                self.activity.pins[mode] += 1
+            else:
+                with self.activity.pinning(mode):
+                    await self._add_pin(cid, query | {"progress": "true"}, progress)
+                self._pin_counts[mode] += 1
+
         failure: IPFSError | None = (
             None  # Raised outside the nursery, so never in an exception group.
         )
@@ -165,12 +179,12 @@ class IPFSDaemon(IntegrityCommands):
             for origin in origins[:_MAX_ORIGINS]:
                 nursery.start_soon(self._try_to_connect, origin)
             try:
-                if update is not None and max_depth and await self._update_pin(update, cid):
-                    self.activity.pins[mode] += 1
-                else:
-                    with self.activity.pinning(mode):
-                        await self._add_pin(cid, query | {"progress": "true"}, progress)
-                    self._pin_counts[mode] += 1
+                with self.gate.pinning([cid]):
+                    while not await self.gate.attempt(attempt):
+                        # The cancelled call or the operator may have made the pin. Another ``pin/add``
+                        # would first remove it.
+                        if await self.pin_mode(cid) in {mode, PinMode.RECURSIVE}:
+                            break
             except IPFSError as error:
                 failure = error
             nursery.cancel_scope.cancel()
@@ -224,11 +238,18 @@ class IPFSDaemon(IntegrityCommands):
 
         The daemon pins them in order, and fails at the first root block that it lacks. It keeps the
         pins before that one, but does not name them. It searches the network for other missing blocks.
+        A call that the gate has paused returns no CID.
         """
         texts = dict(zip(cid_texts(cids), cids, strict=True))
         query = {"arg": list(texts), "recursive": "true", "name": name, "offline": "true"}
+        named: set[str] = set()
+
+        async def attempt() -> None:
+            await self._ask("pin/add", query, lambda answer: named.update(answer.get("Pins") or ()))
+
         try:
-            named = await self._ask("pin/add", query, lambda answer: set(answer.get("Pins") or ()))
+            with self.gate.pinning(cids):
+                await self.gate.attempt(attempt)
         except IPFSError as error:
             # The error names the first missing root, so the roots before it were pinned. A later call pins
             # and counts the missing one.
@@ -402,6 +423,34 @@ class IPFSDaemon(IntegrityCommands):
                     yield [(cid, pin.get("Name", "")) for cid, pin in zip(cids, page, strict=True)]
                     await trio.lowlevel.checkpoint()
         self._pin_counts[mode] = self.activity.pins[mode] = count
+
+    # -- removing blocks
+
+    async def remove_if_altered(self, cid: bytes) -> None:
+        """Read a block, and remove it if it has a wrong hash. Raise ``IPFSError`` if a pin prevents that."""
+        with trio.move_on_after(_REMOVE_BLOCK_S):
+            async with self.removal_lock, self.gate.closed(waits_for_uploads=False):
+                if await self.read_checked(cid) is Flaw.ALTERED:
+                    await self.remove_block(cid)
+            return
+        raise IPFSError(f"the IPFS daemon has not removed the block in {_REMOVE_BLOCK_S:g} s")
+
+    async def altered_blocks(self, *, drops: bool) -> AsyncGenerator[bytes]:
+        if drops:  # A ``block/rm`` that has timed out could still remove a block's replacement.
+            await self.gate.wait_for_removals()
+        async with aclosing(super().altered_blocks(drops=drops)) as cids:
+            async for cid in cids:
+                yield cid
+
+    async def _pass_pin_lock(self) -> None:
+        """Send a command that waits for Kubo's pin lock, and then fails without any effect."""
+        query = {"arg": [cid_text(_ANY_DAG_PB)] * 2, "unpin": "false"}
+        try:
+            await self._ask("pin/update", query, ignore)
+        except IPFSUnavailable:
+            raise
+        except IPFSError:
+            pass
 
     # -- the daemon itself
 

@@ -9,11 +9,12 @@ The member that gets the request decides for all, with one survey. Invariants:
    for a node without links, and deletes the blocks below it.
 4. A member without a copy of an exposed pin collects only if it certainly has no block of that pin. Only
    a pin of one block allows that proof. Without the root, nobody knows which blocks belong to a DAG.
-5. A holder does not collect while a pin whose root block it has waits to be restored.
+5. A holder does not collect while a pin whose root block it has is queued or being fetched.
 6. A member that cannot tell which blocks it has, or which pins it lacks, counts as having these blocks.
 7. Memory is bounded. If too many pins are exposed to look at each, no member collects.
 
-With ``force``, lost pins are still restored if that is possible, but no member refuses.
+With ``force``, lost pins are still restored if that is possible, but invariants 3 to 7 do not apply.
+In any case, each member protects its own running pins and uploads: see ``GarbageCollection.pins_paused``.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import islice
@@ -45,6 +46,7 @@ from node.content.status.survey_result import Survey
 from node.content.status.surveyor import Surveyor
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon, RemovedBlock
+from node.ipfs.pin_gate import DaemonBusy
 from node.ipfs.repo_info import REPO_GC, REPO_GC_UNLESS, PeerGarbage
 from node.peers.directory import Directory
 from node.pinset.holders import is_holder
@@ -83,6 +85,7 @@ _PAUSES: Final = Backoff(0.1, 2.0)
 _NAMED_PINS: Final = 5
 _LOST: Final = TrackerStatus.UNEXPECTEDLY_UNPINNED
 _NO_DAEMON: Final = "this peer has no IPFS daemon"
+_REFUSED: Final = "refused, because"
 _FORCE: Final = "`raft-node ipfs gc --force` collects anyway"
 
 
@@ -249,9 +252,7 @@ class GarbageCollection:
             reason = "a copy is damaged" if is_damaged else "no holder reports a copy"
             return _Risk(pin, reason, frozenset(self._consensus.peers()) - copies, is_exposed=True)
         if restoring := [peer for peer, info in held.items() if info.status & (FETCHING | _LOST)]:
-            # Kubo's collector waits for a running pin.
-            waiting = (peer for peer in restoring if held[peer].status != TrackerStatus.PINNING)
-            return _Risk(pin, "it waits to be stored here", frozenset(waiting), is_exposed=False)
+            return _Risk(pin, "it waits to be stored here", frozenset(restoring), is_exposed=False)
         return None
 
     async def _ask(self, cids: Sequence[bytes], risks: _Risks) -> list[_Risk]:
@@ -303,6 +304,8 @@ class GarbageCollection:
         elif not blocking:
             result = await self._collect_unless(peer, list(own))
             if isinstance(result, PeerGarbage):
+                if result.error.startswith(_REFUSED):
+                    return Refusal(peer=peer, peername=result.peername, error=result.error)
                 return replace(result, peer=peer)
             blocking = result
         pins = {cid: own[cid].reason for cid in blocking if cid in own}
@@ -322,10 +325,39 @@ class GarbageCollection:
             return cids or await REPO_GC.call(self._client, peer, None, timeout_s=timeout_s)
 
     async def _collect_here_unless(self, cids: list[bytes]) -> PeerGarbage | list[bytes]:
-        absent = await self._ipfs.absent_among(cids)
-        if present := [cid for cid in cids if cid not in absent]:
+        if present := await self._present_among(cids):  # This refusal pauses no pin.
             return present
-        return self._result(self._consensus.peer_id, removed=await removed_blocks(self._ipfs))
+        own = self._consensus.peer_id
+        try:
+            async with self.pins_paused():
+                present = await self._present_among(cids)
+                return present or self._result(own, removed=await removed_blocks(self._ipfs))
+        except DaemonBusy as error:
+            return self._result(own, error=f"{_REFUSED} {error}")
+
+    @asynccontextmanager
+    async def pins_paused(self) -> AsyncIterator[None]:
+        """Pause this peer's pins and uploads during the block, which may remove any unpinned block.
+
+        The retry of a failed pin is no obstacle. Otherwise one incomplete pin could keep a disk full.
+
+        Raises:
+            DaemonBusy: the gate does not close, or the daemon has the root block of a paused pin.
+
+        """
+        async with self._ipfs.gate.closed(waits_for_uploads=True):
+            if paused := self._ipfs.gate.unfinished:
+                failed = {info.cid for info in self._trackers.own_tracker.pinning if info.error}
+                if begun := await self._present_among([c for c in paused if c not in failed]):
+                    raise DaemonBusy(
+                        f"{cid_text(begun[0])} is being pinned; "
+                        "try again when that pin is stored, has failed or is removed"
+                    )
+            yield
+
+    async def _present_among(self, cids: list[bytes]) -> list[bytes]:
+        absent = await self._ipfs.absent_among(cids)
+        return [cid for cid in cids if cid not in absent]
 
     def _result(
         self, peer: PeerID, *, removed: Sequence[RemovedBlock] = (), error: str = ""
@@ -337,7 +369,7 @@ class GarbageCollection:
         self, peer: PeerID, reason: str, pins: Mapping[bytes, str] | None = None
     ) -> Refusal:
         peername = self._directory.latest(peer).peername
-        error = f"refused, because {reason}; {_FORCE}"
+        error = f"{_REFUSED} {reason}; {_FORCE}"
         logger.warning("garbage collection on %s: %s", peername or peer, error)
         return Refusal(peer=peer, peername=peername, error=error, pins=pins or {})
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from typing import Final, NoReturn, TypeAlias
 from urllib.parse import quote
@@ -75,6 +75,7 @@ class _Proxy:
     def __init__(self, backend: Backend, upstream: Upstream, target: ProxyTarget) -> None:
         pins, repo, uploads = PinCommands(backend), RepoCommands(backend), UploadCommands(backend)
         self._upstream = upstream
+        self._garbage = backend.content.garbage
         self._copied_headers = _CopiedHeaders(upstream, target)
         self._handlers: dict[str, _Handler] = {
             "pin/add": pins.add,
@@ -102,7 +103,9 @@ class _Proxy:
         path = plain_path(scope["raw_path"])
         command = command_in(path, query, self._handlers)
         if command is None:
-            await self._upstream.forward(request, path + b"?" + query if query else path, send)
+            removes = request.method == "POST" and command_in(path, b"", ["block/rm"])
+            async with self._garbage.pins_paused() if removes else nullcontext():
+                await self._upstream.forward(request, path + b"?" + query if query else path, send)
         elif request.method != "POST":  # Any web page can make a browser send a GET.
             raise APIError(405, f"{command.name} needs the method POST", headers=_ONLY_POST)
         elif command.name in _PUTS and not command.flag("pin"):

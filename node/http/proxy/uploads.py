@@ -93,18 +93,19 @@ class UploadCommands:
         unpinned = command.changed({"pin": "false", "encoding": "json", "enc": None, "local": None})
         lines: list[JSONObject] = []
         roots: dict[bytes, None] = {}
-        async with aclosing(self._run(command.name, dict(unpinned.options), request)) as answers:
-            async for answer in answers:
-                with checked(command.name, answer):
-                    roots[parse_cid(answer.get("Key") or answer["Cid"]["/"])] = None
-                lines.append(answer)
-                if len(lines) > MAX_ROOTS:
-                    raise BadUpload(f"the body has more than {MAX_ROOTS} blocks")
-        if not roots:
-            raise BadUpload(NO_FILE)
-        for root in roots:
-            await self._fetch_links(root, timeout_s)
-        await self._uploads.store([*roots], pin, is_local=is_local, timeout_s=timeout_s)
+        async with self._ipfs.gate.uploading():
+            async with aclosing(self._run(command.name, dict(unpinned.options), request)) as answers:
+                async for answer in answers:
+                    with checked(command.name, answer):
+                        roots[parse_cid(answer.get("Key") or answer["Cid"]["/"])] = None
+                    lines.append(answer)
+                    if len(lines) > MAX_ROOTS:
+                        raise BadUpload(f"the body has more than {MAX_ROOTS} blocks")
+            if not roots:
+                raise BadUpload(NO_FILE)
+            for root in roots:
+                await self._fetch_links(root, timeout_s)
+            await self._uploads.store([*roots], pin, is_local=is_local, timeout_s=timeout_s)
         for batch in batched(lines, limits.MAX_STREAM_CHUNK_PINS):
             yield batch
 

@@ -295,10 +295,12 @@ class Scheduler:
 
     def _report_progress(self, operation: Operation, blocks: int) -> None:
         now = trio.current_time()
-        if blocks > operation.blocks or operation.progress_time is None:
+        # A pin that resumes counts from 0 again. After an error, only further blocks are progress.
+        has_resumed = blocks < operation.blocks and not operation.error
+        if blocks > operation.blocks or has_resumed or operation.progress_time is None:
             operation.blocks, operation.progress_time, operation.error = blocks, now, ""
             return
-        waited_s = now - operation.progress_time
+        waited_s = min(now - operation.progress_time, self._ipfs.gate.open_for_s)
         self.pulls.note_wait(operation.cid, blocks=blocks, waited_s=waited_s)
         if self._queue and not operation.is_slow and waited_s > limits.STALLED_PIN_S:
             operation.is_slow = True
@@ -309,9 +311,12 @@ class Scheduler:
     async def _time_out(self, cids: list[bytes]) -> None:
         reason = await self._ipfs.why_stalled()
         too_old = trio.current_time() - self._ipfs.pin_timeout_s
+        left_s = self._ipfs.pin_timeout_s - self._ipfs.gate.open_for_s
         for cid in cids:
             operation = self._operations.get(cid)
-            if (
+            if left_s > 0:  # The timeout begins anew after the gate has paused the pins.
+                self._stalled.add(cid, after_s=max(left_s, QUICK_RETRY.first_s))
+            elif (
                 operation
                 and operation.progress_time is not None
                 and operation.progress_time < too_old

@@ -33,6 +33,7 @@ async def fetch_and_pin(
 
     with trio.CancelScope() as attempt:
         return await owned_pins.pin(pin, report)
+    started = max(started, trio.current_time() - ipfs.gate.open_for_s)  # A pause does not count.
     await _wait_for_root(ipfs, pin.cid, progress, started + ipfs.pin_timeout_s)
     await trio.sleep(limits.OPERATOR_PIN_S)
     return await owned_pins.pin(pin, progress)

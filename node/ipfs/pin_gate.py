@@ -1,0 +1,170 @@
+"""Pauses this peer's pins while the IPFS daemon removes blocks.
+
+Kubo's ``pin/add`` and ``pin/update`` share a lock, and hold it while they fetch. A *removal*, which is
+``repo/gc`` or ``block/rm``, needs that lock alone. While a removal waits for the lock, all new pins wait
+behind it, even after its request is cancelled. ``repo/verify`` takes no lock. Invariants:
+
+1. While the gate is closed, this peer runs no call that pins. One removal at a time closes the gate.
+2. The gate closes only if no other removal waits in the daemon. Pausing a pin would let that removal
+   run, and delete the pin's blocks.
+3. A paused pin has not failed. It waits until the gate opens.
+4. The daemon does not spare the blocks of a paused pin. So a caller that removes intact blocks must check
+   ``unfinished`` after the gate has closed, and must wait for the uploads.
+5. The gate also opens if a removal is cancelled. The daemon then runs the resumed pins after that removal.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from contextlib import ExitStack, asynccontextmanager, contextmanager
+from typing import Final, Generic, TypeVar
+
+import trio
+
+from node.errors import IPFSError
+
+T = TypeVar("T")
+
+TURN_S: Final = 30.0
+"""How long a removal waits for earlier removals."""
+UPLOADS_S: Final = 10.0
+"""How long a removal waits for the running uploads."""
+GRACE_S: Final = 1.0
+"""How long running pins may go on before they are paused. A paused pin reads its blocks again."""
+_IN_TRANSIT_S: Final = 0.5
+"""How long the request of a cancelled removal may take to reach the daemon's lock."""
+_EARLIER_REMOVAL: Final = "the IPFS daemon has not finished an earlier `repo gc` or `block rm`"
+
+
+class DaemonBusy(IPFSError):
+    """A removal or an upload was not started, because other work is in its way."""
+
+
+class _Lane(Generic[T]):
+    """The running calls of one kind, and whether new ones may begin."""
+
+    def __init__(self) -> None:
+        self.calls: dict[T, None] = {}
+        self.is_open = True
+        self._waiting = trio.lowlevel.ParkingLot()
+
+    @contextmanager
+    def running(self, call: T) -> Iterator[None]:
+        self.calls[call] = None
+        try:
+            yield
+        finally:
+            del self.calls[call]
+            if not self.calls:
+                self._waiting.unpark_all()
+
+    @contextmanager
+    def closed(self) -> Iterator[None]:
+        self.is_open = False
+        try:
+            yield
+        finally:
+            self.is_open = True
+            self._waiting.unpark_all()
+
+    async def until_open(self) -> None:
+        while not self.is_open:
+            await self._waiting.park()
+
+    async def until_empty(self) -> None:
+        while self.calls:
+            await self._waiting.park()
+
+
+class PinGate:
+    """The gate of one IPFS daemon."""
+
+    def __init__(self, pass_lock: Callable[[], Awaitable[None]], upload_wait_s: float) -> None:
+        """``pass_lock`` returns when no removal runs or waits in the daemon."""
+        self._pass_lock = pass_lock
+        self._upload_wait_s = upload_wait_s
+        self._turn = trio.Semaphore(1)
+        self._pins, self._uploads = _Lane[trio.CancelScope](), _Lane[object]()
+        self._unfinished: dict[object, Sequence[bytes]] = {}
+        self._opened_at = -math.inf
+
+    @property
+    def unfinished(self) -> list[bytes]:
+        """The CIDs of the pins that run or are paused."""
+        return [cid for cids in self._unfinished.values() for cid in cids]
+
+    @property
+    def open_for_s(self) -> float:
+        """The time since pins were last paused."""
+        return trio.current_time() - self._opened_at if self._pins.is_open else 0
+
+    @contextmanager
+    def pinning(self, cids: Sequence[bytes]) -> Iterator[None]:
+        """List ``cids`` as unfinished during the block, which calls :meth:`attempt`."""
+        self._unfinished[key := object()] = cids
+        try:
+            yield
+        finally:
+            del self._unfinished[key]
+
+    async def attempt(self, pin: Callable[[], Awaitable[None]]) -> bool:
+        """Call ``pin``. If the gate prevents or cancels that, wait until it opens, and return False."""
+        if self._pins.is_open:
+            with trio.CancelScope() as scope, self._pins.running(scope):
+                await pin()
+                return True
+        await self._pins.until_open()
+        return False
+
+    @asynccontextmanager
+    async def uploading(self) -> AsyncIterator[None]:
+        """Protect the unpinned blocks of an upload during the block. Raises ``DaemonBusy``."""
+        with _in_time(self._upload_wait_s, "the IPFS daemon is collecting its garbage"):
+            await self._uploads.until_open()
+        with self._uploads.running(object()):
+            yield
+
+    async def wait_for_removals(self) -> None:
+        """Wait until the daemon has ended its removals, also cancelled ones. Raises ``IPFSError``."""
+        with _in_time(TURN_S, _EARLIER_REMOVAL):
+            await self._pass_lock()
+
+    @asynccontextmanager
+    async def closed(self, *, waits_for_uploads: bool) -> AsyncIterator[None]:
+        """Pause all pins during the block, which sends a removal.
+
+        Raises:
+            DaemonBusy: an earlier removal or an upload has not ended in time.
+            IPFSUnavailable: the daemon does not answer.
+
+        """
+        with ExitStack() as held:
+            with _in_time(TURN_S, _EARLIER_REMOVAL):
+                await self._turn.acquire()
+            held.callback(self._turn.release)
+            if waits_for_uploads:  # The pins stay open meanwhile, because each upload makes one.
+                held.enter_context(self._uploads.closed())
+                with _in_time(UPLOADS_S, "an upload is running"):
+                    await self._uploads.until_empty()
+            await self.wait_for_removals()
+            held.enter_context(self._pins.closed())
+            for scope in self._pins.calls:
+                scope.relative_deadline = GRACE_S
+            try:
+                await self._pins.until_empty()
+                yield
+            except (trio.Cancelled, BaseExceptionGroup):
+                with trio.CancelScope(shield=True):
+                    await trio.sleep(_IN_TRANSIT_S)
+                raise
+            finally:
+                self._opened_at = trio.current_time()
+
+
+@contextmanager
+def _in_time(timeout_s: float, obstacle: str) -> Iterator[None]:
+    with trio.move_on_after(timeout_s) as waiting:
+        yield
+    if waiting.cancelled_caught:
+        raise DaemonBusy(f"{obstacle}; try again later")
