@@ -264,8 +264,12 @@ class IPFSTracker:
         await self.verify([cid], max_age_s=0, wait_s=max(0, until - trio.current_time()))
         return await self.status(cid)
 
-    async def recover_all(self) -> AsyncIterator[PinInfo]:
+    def recover_all(self) -> AsyncIterator[PinInfo]:
         self._healer.retry_all()
+        return self.retry_failed()
+
+    async def retry_failed(self) -> AsyncIterator[PinInfo]:
+        """Do as :meth:`recover_all`, but let the healing of damaged copies keep its pauses."""
         async with aclosing(self._statuses.pages(_RECOVERABLE, is_fresh=True)) as pages:
             async for page in pages:
                 await self._restore_lost(page)

@@ -12,6 +12,8 @@ Invariants:
 5. A holder is not asked while the counts of copies are current, and say that it lacks nothing.
 6. A failed push is repeated while the holder lacks the pin. No task fails because a member or its IPFS
    daemon is known to be down, because a store takes no blocks, or because this copy is known to be damaged.
+7. Each push reads the whole content, and makes the holder read it. So the pauses between the pushes of a
+   pin grow to ``pin_recover_interval``.
 """
 
 from __future__ import annotations
@@ -112,6 +114,7 @@ class BlockPushes:
     _directory: Directory
     _delivery_of: Callable[[UploadContent], Delivery]
     _counts: Callable[[], CopyCounts | None]
+    _longest_pause_s: float = _RETRY.longest_s
 
     def __post_init__(self) -> None:
         self._own = self._consensus.peer_id
@@ -120,7 +123,7 @@ class BlockPushes:
             "block-pushes",
             self._push,
             max_keys=_MAX_PUSHES * _MAX_LOOKS,  # The failing pushes to one holder must not fill it.
-            retry=_RETRY,
+            retry=Backoff(_RETRY.first_s, max(_RETRY.longest_s, self._longest_pause_s), growth=4),
             rest_factor=3,
             at_once=8,
             long_jobs=LongJobs(after_s=5.0, at_once=4),

@@ -94,7 +94,9 @@ class UploadCommands:
         lines: list[JSONObject] = []
         roots: dict[bytes, None] = {}
         async with self._ipfs.gate.uploading():
-            async with aclosing(self._run(command.name, dict(unpinned.options), request)) as answers:
+            async with aclosing(
+                self._run(command.name, dict(unpinned.options), request)
+            ) as answers:
                 async for answer in answers:
                     with checked(command.name, answer):
                         roots[parse_cid(answer.get("Key") or answer["Cid"]["/"])] = None

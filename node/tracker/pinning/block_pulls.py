@@ -5,6 +5,8 @@ Invariants:
 1. The IPFS daemon tries first. A pull begins only when the daemon's pin gets no blocks.
 2. A pull only adds blocks, whose hashes it has checked. The daemon's pin alone makes them a copy.
 3. The pin starts again after a pull, because a waiting pin may not notice blocks that were put.
+4. If a walk finds a block nowhere, later pulls ask only for that block. The whole DAG is read again when
+   that block has arrived, or when the pin is retried.
 """
 
 from __future__ import annotations
@@ -57,6 +59,8 @@ class BlockPulls:
         self._walks: dict[bytes, DagRepair] = {}
         self._whole: set[bytes] = set()
         """Pins that started again although the daemon had all blocks. A pull cannot help them."""
+        self._lost: dict[bytes, bytes] = {}
+        """For each pin, the first block that its latest walk found nowhere."""
         self._helped_at = -math.inf
 
     def note_wait(self, cid: bytes, *, blocks: int, waited_s: float) -> None:
@@ -71,20 +75,26 @@ class BlockPulls:
         """Tell whether a pull of ``cid`` runs, and has brought blocks."""
         return cid in self._walks and self._walks[cid].stored_count > 0
 
+    def forget_findings(self, cid: bytes) -> None:
+        """Let the next pull of ``cid`` walk the whole DAG. Its pause stays."""
+        self._whole.discard(cid)
+        self._lost.pop(cid, None)
+
     def allow(self, cid: bytes) -> None:
         """Let the next stall of ``cid`` begin a pull, whatever the earlier ones found."""
-        self._whole.discard(cid)
+        self.forget_findings(cid)
         self._queue.end_pause(cid)
 
     def discard(self, cid: bytes) -> None:
         """End the pull for a pin that is stored, has failed, was changed or is not wanted any more."""
-        self._whole.discard(cid)
+        self.forget_findings(cid)
         self._queue.discard(cid)
 
     async def _pull(self, cids: list[bytes]) -> None:
         [cid] = cids
         if (pin := self._share.wanted(cid)) is None:
             return
+        lost = self._lost.get(cid)
         try:
             async with aclosing(BlockList(self._scratch)) as blocks:
                 walk = self._walks[cid] = DagRepair(
@@ -95,14 +105,22 @@ class BlockPulls:
                     on_altered=lambda _block: None,  # The healer replaces it.
                     may_fetch=False,
                 )
-                await blocks.add([cid])
+                await blocks.add([lost or cid])
                 await walk.run()
+                if lost and (walk.lost is None or walk.lost.cid != lost):
+                    await blocks.add([cid])
+                    await walk.run()
         finally:
             self._walks.pop(cid, None)
         self._queue.pause(cid)
+        self._lost.pop(cid, None)
+        if walk.lost:
+            self._lost[cid] = walk.lost.cid
+            if len(self._lost) > _MAX_PULLS:
+                del self._lost[next(iter(self._lost))]
         if walk.stored_count:
             self._helped_at = trio.current_time()
             self._on_arrival(cid, True)  # noqa: FBT003
         elif walk.lost is None and len(self._whole) < _MAX_PULLS:
             self._whole.add(cid)
-            self._on_arrival(cid, False)  # noqa: FBT003
+            self._on_arrival(cid, lost is not None)

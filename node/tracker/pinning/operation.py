@@ -29,6 +29,8 @@ class Operation:
     """When the status began, in nanoseconds since 1970."""
     error: str = ""
     """Why the last attempt failed."""
+    is_incomplete: bool = False
+    """Whether it has failed because a block below its root did not arrive."""
     must_repeat: bool = False
     """Whether it was interrupted."""
     pin: Pin | None = None
@@ -93,6 +95,13 @@ class Operation:
         self.must_repeat = True
         if self._scope is not None and self.is_pin:
             self._scope.cancel()
+
+    def renew(self) -> None:
+        """Forget that this pin has stalled or failed."""
+        self.is_slow = self.is_incomplete = False
+        self.error, self.progress_time = "", None
+        if self.has_failed:
+            self._set_status(TrackerStatus.PIN_QUEUED, TrackerStatus.UNPIN_QUEUED)
 
     def fail(self, error: str) -> None:
         """Mark the operation as failed."""

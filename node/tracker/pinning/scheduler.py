@@ -1,4 +1,12 @@
-"""Plans and runs the pins and unpins of a tracker."""
+"""Plans and runs the pins and unpins of a tracker.
+
+Each attempt of a pin reads all blocks that the IPFS daemon has of it. So after ``pin_timeout``:
+
+1. A pin that has some blocks fails. It waits for the retry of all failed pins, for new blocks from a pull,
+   or for :meth:`Scheduler.restart`.
+2. A pin without any block goes on waiting. That reads nothing, and holds no lock in the daemon.
+3. Both show their error until a further block arrives, or until they are restarted.
+"""
 
 from __future__ import annotations
 
@@ -154,11 +162,16 @@ class Scheduler:
                 self._operations.add(new)
                 pause_s = QUICK_RETRY.first_s if old and old.must_repeat else 0
                 self.evidence.put(new, after_s=pause_s)
-            return
+        else:
+            self._plan_pin(cid, pin, old)
+
+    def _plan_pin(self, cid: bytes, pin: Pin, old: Operation | None) -> None:
         new = Operation(cid, is_pin=True)
         if old is not None and old.is_pin:
             new.attempts, new.is_slow = old.attempts, old.is_slow or bool(old.error)
-            if not old.has_failed:
+            if old.is_incomplete:
+                self.pulls.forget_findings(cid)
+            if old.is_incomplete or not old.has_failed:
                 new.error, new.blocks, new.progress_time = old.error, old.blocks, old.progress_time
         self._operations.add(new)
         self._enqueue(new, pin)
@@ -206,9 +219,11 @@ class Scheduler:
             (self._slow_queue if operation.is_slow else self.pin_batches.queue).put(operation)
 
     def restart(self, cid: bytes) -> bool:
-        """Treat a pin that fetched nothing like a new one. Tell whether there is such a pin."""
+        """Treat a stalled or incomplete pin like a new one. Tell whether there is such a pin."""
         operation = self._operations.get(cid)
-        if operation is None or not operation.is_pin or operation.has_failed:
+        if operation is None or not operation.is_pin:
+            return False
+        if operation.has_failed and not operation.is_incomplete:
             return False
         self.pulls.allow(cid)
         if not operation.is_slow or (operation.is_running and not operation.error):
@@ -223,14 +238,14 @@ class Scheduler:
             return
         if operation.error and not has_new_blocks:
             return  # Another attempt would only hide the error.
-        if operation.has_failed:
+        if operation.has_failed and not operation.is_incomplete:
             self.plan(cid, self._share.wanted(cid))
         elif operation.is_slow or operation.is_running:
             self._renew(operation)
 
     def _renew(self, operation: Operation) -> None:
         self._forget(operation)
-        operation.is_slow, operation.error, operation.progress_time = False, "", None
+        operation.renew()
         self._operations.add(operation)
         if operation.is_running:
             operation.interrupt()
@@ -271,7 +286,8 @@ class Scheduler:
             self.plan(operation.cid, self._share.wanted(operation.cid))
         elif operation.has_failed:
             self._operations.park([operation], _FAILED)
-            if not self.pulls.is_arriving(operation.cid):
+            # The pull of a large DAG may need longer than ``pin_timeout`` to reach the missing block.
+            if not (operation.is_incomplete or self.pulls.is_arriving(operation.cid)):
                 self.pulls.discard(operation.cid)
         else:
             self._operations.remove(operation)
@@ -288,9 +304,10 @@ class Scheduler:
             )
         except NoProviderError:
             if not self.pulls.is_arriving(pin.cid):
-                self.pulls.allow(pin.cid)
-                self.on_failure(pin.cid)
                 operation.error = await self._ipfs.why_stalled()
+                if operation.blocks:
+                    operation.is_slow = operation.is_incomplete = True
+                    raise NoProviderError(operation.error) from None
             operation.interrupt()
 
     def _report_progress(self, operation: Operation, blocks: int) -> None:
