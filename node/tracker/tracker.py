@@ -22,12 +22,14 @@ from node.tracker.integrity.verifier import Verifier
 from node.tracker.interface import USUAL, PinInfo, TrackerStatus
 from node.tracker.limits import STEADY_RETRY
 from node.tracker.ownership.damage_marks import DamageMarks
+from node.tracker.ownership.lost_marks import MARKS_LOST, restore_marks
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.ownership.pinset_histories import PinsetHistories
+from node.tracker.pinning.absences import Absences
 from node.tracker.pinning.daemon_comparison import DaemonComparisons
 from node.tracker.pinning.operation_queue import Operations
 from node.tracker.pinning.scheduler import Scheduler
-from node.tracker.pinning.unpin_evidence import Witnesses
+from node.tracker.pinning.unpin_evidence import TakesBack, Witnesses
 from node.tracker.share import Share
 from node.tracker.statuses import Statuses
 from node.tracker.verification import DAMAGED, Finding, Verification
@@ -72,8 +74,9 @@ class IPFSTracker:
         self._operations = operations = Operations(scratch, self._report_loss)
         self.damage = DamageMarks(clock)
         histories = PinsetHistories(consensus, ipfs, self._catch_up, self._review, clock)
+        self.absences = Absences(consensus, histories, share, lambda: self.outage, clock)
         self.owned_pins = owned_pins = OwnedPins(
-            histories, self.damage, ipfs, self._catch_up, self._review, scratch
+            histories, self.damage, ipfs, self._catch_up, self._review_kept, scratch
         )
         self._scheduler = scheduler = Scheduler(
             owned_pins,
@@ -115,6 +118,7 @@ class IPFSTracker:
         self._opened = AsyncExitStack()
         self._start = Worker("tracker-start", self._prepare, errors=(), retry=STEADY_RETRY)
         self._tasks_in_sync = (*self._watch.tasks, *scheduler.tasks, *verifier.tasks, *healer.tasks)
+        self._tasks_in_sync += self.absences.tasks if ipfs.is_configured else ()
         self.tasks = (self._start, *comparisons.tasks, *self._tasks_in_sync, *self.scrub.tasks)
         """All tasks that :meth:`run` runs."""
 
@@ -141,9 +145,10 @@ class IPFSTracker:
         running = sorted(self._scheduler.running, key=lambda operation: operation.since)
         return [self._statuses.info(o.cid, o.pin, o) for o in running if o.pin is not None]
 
-    def rely_on(self, holders: Witnesses) -> None:
+    def rely_on(self, holders: Witnesses, take_back: TakesBack | None = None) -> None:
         """Ask ``holders`` about moved pins. Until this is called, they stay on the daemon."""
         self._scheduler.evidence.holders = holders
+        self._scheduler.evidence.take_back = take_back
 
     def heal_from(self, sources: BlockSources) -> None:
         """Get blocks from ``sources``. Until this is called, only the IPFS daemon looks for them."""
@@ -164,6 +169,7 @@ class IPFSTracker:
             async with self._opened as stack:
                 await self._start.run_until_success()  # This opens the record.
                 nursery = await stack.enter_async_context(trio.open_nursery())
+                nursery.start_soon(self.owned_pins.histories.record.stop_at_damage)
                 # Statuses need the comparisons before the first sync.
                 nursery.start_soon(run_all, self._comparisons.tasks)
                 nursery.start_soon(self.scrub.run)
@@ -181,10 +187,13 @@ class IPFSTracker:
         """Open the record. If it is open already, record the history of the pinset in it."""
         try:
             if self.damage.is_open:
+                await restore_marks(self.owned_pins, self._share, self._ipfs)
                 await self.owned_pins.histories.enter_history()
             else:
                 opening = self.owned_pins.open(self._record_path, inline=self._is_inline)
                 await self._opened.enter_async_context(opening)
+                if self.owned_pins.histories.record.has_lost_marks:
+                    self._statuses.outage = MARKS_LOST
         except StorageError as error:
             # The peer is already voting, so a full disk must not stop it.
             if not (self.damage.is_open or isinstance(error, DiskFull)):
@@ -346,6 +355,7 @@ class IPFSTracker:
         return self._share.state
 
     def _follow(self, change: Change[PinState, LogOp]) -> None:
+        self.absences.follow(change.ops)
         self._share.state = change.state
         if change.ops is None:
             self._comparisons.doubt()
@@ -364,6 +374,11 @@ class IPFSTracker:
         self._catch_up()
         if self._share.wanted(cid) is None:
             self._scheduler.plan(cid, None)
+
+    def _review_kept(self, cid: bytes) -> None:
+        """Review a copy that this peer has pinned or adopted for other holders."""
+        self._review(cid)
+        self.absences.cede(cid)
 
     def _touch(self, cid: bytes) -> None:
         self._comparisons.touch(cid)
