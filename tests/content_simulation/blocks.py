@@ -1,9 +1,12 @@
-"""Splits a small file into the blocks that Kubo makes with ``ADD_OPTIONS``."""
+"""Makes blocks: those that Kubo makes of a small file with ``ADD_OPTIONS``, and unusual DAGs."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import lru_cache
 from hashlib import sha256
+
+from blake3 import blake3
 
 from node.errors import IPFSError
 from pinstate.cid import raw_sha256_cid, read_varint
@@ -12,21 +15,36 @@ CHUNK_BYTES = 8
 ADD_OPTIONS = {"chunker": f"size-{CHUNK_BYTES}", "cid-version": "1"}
 MULTIPART = "multipart/form-data; boundary=boundary"
 
-_RAW = b"\x01\x55\x12\x20"
-_DAG_PB = b"\x01\x70\x12\x20"
+_RAW = b"\x01\x55"
+_DAG_PB = b"\x01\x70"
+_SHA256 = b"\x12\x20"
+_LONG_BLAKE3 = b"\x1e\x40"
 _LINK = b"\x12\x2a\x0a\x24"
 
 
 def node_cid(block: bytes) -> bytes:
-    return _DAG_PB + sha256(block).digest()
+    return _DAG_PB + _SHA256 + sha256(block).digest()
+
+
+def long_cid(block: bytes) -> bytes:
+    """Return a raw CID with a BLAKE3 digest of 64 bytes. Kubo pins it, but ``dag/export`` panics."""
+    return _RAW + _LONG_BLAKE3 + blake3(block).digest(64)
+
+
+def has_long_hash(cid: bytes) -> bool:
+    return cid.startswith(_LONG_BLAKE3, 2)
+
+
+def _multihash(cid: bytes) -> bytes:
+    return cid if cid.startswith(_SHA256) else cid[2:]
 
 
 def as_raw(cid: bytes) -> bytes:
-    return _RAW + cid[-32:]
+    return _RAW + _multihash(cid)
 
 
 def as_node(cid: bytes) -> bytes:
-    return _DAG_PB + cid[-32:]
+    return _DAG_PB + _multihash(cid)
 
 
 def is_raw(cid: bytes) -> bool:
@@ -35,7 +53,7 @@ def is_raw(cid: bytes) -> bool:
 
 @lru_cache(1024)
 def is_intact(cid: bytes, block: bytes) -> bool:
-    return cid.endswith(sha256(block).digest())
+    return cid.endswith(blake3(block).digest(64) if has_long_hash(cid) else sha256(block).digest())
 
 
 def split(data: bytes) -> tuple[bytes, dict[bytes, bytes]]:
@@ -46,6 +64,20 @@ def split(data: bytes) -> tuple[bytes, dict[bytes, bytes]]:
     unixfs = b"\x08\x02\x18%c" % len(data) + b"".join(b"\x20%c" % len(c) for c in chunks)
     root = b"%b\x0a%c%b" % (b"".join(links), len(unixfs), unixfs)
     return node_cid(root), {raw_sha256_cid(c): c for c in chunks} | {node_cid(root): root}
+
+
+def chain(
+    leaf: bytes, depth: int, cid_of: Callable[[bytes], bytes] = raw_sha256_cid
+) -> tuple[bytes, dict[bytes, bytes]]:
+    """Like :func:`split`, for a file whose only leaf lies below ``depth`` nodes."""
+    cid = cid_of(leaf)
+    blocks, unixfs = {cid: leaf}, b"\x08\x02\x18%c\x20%c" % (len(leaf), len(leaf))
+    for _ in range(depth):
+        link = b"\x0a%c%b\x12\x00\x18%c" % (len(cid), cid, len(leaf))
+        node = b"\x12%c%b\x0a%c%b" % (len(link), link, len(unixfs), unixfs)
+        cid = node_cid(node)
+        blocks[cid] = node
+    return cid, blocks
 
 
 @lru_cache(1024)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping
 
 import trio
@@ -22,6 +22,11 @@ DAMAGES: Mapping[str, Callable[[bytes], bytes | None]] = {
 }
 """What a fault leaves of a block. An altered node keeps its links, a garbled one cannot be decoded,
 and a misleading one links to a block that never existed."""
+BAD_SECTOR = b"\xffsector"
+FATAL = b"\xfffatal"
+READ_FAULTS = {"bad sector": BAD_SECTOR, "fatal": FATAL}
+"""More kinds of damage, with the bytes that stand for them in a file. Each read of a bad sector fails
+with EIO. A read of a fatal block ends Kubo, as a flipped bit does on pebble."""
 
 
 def _flipped(block: bytes, place: int) -> bytes:
@@ -35,6 +40,13 @@ class MissingBlock(IPFSError):
         )
 
 
+class Panic(Exception):
+    """Ends the daemon at the block ``cid``."""
+
+    def __init__(self, cid: bytes) -> None:
+        self.cid = cid
+
+
 class Blockstore:
     """Checks no hash, and trusts its cache, as Kubo does."""
 
@@ -43,6 +55,11 @@ class Blockstore:
         """The files. A change here bypasses the cache."""
         self.unreadable: set[bytes] = set()
         """The blocks whose files cannot be opened at the moment. That is no damage."""
+        self.denied: set[bytes] = set()
+        """The blocks on a denylist. That is no damage either."""
+        self.reads: Counter[bytes] = Counter()
+        """How often a command has tried to read the file of each block."""
+        self.read_bytes = 0
         self.max_bytes = DISK_BYTES
         self.stored_at: dict[bytes, float] = defaultdict(lambda: -math.inf)
         """When a command last wrote each block, or skipped the write."""
@@ -69,7 +86,7 @@ class Blockstore:
                 self._cache.add(cid)
 
     def damage(self, cid: bytes, kind: str) -> None:
-        if (left := DAMAGES[kind](self.blocks[cid])) is None:
+        if (left := READ_FAULTS.get(kind) or DAMAGES[kind](self.blocks[cid])) is None:
             del self.blocks[cid]
         else:
             self.blocks[cid] = left
@@ -86,20 +103,34 @@ class Blockstore:
         self.add_blocks({cid: block})
         self.stored_at[cid] = trio.current_time()
 
-    def _load(self, cid: bytes) -> bytes:
-        """Read a block. Only this corrects the cache."""
+    def load(self, cid: bytes) -> bytes:
+        if self._key(cid) in self.denied:
+            raise IPFSError(f"{cid_text(cid)} is blocked and cannot be provided")
+        return self.load_file(cid)
+
+    def load_file(self, cid: bytes) -> bytes:
+        """Read a block in spite of a denylist. Only this corrects the cache."""
         key = self._key(cid)
-        if key in self.unreadable and key in self.blocks:
-            raise IPFSError(self._open_error(key))
         if key not in self.blocks:
             self._cache.discard(key)
             raise MissingBlock(cid)
+        if error := self._try_reading(key):
+            raise IPFSError(error)
         self._cache.add(key)
         return self.blocks[key]
 
-    @staticmethod
-    def _open_error(cid: bytes) -> str:
-        return f"open /ipfs/blocks/{cid[-4:].hex()}.data: too many open files"
+    def _try_reading(self, key: bytes) -> str:
+        """Read a file that exists, and return the error or an empty text."""
+        block, path = self.blocks[key], f"/ipfs/blocks/{key[-4:].hex()}.data"
+        self.reads[key] += 1
+        if key in self.unreadable:
+            return f"open {path}: too many open files"
+        if block == BAD_SECTOR:
+            return f"read {path}: input/output error"
+        if block == FATAL:
+            raise Panic(key)
+        self.read_bytes += len(block)
+        return ""
 
     def _remove(self, command: str, cids: list[bytes]) -> None:
         self._cache.difference_update(cids)

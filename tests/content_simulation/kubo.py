@@ -7,35 +7,40 @@ tasks run between its steps.
 from __future__ import annotations
 
 import math
-from collections import defaultdict
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
-from contextlib import aclosing, contextmanager, suppress
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 import trio
 
 from keys.identity import Identity
 from node.errors import IPFSError
-from node.ipfs.car import Block, CarReader, encode_header, encode_section
+from node.ipfs.car import CarReader
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
+from tests.content_simulation import kubo_walks
 from tests.content_simulation.blocks import (
     as_raw,
     files_in,
-    is_intact,
     is_raw,
     links_of,
+    long_cid,
     node_cid,
     split,
 )
-from tests.content_simulation.blockstore import Blockstore, MissingBlock
+from tests.content_simulation.blockstore import Blockstore, MissingBlock, Panic
+from tests.content_simulation.kubo_lock import CollectionLock
 
 Answers: TypeAlias = AsyncIterator[Any]
 _PROGRESS_S = 1.0
-_VERIFIED_PER_ANSWER = 16
+_BLOCKS_PER_ANSWER = 16
 """Kubo reports its progress after each block. Each answer of the model takes time."""
 _WRONG_HASH = "block in storage has different hash than requested"
-_OFFLINE_HINT = " (currently offline, perhaps retry without the offline flag)"
+_EMPTY_FOLDER = b"\x0a\x02\x08\x01"
+"""The root of ``ipfs files``, which every repository has."""
+SWELLING_DEPTH = 8
+"""The memory of ``dag/export`` grows with the square of the depth. This stands for thousands of levels."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -60,12 +65,12 @@ class Request:
         return str(self.query.get(name, default)).lower() == "true"
 
 
-def _check_hash(cid: bytes, block: bytes) -> None:
-    if not is_intact(cid, block):
-        actual = raw_sha256_cid(block) if is_raw(cid) else node_cid(block)
-        raise IPFSError(
-            f"hash mismatch!  {cid_text(actual)} (actual) != {cid_text(cid)} (expected)"
-        )
+class End(NamedTuple):
+    """A command has ended the daemon at the block ``cid``."""
+
+    at: float
+    command: str
+    cid: bytes
 
 
 class KuboModel(Blockstore):
@@ -77,11 +82,11 @@ class KuboModel(Blockstore):
         self.peers: list[KuboModel] = []
         """The daemons from which this one can fetch."""
         self.has_drop = True
-        """Whether ``repo/verify`` knows that option. Kubo ignores the options that it does not know."""
+        """False for Kubo 0.38, which ignores ``drop`` of ``repo/verify`` and ``local-only`` of an export."""
         self.starts = 0
         self.connections: dict[trio.CancelScope, None] = {}
         """The waits for an answer, which a restart ends."""
-        self.is_up = True
+        self._is_up = True
         self.is_frozen = False
         """Whether requests get no answer, instead of a refusal, while the daemon is down."""
         self.on_change: Callable[[bytes, KuboPin | None], None] = lambda _cid, _old: None
@@ -92,7 +97,32 @@ class KuboModel(Blockstore):
         """When a batch last read the list of all pins, in place of a question about each of its CIDs."""
         self.verified_at = -math.inf
         """When the last ``repo/verify`` without ``drop`` began."""
-        self._fetching: list[bytes] = []
+        self.calls: Counter[str] = Counter()
+        self.ends: list[End] = []
+        self.restart_s = 3.0
+        """The time after which a service manager has started an ended daemon again."""
+        self.export_depth = 0
+        """The deepest level that a ``dag/export`` without ``local-only`` has reached."""
+        self.lock = CollectionLock()
+        self.collection_s = 0.0
+        """How long ``repo/gc`` holds the lock."""
+
+    @property
+    def is_up(self) -> bool:
+        is_starting = self.ends and trio.current_time() < self.ends[-1].at + self.restart_s
+        return self._is_up and not is_starting
+
+    @is_up.setter
+    def is_up(self, is_up: bool) -> None:
+        self._is_up = is_up
+
+    @property
+    def has_swollen(self) -> bool:
+        return self.export_depth > SWELLING_DEPTH
+
+    def end(self, command: str, cid: bytes) -> None:
+        self.ends.append(End(trio.current_time(), command, cid))
+        self.restart()
 
     def restart(self) -> None:
         """Close all connections, which ends their commands, and forget the cache."""
@@ -103,18 +133,25 @@ class KuboModel(Blockstore):
 
     def dag(self, root: bytes) -> list[bytes]:
         """Return the CIDs in ``root`` that this daemon can find."""
-        with suppress(IPFSError):
-            return [root, *links_of(root, self.blocks.get(root, b""))]
-        return [root]
+        found, waiting = {}, [root]
+        while waiting:
+            if (cid := waiting.pop()) not in found:
+                found[cid] = None
+                with suppress(IPFSError):
+                    waiting += links_of(cid, self.blocks.get(cid, b""))
+        return list(found)
 
     def collect_garbage(self, command: str = "") -> list[bytes]:
         """Remove all blocks without a pin. Kubo waits for running pins, so their blocks stay.
 
         Nothing is removed while a pinned node cannot be read.
         """
-        if self._broken_links():
+        try:
+            if self._broken_links():
+                return []
+        except Panic:
             return []
-        roots = [*filter(self.is_recursive, self.pins), *self._fetching]
+        roots = [*filter(self.is_recursive, self.pins), *self.lock.pins]
         kept = {cid for root in roots for cid in self.dag(root)} | self.pins.keys()
         removed = [cid for cid in self.blocks if cid not in kept]
         self._remove(command, removed)
@@ -122,16 +159,17 @@ class KuboModel(Blockstore):
 
     def _broken_links(self) -> list[str]:
         errors = []
-        for root in filter(self.is_recursive, self.pins):
+        for cid in (c for root in filter(self.is_recursive, self.pins) for c in self.dag(root)):
             try:
-                if not is_raw(root):
-                    links_of(root, self._load(root))
+                if not is_raw(cid):
+                    links_of(cid, self.load_file(cid))
             except IPFSError as error:
-                errors.append(f"could not retrieve links for {cid_text(root)}: {error}")
+                errors.append(f"could not retrieve links for {cid_text(cid)}: {error}")
         return errors
 
     def run(self, command: str, request: Request) -> Answers:
         self.used_at.update(dict.fromkeys(request.cids, trio.current_time()))
+        self.calls[command] += 1
         return getattr(self, "_do_" + command.replace("/", "_"))(request)
 
     # -- blocks
@@ -139,31 +177,49 @@ class KuboModel(Blockstore):
     async def _fetch(self, cid: bytes, *, is_offline: bool = False) -> bool:
         """Try for a moment to get the block ``cid``. Return whether it is there."""
         await trio.sleep(self.delay_s())
-        self.used_at.update(dict.fromkeys(self._fetching, trio.current_time()))
+        self.used_at.update(dict.fromkeys(self.lock.pins, trio.current_time()))
         try:
-            self._load(cid)
+            self.load(cid)
         except MissingBlock:
             if is_offline:
                 raise
         else:
             return True
-        if self._receive(cid):
+        if self._receive(cid) is not None:
             return True
         await trio.sleep(_PROGRESS_S)
         return False
 
-    def _receive(self, cid: bytes) -> bool:
+    def _receive(self, cid: bytes) -> bytes | None:
         for peer in self.peers:
             # The receiver computes the CID of a block, so altered bytes are not what it waits for.
             if peer.is_up and peer.has_intact(cid) and cid not in peer.unreadable:
                 self._store(cid, peer.blocks[cid])
-                return True
-        return False
+                return peer.blocks[cid]
+        return None
 
-    async def _read(self, cid: bytes, request: Request) -> bytes:
+    async def read(self, cid: bytes, request: Request) -> bytes:
         while not await self._fetch(cid, is_offline=request.flag("offline")):
             pass
-        return self._load(cid)
+        return self.blocks[self._key(cid)]
+
+    async def request_together(self, cids: Iterable[bytes], request: Request) -> None:
+        await trio.sleep(self.delay_s())
+        for cid in () if request.flag("offline") else cids:
+            if self._key(cid) not in self.blocks:
+                self._cache.discard(self._key(cid))
+                self._receive(cid)
+
+    async def read_linked(self, cid: bytes, request: Request) -> bytes:
+        """Read a block as ``refs`` does. It takes a file that it cannot read for a missing one."""
+        while True:
+            with suppress(IPFSError):
+                return self.load(cid)
+            if request.flag("offline") or cid in self.denied:
+                raise IPFSError("failed to fetch all nodes")
+            if (block := self._receive(cid)) is not None:
+                return block
+            await trio.sleep(_PROGRESS_S)
 
     async def _do_add(self, request: Request) -> Answers:
         assert not request.flag("pin", default=True), "the model adds files only without a pin"
@@ -178,6 +234,8 @@ class KuboModel(Blockstore):
     async def _do_block_put(self, request: Request) -> Answers:
         for block in files_in(request.body):
             cid = raw_sha256_cid(block) if request.query["cid-codec"] == "raw" else node_cid(block)
+            if request.query.get("mhtype") == "blake3":
+                cid = long_cid(block)
             self._store(cid, block)
             yield {"Key": cid_text(cid), "Size": len(block)}
 
@@ -186,100 +244,51 @@ class KuboModel(Blockstore):
         blocks = CarReader().feed(*files_in(request.body))
         for cid, block in blocks:
             await trio.sleep(self.delay_s())
-            if cid not in {raw_sha256_cid(block), node_cid(block)}:
+            if cid not in {raw_sha256_cid(block), node_cid(block), long_cid(block)}:
                 raise IPFSError("import failed: mismatch in content integrity")
             self._store(cid, block)
         yield {"Stats": {"BlockCount": len(blocks)}}
 
     async def _do_block_stat(self, request: Request) -> Answers:
         [cid] = request.cids
-        yield {"Key": cid_text(cid), "Size": len(await self._read(cid, request))}
+        yield {"Key": cid_text(cid), "Size": len(await self.read(cid, request))}
 
     async def _do_block_get(self, request: Request) -> Answers:
-        yield await self._read(request.cids[0], request)
+        [cid] = request.cids
+        yield (
+            _EMPTY_FOLDER if cid == raw_sha256_cid(_EMPTY_FOLDER) else await self.read(cid, request)
+        )
 
     async def _do_block_rm(self, request: Request) -> Answers:
-        if not self.pins.keys() >= set(request.cids):
-            for root in list(filter(self.is_recursive, self.pins)):
-                await self._read(root, request)  # Kubo searches the network for a missing node.
         for cid in request.cids:
-            # Kubo compares whole CIDs with its pins, and then removes the block with that hash.
-            roots = [r for r in self.pins if self.is_recursive(r) and cid in self.dag(r)]
-            key, answer = self._key(cid), {"Hash": cid_text(cid)}
-            if cid in self.pins:
-                answer["Error"] = f"pinned: {self.pins[cid].type}"
-            elif roots:
-                answer["Error"] = f"pinned via {cid_text(roots[0])}"
-            elif key in self._cache or key in self.blocks or request.flag("force"):
-                self._remove("block/rm", [key])
-            else:
-                answer["Error"] = f"ipld: could not find {cid_text(cid)}"
-            yield answer
+            async with self.lock.for_collection():
+                error = await self._remove_unpinned(cid, request)
+            yield {"Hash": cid_text(cid)} | ({"Error": error} if error else {})
 
-    async def _do_refs(self, request: Request) -> Answers:
-        if request.flag("edges"):
-            async with aclosing(self._edges(request.cids[0], request)) as edges:
-                async for edge in edges:
-                    yield edge
-            return
-        for root in request.cids:
-            error = ""
-            try:
-                for cid in links_of(root, await self._read(root, request)):
-                    if request.flag("recursive"):
-                        error = "failed to fetch all nodes"
-                        await self._read(cid, request)
-                    yield {"Ref": cid_text(cid), "Err": ""}
-            except IPFSError as cause:
-                yield {"Ref": "", "Err": error or str(cause)}
+    async def _remove_unpinned(self, cid: bytes, request: Request) -> str:
+        """Kubo compares whole CIDs with its pins, and then removes the block with that hash."""
+        if cid in self.pins:
+            return f"pinned: {self.pins[cid].type}"
+        for root in list(filter(self.is_recursive, self.pins)):
+            await self.read(root, request)  # Kubo searches the network for a missing node.
+        if roots := [r for r in self.pins if self.is_recursive(r) and cid in self.dag(r)]:
+            return f"pinned via {cid_text(roots[0])}"
+        key = self._key(cid)
+        if not (key in self._cache or key in self.blocks or request.flag("force")):
+            return f"ipld: could not find {cid_text(cid)}"
+        self._remove("block/rm", [key])
+        return ""
 
-    async def _edges(self, root: bytes, request: Request) -> Answers:
-        """Walk depth first. The links of a block are requested together, and reported in order."""
-        assert request.flag("recursive"), "the model reports edges only of a whole DAG"
-        try:
-            links = links_of(root, await self._read(root, request))
-            await trio.sleep(self.delay_s())
-            for cid in links:
-                self._receive(cid)
-            for cid in links:
-                if self._key(cid) not in self.blocks:
-                    await self._read(cid, request)
-                yield {"Ref": f"{cid_text(root)} -> {cid_text(cid)}", "Err": ""}
-                if not is_raw(cid):
-                    async with aclosing(self._edges(cid, request)) as edges:
-                        async for edge in edges:
-                            yield edge
-        except IPFSError as error:
-            yield {"Ref": "", "Err": str(error)}
+    def _do_refs(self, request: Request) -> Answers:
+        return kubo_walks.refs(self, request)
 
-    async def _do_dag_export(self, request: Request) -> Answers:
-        """Yield the pieces of a CAR. The hash of the root is not checked."""
-        [root] = request.cids
-        block = await self._read(root, request)
-        yield encode_header(root)
-        try:
-            links = links_of(root, block)
-        except IPFSError as error:
-            raise IPFSError(f"root blk load failed: {error}") from None
-        yield encode_section(Block(root, block))
-        seen: set[bytes] = set()
-        waiting = [(f"Links/{n}/Hash", cid) for n, cid in enumerate(links)]
-        while waiting:
-            path, cid = waiting.pop(0)
-            if cid in seen:
-                continue
-            seen.add(cid)
-            try:
-                block = await self._read(cid, request)
-                links = links_of(cid, block)
-                yield encode_section(Block(cid, block))
-                _check_hash(cid, block)
-            except IPFSError as error:
-                raise IPFSError(
-                    f'walk failed: error traversing node at "{path}": could not load link '
-                    f'"{cid_text(cid)}": {error}{_OFFLINE_HINT * isinstance(error, MissingBlock)}'
-                ) from None
-            waiting[:0] = [(f"{path}/Links/{n}/Hash", link) for n, link in enumerate(links)]
+    async def _do_refs_local(self, _: Request) -> Answers:
+        for cid in [*self.blocks, raw_sha256_cid(_EMPTY_FOLDER)]:
+            yield {"Ref": cid_text(as_raw(cid)), "Err": ""}
+
+    def _do_dag_export(self, request: Request) -> Answers:
+        is_local = self.has_drop and request.flag("local-only")
+        return (kubo_walks.export_local if is_local else kubo_walks.export)(self, request)
 
     async def _do_repo_verify(self, request: Request) -> Answers:
         """Read the files, and delete them, behind the back of the cache."""
@@ -287,14 +296,16 @@ class KuboModel(Blockstore):
         if not drops:
             self.verified_at = trio.current_time()
         for count, cid in enumerate(list(self.blocks), 1):
-            if cid in self.blocks and (cid in self.unreadable or not self.has_intact(cid)):
+            if cid in self.blocks and (
+                (error := self._try_reading(cid)) or not self.has_intact(cid)
+            ):
                 corrupt += 1
-                reason = self._open_error(cid) if cid in self.unreadable else _WRONG_HASH
+                reason = error or _WRONG_HASH
                 if drops:
                     self.on_removal("repo/verify", {cid: self.blocks.pop(cid)})
                 text = f"block {cid_text(as_raw(cid))} was corrupt ({reason})"
                 yield {"Msg": text + ", removed" * drops, "Progress": 0}
-            elif count % _VERIFIED_PER_ANSWER == 0:
+            elif count % _BLOCKS_PER_ANSWER == 0:
                 yield {"Msg": "", "Progress": count}
         summary = f"verify complete, {corrupt} blocks corrupt"
         if corrupt and not drops:
@@ -312,14 +323,6 @@ class KuboModel(Blockstore):
 
     def is_recursive(self, cid: bytes) -> bool:
         return cid in self.pins and self.pins[cid].type == "recursive"
-
-    @contextmanager
-    def _spared(self, root: bytes) -> Iterator[None]:
-        self._fetching.append(root)
-        try:
-            yield
-        finally:
-            self._fetching.remove(root)
 
     async def _do_pin_add(self, request: Request) -> Answers:
         try:
@@ -339,34 +342,52 @@ class KuboModel(Blockstore):
                 self.used_at[root] = trio.current_time()
                 if request.flag("progress"):
                     yield {"Progress": count}
-            links = links_of(root, self._load(root))
-            if self.is_recursive(root):
-                if not is_recursive:
-                    raise IPFSError(f"{cid_text(root)} already pinned recursively")
-                self.set_pin(root, None)  # Kubo does that, so a cancelled request loses the pin.
-            with self._spared(root):
-                for cid in (root, *links) if is_recursive else ():
-                    while not await self._fetch(cid):  # "offline" applies only to the root.
-                        if request.flag("progress"):
+            block = self.blocks[self._key(root)]
+            links_of(root, block)
+            async with self.lock.for_pin(root):
+                self.add_blocks({self._key(root): block})  # A collection may have come first.
+                self._drop_recursive(root, pin)
+                async with aclosing(self._fetch_all([root] * is_recursive)) as steps:
+                    async for is_fetched in steps:
+                        count += is_fetched
+                        is_due = not is_fetched or count % _BLOCKS_PER_ANSWER == 0
+                        if is_due and request.flag("progress"):
                             yield {"Progress": count}
-                    count += 1
-            if not self.is_recursive(root):
-                self.set_pin(root, pin)
+                if not self.is_recursive(root):
+                    self.set_pin(root, pin)
         yield {"Pins": [cid_text(root) for root in request.cids]}
+
+    def _drop_recursive(self, root: bytes, new: KuboPin) -> None:
+        """Kubo drops the old pin first, so a cancelled request loses it."""
+        if self.is_recursive(root):
+            if new.type == "direct":
+                raise IPFSError(f"{cid_text(root)} already pinned recursively")
+            self.set_pin(root, None)
+
+    async def _fetch_all(self, waiting: list[bytes], known: Iterable[bytes] = ()) -> Answers:
+        """Fetch DAGs, even for an offline request. Yield whether each attempt has got its block."""
+        seen = set(known)
+        while waiting:
+            if (cid := waiting.pop()) not in seen:
+                seen.add(cid)
+                while not await self._fetch(cid):
+                    yield False
+                waiting += reversed(links_of(cid, self.blocks[self._key(cid)]))
+                yield True
 
     async def _do_pin_update(self, request: Request) -> Answers:
         assert not request.flag("unpin", default=True), "the model keeps the old pin"
         old, new = request.cids
-        if not self.is_recursive(old):
-            raise IPFSError("'from' cid was not recursively pinned already")
-        if self.is_recursive(new):
-            raise IPFSError("'to' cid was already recursively pinned")
-        name = self.pins[old].name
-        with self._spared(new):
-            known = links_of(old, await self._read(old, request))
-            for cid in links_of(new, await self._read(new, request)):
-                if cid not in known:  # Kubo takes the others for granted.
-                    await self._read(cid, request)
+        async with self.lock.for_pin(new):
+            if not self.is_recursive(old):
+                raise IPFSError("'from' cid was not recursively pinned already")
+            if self.is_recursive(new):
+                raise IPFSError("'to' cid was already recursively pinned")
+            name = self.pins[old].name
+            # Kubo takes the blocks of the old version for granted.
+            known = links_of(old, await self.read(old, request))
+            async for _ in self._fetch_all([new], known):
+                pass
         if not self.is_recursive(new):
             self.set_pin(new, KuboPin("recursive", name, is_update=True))
         yield {"Pins": [cid_text(old), cid_text(new)]}
@@ -375,9 +396,10 @@ class KuboModel(Blockstore):
         for place, cid in enumerate(request.cids):
             if place:  # A restart may end a batch midway.
                 await trio.sleep(self.delay_s() / len(request.cids))
-            if cid not in self.pins:
-                raise IPFSError("not pinned or pinned indirectly")
-            self.set_pin(cid, None)
+            async with self.lock.for_pin(cid):
+                if cid not in self.pins:
+                    raise IPFSError("not pinned or pinned indirectly")
+                self.set_pin(cid, None)
         yield {"Pins": [cid_text(cid) for cid in request.cids]}
 
     async def _do_pin_ls(self, request: Request) -> Answers:
@@ -410,11 +432,14 @@ class KuboModel(Blockstore):
         yield {"RepoSize": self.size_bytes, "StorageMax": self.max_bytes}
 
     async def _do_repo_gc(self, _: Request) -> Answers:
-        if errors := self._broken_links():
+        async with self.lock.for_collection():
+            await trio.sleep(self.collection_s)
+            errors, removed = self._broken_links(), self.collect_garbage("repo/gc")
+        if errors:
             for error in (*errors, "garbage collection aborted: could not retrieve some links"):
                 yield {"Key": None, "Error": error}
             raise IPFSError("encountered errors during gc run")
-        for cid in self.collect_garbage("repo/gc"):
+        for cid in removed:
             yield {"Key": {"/": cid_text(as_raw(cid))}}
 
     async def _do_swarm_connect(self, _: Request) -> Answers:

@@ -10,6 +10,7 @@ import trio
 
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.http_client import Query
+from tests.content_simulation.blockstore import Panic
 from tests.content_simulation.kubo import Answers, KuboModel, Request
 
 _CLOSED = "the IPFS daemon does not answer: it closed the connection"
@@ -127,6 +128,9 @@ class KuboClient:
                     kubo.connections[waiting] = None
                     try:
                         answer = await anext(answers, None)
+                    except Panic as panic:
+                        kubo.end(command, panic.cid)
+                        raise IPFSUnavailable(_CLOSED) from None
                     finally:
                         del kubo.connections[waiting]
                 if not waiting.cancelled_caught:

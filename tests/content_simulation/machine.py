@@ -62,6 +62,7 @@ class Process:
             cluster.config,
             folder=Folder(machine.folder),
             cluster=replace(cluster.config.cluster, peername=str(machine)),
+            metrics=replace(cluster.config.metrics, tags={"group": machine.group}),
         )
         self._host = Host(cluster.network, machine.peer)
         self._kubo = KuboClient(machine.kubo)
@@ -164,6 +165,7 @@ class Machine:
         self.cluster = cluster
         self.identity = IDENTITIES[number - 1]
         self.peer = self.identity.peer_id
+        self.group = profile.groups[number - 1] if profile.groups else "default"
         self.is_go = profile.has_go_holder and number == profile.size
         self.has_store = profile.has_store and number == 1
         self.fetched_until: dict[bytes, float] = {}
@@ -225,6 +227,15 @@ class Machine:
         self.process, self.down_until = None, trio.current_time() + down_s
         self.files = self.files.crash(self.cluster.rng)
         self.folder = shutil.copytree(self.folder, self._new_folder(), dirs_exist_ok=True)
+
+    def switch_off(self) -> None:
+        """End the member and its Kubo until :meth:`switch_on`. The disks stay intact."""
+        self.crash(math.inf)
+        self.kubo.is_up = False
+        self.kubo.restart()
+
+    def switch_on(self) -> None:
+        self.down_until, self.kubo.is_up = 0, True
 
     def lose_raft_folder(self) -> None:
         self.crash()

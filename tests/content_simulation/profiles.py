@@ -89,6 +89,8 @@ class Profile:
     max_append_entries: int
     has_store: bool = False
     """Whether the first member keeps its pins in a store of its own."""
+    groups: str = ""
+    """A letter for the group of each member, such as ``aab``."""
     has_database: bool = True
     """Whether the members keep the pinset in SQLite, as daemons do."""
     has_tiny_limits: bool = False

@@ -22,7 +22,7 @@ from node.tracker.pinning.block_pulls import BlockPulls
 from pinstate.cid import cid_text, raw_sha256_cid
 from tests.content_simulation import seams
 from tests.content_simulation.asgi import Reply
-from tests.content_simulation.blocks import split
+from tests.content_simulation.blocks import chain, long_cid, split
 from tests.content_simulation.cluster import Cluster
 from tests.content_simulation.journal import BLOCKS, Journal
 from tests.content_simulation.machine import Machine
@@ -42,10 +42,14 @@ _QUIET = {
 
 
 class File:
-    """Content of a root block and several leaves."""
+    """Content of a root block and three leaves, or of one leaf below a chain of ``depth`` nodes."""
 
-    def __init__(self, name: str) -> None:
-        self.cid, self.blocks = split("".join(f"{name:.>7}{n}" for n in range(3)).encode())
+    def __init__(self, name: str, *, depth: int = 0, has_long_hash: bool = False) -> None:
+        data = "".join(f"{name:.>7}{n}" for n in range(3)).encode()
+        if has_long_hash:
+            self.cid, self.blocks = chain(data, depth or 1, long_cid)
+        else:
+            self.cid, self.blocks = chain(data, depth) if depth else split(data)
         BLOCKS[self.cid] = self.blocks  # For the checks, until the scenario ends.
         self.text = cid_text(self.cid)
         self.leaves = {cid: block for cid, block in self.blocks.items() if cid != self.cid}

@@ -6,7 +6,7 @@ import math
 import re
 from base64 import b32encode
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from hashlib import sha256
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 import pytest
 import trio
 
-from node.errors import IPFSError
+from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.car import Block
 from node.ipfs.daemon import HeldPin, IPFSDaemon, http_client
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
@@ -26,6 +26,8 @@ from tests.content_simulation.blocks import (
     MULTIPART,
     as_node,
     as_raw,
+    chain,
+    long_cid,
     multipart,
     split,
 )
@@ -58,6 +60,8 @@ class API:
         file.unlink()
         if kind == "unreadable":
             file.symlink_to(file.name)
+        elif kind == "bad sector":
+            file.symlink_to("/proc/self/mem")  # A read at its start fails with EIO.
         elif (left := DAMAGES[kind](block)) is not None:
             file.write_bytes(left)
 
@@ -75,8 +79,8 @@ class API:
                 await self.ask("pin/rm", pin["Cid"])
         await self.ask("repo/gc")
 
-    async def export(self, cid: bytes) -> bytes:
-        query = {"arg": cid_text(cid), "offline": "true"}
+    async def export(self, cid: bytes, *, is_local: bool = False) -> bytes:
+        query = {"arg": cid_text(cid), "local-only" if is_local else "offline": "true"}
         return await self.client.read("dag/export", query, timeout_s=30)
 
     async def verify_repository(self, **query: str) -> list[str]:
@@ -718,3 +722,129 @@ async def test_restart_closes_connections_and_forgets_the_cache(
     assert not near.daemon.is_connected
     await near.daemon.identity()
     assert (1, True) == (near.daemon.restarts, near.daemon.is_connected)
+
+
+@pytest.mark.parametrize("kind", ["missing", "bad sector"])
+@pytest.mark.parametrize("recursive", ["true", "false"])
+async def test_refs_reads_each_block_that_it_lists(
+    kubo: API, file: File, kind: str, recursive: str
+) -> None:
+    kubo.damage(file.leaf, kind)
+
+    *listed, last = await kubo.ask("refs", file.text, recursive=recursive, offline="true")
+
+    assert [{"Ref": cid_text(next(iter(file.blocks))), "Err": ""}] == listed
+    assert "failed to fetch all nodes" == last["Err"]
+
+
+@pytest.mark.parametrize("kind", ["missing", "unreadable", "bad sector"])
+async def test_local_export_silently_leaves_out_a_block(kubo: API, file: File, kind: str) -> None:
+    *leaves, root = (Block(*item) for item in file.blocks.items() if item[0] != file.leaf)
+    kubo.damage(file.leaf, kind)
+
+    assert car(file.root, root, *leaves) == await kubo.export(file.root, is_local=True)
+
+
+async def test_bad_sector_stays_until_its_file_is_dropped(
+    pair: tuple[API, API], file: File, data: bytes
+) -> None:
+    near, far = pair
+    good, error = (file.leaf, file.blocks[file.leaf]), r"read /\S+\.data: input/output error"
+    await far.add(data)
+    near.damage(file.leaf, "bad sector")
+
+    for command in ("block/stat", "block/get"):
+        with pytest.raises(IPFSError, match=f"^{error}$"):
+            await near.ask(command, cid_text(file.leaf))
+        await near.daemon.put_blocks([good])
+        assert not any(ref["Err"] for ref in await near.ask("refs", file.text))
+    found, _ = await near.verify_repository(drop="true")
+    assert re.fullmatch(rf"block {cid_text(file.leaf)} was corrupt \({error}\), removed", found)
+    assert not await near.is_complete(file.text)
+    await near.daemon.put_blocks([good])
+
+    assert await near.is_complete(file.text)
+
+
+async def test_empty_repository_has_one_block(kubo: API) -> None:
+    await kubo.clear()
+
+    [listed] = await kubo.ask("refs/local")
+
+    assert await kubo.daemon.get_block(parse_cid(listed["Ref"]))
+
+
+# -- unusual DAGs
+
+
+async def test_deep_dag_is_fetched_kept_and_walked(pair: tuple[API, API], data: bytes) -> None:
+    near, far = pair
+    root, blocks = chain(data, 20)
+    await far.daemon.put_blocks(list(blocks.items()))
+
+    await near.ask("pin/add", cid_text(root))
+    await near.ask("repo/gc")
+
+    _, *below = map(cid_text, reversed(blocks))
+    for recursive, expected in (("true", below), ("false", below[:1])):
+        refs = await near.ask("refs", cid_text(root), recursive=recursive, offline="true")
+        assert expected == [ref["Ref"] for ref in refs]
+    assert car(root, *map(Block._make, reversed(blocks.items()))) == await near.export(root)
+
+
+@pytest.mark.slow
+async def test_export_of_a_long_hash_ends_the_daemon(
+    kubo: API, daemons: list[Any], data: bytes
+) -> None:
+    root, blocks = chain(data, 1, long_cid)
+    await kubo.daemon.put_blocks(list(blocks.items()))
+    await kubo.ask("pin/add", cid_text(root))
+    assert await kubo.is_complete(cid_text(root))
+    assert data in await kubo.export(root, is_local=True)
+
+    with trio.fail_after(20), suppress(IPFSUnavailable):
+        await kubo.export(root)
+        while True:  # The export may end without an error, just before the process does.
+            await kubo.ask("id")
+
+    kubo.restart()
+    if isinstance(daemons[0], Kubo):
+        daemons[0].connect(daemons[1])
+
+
+# -- the lock of collections
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("command", ["repo/gc", "block/rm"])
+async def test_abandoned_collection_blocks_pins_until_the_running_pin_ends(
+    kubo: API, file: File, data: bytes, command: str
+) -> None:
+    async def waits(*arguments: str) -> bool:
+        with trio.move_on_after(0.4) as waiting:
+            await kubo.ask(*arguments)
+        return waiting.cancelled_caught
+
+    root, blocks = chain(data, 1)
+    await kubo.daemon.put_blocks([(root, blocks[root])])
+    garbage, other = await kubo.add(data + b"garbage"), await kubo.add(data + b"other")
+
+    query = {"arg": cid_text(root), "progress": "true"}
+    async with kubo.client.post("pin/add", query, timeout_s=30) as answers:
+        while not (await anext(answers)).get("Progress"):
+            pass
+        assert await waits(command, *[garbage] * (command == "block/rm"))
+        assert await waits("pin/add", other)
+        assert await waits("pin/rm", file.text)
+        assert await kubo.is_complete(await kubo.add(data + b"more"))
+
+    await kubo.ask("pin/add", other)
+    assert await kubo.is_complete(garbage)
+
+
+async def test_collection_does_not_wait_for_a_pin_without_its_root(kubo: API, data: bytes) -> None:
+    query = {"arg": cid_text(raw_sha256_cid(data)), "progress": "true"}
+    async with kubo.client.post("pin/add", query, timeout_s=30) as answers:
+        await anext(answers)
+
+        await kubo.ask("repo/gc")
