@@ -5,7 +5,8 @@ Invariants:
 1. Only the links of a block with the right hash are followed.
 2. A block is put only after a read of it has failed. Kubo skips the put of a key that it has cached, and
    only a failed read corrects that cache.
-3. Nothing is removed here. The good data of an altered block is handed to ``on_altered``.
+3. Nothing is removed here. The good data of an altered block is handed to ``on_altered``. An unreadable
+   block stays as it is, and the next verification reports it.
 4. The list of the blocks is on disk, so the memory does not grow with the DAG.
 """
 

@@ -32,6 +32,8 @@ def checks_report(damage: DamageMarks, scrub: Scrub) -> ChecksReport | None:
         scrub_interval_s=scrub.interval_s,
         oldest_check_age_s=progress.oldest_check_age_s if progress else None,
         unchecked=progress.unchecked if progress else 0,
+        stopped=tuple(map(cid_text, damage.deaths.unchecked()[:MAX_NAMED_PINS])),
+        is_rechecking=damage.recheck.is_needed,
     )
 
 
@@ -45,6 +47,8 @@ def checks_view(report: ChecksReport, name_of: Callable[[str], str]) -> ChecksVi
         scrub_interval_s=report.scrub_interval_s,
         oldest_check_age_s=None if age_s is None else round(age_s, 1),
         unchecked=report.unchecked,
+        stopped=[PinView(cid=cid, name=name_of(cid)) for cid in report.stopped],
+        is_rechecking=report.is_rechecking,
     )
 
 
@@ -75,7 +79,7 @@ def check_problems(body: OverviewBody) -> Iterator[str]:
         for pin in (stopped := checks.get("stopped", [])):
             yield f"{name}: not checked: {_named(pin['cid'], pin['name'])}"
         if stopped:
-            yield f"{name}: its IPFS daemon died under a check; test its disk, then run `raft-node pin verify`"
+            yield f"{name}: its IPFS daemon died under a check; test its disk, then run `pin verify`"
         if count := checks["unchecked"]:
             yield f"{name}: the scrub cannot check {count} of its pins; its log tells why"
         elif interval_s and (checks["oldest_check_age_s"] or 0) > 2 * interval_s + _OVERDUE_GRACE_S:

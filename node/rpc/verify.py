@@ -30,6 +30,8 @@ class VerifyRequest(Struct, frozen=True, kw_only=True):
     """Each CID, with the number of seconds since its verification may have begun."""
     wait_s: Annotated[float, Meta(ge=0, le=MAX_VERIFY_WAIT_S)] = 0.0
     heals: bool = True
+    resumed: Annotated[tuple[bytes, ...], Meta(max_length=MAX_VERIFY_PINS)] = ()
+    """The CIDs for ``ResumesChecks.resume_checks``. Release 0.4 neither sends nor reads this field."""
 
 
 class VerifyReply(Struct, frozen=True, kw_only=True):

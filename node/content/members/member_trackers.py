@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Container, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from typing import Final, TypeAlias, TypeVar
@@ -166,18 +166,26 @@ class MemberTrackers:
             await trio.sleep(_VERIFY_PAUSE_S if pending else 0)
 
     async def verify(
-        self, peer: PeerID, began: Mapping[bytes, float], *, heals: bool = True
+        self,
+        peer: PeerID,
+        began: Mapping[bytes, float],
+        *,
+        heals: bool = True,
+        resumed: Container[bytes] = (),
     ) -> dict[bytes, Verification]:
         """Have ``peer`` verify the CIDs in ``began``, and return the results after a short wait.
 
         A verification counts if it began at or after the given time on trio's clock. So a call with the
         same times continues the PENDING ones. A member without the method finds UNSUPPORTED.
+
+        The checks of the CIDs in ``resumed`` run even if the member's IPFS daemon has died under them.
         """
         found: dict[bytes, Verification] = {}
         for page in batched(list(began), MAX_VERIFY_PINS):
             now = trio.current_time()
             ages = [(cid, min(max(0.0, now - began[cid]), MAX_AGE_S)) for cid in page]
-            request = VerifyRequest(pins=ages, wait_s=VERIFY_WAIT_S, heals=heals)
+            some = tuple(cid for cid in page if cid in resumed)
+            request = VerifyRequest(pins=ages, wait_s=VERIFY_WAIT_S, heals=heals, resumed=some)
             found.update(zip(page, await self._verify(peer, request), strict=True))
         return found
 

@@ -13,7 +13,7 @@ from node.rpc.remote_method import Method
 from node.rpc.verify import MAX_REASON_BYTES, VerifyReply, VerifyRequest
 from node.rpc.wire import shortened
 from node.tracker.interface import PinTracker
-from node.tracker.verification import Finding, Verification, Verifies
+from node.tracker.verification import Finding, ResumesChecks, Verification, Verifies
 
 _UNSUPPORTED: Final = (Finding.UNSUPPORTED.value, "its pin tracker cannot verify")
 
@@ -27,6 +27,8 @@ async def verify(tracker: PinTracker, request: VerifyRequest) -> VerifyReply:
     """Return the reply to ``request``. Pins with the same age are one batch for the tracker."""
     if not isinstance(tracker, Verifies):
         return VerifyReply(results=[_UNSUPPORTED] * len(request.pins))
+    if request.resumed and isinstance(tracker, ResumesChecks):
+        await tracker.resume_checks(request.resumed)
     by_age: dict[float, list[bytes]] = {}
     for cid, max_age_s in dict(request.pins).items():
         by_age.setdefault(max_age_s, []).append(cid)

@@ -5,6 +5,7 @@ Invariants:
 1. Each copy of each pin ends in one condition. It is whole only by a verification since the round began.
 2. At most ``MAX_VERIFY_PINS`` pins are open. A long verification stays open while other pins pass.
 3. The round writes nothing to the pinset, so a peer in follower mode runs it, too.
+4. Only the first question about a copy resumes its stopped check, because the check may kill the daemon.
 """
 
 from __future__ import annotations
@@ -85,6 +86,7 @@ class PinResult:
     """When a holder first gave neither a whole nor a damaged copy."""
     failed_at: dict[PeerID, float] = field(default_factory=dict)
     """When a holder first reported the pin, although it could not verify it."""
+    asked: set[PeerID] = field(default_factory=set)
     recovered: set[PeerID] = field(default_factory=set)
 
     def end(self, peer: PeerID, condition: Condition, reason: str = "") -> None:
@@ -227,12 +229,14 @@ class VerifyRound:
         """Advance the ``results`` that wait for ``peer``. Return why ``peer`` failed, or nothing."""
         by_cid = {result.pin.cid: result for result in results if peer in result.waiting}
         began = dict.fromkeys(by_cid, self._began)
+        new = {cid for cid, result in by_cid.items() if peer not in result.asked}
         try:
-            found = await self._trackers.verify(peer, began, heals=self.heals)
+            found = await self._trackers.verify(peer, began, heals=self.heals, resumed=new)
         except CALL_FAILED as error:
             return reason_of(error)
         for cid, (finding, reason) in found.items():
             result = by_cid[cid]
+            result.asked.add(peer)
             if finding.is_whole:
                 is_healed = finding is Finding.HEALED or peer in result.recovered
                 result.end(peer, Condition.HEALED if is_healed else Condition.WHOLE)

@@ -8,8 +8,8 @@ reason. Invariants:
 3. One run serves all pins that wait for it.
 4. Each removed block is read, which corrects Kubo's cache of keys, and is then fetched from a member. So
    the pins whose damage was not known yet are healed, too.
-
-After a kill, a removed block is just a missing one.
+5. Kubo does not tell which pins need a removed block. So all copies are verified again, unless every
+   removed block is known to be back. That also holds if this peer is killed during the run.
 """
 
 from __future__ import annotations
@@ -28,6 +28,9 @@ from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.car import Block
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.integrity import Flaw
+from node.tracker.integrity.crash_guard import CrashGuard
+from node.tracker.ownership.damage_marks import DamageMarks
+from node.tracker.ownership.doubts import REPOSITORY, Removal
 from raft_over_libp2p.errors import StorageError
 
 logger = logging.getLogger(__name__)
@@ -42,7 +45,11 @@ _PAUSE_FACTOR: Final = 10
 class AlteredBlocks:
     """The good data of altered blocks, until they are replaced."""
 
-    def __init__(self, ipfs: IPFSDaemon, scratch: Path) -> None:
+    def __init__(
+        self, ipfs: IPFSDaemon, scratch: Path, damage: DamageMarks, guard: CrashGuard
+    ) -> None:
+        self._damage = damage
+        self._guard = guard
         self._ipfs = ipfs
         self._scratch = scratch
         self._held: dict[bytes, bytes] = {}
@@ -60,7 +67,7 @@ class AlteredBlocks:
     async def replace(self, search: BlockSearch, on_drop: Callable[[], None]) -> str:
         """Replace all altered blocks. Return why that is not possible, or nothing after an outage.
 
-        ``on_drop`` is called when blocks may have been removed.
+        ``on_drop`` is called when a removed block may stay missing.
         """
         held, self._held, self._held_bytes = self._held, {}, 0
         began_at = trio.current_time()
@@ -70,8 +77,11 @@ class AlteredBlocks:
         try:
             async with self._ipfs.removal_lock:
                 if await self._put(held):
-                    await self._check_repository()
-                    await self._drop(held, search, on_drop)
+                    async with self._guard.reading(REPOSITORY):
+                        await self._check_repository()
+                        async with self._damage.recheck.removal(on_drop) as removal:
+                            await self._drop(held, search, removal)
+                    await self._damage.deaths.forget(REPOSITORY)
         except IPFSUnavailable as error:
             logger.debug("altered blocks are not replaced: %s", error)
         except (IPFSError, StorageError) as error:
@@ -100,22 +110,26 @@ class AlteredBlocks:
                 "the block is not in the repository; `ipfs add --nocopy` may have made it"
             )
 
-    async def _drop(
-        self, held: dict[bytes, bytes], search: BlockSearch, on_drop: Callable[[], None]
-    ) -> None:
-        failure = None
+    async def _drop(self, held: dict[bytes, bytes], search: BlockSearch, removal: Removal) -> None:
+        failure, has_dropped = None, False
         async with aclosing(BlockList(self._scratch)) as dropped:
             try:
                 async with aclosing(self._ipfs.altered_blocks(drops=True)) as cids:
                     async for cid in cids:
+                        has_dropped = True
                         await dropped.add([cid])
             except IPFSError as error:
                 logger.warning("altered blocks cannot be removed: %s", error)
                 failure = error
-                on_drop()  # A read error may have cost a good block.
-            await self._put(held)
-            await DagRepair(
+            is_still_altered = await self._put(held)
+            repair = DagRepair(
                 self._ipfs, search, dropped, is_recursive=False, on_altered=lambda _: None
-            ).run()
-        if failure is not None:
-            raise failure
+            )
+            await repair.run()
+        if failure is None:
+            removal.is_harmless = repair.lost is None
+            return
+        # A run that ends early may remove blocks without a report, unless the daemon can remove none.
+        was_cut_off = has_dropped or isinstance(failure, IPFSUnavailable)
+        removal.is_harmless = is_still_altered and not was_cut_off
+        raise failure

@@ -5,13 +5,15 @@ Invariants:
 1. Only a verification removes the mark of a damaged copy. No remedy's answer is trusted.
 2. The marks are the only state that matters. After a kill, each of them is tried again.
 3. A CID has at most one attempt, which waits, runs, or waits for ``AlteredBlocks``.
+4. Only a user's request, or a change of the copy, ends the pause after a failed attempt. A restart of the
+   daemon ends only the pauses that its outage has caused.
 """
 
 from __future__ import annotations
 
 import math
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -20,6 +22,7 @@ from typing import Final
 
 import trio
 
+from node import limits
 from node.blocks.dag_repair import BlockList, DagRepair, find_altered_node, may_have_links
 from node.blocks.sources import BlockSearch, BlockSources
 from node.errors import IPFSError, IPFSUnavailable
@@ -28,6 +31,7 @@ from node.ipfs.integrity import Fault, Flaw
 from node.tracker.integrity.altered_blocks import AlteredBlocks
 from node.tracker.integrity.verifier import Result, Verifier
 from node.tracker.limits import PAGE_PINS
+from node.tracker.ownership.doubts import REPOSITORY
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.pinning.operation_queue import Operations
 from node.tracker.share import Share
@@ -45,6 +49,8 @@ _MAX_COPIES: Final = 16_384
 _MAX_ROUNDS: Final = 8
 """Walks in one attempt. A walk does not see the links of an unknown codec, but a verification does."""
 _RETRY: Final = Backoff(2.0, 300.0)
+_INSPECTION_RETRY: Final = Backoff(60.0, 24 * 3600.0)
+"""For the search for an altered block in a pin that keeps failing. Most such pins just lack a provider."""
 _REST_FACTOR: Final = 10
 _REVIEWED_PER_S: Final = 4096
 """The average number of marks that the review reads in a second, if there are many."""
@@ -73,6 +79,10 @@ class _Copy:
     """When the latest finished attempt began."""
     spared_until: float = -math.inf
     """The task ``damage-review`` does not queue this copy for healing before this time."""
+    rests_until: float = -math.inf
+    """The task ``damage-review`` does not queue this suspect copy before this time."""
+    has_met_outage: bool = False
+    """Whether the latest attempt failed because the daemon did not answer."""
 
 
 @dataclass(eq=False, repr=False)
@@ -92,7 +102,8 @@ class Healer:
     def __post_init__(self) -> None:
         self.sources: BlockSources | None = None
         self._damage = self._owned_pins.damage
-        self._altered = AlteredBlocks(self._ipfs, self._scratch)
+        self._guard = self._verifier.guard
+        self._altered = AlteredBlocks(self._ipfs, self._scratch, self._damage, self._guard)
         self._attempts: dict[bytes, _Attempt] = {}
         """The requested and running healing attempts. The other keys of ``_queue`` wait for their retry."""
         self._with_altered: dict[bytes, _Attempt] = {}
@@ -105,7 +116,9 @@ class Healer:
             "healing", self._attempt, retries_all=False, rest_factor=_REST_FACTOR, at_once=_AT_ONCE
         )
         self._suspects = queue("suspect-copies", self._verify_suspects, batch_keys=PAGE_PINS)
-        self._failed_pins = queue("failed-pin-checks", self._inspect)
+        self._failed_pins = queue(
+            "failed-pin-checks", self._inspect, retry=_INSPECTION_RETRY, rest_factor=_REST_FACTOR
+        )
         self._replacer = Worker(
             "altered-blocks",
             self._replace_altered,
@@ -142,25 +155,47 @@ class Healer:
         return found
 
     def retry_all(self) -> None:
-        """End the pauses of all marked copies."""
-        self.note_stop()
+        """End all pauses, because an operator asks for it. A stopped check stays stopped."""
+        self.heal_spared()
+        for copy in self._copies.values():
+            copy.rests_until = -math.inf
+        for queue in (self._queue, self._suspects, self._failed_pins):
+            queue.skip_pauses()
+
+    def heal_spared(self) -> None:
+        """Begin to heal the damage that was found without ``heals``."""
         for copy in self._copies.values():
             copy.spared_until = -math.inf
 
     def note_stop(self) -> None:
-        """End the pauses after failed attempts, because a restart of the daemon may have helped."""
-        self._queue.skip_pauses()
-        self._suspects.skip_pauses()
+        """End the pauses of the attempts that failed only because the daemon did not answer."""
+        cids = [cid for cid, copy in self._copies.items() if copy.has_met_outage]
+        self._queue.skip_pauses(cids)
+        self._suspects.skip_pauses(cids)
+
+    def resume_checks(self, cids: Sequence[bytes]) -> None:
+        """See ``ResumesChecks.resume_checks``. Raises ``StorageError``."""
+        self._damage.deaths.allow(cids)
+        if any(mark.error for mark in self._damage.among(cids).values()):
+            self._damage.deaths.allow([REPOSITORY])
 
     def note_change(self, cid: bytes) -> None:
         """Note that a pin on the daemon was made or removed."""
         self._verifier.forget(cid)
         self._forget(cid)
+        self._failed_pins.end_pause(cid)
+        self._damage.unchecked.pop(cid, None)
 
     def note_idle(self, cid: bytes) -> None:
-        """Verify a suspect copy now, because its pin is finished."""
+        """Verify a suspect copy now, because its pin is finished. After a failed check, its pause applies."""
+        if cid not in self._damage.unchecked:
+            self._verify_suspect(cid)
+
+    def _verify_suspect(self, cid: bytes) -> None:
         with suppress(StorageError):
-            if (mark := self._damage.get(cid)) and not mark.error and self._share.wanted(cid):
+            mark = self._damage.get(cid)
+            is_suspect = not mark.error if mark else self._damage.deaths.count(cid) > 0
+            if is_suspect and self._share.wanted(cid):
                 self._verifier.poll(cid, trio.current_time())
 
     def note_failure(self, cid: bytes) -> None:
@@ -178,6 +213,12 @@ class Healer:
                 self._request(cid, result.began_at)
             else:
                 self._copy_of(cid).spared_until = trio.current_time() + _DRY_RUN_PAUSE_S
+        elif result.error:
+            copy = self._copy_of(cid)
+            copy.has_met_outage = _is_outage(result.error, result.began_at)
+            if not copy.has_met_outage:
+                work_s = result.ended_at - result.began_at
+                copy.rests_until = result.ended_at + _REST_FACTOR * work_s
 
     def _request(self, cid: bytes, since: float) -> None:
         if cid not in self._attempts and self._queue.add(cid):
@@ -209,6 +250,7 @@ class Healer:
                 if mark.error or cid not in unfinished:
                     await self._review(cid)
             await trio.lowlevel.checkpoint()
+        await self._review_deaths()
         await self._damage.save_all()
         return _RETRY.first_s + count / _REVIEWED_PER_S
 
@@ -229,30 +271,52 @@ class Healer:
         elif not self._ipfs.can_verify:  # A store may turn out to be unable to verify.
             await self._damage.clear(cid)
         elif is_wanted:
+            self._queue_suspect(cid)
+
+    async def _review_deaths(self) -> None:
+        """Queue the checks whose stop has ended. The scrub may be off."""
+        for cid in self._damage.deaths.unchecked():
+            if self._damage.error_of(cid) or self._verifier.is_busy(cid):
+                continue
+            if self._share.wanted(cid) is None:
+                await self._damage.deaths.forget(cid)
+            elif not self._damage.deaths.is_stopped(cid):
+                self._queue_suspect(cid)
+
+    def _queue_suspect(self, cid: bytes) -> None:
+        if trio.current_time() >= self._copies.get(cid, _Copy()).rests_until:
             self._suspects.add(cid)
 
     async def _verify_suspects(self, cids: list[bytes]) -> None:
         for cid in cids:
-            self.note_idle(cid)
+            self._verify_suspect(cid)
             self._suspects.pause(cid)
 
     async def _inspect(self, cids: list[bytes]) -> None:
         [cid], fault = cids, None
+        if self._share.wanted(cid) is None or self._operations.get(cid) is None:
+            return  # The pin was removed or stored during its pause.
         with suppress(IPFSError):  # The pin's status shows an error already.
-            async with aclosing(BlockList(self._scratch)) as blocks:
+            async with self._guard.reading(cid), aclosing(BlockList(self._scratch)) as blocks:
                 await blocks.add([cid])
                 fault = await find_altered_node(self._ipfs, blocks)
+            if not self._damage.get(cid):
+                await self._damage.deaths.forget(cid)
+        self._failed_pins.pause(cid)
         if fault is None or self._share.wanted(cid) is None or self._damage.is_full:
             return
-        if not self._damage.error_of(cid):
+        if has_changed := not self._damage.error_of(cid):
             self._verifier.forget(cid)
             await self._damage.mark(cid, f"{DAMAGED}: {fault}")
         # The daemon refuses this for a pinned block. Otherwise it can now fetch the block from anywhere.
         with suppress(IPFSError):
             await self._ipfs.remove_if_altered(fault.cid)
+            has_changed = True
+            self._failed_pins.end_pause(cid)  # The next altered block may lie below this one.
             self._verifier.forget(cid)
             self._on_healed(cid)
-        self._request(cid, trio.current_time())
+        if has_changed:
+            self._request(cid, trio.current_time())
 
     # -- healing
 
@@ -263,10 +327,10 @@ class Healer:
         try:
             error = await self._heal(cid, attempt)
         except (IPFSError, RaftError) as failure:
-            await self._end(
-                cid, "" if isinstance(failure, IPFSUnavailable) else f"{UNHEALABLE}: {failure}"
-            )
+            why = "" if isinstance(failure, IPFSUnavailable) else f"{UNHEALABLE}: {failure}"
+            await self._end(cid, why, is_outage=_is_outage(failure, now))
             raise
+        await self._damage.deaths.forget(cid)
         if error is not None:
             await self._end(cid, error)
             return
@@ -275,11 +339,12 @@ class Healer:
         self._queue.add(cid, after_s=math.inf)
         self._replacer.wake()
 
-    async def _end(self, cid: bytes, error: str) -> None:
+    async def _end(self, cid: bytes, error: str, *, is_outage: bool = False) -> None:
         """End the attempt of ``cid``. If the copy stays damaged, the review queues it again."""
         if await self._explain(cid, error):
             copy = self._copy_of(cid)
             copy.tried_at, copy.spared_until = self._attempts[cid].began_at, -math.inf
+            copy.has_met_outage = is_outage
             self._queue.pause(cid)
         del self._attempts[cid]
 
@@ -307,6 +372,8 @@ class Healer:
     async def _heal_blocks(self, cid: bytes, attempt: _Attempt, fault: Fault) -> str | None:
         search = BlockSearch(self.sources, self._ipfs, self._share.state.get(cid))
         for number in range(_MAX_ROUNDS):
+            if fault.flaw is Flaw.UNREADABLE:  # Kubo overwrites no block.
+                return f"{UNHEALABLE}: {fault}"
             if fault.flaw is Flaw.ALTERED and attempt.replacement_error:
                 # The walk still stores the missing blocks, which other holders may need.
                 repair, _ = await self._walk(cid, fault, search, is_whole=True)
@@ -342,7 +409,7 @@ class Healer:
 
         Return the walk, and whether it covered the whole DAG.
         """
-        async with aclosing(BlockList(self._scratch)) as blocks:
+        async with self._guard.reading(root), aclosing(BlockList(self._scratch)) as blocks:
             repair = DagRepair(
                 self._ipfs,
                 search,
@@ -400,3 +467,9 @@ class Healer:
             for cid in list(self._with_altered):
                 await self._explain(cid, error)
                 await trio.lowlevel.checkpoint()
+
+
+def _is_outage(error: Exception, began_at: float) -> bool:
+    """Tell whether an attempt found the daemon down. A long attempt may itself have made the daemon hang."""
+    is_short = trio.current_time() - began_at < 2 * limits.IPFS_ANSWER_S
+    return is_short and isinstance(error, IPFSUnavailable)

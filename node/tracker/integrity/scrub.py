@@ -10,6 +10,10 @@ The scrub walks through the pinset, because the record of pins lacks those that 
 3. The walk is spread over the interval. A rest follows each batch, so that the scrub works for a
    twentieth of the time. It works for up to half of the time if the interval is too short for that.
 4. Memory holds a few batches. All else is in ``ScrubRecord``.
+5. A stop of the daemon does not shorten the wait of a pin whose check has failed. A copy that is known to
+   be damaged is left to the healer, which has pauses of its own.
+6. A ``Recheck`` voids all checks, and ends when every pin is checked again. A scrub that is off runs for
+   just that round.
 """
 
 from __future__ import annotations
@@ -20,18 +24,20 @@ from collections.abc import Callable, Container, Sequence
 from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass, field
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 import trio
 
 from node.pinset.stored_state import look_up, pages_of, reader_of
 from node.tracker.integrity.scrub_record import NEVER, UNSYNCED_S, Outcome, ScrubRecord
+from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.limits import PAGE_PINS
+from node.tracker.ownership.damage_marks import DamageMarks
 from node.tracker.ownership.pinset_histories import AFTER_ALL_CIDS, PinsetHistories
 from node.tracker.pinning.operation import Operation
 from node.tracker.pinning.operation_queue import Operations
 from node.tracker.share import Share
-from node.tracker.verification import Finding, Verifies
+from node.tracker.verification import DAEMON_DIED, NO_PIN, Finding, Verifies
 from node.work.backoff import Backoff
 from node.work.task import TaskFailed, run_all
 from node.work.worker import Worker
@@ -59,6 +65,16 @@ DUE_BATCHES_IN_A_ROW: Final = 16
 TICK_S: Final = 10.0
 """The longest sleep. The pinset and the wall clock can change meanwhile."""
 _PAUSE_S: Final = 1.0
+_RECHECK_INTERVAL_S: Final = 720 * 3600.0
+"""If the scrub is off, a recheck has the pace of an overdue round with this interval."""
+
+
+class _Tracker(Verifies, Protocol):
+    """The part of ``IPFSTracker`` that the scrub uses."""
+
+    damage: DamageMarks
+
+    async def status(self, cid: bytes) -> PinInfo: ...
 
 
 class ScrubProgress(NamedTuple):
@@ -91,7 +107,7 @@ class _Batch:
 class Scrub:
     """The scrub of one tracker."""
 
-    _verifier: Verifies
+    _tracker: _Tracker
     _histories: PinsetHistories
     _share: Share
     _operations: Operations
@@ -104,7 +120,8 @@ class Scrub:
     clock: Callable[[], int]
 
     def __post_init__(self) -> None:
-        self._round_s = ROUND_FRACTION * self.interval_s
+        self._round_s = ROUND_FRACTION * (self.interval_s or _RECHECK_INTERVAL_S)
+        self._recheck = self._tracker.damage.recheck
         self._record: ScrubRecord | None = None
         self._size_pins = 1
         self._batches: set[_Batch] = set()
@@ -124,13 +141,17 @@ class Scrub:
         checks = worker(
             "scrub", self._check_next, interval_s=0, has_failed_work=self._has_unchecked
         )
-        self.tasks = (checks, self._searcher) if self.interval_s else ()
+        self.tasks = (checks, self._searcher) if self.interval_s else (checks,)
+
+    @property
+    def _is_on(self) -> bool:
+        return bool(self.interval_s) or self._recheck.is_due or self._recheck.is_running
 
     @property
     def progress(self) -> ScrubProgress | None:
         """None while the scrub does not run."""
         with suppress(StorageError):
-            if record := self._record:
+            if self._is_on and (record := self._record):
                 oldest_at = record.oldest_check_at
                 age_s = None if oldest_at == NEVER else max(record.now() - oldest_at, 0)
                 return ScrubProgress(age_s, record.failed_count)
@@ -146,6 +167,12 @@ class Scrub:
         self._suspect_since_s = min(self._suspect_since_s, now_s - UNSYNCED_S)
         self._checker.unpark()
 
+    async def retry(self, cids: Sequence[bytes]) -> None:
+        """End the waits of a page of pins, because an operator asks for it. Raises ``StorageError``."""
+        if self._record:
+            await self._record.end_waits(cids)
+            self._checker.unpark()
+
     async def run(self) -> None:
         """Scrub until cancelled. Start this as soon as the record of pins is open."""
         try:
@@ -159,6 +186,8 @@ class Scrub:
 
     async def _begin(self) -> ScrubRecord:
         record = ScrubRecord(self._histories.record, self.clock)
+        if self.interval_s:
+            await self._histories.record.note_stored()
         await record.begin()
         self._suspect_since_s = min(self._suspect_since_s, record.closed_at_s - UNSYNCED_S)
         self._record = record
@@ -193,10 +222,14 @@ class Scrub:
 
     # -- checking
 
-    async def _check_next(self) -> None:
+    async def _check_next(self) -> float:
         """Wait for a batch, and check it. So a rest between two failures does not count as a success."""
+        if not self._is_on:
+            return TICK_S
         record = self._record or await self._begin()
         while not isinstance(batch := await self._plan(record), _Batch):
+            if not self._is_on:
+                return TICK_S
             with trio.move_on_after(batch):
                 await self._checker.park()
         await self._nursery.start(self._run_batch, record, batch)
@@ -204,11 +237,13 @@ class Scrub:
             await batch.ended.wait()
         if batch.error:
             raise TaskFailed(batch.error)
+        return 0
 
     async def _plan(self, record: ScrubRecord) -> _Batch | float:
         """Return the batch that may begin now, or else the seconds to wait."""
-        if self.outage():
+        if self.outage() or self._tracker.damage.deaths.is_resting:
             return _PAUSE_S
+        await self._follow_recheck(record)
         if (stops := self._stops) != self._handled_stops:
             await record.suspect_stored()
             self._handled_stops, self._rests_until, self._unrested_s = stops, -math.inf, UNRESTED_S
@@ -223,6 +258,15 @@ class Scrub:
         await look_up(self._share.state, record.due(PAGE_PINS))
         is_current = (stops, cursor) == (self._stops, record.cursor)
         return self._next_batch(record, page, is_last=is_last) if is_current else 0
+
+    async def _follow_recheck(self, record: ScrubRecord) -> None:
+        if self._recheck.is_due:
+            self.note_stop()  # This voids the results of the running batches.
+            await record.void_checks()
+            await self._recheck.begin()
+            logger.info("a block may be lost, so the scrub checks all copies again")
+        elif self._recheck.is_running and record.oldest_check_at != NEVER:
+            await self._recheck.end()
 
     def _next_batch(
         self, record: ScrubRecord, page: Sequence[tuple[bytes, bytes]], *, is_last: bool
@@ -252,9 +296,10 @@ class Scrub:
         """Return a batch for the first of ``cids``."""
         batch, operations = _Batch(), self._operations.among(cids)
         reading = {cid for each in self._batches for cid in each.pending}
+        damaged = {cid for cid, mark in self._tracker.damage.among(cids).items() if mark.error}
         for cid in cids:
             operation = operations.get(cid)
-            if cid not in ours:
+            if cid not in ours or cid in damaged:
                 batch.outcome.done.append(cid)
             elif operation and operation.is_pin and operation.is_error:
                 batch.outcome.absent.append(cid)
@@ -304,12 +349,17 @@ class Scrub:
         """Add the results for ``cids`` to ``outcome``, and return the pins that are still being read."""
         if not cids:
             return []
-        verify = self._verifier.verify
+        verify = self._tracker.verify
         age_s = trio.current_time() - began
         results = await verify(cids, max_age_s=age_s, wait_s=ANSWER_S, heals=False)
         if damaged := [cid for cid in cids if results[cid].finding is Finding.DAMAGED]:
             # The scrub does not wait for the healing, which can cure all damage found so far at once.
             await verify(damaged, max_age_s=trio.current_time() - began, wait_s=0)
+        excused = {
+            cid
+            for cid, (finding, reason) in results.items()
+            if finding is Finding.NOT_CHECKED and await self._is_excused(cid, reason)
+        }
         if self._stops != stops:  # The blocks may have been lost after they were read.
             outcome.waiting += cids
             return []
@@ -321,7 +371,7 @@ class Scrub:
             elif finding.is_whole or finding is Finding.DAMAGED:
                 outcome.done.append(cid)
             else:
-                failed.append(cid)
+                (outcome.waiting if cid in excused else failed).append(cid)
         if failed:
             example = f"{cid_text(failed[0])}: {results[failed[0]].reason}"
             logger.info("the scrub could not check %d pins, such as %s", len(failed), example)
@@ -330,6 +380,19 @@ class Scrub:
                 batch.error = f"cannot check {example}"
         outcome.failed += failed
         return pending
+
+    async def _is_excused(self, cid: bytes, reason: str) -> bool:
+        """Tell whether a check that did not happen is no failure of the scrub.
+
+        That holds if the pin is just being stored, moved or removed. It also holds for an outage and for a
+        stopped check, which the status reports by themselves.
+        """
+        if reason.startswith(DAEMON_DIED):
+            return True
+        status = (await self._tracker.status(cid)).status
+        if reason == NO_PIN:
+            return status != TrackerStatus.UNEXPECTEDLY_UNPINNED
+        return not status & (TrackerStatus.PINNED | TrackerStatus.PIN_ERROR)
 
     def _rest_after(self, batch: _Batch, work_s: float) -> None:
         if work_s > BATCH_S:

@@ -36,7 +36,7 @@ MAX_COUNTED_PINS: Final = 10_000
 
 _SUSPECTS: Final = (
     "INSERT INTO scrub_due SELECT cid, -max(at, 1), ?, 0, 0 FROM ({rows}) WHERE true "
-    "ON CONFLICT (cid) DO UPDATE SET due_at = excluded.due_at, tries = 0"
+    "ON CONFLICT (cid) DO UPDATE SET due_at = excluded.due_at, tries = 0 WHERE NOT has_failed"
 )
 _POSTPONE: Final = (
     "INSERT INTO scrub_due SELECT column1, ?1 + min(?2, 1), ?3, 1, ?4 FROM ({{cids}}) WHERE true "
@@ -78,7 +78,6 @@ class ScrubRecord:
 
     async def begin(self) -> None:
         """Note that the scrub runs, and that transactions may get lost from now on."""
-        await self._record.note_stored()
         writes: list[Write] = [
             ("INSERT INTO scrub SELECT x'', 0, 0, 0 WHERE NOT EXISTS (SELECT * FROM scrub)", ()),
             ("UPDATE scrub SET is_closed = 0", ()),
@@ -177,6 +176,17 @@ class ScrubRecord:
         await self._write(writes)
         self.cursor = cursor
         return None
+
+    async def void_checks(self) -> None:
+        """Let no earlier check count, so that a whole round is overdue."""
+        tables = ("scrub_ranges", "scrub_due")
+        await self._write([(f"UPDATE {table} SET checked_at = ?", (NEVER,)) for table in tables])
+
+    async def end_waits(self, cids: Sequence[bytes]) -> None:
+        """Make those of a page of pins due that wait for another try."""
+        if cids and self.next_due_at < math.inf:
+            statement = "UPDATE scrub_due SET due_at = min(due_at, ?) WHERE cid IN ({cids})"
+            await self._write([for_each(statement, (self.now(),), cids)])
 
     # -- what was stored lately
 

@@ -6,6 +6,7 @@ Invariants:
 2. Damage is marked before anybody gets the result, and only if the daemon still has the pin then.
 3. No result outlives a stop of the daemon, or a pin or unpin of its CID.
 4. A verification that takes longer than ``_SMALL_S`` leaves the places of the small ones.
+5. All blocks are read under ``CrashGuard``, whoever has asked for the verification.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ import trio
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon, short_question
 from node.ipfs.integrity import Fault
+from node.tracker.integrity.crash_guard import CrashGuard
 from node.tracker.ownership.damage_marks import DamageMarks
 from node.tracker.share import Share
 from node.tracker.verification import DAMAGED, NO_PIN, Finding, Verification
@@ -84,6 +86,7 @@ class Verifier:
 
     def __init__(self, ipfs: IPFSDaemon, share: Share, damage: DamageMarks) -> None:
         self.on_result: Callable[[bytes, Result], None] = lambda _cid, _result: None
+        self.guard = CrashGuard(ipfs, damage.deaths)
         self._ipfs = ipfs
         self._share = share
         self._damage = damage
@@ -184,11 +187,16 @@ class Verifier:
 
     async def _run_group(self, cids: list[bytes]) -> None:
         jobs = [self._jobs[cid] for cid in cids]
-        group = [job for job in jobs if self.is_recursive(job.cid)]
+        deaths = self._damage.deaths
+        group = [job for job in jobs if self.is_recursive(job.cid) and not deaths.count(job.cid)]
         whole: set[bytes] = set()
         if len(group) > 1 and not self._ipfs.is_store:
-            with suppress(IPFSError, StorageError), trio.move_on_after(_GROUP_S):
-                whole = await self._verify_group(group)
+            with suppress(IPFSError, StorageError):
+                async with self.guard.reading(*(job.cid for job in group)):
+                    with trio.move_on_after(_GROUP_S):
+                        whole = await self._verify_group(group)
+                    if len(whole) < len(group):  # The error makes the guard look for a death.
+                        raise IPFSError("not all pins of the group were found whole")
         for job in jobs:
             if job.cid in whole and not job.is_void:
                 self._end(job, Result(job.began_at, is_recursive=True, verification=_WHOLE))
@@ -247,11 +255,13 @@ class Verifier:
         if not (is_pinned or damage.error_of(cid)):
             raise IPFSError(NO_PIN)
         try:
-            fault = await self._ipfs.find_fault(cid, is_recursive=result.is_recursive)
+            async with self.guard.reading(cid):
+                fault = await self._ipfs.find_fault(cid, is_recursive=result.is_recursive)
         except IPFSError as error:
             damage.note_unchecked(cid, str(error))
             raise
         if fault is None:
+            await damage.deaths.forget(cid)
             result.has_healed = bool(damage.error_of(cid))
             await damage.clear(cid)
             if not is_pinned:

@@ -19,6 +19,7 @@ import trio
 
 from node.pinset.scratch_tables import marks
 from node.tracker import limits
+from node.tracker.ownership.doubts import DaemonDeaths, Recheck
 from node.tracker.ownership.pin_record import PinRecord, Write, for_each
 from node.tracker.verification import NO_SOURCE
 from node.work.batches import batched
@@ -44,7 +45,9 @@ class Mark(NamedTuple):
 class DamageMarks:
     """The table ``damaged`` of the record. Methods that read it raise ``StorageError``."""
 
-    def __init__(self, clock: Callable[[], int]) -> None:
+    def __init__(self, clock: Callable[[], int], scrub_interval_s: float = 0) -> None:
+        self.deaths = DaemonDeaths(clock, scrub_interval_s)
+        self.recheck = Recheck()
         self.damaged_count = 0
         self.healed_count = 0
         """The copies that were damaged and then found whole, since the start."""
@@ -67,7 +70,10 @@ class DamageMarks:
 
     async def open(self, record: PinRecord, *, can_verify: bool) -> None:
         """Use ``record`` until :meth:`close`."""
-        if not can_verify:  # A suspect copy would never count again.
+        if can_verify:
+            self.deaths.open(record)
+            self.recheck.open(record)
+        else:  # A suspect copy would never count again.
             with suppress(StorageError):
                 if record.read("SELECT 1 FROM damaged WHERE error = '' LIMIT 1"):
                     await record.write("DELETE FROM damaged WHERE error = ''", ())

@@ -15,6 +15,8 @@ import pytest
 import trio
 
 from node.tracker.integrity.scrub import Scrub
+from node.tracker.interface import TrackerStatus
+from node.tracker.ownership.damage_marks import DamageMarks
 from node.tracker.ownership.pin_record import PinRecord
 from node.tracker.pinning.operation import Operation
 from node.tracker.pinning.operation_queue import Operations
@@ -59,6 +61,9 @@ class Machine:
     def read_since(self, start: float) -> list[bytes]:
         return [each for at, each in self.reads if at >= start]
 
+    async def status(self, _cid: bytes) -> SimpleNamespace:
+        return SimpleNamespace(status=TrackerStatus.PINNED)
+
     async def verify(self, cids, *, max_age_s, wait_s, heals=True):
         now = trio.current_time()
         self.healing.update(cids if heals else ())
@@ -81,6 +86,8 @@ class Machine:
     async def running(self, interval_s: float = HOUR_S) -> AsyncIterator[Scrub]:
         self._began.clear()
         with PinRecord.open(self.folder / "pins.sqlite", inline=True) as self.record:
+            self.damage = DamageMarks(self.clock)
+            await self.damage.open(self.record, can_verify=True)
             histories = SimpleNamespace(record=self.record, has_entered=trio.Event())
             histories.has_entered.set()
             self._share = Share(OWN, SimpleNamespace(is_configured=True), self._catch_up)
