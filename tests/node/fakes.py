@@ -38,6 +38,7 @@ from node.http.pinning_service import build_pinning_service
 from node.http.rest.app import build_app
 from node.ipfs.activity import Activity
 from node.ipfs.daemon import RemovedBlock
+from node.ipfs.pin_gate import PinGate
 from node.ipfs.repo_info import PeerGarbage
 from node.monitoring.content_overview import ContentSources
 from node.monitoring.events import Events
@@ -446,6 +447,7 @@ class FakeIPFS:
     added: Sequence[dict[str, object]] = ()
     is_configured = True
     activity: Activity = field(default_factory=Activity)
+    gate: PinGate = field(default_factory=lambda: PinGate(trio.lowlevel.checkpoint, 1))
     resolved: dict[str, bytes] = field(default_factory=dict)
     uploads: list[tuple[bytes, str, Mapping[str, str]]] = field(default_factory=list)
     """The body, content type and options of each ``add``."""
