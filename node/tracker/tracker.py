@@ -72,7 +72,7 @@ class IPFSTracker:
         scratch = record.parent
         self._share = share = Share(consensus.peer_id, ipfs, self._catch_up)
         self._operations = operations = Operations(scratch, self._report_loss)
-        self.damage = DamageMarks(clock)
+        self.damage = DamageMarks(clock, config.scrub_interval_s)
         histories = PinsetHistories(consensus, ipfs, self._catch_up, self._review, clock)
         self.absences = Absences(consensus, histories, share, lambda: self.outage, clock)
         self.owned_pins = owned_pins = OwnedPins(
@@ -279,6 +279,7 @@ class IPFSTracker:
 
     async def retry_failed(self) -> AsyncIterator[PinInfo]:
         """Do as :meth:`recover_all`, but let the healing of damaged copies keep its pauses."""
+        self._healer.heal_spared()
         async with aclosing(self._statuses.pages(_RECOVERABLE, is_fresh=True)) as pages:
             async for page in pages:
                 await self._restore_lost(page)
@@ -344,6 +345,12 @@ class IPFSTracker:
         """See ``Verifies.has_made``."""
         self._catch_up()
         return cid in self.owned_pins.made
+
+    async def resume_checks(self, cids: Sequence[bytes]) -> None:
+        """See ``ResumesChecks.resume_checks``."""
+        with suppress(StorageError):  # The verification that follows reports this error.
+            self._healer.resume_checks(cids)
+            await self.scrub.retry(cids)
 
     # -- following the pinset
 

@@ -13,9 +13,16 @@ from node.ipfs.car import Block
 from node.ipfs.daemon import IPFSDaemon
 from node.tracker.integrity import healer
 from node.tracker.integrity.altered_blocks import AlteredBlocks
+from node.tracker.integrity.crash_guard import CrashGuard
 from tests.content_simulation.cluster import Cluster
 from tests.content_simulation.kubo_client import KuboClient
+from tests.content_simulation.machine import Machine
 from tests.content_simulation.stage import File, pin, scenario
+
+
+def altered_blocks_of(machine: Machine, ipfs: IPFSDaemon) -> AlteredBlocks:
+    damage = machine.backend.tracker.damage
+    return AlteredBlocks(ipfs, machine.folder, damage, CrashGuard(ipfs, damage.deaths))
 
 
 async def failed_upload(cluster: Cluster, file: File) -> tuple[UploadContent, IPFSDaemon]:
@@ -64,7 +71,7 @@ async def test_a_failed_pin_spares_a_block_that_was_healed_since(cluster: Cluste
 async def test_healing_waits_for_a_slow_removal(cluster: Cluster) -> None:
     file, machine = File("a"), cluster.machines[0]
     upload, ipfs = await failed_upload(cluster, file)
-    altered, remove = AlteredBlocks(ipfs, machine.folder), ipfs.remove_block
+    altered, remove = altered_blocks_of(machine, ipfs), ipfs.remove_block
     altered.hold(Block(upload.altered, file.blocks[upload.altered]))
 
     async def remove_slowly(cid: bytes) -> None:
