@@ -11,6 +11,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import httpx
+import trio
 from starlette.types import ASGIApp
 
 from keys.peer_id import PeerID

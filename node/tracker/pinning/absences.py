@@ -25,6 +25,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
+from node import limits
 from node.consensus import Consensus
 from node.pinset.scratch_tables import marks
 from node.tracker.limits import PAGE_PINS
@@ -136,7 +137,7 @@ class Absences:
             if self._outage():
                 return
             if not self._is_in_sync():
-                await self._consensus.wait_for_sync()
+                await self._consensus.wait_for_sync(timeout_s=limits.TRACKER_SYNC_S)
                 self._share.catch_up()  # These writes belong to the absence.
             if self._absent_s() > _GAP_S:
                 self._returned_at = self._now()
