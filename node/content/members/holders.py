@@ -9,7 +9,7 @@ A member that is about to give up a copy needs :meth:`Holders.verified`, which k
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 
@@ -79,10 +79,11 @@ class Holders:
         *,
         staying: Mapping[bytes, Collection[bytes]] | None = None,
         apart_from: str = "",
+        needed: Callable[[Pin], int] = needed_copies,
     ) -> dict[bytes, frozenset[bytes]]:
         """Return the result of :meth:`confirmed`, but only the holders that have verified their copies.
 
-        A pin gets no holders while fewer than its minimum report it, because nobody could rely on these.
+        A pin gets no holders while fewer than ``needed`` report it, because nobody could rely on these.
 
         Args:
             pins: the pins that are moved.
@@ -90,12 +91,13 @@ class Holders:
                 again, so that a long verification goes on.
             staying: by CID, the only members that are to verify and to count.
             apart_from: a pin gets no holders if one of them uses the IPFS daemon with this ID.
+            needed: returns the number of copies that the caller needs, by default the pin's minimum.
 
         """
         inquiry = Inquiry()
         reported = await self.reporting(pins, inquiry, staying)
         whole: dict[bytes, set[bytes]] = {pin.cid: set() for pin in pins}
-        ready = [pin.cid for pin in pins if len(reported[pin.cid]) >= needed_copies(pin)]
+        ready = [pin.cid for pin in pins if len(reported[pin.cid]) >= needed(pin)]
 
         async def verify(peer: PeerID) -> None:
             asked = {cid: began[cid] for cid in ready if peer.multihash in reported[cid]}

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
+from typing import Final
 
 import trio
 
@@ -16,12 +17,15 @@ from node.consensus import Consensus
 from node.content.cluster_pins import ClusterPins
 from node.content.counts.repair_queue import RepairQueue
 from node.content.moves import rest
-from node.content.placement.copy_rules import FAILED
 from node.content.placement.metric_store import MetricStore
 from node.content.placement.planner import Goal
 from node.content.replication.reconciler import Reconciler, results_of
 from node.content.sweeper import Results, polling_worker
+from node.tracker.interface import TrackerStatus
 from node.work.task import TaskFailed
+from pinstate.pin import Pin
+
+_MAX_VERIFYING_PINS: Final = 16_384
 
 
 @dataclass(eq=False, repr=False)
@@ -38,6 +42,8 @@ class AutomaticRepair:
     def __post_init__(self) -> None:
         interval_s, length = self._sync_interval_s, self._queue.length
         self.tasks = (polling_worker("automatic-repair", self._repair_due, interval_s, length),)
+        self._verifying_since: dict[bytes, float] = {}
+        """For pins with an unhealable copy. A long verification goes on until the next attempt."""
 
     async def _repair_due(self) -> None:
         if self._queue.has_due(self._able()):
@@ -72,8 +78,23 @@ class AutomaticRepair:
         for plan in plans:
             if plan.allocator_error:
                 self._queue.note_failure(plan.allocator_error)
-        retried = FAILED if is_overdue else None  # A retry could interrupt a slow fetch.
+        # If no copy verifies, the fault may lie in the content, and would harm one member after another.
+        damaged = [p.old for p in plans if p.new != p.old and known.unhealable(p.old)]
+        unverified = await self._without_whole_copy(damaged) if damaged else set()
+        plans = [plan for plan in plans if plan.old.cid not in unverified]
+        # A holder retries its failed pins and its healing itself. A request would end its pauses.
+        retried = TrackerStatus.UNEXPECTEDLY_UNPINNED if is_overdue else None
         return results_of(plans, await self._reconciler.apply(plans, known, retried=retried))
+
+    async def _without_whole_copy(self, pins: Sequence[Pin]) -> set[bytes]:
+        """Return the CIDs of those ``pins`` of which no holder has verified its copy yet."""
+        now = trio.current_time()
+        began = {pin.cid: self._verifying_since.pop(pin.cid, now) for pin in pins}
+        unverified = began.keys() - await self._reconciler.with_whole_copy(pins, began)
+        if len(self._verifying_since) > _MAX_VERIFYING_PINS:
+            self._verifying_since.clear()
+        self._verifying_since |= {cid: began[cid] for cid in unverified}
+        return unverified
 
     def _able(self) -> frozenset[bytes]:
         """Return the members that take new pins. An overdue one needs metrics from its time of absence."""

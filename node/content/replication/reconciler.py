@@ -73,6 +73,13 @@ class Reconciler:
         goal = replace(goal, spared=goal.spared & known.inquiry.failed)
         return [plan(p, copies[p.cid], candidates, goal, known.unhealable(p)) for p in pins]
 
+    async def with_whole_copy(
+        self, pins: Sequence[Pin], began: Mapping[bytes, float]
+    ) -> set[bytes]:
+        """Return the CIDs of those ``pins`` of which a holder has verified its copy since ``began``."""
+        verified = await self._holders.verified(pins, began, needed=lambda _pin: 1)
+        return {cid for cid, holders in verified.items() if holders}
+
     async def apply(
         self,
         plans: Sequence[Plan],

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -14,12 +15,13 @@ from keys.peer_id import PeerID
 from node.consensus import Consensus
 from node.consensus.services import consensus_methods
 from node.content.members.go_services import ContentServices
+from node.content.members.member_trackers import MemberTrackers
 from node.content.parts import ContentParts
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
 from node.tracker.interface import PinInfo, TrackerStatus
-from node.tracker.verification import DAMAGED, UNHEALABLE
+from node.tracker.verification import DAMAGED, UNHEALABLE, Finding, Verification
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
 from tests.node.cluster_fakes import THIRD, Member, MetricStore
@@ -196,13 +198,18 @@ async def test_unhealable_copy_is_not_replaced_without_a_confirmed_copy(autojump
         assert cluster.holders() == "b"
 
 
-async def test_working_holder_that_failed_to_pin_is_asked_again(autojump_clock) -> None:
+@pytest.mark.parametrize(
+    ("status", "requests"), [(TrackerStatus.PIN_ERROR, 0), (TrackerStatus.UNEXPECTEDLY_UNPINNED, 1)]
+)
+async def test_working_holder_is_asked_to_fetch_a_lost_pin_but_not_a_failed_one(
+    autojump_clock, status: TrackerStatus, requests: int
+) -> None:
     async with repairing() as cluster:
         await cluster.pin("ab", 2)
-        cluster.trackers["b"].fail("timeout")
+        cluster.trackers["b"].held = status
         await trio.sleep(AFTER_S + LATE_S)
 
-        assert ("ab", [0, 1, 0]) == (
+        assert ("ab", [0, requests, 0]) == (
             cluster.holders(),
             [t.recovered for t in cluster.trackers.values()],
         )
@@ -237,3 +244,25 @@ async def test_new_peer_restores_only_when_it_can_take_pins(autojump_clock) -> N
         await trio.sleep(5)
 
         assert ("ac", False) == (cluster.holders(), cluster.parts["c"].restore.is_running)
+
+
+@pytest.mark.parametrize(
+    ("finding", "has_moved"), [(Finding.WHOLE, True), (Finding.NOT_CHECKED, False)]
+)
+async def test_unhealable_copy_is_replaced_only_when_another_copy_has_verified(
+    autojump_clock, finding: Finding, has_moved: bool
+) -> None:
+    async def verify_slowly(_self, _peer, began: dict[bytes, float]) -> dict[bytes, Verification]:
+        now = trio.current_time()
+        return {
+            c: Verification(finding if now > at + 10 else Finding.PENDING)
+            for c, at in began.items()
+        }
+
+    with patch.object(MemberTrackers, "verify", verify_slowly):
+        async with repairing() as cluster:
+            await cluster.pin("ab", 2)
+            cluster.trackers["b"].fail(UNHEALABLE)
+            await trio.sleep(AFTER_S + LATE_S)
+
+            assert has_moved == ("c" in cluster.holders())
