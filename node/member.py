@@ -199,13 +199,15 @@ class Member:
             allocate_by=config.metrics.allocate_by,
             rank=allocator and CustomAllocator(allocator, self._monitor, name_of).rank,
             scratch=config.folder.path,
+            absences=self._tracker.absences if isinstance(self._tracker, IPFSTracker) else None,
             owned_pins=self._owned_pins,
             temporary_pins=self._temporary_pins,
         )
         sources = BlockSources(consensus.peer_id, consensus.peers, self.client)
         self._held_blocks = HeldBlocks(consensus, self._ipfs, sources, self._trackers, name_of)
         if isinstance(self._tracker, IPFSTracker):
-            self._tracker.rely_on(self._content.holders)
+            take_back = self._content.take_back
+            self._tracker.rely_on(self._content.holders, take_back.decide if take_back else None)
             self._tracker.heal_from(sources)
 
     def _build_monitoring(self) -> None:
@@ -233,7 +235,7 @@ class Member:
             is_draining=lambda: self._cordon.is_draining,
             clock_offsets_s=lambda: self._content.clocks.offsets_s,
             checks=self._checks,
-            ipfs_error=lambda: self._ipfs.recent.error,
+            ipfs_error=lambda: self._ipfs.recent.error or self._tracker.outage,
             refresh_counts=self._content.counter.refresh,
             repair_after_s=None if config.cluster.follower_mode else config.cluster.repair_after_s,
         )

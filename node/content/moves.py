@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import takewhile
 
 import trio
 
@@ -44,7 +45,11 @@ class Moves:
             name: {peer.multihash: metric for peer, metric in self._monitor.latest(name).items()}
             for name in self._allocate_by
         }
-        return Candidates(frozenset(self._members()), metrics, self._rank)
+        groups = {
+            name: {peer.multihash: metric for peer, metric in self._monitor.groups(name).items()}
+            for name in takewhile(lambda name: name.startswith("tag:"), self._allocate_by)
+        }
+        return Candidates(frozenset(self._members()), metrics, self._rank, groups)
 
     def allocate(
         self, pin: Pin, stored: Pin | None, *, excluded: Collection[bytes] = ()

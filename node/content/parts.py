@@ -29,6 +29,7 @@ from node.content.replication.manual_repair import Repair
 from node.content.replication.peer_restore import PeerRestore
 from node.content.replication.reconciler import Reconciler
 from node.content.replication.repinning import Repinning
+from node.content.replication.take_back import TakeBack
 from node.content.replication.unfinished_moves import UnfinishedMoves
 from node.content.status.cluster_status import ClusterStatus
 from node.content.status.pinning_service_status import Outcomes
@@ -47,6 +48,7 @@ from node.rpc.client import RpcClient
 from node.rpc.errors import CALL_FAILED
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.ownership.temporary_pins import TemporaryPins
+from node.tracker.pinning.absences import Absences
 from node.work.call_groups import CallGroups
 from node.work.task import BackgroundTask, run_all
 
@@ -69,6 +71,7 @@ class ContentParts:
         rank: Rank | None = None,
         owned_pins: OwnedPins | None = None,
         temporary_pins: TemporaryPins | None = None,
+        absences: Absences | None = None,
         scratch: Path | None = None,
         clock: Callable[[], int] = time.time_ns,
     ) -> None:
@@ -87,9 +90,16 @@ class ContentParts:
         )
         self.outcomes = Outcomes(status, surveyor)
         queue = RepairQueue(consensus, config.repair_after_s, scratch) if may_write else None
-        self.counter = CopyCounter(consensus, trackers, client, scratch=scratch, repair_queue=queue)
-
         self.moves = moves = Moves(consensus, monitor, holders, allocate_by, rank)
+        self.counter = CopyCounter(
+            consensus,
+            trackers,
+            client,
+            scratch=scratch,
+            repair_queue=queue,
+            candidates=moves.candidates,
+        )
+
         self.pins = pins = ClusterPins(
             consensus, moves, self.clocks, ipfs, temporary_pins, clock, is_follower=not may_write
         )
@@ -98,7 +108,13 @@ class ContentParts:
         delivery = partial(Delivery, consensus.peer_id, trackers, ipfs, client, directory, groups)
         self.uploads = Uploads(consensus, pins, moves, trackers, owned_pins, ipfs, groups, delivery)
         pushes = BlockPushes(
-            consensus, trackers, ipfs, directory, delivery, lambda: self.counter.counts
+            consensus,
+            trackers,
+            ipfs,
+            directory,
+            delivery,
+            lambda: self.counter.counts,
+            config.pin_recover_interval_s,
         )
 
         reconciler = Reconciler(consensus, moves, holders, trackers, surveyor)
@@ -110,6 +126,11 @@ class ContentParts:
         self.repinning = Repinning(consensus, pins, reconciler, sweeper, is_enabled=repins)
         repairs = may_write and bool(config.repair_after_s)
         self.restore = PeerRestore(consensus, pins, reconciler, sweeper, tracker, repairs=repairs)
+        self.take_back: TakeBack | None = None
+        if may_write and owned_pins and absences:
+            self.take_back = TakeBack(
+                consensus.peer_id, reconciler, absences, owned_pins, ipfs, cordon, self.counter
+            )
 
         self._unfinished_moves: UnfinishedMoves | None = None
         self._workers = [

@@ -87,6 +87,8 @@ SET_DRAINING: Final = RemoteMethod("Cluster", "SetDraining", NUMBER, EMPTY)
 """Stop or resume the allocation of new pins to the called peer."""
 ALLOCATES: Final = RemoteMethod("Cluster", "Allocates", BYTES, NUMBER)
 """Return whether the called peer would allocate new pins to the given one."""
+MISSED_DRAIN: Final = RemoteMethod("Cluster", "MissedDrain", EMPTY, NUMBER)
+"""Return whether the called peer has drained the caller lately, and could not tell it."""
 PIN_TRACKER_UNUSUAL: Final = RemoteMethod("PinTracker", "Unusual", QUESTION, ANSWER)
 """Stream the statuses that do not follow from the pinset (``node.rpc.unusual``)."""
 PIN_TRACKER_STATUSES: Final = RemoteMethod(

@@ -17,6 +17,19 @@ _Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=2**62)]
 _Seconds: TypeAlias = Annotated[float, msgspec.Meta(ge=0, le=NEVER_S)]
 
 
+class GroupCounts(msgspec.Struct, frozen=True, kw_only=True):
+    """How the confirmed copies of the pins that are not new lie in the groups."""
+
+    groups: _Count = 0
+    """The known groups of the members."""
+    certain_groups: _Count = 0
+    """The fewest known groups that have a copy of any pin."""
+    in_one_group: _Count = 0
+    """Pins whose copies are all known to be in one group."""
+    spreadable: _Count = 0
+    """Complete pins of which ``pin repair`` would move a copy to another group."""
+
+
 class CopyCounts(msgspec.Struct, frozen=True, kw_only=True):
     """The number of pins in each condition. Each pin is in one, except the meta pins of sharded files."""
 
@@ -30,6 +43,8 @@ class CopyCounts(msgspec.Struct, frozen=True, kw_only=True):
     """Recent pins whose holders are still fetching them, and pins that changed during the count."""
     certain_copies: _Count | None = None
     """The fewest confirmed copies of any pin that is not new. None without such pins, or from 0.3."""
+    spread: GroupCounts | None = None
+    """None if release 0.4 or an older one counted."""
     unknown_members: dict[str, str] = msgspec.field(default_factory=dict)
     """Why members did not tell, by their IDs."""
     holders: tuple[str, ...] = ()

@@ -5,7 +5,8 @@ the first by ID that answers and is in sync. The leader comes last, because it h
 members count for a while, that costs only time.
 
 The counting member also repairs what it finds (``node.content.counts.repair_queue``). So a member copies no
-counts from one that would repair later than itself, or never.
+counts from one that would repair later than itself, or never. In a cluster with several groups, it also
+prefers its own counts to those of release 0.4, which ignore the groups.
 
 Python members answer from memory, except that the IPFS daemons of a small pinset list their pins for some of
 the counts. Only such a list shows a pin that somebody has removed on a running daemon.
@@ -34,6 +35,7 @@ from node.content.counts.placement_counts import PlacementCounts
 from node.content.counts.repair_queue import RepairQueue
 from node.content.counts.tally import Tally
 from node.content.members.member_trackers import SILENCE_PER_PIN_S, MemberTrackers
+from node.content.placement.planner import Candidates
 from node.content.status.status_table import StatusTable
 from node.content.status.survey_result import Surveyed
 from node.content.status.survey_round import SurveyRound
@@ -77,6 +79,8 @@ class CopyCounter:
     clock: Callable[[], int] = time.time_ns
     repair_queue: RepairQueue | None = None
     """Receives the pins that lack copies. It is None with ``follower_mode``, which forbids repairs."""
+    candidates: Callable[[], Candidates] = lambda: Candidates((), {})
+    """Tells the groups of the members."""
 
     def __post_init__(self) -> None:
         queue = self.repair_queue
@@ -207,7 +211,8 @@ class CopyCounter:
             gone = await self._gone_holders(missing)
             if self.repair_queue:
                 self.repair_queue.begin(started)
-            counting, later = Tally(missing, self.repair_queue), self._versions.now()
+            later = self._versions.now()
+            counting = Tally(missing, self.repair_queue, self.candidates())
             counts = await counting.tally(self._placements, asked, later, self.clock())
         # One slow count does not lengthen the pause. The first one reads the whole pinset.
         expected_s = max(
@@ -242,6 +247,12 @@ class CopyCounter:
         own_s, other_s = self._repair_after_s, counts.repair_after_s
         return own_s is not None and (other_s is None or own_s < other_s)
 
+    def _tells_more_than(self, counts: CopyCounts) -> bool:
+        """Tell whether ``counts`` ignore the groups, and own counts would be as good in all else."""
+        if counts.spread or counts.repair_after_s != self._repair_after_s:
+            return False
+        return len(set(self.candidates().widest_groups().values())) > 1
+
     def _is_due(self) -> bool:
         counts = self.counts
         if counts is None:
@@ -270,7 +281,7 @@ class CopyCounter:
                 )
             except RpcError:
                 continue
-            if counts and self._repairs_sooner_than(counts):
+            if counts and (self._repairs_sooner_than(counts) or self._tells_more_than(counts)):
                 continue
             if counts and (self._counts is None or asked_at - counts.age_s > self._counted_at):
                 self._counts, self._counted_at = counts, asked_at - counts.age_s

@@ -12,12 +12,13 @@ from typing import Final, Literal, NamedTuple
 
 import trio
 
-from node.content.counts.copy_counts import CopyCounts
+from node.content.counts.copy_counts import CopyCounts, GroupCounts
 from node.content.counts.missing_copies import MissingCopies
 from node.content.counts.pinset_versions import Version, changed_pins
-from node.content.counts.placement_counts import PlacementCounts
+from node.content.counts.placement_counts import MAX_PLACEMENTS, PlacementCounts
 from node.content.counts.repair_queue import RepairQueue, Shortage
-from node.content.placement.pin_placement import PAGE_PAUSE_S, Placement, placement_of
+from node.content.placement.pin_placement import PAGE_PAUSE_S, Placement, has_surplus, placement_of
+from node.content.placement.planner import Candidates
 from node.pinset.stored_state import look_up, reading
 from pinstate.pin import NANOSECONDS_PER_S
 from pinstate.state import PinState
@@ -31,17 +32,26 @@ class _Condition(NamedTuple):
     name: Literal["complete", "too_few", "none", "unknown", "new", "meta"]
     copies: int
     """The copies that holders confirmed."""
+    groups: int = 0
+    """The known groups of these holders."""
+    is_in_one_group: bool = False
+    is_spreadable: bool = False
 
 
 class Tally:
     """One count. A set of members is an integer with one bit for each."""
 
-    def __init__(self, missing: MissingCopies, repair_queue: RepairQueue | None) -> None:
+    def __init__(
+        self, missing: MissingCopies, repair_queue: RepairQueue | None, candidates: Candidates
+    ) -> None:
         """The members have told what is ``missing``. ``repair_queue`` gets those pins."""
         self.cost_s = missing.cost_s
         """The time that the work took, without pauses and the waits for silent members."""
         self._missing = missing
         self._repair_queue = repair_queue
+        self._candidates = candidates
+        self._groups = _groups_of(missing, candidates)
+        self._spreads: dict[Placement, bool] = {}
         self._lacking = 0
         self._working_since = trio.current_time()
 
@@ -68,14 +78,19 @@ class Tally:
         for condition, count in found.items():
             totals[condition.name] += count
         members = self._missing.members
+        older = {each: n for each, n in (+found).items() if each.name not in {"new", "meta"}}
         return CopyCounts(
             complete=totals["complete"],
             too_few=totals["too_few"],
             none=totals["none"],
             unknown=totals["unknown"],
             new=totals["new"],
-            certain_copies=min(
-                (each.copies for each in +found if each.name not in {"new", "meta"}), default=None
+            certain_copies=min((each.copies for each in older), default=None),
+            spread=GroupCounts(
+                groups=len(self._groups),
+                certain_groups=min((each.groups for each in older), default=0),
+                in_one_group=sum(n for each, n in older.items() if each.is_in_one_group),
+                spreadable=sum(n for each, n in older.items() if each.is_spreadable),
             ),
             unknown_members={
                 str(m.peer): m.failure[:_MAX_REASON_CHARS] for m in members if m.failure
@@ -132,12 +147,35 @@ class Tally:
             # During a move, a pin has more holders than it needs.
             most = min(len(allocations), placement.replication_factor_max)
             wanted = max(most, placement.replication_factor_min, 1)
-        possible = self._copies(holders & ~lacking)
-        stored = self._copies(holders & ~lacking & ~missing.unknown)
+        maybe = holders & ~lacking
+        confirmed = maybe & ~missing.unknown
+        possible, stored = self._copies(maybe), self._copies(confirmed)
+        groups = sum(bool(confirmed & group) for group in self._groups)
+        is_in_one = any(not maybe & ~group for group in self._groups)
         if stored >= wanted:
-            return _Condition("complete", stored)
+            can_spread = confirmed == holders and self._can_spread(placement)
+            return _Condition("complete", stored, groups, is_in_one, can_spread)
         if stored + (holders & fetching).bit_count() >= wanted:
             return _Condition("new", stored)
         if not possible:
             return _Condition("none", stored)
-        return _Condition("too_few" if stored and possible < wanted else "unknown", stored)
+        is_short = stored and possible < wanted
+        return _Condition("too_few" if is_short else "unknown", stored, groups, is_in_one)
+
+    def _can_spread(self, placement: Placement) -> bool:
+        if len(self._groups) <= 1 or placement.is_everywhere or has_surplus(placement):
+            return False
+        if placement not in self._spreads:
+            if len(self._spreads) >= MAX_PLACEMENTS:
+                self._spreads.clear()
+            self._spreads[placement] = self._candidates.can_spread(placement.allocations)
+        return self._spreads[placement]
+
+
+def _groups_of(missing: MissingCopies, candidates: Candidates) -> list[int]:
+    """Return the members of each group. An IPFS daemon that several groups share is in none of them."""
+    groups = Counter[str]()
+    for peer, name in candidates.widest_groups().items():
+        groups[name] |= missing.bits.get(peer, 0)
+    unclear = sum(users for users in missing.shared if all(users & ~g for g in groups.values()))
+    return [group & ~unclear for group in groups.values()]

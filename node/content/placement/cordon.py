@@ -5,18 +5,27 @@ Such a member publishes no metrics but its ping, so neither Go nor Python peers 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
 from pathlib import Path
+from typing import Final
+
+import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.rpc.asking import ask_all, successes
 from node.rpc.client import RpcClient
 from node.rpc.errors import MethodMissing, RpcError
-from node.rpc.methods import ALLOCATES, SET_DRAINING
+from node.rpc.methods import ALLOCATES, MISSED_DRAIN, SET_DRAINING
 from node.rpc.remote_method import Method
 from raft_over_libp2p.errors import StorageError
+
+MISSED_DRAIN_S: Final = 86_400.0
+"""How long this peer remembers that it has drained a member without reaching it."""
+_ANSWERS_KEPT_S: Final = 30.0
 
 
 @dataclass(eq=False, repr=False)
@@ -37,9 +46,12 @@ class Cordon:
 
     def __post_init__(self) -> None:
         self.is_draining = self._flag.exists()
+        self._untold_at: dict[PeerID, float] = {}
+        """When this peer last failed to tell each member about its drain."""
+        self._has_missed_drain, self._asked_at = False, -math.inf
 
     def methods(self) -> dict[str, Method]:
-        """Return the RPC methods that :meth:`set_draining` and :meth:`allocates` call."""
+        """Return the RPC methods that this class calls on other members."""
 
         async def serve(_caller: PeerID, is_draining: int) -> None:
             self._store(is_draining=bool(is_draining))
@@ -47,7 +59,27 @@ class Cordon:
         async def serve_allocates(_caller: PeerID, peer: bytes) -> int:
             return int(peer in self.able())
 
-        return SET_DRAINING.handler(serve) | ALLOCATES.handler(serve_allocates)
+        async def serve_missed(caller: PeerID, _: None) -> int:
+            age_s = trio.current_time() - self._untold_at.get(caller, -math.inf)
+            return int(age_s < MISSED_DRAIN_S)
+
+        return (
+            SET_DRAINING.handler(serve)
+            | ALLOCATES.handler(serve_allocates)
+            | MISSED_DRAIN.handler(serve_missed)
+        )
+
+    async def has_missed_drain(self, members: Collection[bytes]) -> bool:
+        """Tell whether one of ``members`` says that it has drained this peer in its absence."""
+
+        async def ask(member: PeerID) -> int:
+            return await MISSED_DRAIN.call(self._client, member, None, timeout_s=limits.CONFIRM_S)
+
+        if trio.current_time() - self._asked_at > _ANSWERS_KEPT_S:  # A silent member takes long.
+            others = [PeerID(peer) for peer in sorted(members) if peer != self._own.multihash]
+            self._has_missed_drain = any(successes(await ask_all(others, ask)).values())
+            self._asked_at = trio.current_time()
+        return self._has_missed_drain
 
     async def allocates(self, member: PeerID, peer: PeerID) -> bool | None:
         """Tell whether ``member`` would allocate new pins to ``peer``. Return None if the request fails."""
@@ -68,12 +100,14 @@ class Cordon:
         if peer == self._own:
             self._store(is_draining=is_draining)
             return True
+        self._untold_at[peer] = trio.current_time() if is_draining else -math.inf
         try:
             await SET_DRAINING.call(
                 self._client, peer, int(is_draining), timeout_s=limits.CONFIRM_S
             )
         except MethodMissing:
             return False
+        self._untold_at.pop(peer, None)
         return True
 
     def _store(self, *, is_draining: bool) -> None:

@@ -92,6 +92,8 @@ class MetricStore:
 
     def __post_init__(self) -> None:
         self._metrics: dict[PeerID, dict[str, _Kept]] = {}
+        self._groups: dict[PeerID, dict[str, Metric]] = {}
+        """The newest partitionable metrics, even if they have expired."""
         self._silent: set[PeerID] = set()
         self._awaited: dict[PeerID, float] = {}
         """Members without a ping, and when this peer began to wait for the first one."""
@@ -115,6 +117,13 @@ class MetricStore:
         now = trio.current_time()
         found = ((peer, self._metrics.get(peer, {}).get(name)) for peer in self._members())
         return {peer: kept.metric for peer, kept in found if kept and kept.deadline > now}
+
+    def groups(self, name: str) -> dict[PeerID, Metric]:
+        """Return the newest partitionable metric ``name`` of each member, even if it has expired.
+
+        A member that is down, full or drained publishes no group, but its copies are still there.
+        """
+        return {peer: metrics[name] for peer, metrics in self._groups.items() if name in metrics}
 
     def received_at(self, peer: PeerID, name: str) -> float:
         """Return when the newest metric ``name`` of ``peer`` arrived, on trio's clock."""
@@ -168,6 +177,10 @@ class MetricStore:
         if metric.name in metrics or len(metrics) < limits.MAX_METRICS_PER_PEER:
             now = trio.current_time()
             metrics[metric.name] = _Kept(metric, now, now + lifetime_s)
+        groups = self._groups.setdefault(metric.peer, {})
+        has_room = metric.name in groups or len(groups) < limits.MAX_METRICS_PER_PEER
+        if metric.is_partitionable and has_room:
+            groups[metric.name] = metric
         if metric.name == PING:
             self._silent.discard(metric.peer)
             self._awaited.pop(metric.peer, None)
@@ -180,7 +193,7 @@ class MetricStore:
         self._silent &= members
         self._awaited = {peer: since for peer, since in self._awaited.items() if peer in members}
         for removed in self._metrics.keys() - members:
-            del self._metrics[removed]
+            del self._metrics[removed], self._groups[removed]
         if not self._is_up_to_date():
             return
         now = trio.current_time()

@@ -4,7 +4,8 @@ Invariants of :func:`plan`:
 
 1. It drops no member. A replaced holder stays allocated behind the others (``node.content.moves``).
 2. A holder keeps its place if it has a copy or takes new pins, unless the goal excludes it or its copy
-   cannot be healed. Only spreading replaces another holder, and only by one from a less crowded group.
+   cannot be healed. Only spreading and taking back replace another holder, and only by one from a less
+   crowded group.
 3. Planning its result again changes nothing, until a member or a copy changes. No member is allocated
    twice, so a pin never has more allocations than the cluster has members.
 """
@@ -12,7 +13,7 @@ Invariants of :func:`plan`:
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 
 from node.content.placement.allocation import (
@@ -34,6 +35,8 @@ class Candidates:
     members: Collection[bytes]
     metrics: Metrics
     rank: Rank | None = None
+    groups: Metrics = field(default_factory=dict)
+    """The last known tags by which pins are spread, also of the members that take no pins."""
 
     @cached_property
     def able(self) -> frozenset[bytes]:
@@ -43,6 +46,22 @@ class Candidates:
     def best(self, pin: Pin, holders: Sequence[bytes], among: frozenset[bytes]) -> Sequence[bytes]:
         """Return those of ``among`` that may join ``holders``, the best first. Raises ``NotEnoughPeers``."""
         return best_candidates(pin, holders, among.difference(holders), self.metrics, self.rank)
+
+    def knows_groups(self, members: Collection[bytes]) -> bool:
+        """Tell whether the groups of all ``members`` are known."""
+        return all(peer in level for level in self.groups.values() for peer in members)
+
+    def widest_groups(self) -> dict[bytes, str]:
+        """Return the known group of each member, by the first tag in which members differ."""
+        levels = [
+            {peer: metric.value for peer, metric in level.items() if peer in self.members}
+            for level in self.groups.values()
+        ]
+        return max(levels, key=lambda level: len(set(level.values())) > 1, default={})
+
+    def can_spread(self, holders: Sequence[bytes]) -> bool:
+        """Tell whether spreading certainly replaces one of ``holders``. An allocator may refuse that."""
+        return not self.rank and any(_is_crowded(p, holders, self, self.able) for p in holders)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,6 +76,8 @@ class Goal:
     """Members that count neither as holders nor as copies."""
     spared: frozenset[bytes] = frozenset()
     """Members that keep their places while they do not answer."""
+    returning: bytes = b""
+    """A member that stores the content without being a holder. The plan then only gives it a place."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,6 +131,8 @@ def plan(
     able = candidates.able.difference(goal.excluded, unhealable)
     if pin.is_everywhere:
         return Plan(pin, pin, copies | able, copies)
+    if goal.returning:
+        return _take_back(pin, copies, candidates, goal.returning)
     allocated, most = pin.allocations or (), max(1, pin.replication_factor_max)
     usable = able | copies | goal.spared.difference(unhealable)
     # A surplus holder returns only if it takes pins. Otherwise a repair would reverse a drain.
@@ -137,10 +160,41 @@ def _spread(
 ) -> list[bytes]:
     """Replace each holder that shares its group, if the best candidate for its place is less crowded."""
     for holder in holders[::-1]:
-        rest = [peer for peer in holders if peer != holder]
-        crowded, others = crowding(holder, rest, candidates.metrics), able.difference(rest)
-        if crowded and any(crowding(peer, rest, candidates.metrics) < crowded for peer in others):
+        if _is_crowded(holder, holders, candidates, able):
+            rest = [peer for peer in holders if peer != holder]
+            crowded = crowding(holder, rest, candidates.metrics)
             best = candidates.best(pin, rest, able)
             if best and crowding(best[0], rest, candidates.metrics) < crowded:
                 holders = [*rest, best[0]]
     return holders
+
+
+def _is_crowded(
+    holder: bytes, holders: Sequence[bytes], candidates: Candidates, able: frozenset[bytes]
+) -> bool:
+    """Tell whether one of ``able`` would share its group with fewer ``holders`` than ``holder`` does."""
+    rest, metrics = [peer for peer in holders if peer != holder], candidates.metrics
+    crowded = crowding(holder, rest, metrics)
+    return bool(crowded) and any(crowding(p, rest, metrics) < crowded for p in able - {*rest})
+
+
+def _take_back(pin: Pin, copies: frozenset[bytes], candidates: Candidates, member: bytes) -> Plan:
+    """Give ``member`` a free place, or that of the most crowded holder, if its group has fewer holders."""
+    allocated = [peer for peer in pin.allocations or () if peer in candidates.members]
+    most, groups = max(1, pin.replication_factor_max), candidates.groups
+    holders = allocated[:most]
+    unchanged = Plan(pin, pin, frozenset(holders), copies)
+    if not holders or member in holders or not candidates.knows_groups([member]):
+        return unchanged
+    # Among equals, the repair has added the last one.
+    crowded = max(holders[::-1], key=lambda p: (crowding(p, holders, groups), p not in copies))
+    rest = [peer for peer in holders if peer != crowded or len(holders) < most]
+    if crowding(member, rest, groups) >= crowding(crowded, rest, groups):
+        return unchanged
+    try:
+        if candidates.rank and not candidates.rank(pin, rest, [member]):
+            return unchanged
+    except NotEnoughPeers as failure:
+        return Plan(pin, pin, unchanged.holders, copies, str(failure))
+    new = pin.replace(allocations=tuple(dict.fromkeys([*rest, member, *allocated])))
+    return Plan(pin, new, frozenset([*rest, member]), copies)

@@ -4,7 +4,8 @@
 
 - On request: ``manual_repair``, and ``drain`` with ``drain_verification``. Both report a ``progress``.
 - Unasked: ``automatic_repair`` for pins that stay short of copies, ``repinning`` for lost holders,
-  ``peer_restore`` on a peer that replaces a lost one, and ``unfinished_moves`` for surplus holders.
+  ``take_back`` on a member that returns, ``peer_restore`` on a peer that replaces a lost one, and
+  ``unfinished_moves`` for surplus holders.
 
 Invariants:
 

@@ -45,7 +45,7 @@ def planned(
         replication_factor_min=factors[0],
         replication_factor_max=factors[1],
     )
-    candidates = Candidates(members(GROUPS), metrics, rank)
+    candidates = Candidates(members(GROUPS), metrics, rank, {"tag:group": metrics["tag:group"]})
     found = plan(pin, frozenset(members(copies)), candidates, goal, members(unhealable))
     return b"".join(found.new.allocations).decode()
 
@@ -131,3 +131,33 @@ def test_plan_drops_no_member_and_planning_again_changes_nothing(goal: Goal) -> 
 
         assert set(new) >= set(allocated) - {"x"}
         assert new == planned(new, copies, goal, able=able), (allocated, copies, able)
+
+
+@pytest.mark.parametrize(
+    ("allocated", "copies", "most", "expected"),
+    [
+        ("ab", "ab", 2, "adb"),
+        ("ab", "b", 2, "bda"),
+        ("ab", "ab", 3, "abd"),
+        ("abc", "abc", 2, "adbc"),
+        ("ac", "ac", 2, "ac"),
+        ("abc", "abc", 3, "abc"),
+        ("a", "a", 1, "a"),
+    ],
+)
+def test_returning_member_gets_a_place_only_if_that_spreads_the_pin(
+    allocated: str, copies: str, most: int, expected: str
+) -> None:
+    assert expected == planned(allocated, copies, Goal(returning=b"d"), factors=(1, most), able="")
+
+
+def test_allocator_can_refuse_a_returning_member() -> None:
+    assert "ab" == planned("ab", "ab", Goal(returning=b"d"), rank=lambda *_: [])
+
+
+def test_surplus_goes_from_the_crowded_group_wherever_it_is_listed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setitem(GROUPS, "d", "north")
+
+    assert "acdb" == planned("abc", "abc", Goal(returning=b"d"), factors=(3, 3))

@@ -1,0 +1,209 @@
+"""A member that returns takes back the pins that moved in its absence, and no others."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+import trio
+
+from tests.content_simulation.cluster import Cluster
+from tests.content_simulation.machine import Machine
+from tests.content_simulation.stage import File, pin, scenario
+
+_SITES = {
+    "size": 3,
+    "groups": "aab",
+    "repair_after_s": 10,
+    "scrub_interval_s": 0,
+    "has_store": False,
+}
+_FOREVER_S = 1e6
+
+
+async def until(is_true: Callable[[], object]) -> None:
+    with trio.fail_after(180):
+        while not is_true():  # noqa: ASYNC110 - a poll
+            await trio.sleep(0.5)
+
+
+def holders(cluster: Cluster, file: File) -> list[Machine]:
+    machines = {machine.peer.multihash: machine for machine in cluster.machines}
+    return [machines[peer] for peer in cluster.pinset.state.get(file.cid).allocations]
+
+
+def is_only_on(cluster: Cluster, file: File, *machines: Machine) -> bool:
+    storing = {machine for machine in cluster.machines if file.cid in machine.kubo.pins}
+    return set(machines) == storing == set(holders(cluster, file))
+
+
+async def stored(cluster: Cluster, *machines: Machine, name: str = "one") -> File:
+    file = File(name)
+    cluster.connect_kubos(cluster.machines)
+    machines[0].kubo.add_blocks(file.blocks)
+    await pin(machines[0], file.cid, *machines)
+    await until(lambda: is_only_on(cluster, file, *machines))
+    return file
+
+
+async def overview(machine: Machine) -> dict[str, Any]:
+    await trio.sleep(10)  # For the next count.
+    return (await machine.request("GET /raft/overview")).objects[0]
+
+
+def take_away(machine: Machine, way: str = "stop") -> None:
+    if way == "partition":
+        machine.cluster.network.isolate(str(machine.peer))
+    elif way == "kubo":
+        machine.kubo.is_up = False
+        machine.kubo.restart()
+    else:
+        machine.crash(_FOREVER_S)
+
+
+def bring_back(machine: Machine) -> None:
+    machine.cluster.network.heal()
+    machine.kubo.is_up, machine.down_until = True, 0
+
+
+async def survive_outage(cluster: Cluster, way: str, count: int = 1) -> None:
+    first, _, offsite = cluster.machines
+    files = [await stored(cluster, first, offsite, name=str(n)) for n in range(count)]
+    pinned_at = [offsite.pinned_at[file.cid] for file in files]
+    take_away(offsite, way)
+    await until(lambda: not any(offsite in holders(cluster, file) for file in files))
+    await trio.sleep(25 if cluster.profile.compacts_log else 5)
+
+    bring_back(offsite)
+
+    await until(lambda: all(is_only_on(cluster, file, first, offsite) for file in files))
+    assert pinned_at == [offsite.pinned_at[file.cid] for file in files]
+
+
+@pytest.mark.parametrize("way", ["stop", "partition", "kubo"])
+@scenario(**_SITES)
+async def test_returning_member_takes_its_pin_back_for_good(cluster: Cluster, way: str) -> None:
+    with patch("node.tracker.pinning.absences.SETTLE_S", 5):  # The start must not count.
+        await survive_outage(cluster, way)
+    index = cluster.pinset.index
+    await trio.sleep(30)
+
+    copies = (await overview(cluster.machines[0]))["copies"]
+    assert (1, True) == (copies["survives_members"], copies["survives_group"])
+    assert index == cluster.pinset.index
+
+
+@pytest.mark.parametrize("way", ["stop", "partition"])
+@scenario(**_SITES, compacts_log=True)
+async def test_more_pins_than_fit_in_memory_are_taken_back_after_a_snapshot(
+    cluster: Cluster, way: str
+) -> None:
+    with patch("node.tracker.limits.QUEUE_MEMORY_PINS", 2):
+        await survive_outage(cluster, way, count=6)
+
+
+@scenario(**_SITES | {"size": 5, "groups": "aaabb"})
+async def test_whole_group_takes_its_pins_back_while_the_leader_changes(cluster: Cluster) -> None:
+    a, b, _, x, y = cluster.machines
+    places = [(a, x), (b, y), (a, b, x, y)]
+    files = {await stored(cluster, *each, name=str(n)): each for n, each in enumerate(places)}
+    for machine in (x, y):
+        take_away(machine)
+    await until(lambda: all({x, y}.isdisjoint(holders(cluster, f)) for f in list(files)[:2]))
+
+    for machine in (x, y):
+        bring_back(machine)
+    await until(lambda: x.backend and x.backend.consensus.raft.is_in_sync)
+    next(m for m in cluster.machines if m.peer == x.backend.consensus.leader()).crash(1)
+
+    for file, machines in files.items():
+        offsite = {x, y}.intersection(machines)
+        await until(
+            lambda f=file, m=machines, o=offsite: (
+                len(now := holders(cluster, f)) == len(m) and o <= set(now)
+            )
+        )
+
+
+@scenario(**_SITES)
+async def test_member_that_returns_during_the_move_keeps_its_copy(cluster: Cluster) -> None:
+    first, second, offsite = cluster.machines
+    file = await stored(cluster, first, offsite)
+    cluster.connect_kubos([])
+    take_away(offsite)
+    await until(lambda: second in holders(cluster, file))
+
+    with patch("node.tracker.pinning.absences.SETTLE_S", 5):
+        bring_back(offsite)
+        await trio.sleep(20)
+        cluster.connect_kubos(cluster.machines)
+        await second.request(f"POST /pins/{file.text}/recover")
+
+        await until(lambda: is_only_on(cluster, file, first, offsite))
+
+
+@pytest.mark.parametrize("obstacle", ["drain", "drain in absence", "lost pin"])
+@scenario(**_SITES)
+async def test_drained_or_emptied_member_takes_nothing_back(
+    cluster: Cluster, obstacle: str
+) -> None:
+    first, second, offsite = cluster.machines
+    file = await stored(cluster, first, offsite)
+    if obstacle == "drain":
+        await first.backend.cordon.set_draining(offsite.peer, is_draining=True)
+    take_away(offsite)
+    if obstacle == "drain in absence":
+        assert (await first.request(f"POST /raft/drain/{offsite.peer}")).is_success
+    await until(lambda: offsite not in holders(cluster, file))
+    index = cluster.pinset.index
+    if obstacle == "lost pin":
+        del offsite.kubo.pins[file.cid]
+
+    bring_back(offsite)
+
+    await until(lambda: offsite.backend and offsite.backend.consensus.raft.is_in_sync)
+    await until(lambda: not offsite.backend.owned_pins.is_recorded(file.cid))
+    assert is_only_on(cluster, file, first, second)
+    assert index == cluster.pinset.index
+
+
+@scenario(**_SITES | {"repair_after_s": 0})
+async def test_nothing_is_taken_back_without_the_automatic_repair(cluster: Cluster) -> None:
+    first, second, offsite = cluster.machines
+    file = await stored(cluster, first, offsite)
+    take_away(offsite)
+    await trio.sleep(20)
+    await pin(first, file.cid, first, second)
+
+    bring_back(offsite)
+
+    await until(lambda: is_only_on(cluster, file, first, second))
+
+
+@scenario(**_SITES)
+async def test_chosen_holders_stay_across_a_restart_until_a_repair_is_requested(
+    cluster: Cluster,
+) -> None:
+    first, second, offsite = cluster.machines
+    moved, handed_over = await stored(cluster, first, offsite), File("two")
+    files = (moved, handed_over)
+    cluster.connect_kubos([])
+    offsite.kubo.add_blocks(handed_over.blocks)
+    for file in files:
+        await pin(offsite, file.cid, first, second)
+    await trio.sleep(3)
+    offsite.crash(5)
+    cluster.connect_kubos(cluster.machines)
+
+    await until(lambda: all(is_only_on(cluster, file, first, second) for file in files))
+    await trio.sleep(10)
+    before = await overview(first)
+    assert (await first.request("POST /raft/repair")).is_success
+    await until(lambda: all(is_only_on(cluster, f, holders(cluster, f)[0], offsite) for f in files))
+    after = await overview(first)
+
+    assert ("safe", False) == (before["copies"]["verdict"], before["copies"]["survives_group"])
+    assert "copies of 2 pins share a group; `raft-node pin repair` spreads them" in before["notes"]
+    assert (True, 0) == (after["copies"]["survives_group"], after["copies"]["spreadable"])
