@@ -2117,6 +2117,16 @@ components:
             certain_copies:
               type: [integer, "null"]
               description: Each pin that is not new has at least this many copies. It is null without current counts.
+            survives_members:
+              type: [integer, "null"]
+              description: Every pin keeps a copy if any members of this number are lost. It is null if that is not known.
+            survives_group:
+              type: [boolean, "null"]
+              description: Whether every pin has copies in two or more groups. It is null if that is not known.
+            survival: {type: string, description: Says in words which losses the content survives. It may be empty.}
+            groups: {type: [integer, "null"], description: The number of known groups.}
+            in_one_group: {type: [integer, "null"], description: Pins whose copies are all in one group.}
+            spreadable: {type: [integer, "null"], description: Pins of which a repair on request would move a copy to another group.}
         writes:
           description: The writes of this peer. Percentiles are of the last minute.
           type: object
@@ -2131,7 +2141,7 @@ components:
         notes:
           type: array
           items: {type: string}
-          description: One sentence each if the scrub or the automatic repair is off.
+          description: One sentence each if the scrub or the automatic repair is off, or if a repair would spread pins over groups.
         events:
           description: The latest 20 events of this peer, newest last.
           type: array
@@ -2197,6 +2207,16 @@ components:
               type: [number, "null"]
               description: It is null if the scrub is off, or has not checked every copy yet.
             unchecked: {type: integer, description: "Pins that the scrub could not read, for another reason than damage."}
+            stopped:
+              description: At most 5 of the pins that are not checked, because the IPFS daemon died twice under their check.
+              type: array
+              items:
+                type: object
+                required: [cid, name]
+                properties:
+                  cid: {type: string}
+                  name: {type: string}
+            is_rechecking: {type: boolean, description: "A block may be lost, so the member verifies all its copies again."}
         repair_after_s:
           type: [number, "null"]
           description: It is 0 if its automatic repair is off, and null in follower mode.

@@ -53,6 +53,8 @@ def print_overview(body: OverviewBody, *, is_verbose: bool) -> None:
         fields["copies"] = ("" if has_number else f"{copies['verdict']}: ") + copies["reason"]
         if copies["age_s"] is not None and body["pins"]["total"]:
             fields[""] = f"{_duration(copies['age_s'])} ago: {_counts(copies)}"
+        if survival := copies.get("survival"):
+            fields["risk"] = survival
     print_fields({name: _cut(value, width - _LABEL) for name, value in fields.items()})
     if body["members"]:
         click.echo()

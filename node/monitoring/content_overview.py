@@ -11,6 +11,7 @@ from keys.peer_id import PeerID
 from node.content.counts.copy_counts import CopyCounts
 from node.limits import OVERVIEW_CALL_S
 from node.monitoring.block_checks import (
+    check_doubts,
     check_problems,
     checked_members,
     copies_are,
@@ -19,6 +20,7 @@ from node.monitoring.block_checks import (
 )
 from node.monitoring.ipfs_space import IPFSSpace
 from node.monitoring.overview_body import CopiesView, MemberView, OverviewBody, Verdict
+from node.monitoring.survival import survival_view
 from node.rpc.peer_report import ChecksReport
 
 
@@ -54,9 +56,12 @@ def copies_view(
 ) -> CopiesView:
     """Return ``counts``, and what they mean for a cluster that is now as ``body`` and ``checks`` say."""
     verdict, reason = _verdict(counts, body, applied_index)
-    certain = _certain_copies(counts, body, checks) if counts else None
+    failed = _failed_holders(counts, body, checks) if counts else 0
+    certain = _certain_copies(counts, body, failed) if counts else None
+    is_all_counted = counts is not None and not counts.new and counts.index >= applied_index
+    spread = counts.spread if counts and certain is not None else None
     if counts and certain is not None:
-        pin = "older pin" if counts.new or counts.index < applied_index else "pin"
+        pin = "pin" if is_all_counted else "older pin"
         certainty = f"{certain} {'copy' if certain == 1 else 'copies'} of every {pin}"
         certainty += " is certain" if certain == 1 else " are certain"
         certainty = certainty if certain else "a pin may have no copy"
@@ -75,17 +80,21 @@ def copies_view(
         age_s=round(counts.age_s, 1) if counts else None,
         is_stale=counts is None or counts.is_stale,
         certain_copies=certain,
+        **survival_view(certain, spread, failed=failed, is_all_counted=is_all_counted),
     )
 
 
-def _certain_copies(
-    counts: CopyCounts, body: OverviewBody, checks: Mapping[str, ChecksReport]
-) -> int | None:
+def _certain_copies(counts: CopyCounts, body: OverviewBody, failed: int) -> int | None:
     """Return the fewest copies of any pin, if each holder that has failed since the count had one."""
     if counts.certain_copies is None or any(_doubts_about_the_count(counts, body)):
         return None
-    if pins_without_source(body):
-        return 0
+    return 0 if pins_without_source(body) else max(counts.certain_copies - failed, 0)
+
+
+def _failed_holders(
+    counts: CopyCounts, body: OverviewBody, checks: Mapping[str, ChecksReport]
+) -> int:
+    """Count the holders that may lack a copy which ``counts`` includes."""
     members = {member["id"]: member for member in body["members"]}
     failed = {
         peer
@@ -93,8 +102,9 @@ def _certain_copies(
         # The report may have been on its way while the count began.
         if each.damaged and each.damage_age_s <= counts.age_s + OVERVIEW_CALL_S
     }
+    failed |= {p for p, c in checks.items() if c.stopped or c.unchecked or c.is_rechecking}
     failed |= {peer for peer in counts.holders if _why_silent(members.get(peer))}
-    return max(counts.certain_copies - len(failed.intersection(counts.holders)), 0)
+    return len(failed.intersection(counts.holders))
 
 
 def _verdict(
@@ -142,6 +152,7 @@ def _doubts(counts: CopyCounts, body: OverviewBody) -> Iterator[str]:
             yield why
         elif peer in counts.unknown_members:
             yield f"{members[peer]['name']}: {counts.unknown_members[peer]}"
+    yield from check_doubts(body)
     if counts.unknown:
         yield "a holder did not tell what it stores"
 

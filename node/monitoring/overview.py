@@ -38,6 +38,7 @@ from node.monitoring.peer_report import NOT_READY, longest_round_trip_s, member_
 from node.monitoring.pinset_overview import pinset_problems, pinset_views
 from node.monitoring.raft_monitor import RaftMonitor
 from node.monitoring.relayed import relayed_notes, relayed_views
+from node.monitoring.survival import spread_notes
 from node.monitoring.task_status import failing_tasks, task_problems
 from node.monitoring.timeout_advice import timeout_advice
 from node.monitoring.unconnected import (
@@ -213,7 +214,7 @@ class Overview:
         body["copies"] = copies_view(
             self.content.counts(), body, self._consensus.raft.applied_index, checks
         )
-        body["notes"] = [*notes_of(body), *relayed_notes(body)]
+        body["notes"] = [*notes_of(body), *spread_notes(body["copies"]), *relayed_notes(body)]
         # A peer with an empty folder refuses everybody, and knows no members.
         lists = [self._directory.latest(peer).cluster_peers for peer in refusing]
         is_excluded = (

@@ -43,6 +43,8 @@ class ChecksView(TypedDict):
     scrub_interval_s: float
     oldest_check_age_s: float | None
     unchecked: int
+    stopped: NotRequired[list[PinView]]
+    is_rechecking: NotRequired[bool]
 
 
 class MemberView(TypedDict):
@@ -94,7 +96,21 @@ class MemberView(TypedDict):
     not_ready: NotRequired[Literal["loading", "no-contact"] | None]
 
 
-class CopiesView(TypedDict):
+class SurvivalView(TypedDict, total=False):
+    """The losses after which every pin still has a copy. Null means that it is not known.
+
+    ``survival`` says that in words. The other numbers are those of ``GroupCounts``.
+    """
+
+    survives_members: int | None
+    survives_group: bool | None
+    survival: str
+    groups: int | None
+    in_one_group: int | None
+    spreadable: int | None
+
+
+class CopiesView(SurvivalView):
     """The pins by their copies (``CopyCounts``). The numbers are null before the first count.
 
     Each pin that is not new has at least ``certain_copies`` now. It is null without current counts.
@@ -160,8 +176,8 @@ class OverviewBody(TypedDict):
     ``may_fail`` is the number of members that may still fail before writes stop, whether they are voters
     or relays. It is 0 if none may, and -1 if there is no quorum now. ``problems`` begins with the most
     likely cause. ``unconnected`` has the IDs of each pair of running members that cannot connect to each
-    other. ``notes`` names the protections that are switched off, and the relayed pairs. Neither is a
-    problem by itself.
+    other. ``notes`` names the protections that are switched off, the pins that can be spread, and the
+    relayed pairs. None of these is a problem by itself.
     """
 
     id: str

@@ -62,6 +62,20 @@ async def test_page_shows_the_overview(tmp_path: Path) -> None:
         assert text in shown
 
 
+async def test_page_warns_of_single_copies_and_of_copies_in_one_group(tmp_path: Path) -> None:
+    single = {"survives_members": 0, "survival": "losing one member can lose content"}
+    crowded = {"survives_members": 1, "survives_group": False, "groups": 2}
+    async with _page(tmp_path, copies=HEALTHY["copies"] | single) as (browser, peer):
+        answer, shown = await browser.text("#copies .big.warning"), await browser.text("#copies")
+        peer.overview |= {"copies": HEALTHY["copies"] | crowded}
+        await browser.until(
+            "document.querySelector('#copies .big.warning')?.innerText === 'Only in one group'"
+        )
+
+    assert answer == "Only one copy"
+    assert single["survival"] in shown
+
+
 async def test_page_shows_versions_a_low_disk_and_a_pinset_that_differs(tmp_path: Path) -> None:
     members = [
         member(1, is_self=True, is_disk_low=True, version="0.4.0", pinset={"verdict": "differs"}),

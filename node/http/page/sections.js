@@ -15,7 +15,7 @@ export function problems({ problems: all }) {
   return all.map((problem) => element("li", {}, visible(problem)));
 }
 
-/** Return the protections that are switched off. */
+/** Return the notes, such as the protections that are switched off. */
 export function notes({ notes: all = [] }) {
   return all.map((note) => element("p", { class: "quiet" }, `Note: ${visible(note)}`));
 }
@@ -64,17 +64,26 @@ export function copies({ copies: found }, isLive) {
   if (!found) return [element("p", { class: "quiet" }, "This peer does not count copies.")];
   const hasNumber = found.verdict === "unknown" && found.certain_copies > 0;
   const isOutdated = !isLive && (found.verdict === "safe" || found.certain_copies > 0);
-  const [level, verdict] = VERDICTS[isOutdated && found.verdict !== "degraded" ? "unknown" : found.verdict];
+  const shown = isOutdated && found.verdict !== "degraded" ? "unknown" : found.verdict;
+  const [level, verdict] = shown === "safe" ? safety(found) : VERDICTS[shown];
   const word = hasNumber && !isOutdated ? `At least ${counted(found.certain_copies, "copy", "copies")}` : verdict;
   const age = isLive && found.age_s !== null ? `; counted ${duration(Math.max(Math.round(found.age_s), 1))} ago` : "";
   return [
     element("div", {},
       element("p", { class: `big ${level}` }, word),
-      element("p", {}, isOutdated ? "this page is not up to date" : found.reason, age)),
+      element("p", {}, isOutdated ? "this page is not up to date" : found.reason, age),
+      found.survival && !isOutdated ? element("p", {}, found.survival) : undefined),
     element("dl", { class: "states" }, ...COPIES.map(([key, name, severity]) =>
       element("div", { class: found[key] > 0 ? severity : undefined },
         element("dt", {}, name), element("dd", {}, count(found[key]))))),
   ];
+}
+
+/** Return the level and the answer for pins that have all the copies that they ask for. */
+function safety({ survives_members: spare, survives_group: survivesGroup, groups }) {
+  if (spare === 0) return ["warning", "Only one copy"];
+  if (groups > 1 && survivesGroup === false) return ["warning", "Only in one group"];
+  return VERDICTS.safe;
 }
 
 /** Return the leader, since when it leads, and why. */

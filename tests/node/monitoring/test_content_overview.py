@@ -9,7 +9,8 @@ import pytest
 import trio
 
 from keys.peer_id import PeerID
-from node.content.counts.copy_counts import CopyCounts
+from node.cli.overview import print_overview
+from node.content.counts.copy_counts import CopyCounts, GroupCounts
 from node.content.members.member_trackers import MemberTrackers
 from node.http.rest.app import build_app
 from node.ipfs.daemon import RepoStat
@@ -217,3 +218,38 @@ async def test_go_member_that_does_not_describe_itself_is_a_problem(monkeypatch)
     monkeypatch.setattr(FakeDirectory, "latest", lambda *_: silent)
 
     assert "node-b: it did not describe itself" in str((await _gather())["problems"])
+
+
+_SPREAD = GroupCounts(groups=2, certain_groups=2)
+_CROWDED = GroupCounts(groups=2, certain_groups=1, in_one_group=1, spreadable=1)
+
+
+@pytest.mark.parametrize(
+    ("counts", "members", "group", "words"),
+    [
+        (_counts(certain_copies=3, spread=_SPREAD), 2, True, "any 2 members, or of a group\n"),
+        (_counts(certain_copies=2, spread=_CROWDED), 1, False, "one member, but not of a group\n"),
+        (_counts(certain_copies=1, spread=_CROWDED, new=1), 0, False, "a single certain copy"),
+        (_counts(certain_copies=3, spread=_SPREAD, holders=(A, C)), 1, None, "any one member\n"),
+        (_counts(certain_copies=2), 1, None, "any one member\n"),
+        (_counts(certain_copies=2, spread=_SPREAD, new=1), None, None, ""),
+        (_counts(certain_copies=2, spread=_SPREAD, index=6), None, None, ""),
+        (_counts(certain_copies=2, spread=_SPREAD, age_s=60), None, None, ""),
+    ],
+)
+async def test_status_promises_to_survive_only_what_every_pin_survives(
+    capsys: pytest.CaptureFixture[str],
+    counts: CopyCounts,
+    members: int | None,
+    group: bool | None,
+    words: str,
+) -> None:
+    body = await _gather(counts=lambda: counts)
+    print_overview(body, is_verbose=False)
+
+    assert (members, group) == (
+        body["copies"]["survives_members"],
+        body["copies"]["survives_group"],
+    )
+    assert bool(words) == bool(body["copies"]["survival"])
+    assert words in capsys.readouterr().out
