@@ -1,12 +1,11 @@
-"""Walks through a DAG once, and gets each missing or altered block from other members.
+"""Walks through a DAG once, and gets each faulty block from other members.
 
 Invariants:
 
 1. Only the links of a block with the right hash are followed.
 2. A block is put only after a read of it has failed. Kubo skips the put of a key that it has cached, and
-   only a failed read corrects that cache.
-3. Nothing is removed here. The good data of an altered block is handed to ``on_altered``. An unreadable
-   block stays as it is, and the next verification reports it.
+   only the read of a missing block corrects that cache. So the put of an unreadable block may do nothing.
+3. Nothing is removed here. The good data of an altered block is handed to ``on_altered``.
 4. The list of the blocks is on disk, so the memory does not grow with the DAG.
 """
 
@@ -125,9 +124,8 @@ class DagRepair:
         return flaws
 
     async def _store(self, blocks: Sequence[Block], flaws: dict[bytes, Flaw]) -> None:
-        missing = [block for block in blocks if flaws[block.cid] is Flaw.MISSING]
-        await self._ipfs.put_blocks(missing)
-        self.stored_count += len(missing)
+        await self._ipfs.put_blocks([b for b in blocks if flaws[b.cid] is not Flaw.ALTERED])
+        self.stored_count += sum(flaws[block.cid] is Flaw.MISSING for block in blocks)
         for block in blocks:
             if flaws.pop(block.cid) is Flaw.ALTERED:
                 self.altered_count += 1

@@ -372,8 +372,6 @@ class Healer:
     async def _heal_blocks(self, cid: bytes, attempt: _Attempt, fault: Fault) -> str | None:
         search = BlockSearch(self.sources, self._ipfs, self._share.state.get(cid))
         for number in range(_MAX_ROUNDS):
-            if fault.flaw is Flaw.UNREADABLE:  # Kubo overwrites no block.
-                return f"{UNHEALABLE}: {fault}"
             if fault.flaw is Flaw.ALTERED and attempt.replacement_error:
                 # The walk still stores the missing blocks, which other holders may need.
                 repair, _ = await self._walk(cid, fault, search, is_whole=True)
@@ -386,7 +384,7 @@ class Healer:
             left = await self._fault(cid)
             if left is None or repair.lost:
                 return self._why(repair.lost, search)
-            if left == fault and is_whole:
+            if left == fault and (is_whole or fault.flaw is Flaw.UNREADABLE):
                 return f"{UNHEALABLE}: {fault}, although the IPFS daemon has accepted it"
             fault = left
         return f"{DAMAGED}: {fault}"
