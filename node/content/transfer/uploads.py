@@ -1,7 +1,7 @@
 """Makes uploaded content safe in the cluster.
 
-``node.ipfs.importer`` or ``car_import`` puts the blocks on this peer's IPFS daemon, where garbage collection
-may remove them at any moment. :meth:`Uploads.store` does the rest, with these invariants:
+``node.ipfs.importer`` or ``car_import`` puts the blocks on this peer's IPFS daemon, whose own garbage
+collection may remove them at any moment. :meth:`Uploads.store` does the rest, with these invariants:
 
 1. A pin is committed only while ``OwnedPins.keep`` has the whole content pinned on this daemon.
 2. That pin is kept until this peer's pinset has the committed pin. From then on the tracker keeps it

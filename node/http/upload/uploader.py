@@ -65,20 +65,21 @@ class Uploader:
             items = import_files(self._ipfs, body, content_type, request.importing)
         roots: list[bytes] = []
         async with aclosing(car), aclosing(held), aclosing(items):
-            with self._ipfs.activity.putting():
-                item = await self._first_of(items)
-                while item is not None:
-                    if isinstance(item, Progress) and request.is_streamed:
-                        yield [_to_json(item)]
-                    else:
-                        await held.add((len(roots), _to_json(item)))
-                    if isinstance(item, Imported) and item.is_root:
-                        roots.append(item.cid)
-                        self._ipfs.activity.block_bytes += item.car_bytes or item.size_bytes
-                    item = await anext(items, None)
-            stored = await self._distribute(
-                request, roots, car if request.is_car else None, changes
-            )
+            async with self._ipfs.gate.uploading():
+                with self._ipfs.activity.putting():
+                    item = await self._first_of(items)
+                    while item is not None:
+                        if isinstance(item, Progress) and request.is_streamed:
+                            yield [_to_json(item)]
+                        else:
+                            await held.add((len(roots), _to_json(item)))
+                        if isinstance(item, Imported) and item.is_root:
+                            roots.append(item.cid)
+                            self._ipfs.activity.block_bytes += item.car_bytes or item.size_bytes
+                        item = await anext(items, None)
+                stored = await self._distribute(
+                    request, roots, car if request.is_car else None, changes
+                )
             async with aclosing(held.pages()) as pages:
                 async for page in pages:
                     for root, line in page:
