@@ -13,7 +13,7 @@ Invariants:
 6. A failed push is repeated while the holder lacks the pin. No task fails because a member or its IPFS
    daemon is known to be down, because a store takes no blocks, or because this copy is known to be damaged.
 7. Each push reads the whole content, and makes the holder read it. So the pauses between the pushes of a
-   pin grow to ``pin_recover_interval``.
+   pin grow to ``pin_recover_interval``. A copy whose check has killed the IPFS daemon is not pushed.
 """
 
 from __future__ import annotations
@@ -45,6 +45,7 @@ from node.rpc.errors import CALL_FAILED, MethodMissing, reason_of
 from node.tracker.interface import TrackerStatus
 from node.tracker.limits import PAGE_PINS
 from node.tracker.ownership.owned_pins import covers
+from node.tracker.tracker import IPFSTracker
 from node.tracker.verification import DAMAGED
 from node.work.backoff import Backoff
 from node.work.queue import LongJobs, WorkQueue
@@ -244,6 +245,10 @@ class BlockPushes:
             if lack.since <= stalled_at and (lack.has_failed or (is_stalled and not lack.is_sent)):
                 self._pushes.add((peer, cid))
 
+    def _kills_daemon(self, cid: bytes) -> bool:
+        tracker = self._trackers.own_tracker
+        return isinstance(tracker, IPFSTracker) and tracker.damage.deaths.is_stopped(cid)
+
     async def _push(self, keys: list[tuple[PeerID, bytes]]) -> None:
         """Send the blocks, and have the pin retried. If it has failed since the last push, only retry it.
 
@@ -256,7 +261,7 @@ class BlockPushes:
         holder.pushes += 1
         try:
             pin = pinset_of(self._consensus).get(cid)
-            if pin is None or (lack.is_sent and not lack.has_failed):
+            if pin is None or self._kills_daemon(cid) or (lack.is_sent and not lack.has_failed):
                 return
             if is_sent_now := not lack.is_sent:
                 source = self._ipfs if pin.max_depth else _Root(self._ipfs)

@@ -248,7 +248,8 @@ class DaemonComparisons:
             operation = operations[cid]
             if cid in ours and operation.status == TrackerStatus.PIN_QUEUED:
                 self._note_held(cid, was_held=operation.is_held, is_held=cid not in lacking)
-            elif comparison.repairs:  # The pinset may have changed since the comparison began.
+            elif comparison.repairs and not (operation.may_kill_daemon and cid in lacking):
+                # The pinset may have changed since the comparison began.
                 self._scheduler.plan(cid, self._share.wanted(cid))
         return ours
 

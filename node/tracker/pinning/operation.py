@@ -6,11 +6,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from time import time_ns
+from typing import Final
 
 import trio
 
 from node.tracker.interface import ANY_ERROR, TrackerStatus
 from pinstate.pin import Pin
+
+_MAX_DAEMON_STOPS: Final = 3
 
 
 @dataclass(slots=True, eq=False)
@@ -31,6 +34,8 @@ class Operation:
     """Why the last attempt failed."""
     is_incomplete: bool = False
     """Whether it has failed because a block below its root did not arrive."""
+    daemon_stops: int = 0
+    """The number of attempts in a row during which the IPFS daemon has stopped."""
     must_repeat: bool = False
     """Whether it was interrupted."""
     pin: Pin | None = None
@@ -60,6 +65,11 @@ class Operation:
     def has_failed(self) -> bool:
         """Whether it ended with an error."""
         return bool(self.status & ANY_ERROR)
+
+    @property
+    def may_kill_daemon(self) -> bool:
+        """Whether this pin must not be repeated merely because the IPFS daemon has restarted."""
+        return self.daemon_stops >= _MAX_DAEMON_STOPS
 
     @property
     def is_error(self) -> bool:

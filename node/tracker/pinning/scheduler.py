@@ -169,6 +169,7 @@ class Scheduler:
         new = Operation(cid, is_pin=True)
         if old is not None and old.is_pin:
             new.attempts, new.is_slow = old.attempts, old.is_slow or bool(old.error)
+            new.daemon_stops = old.daemon_stops
             if old.is_incomplete:
                 self.pulls.forget_findings(cid)
             if old.is_incomplete or not old.has_failed:
@@ -273,13 +274,23 @@ class Scheduler:
                     operation.interrupt()
             except IPFSUnavailable as error:
                 self.report_outage(error)
-                operation.interrupt()
+                self._note_outage(operation)
             except (IPFSError, RaftError) as error:
                 operation.fail(str(error))
                 if pin is not None:
                     self.on_failure(cid)
         self.running.remove(operation)
         self._end(operation)
+
+    def _note_outage(self, operation: Operation) -> None:
+        """Repeat ``operation`` after the outage, unless it may be the cause. Pebble exits at a bad block."""
+        if operation.is_pin and not (self._ipfs.is_store or self._ipfs.is_connected):
+            operation.daemon_stops += 1
+        if operation.may_kill_daemon:
+            count = operation.daemon_stops
+            operation.fail(f"the IPFS daemon has stopped during {count} attempts; read its log")
+        else:
+            operation.interrupt()
 
     def _end(self, operation: Operation) -> None:
         if operation.must_repeat:
@@ -303,6 +314,7 @@ class Scheduler:
                 self._owned_pins, self._ipfs, pin, partial(self._report_progress, operation)
             )
         except NoProviderError:
+            operation.daemon_stops = 0
             if not self.pulls.is_arriving(pin.cid):
                 operation.error = await self._ipfs.why_stalled()
                 if operation.blocks:
