@@ -117,7 +117,7 @@ class IPFSTracker:
         self._watch.on_stop += [verifier.forget_all, owned_pins.made.clear]
         self._opened = AsyncExitStack()
         self._start = Worker("tracker-start", self._prepare, errors=(), retry=STEADY_RETRY)
-        self._tasks_in_sync = (*self._watch.tasks, *scheduler.tasks, *verifier.tasks, *healer.tasks)
+        self._tasks_in_sync = [*self._watch.tasks, *scheduler.tasks, *verifier.tasks, *healer.tasks]
         self._tasks_in_sync += self.absences.tasks if ipfs.is_configured else ()
         self.tasks = (self._start, *comparisons.tasks, *self._tasks_in_sync, *self.scrub.tasks)
         """All tasks that :meth:`run` runs."""
