@@ -33,11 +33,8 @@ MAX_REMOVED_BLOCKS: Final = 65_536
 class BlockSource(Protocol):
     """Supplies the blocks to deliver for a root CID. ``IPFSDaemon`` supplies the root's DAG."""
 
-    def blocks(self, root: bytes, count: int = 0, /) -> AsyncGenerator[tuple[bytes, bytes]]:
-        """Yield the CID and data of each block, or raise ``IPFSError``.
-
-        ``count`` is an earlier result of :meth:`check_complete`, or 0.
-        """
+    def blocks(self, root: bytes, /) -> AsyncGenerator[tuple[bytes, bytes]]:
+        """Yield the CID and data of each block, or raise ``IPFSError``."""
 
     async def check_complete(self, root: bytes, /) -> int:
         """Return the number of blocks, or raise ``IPFSError`` if one is missing."""
@@ -82,7 +79,6 @@ class UploadContent:
         """A block that had a wrong hash."""
         self._ipfs = ipfs
         self._source = source
-        self._count = 0
         self.small: list[Block] = []
         """All blocks, if :meth:`read` has put them into memory."""
         self.small_bytes = 0
@@ -112,7 +108,7 @@ class UploadContent:
                     if not (verifies or self.small):
                         break
             if not (verifies or self.small):
-                count = self._count = await self._source.check_complete(self.cid)
+                count = await self._source.check_complete(self.cid)
         except (IPFSUnavailable, AlteredBlock):
             raise
         except IPFSError as error:
@@ -161,7 +157,7 @@ class UploadContent:
             return
         batch: list[Block] = []
         size_bytes = 0
-        async with aclosing(self._source.blocks(self.cid, self._count)) as blocks:
+        async with aclosing(self._source.blocks(self.cid)) as blocks:
             async for cid, data in blocks:
                 if not (self.is_verified or await self._ipfs.is_intact(cid, data)):
                     self.altered = cid

@@ -7,11 +7,10 @@ from collections.abc import (
     AsyncGenerator,
     AsyncIterable,
     AsyncIterator,
-    Callable,
     Mapping,
     Sequence,
 )
-from contextlib import aclosing, suppress
+from contextlib import aclosing
 from dataclasses import dataclass
 from itertools import groupby, takewhile
 from typing import Any, Final
@@ -19,16 +18,15 @@ from typing import Any, Final
 from multicodec import Code
 
 from keys.peer_id import PeerID
-from node.errors import IPFSError, IPFSUnavailable
-from node.ipfs.car import Block, CarReader
+from node.errors import IPFSError
 from node.ipfs.commands import Commands, checked, ignore
 from node.ipfs.dag_pb import DAG_PB
-from node.ipfs.multipart import BadUpload
 from node.rpc.iteration import closing
 from pinstate.cid import cid_text, cid_texts, parse_cid, read_varint
 
 _QUESTIONS_AT_ONCE: Final = 256
-_RAW: Final = 0x55
+_END_MARK: Final = cid_text(b"\x01\x55\x12\x20" + bytes(32))
+"""A block that nobody has. As the last argument of ``refs``, its error marks the end of the answer."""
 _V0_PREFIX: Final = b"\x12\x20"
 """The start of a CID of version 0, which is a bare SHA-256 multihash."""
 
@@ -161,64 +159,21 @@ class BlockCommands(Commands):
         query = {"arg": cid_text(cid), "offline": str(is_offline).lower()}
         return await self._ask("dag/get", query, lambda a: [parse_cid(v["/"]) for v in a.values()])
 
-    async def blocks(
-        self, root: bytes, known_count: int = 0
-    ) -> AsyncGenerator[tuple[bytes, bytes]]:
-        """Yield the CID and data of ``root`` and of each block below it. A missing one is an error.
-
-        The caller must check the hashes. An export stops at an altered block, and may not yield it. After
-        a failed export, the blocks are therefore read one by one, so some are yielded twice.
-
-        ``known_count`` is an earlier result of :meth:`check_complete`, and saves a walk of the DAG.
-        """
-        data = await self.get_block(root)
-        yield root, data
-        if _is_lone_block(root, data):
-            return
-        count = 1
-        try:
-            async with aclosing(self._export(root)) as exported:
-                async for block in exported:
-                    if block.cid != root:
-                        count += 1
-                        yield block
-            # A proxy may drop the export's error.
-            if count == known_count or count == await self.check_complete(root):
-                return
-        except IPFSUnavailable:
-            raise
-        except (IPFSError, BadUpload):
-            pass
-        async with aclosing(self._refs(root)) as cids:
-            async for cid in cids:
-                yield cid, await self.get_block(cid)
-
-    async def _export(self, root: bytes) -> AsyncGenerator[Block]:
-        """Yield each block of a DAG once. The daemon waits while the caller takes none."""
-        reader, query = CarReader(), {"arg": cid_text(root), "offline": "true"}
-        async with self._http.post("dag/export", query, timeout_s=self._request_timeout_s) as car:
-            while piece := await car.next_piece():
-                for block in reader.feed(piece):
-                    yield block
-        reader.end()
-
-    async def check_complete(
-        self, root: bytes, progress: Callable[[int], None] = lambda _blocks: None
-    ) -> int:
-        """Return the number of different blocks in the DAG of ``root``. A missing one is an error."""
-        count = 1
-        async for _ in self._refs(root):
-            count += 1
-            progress(count)
-        return count
-
     async def are_small_and_whole(self, roots: Sequence[bytes], max_blocks: int) -> bool:
         """Tell whether at most ``max_blocks`` are below all ``roots``. A missing one is an error."""
-        async with aclosing(self._refs(*roots)) as cids:
-            async for _ in cids:
-                if (max_blocks := max_blocks - 1) < 0:
+        # ``refs`` is costly for a deep or wide DAG. It is cancelled before that matters.
+        texts = [*cid_texts(roots), _END_MARK]
+        query = {"arg": texts, "recursive": "true", "unique": "true", "offline": "true"}
+        has_ended = False
+        async with self._http.post("refs", query, timeout_s=self._request_timeout_s) as answers:
+            async for answer in answers:
+                if _END_MARK in (error := str(answer.get("Err") or "")) and not has_ended:
+                    has_ended = True
+                elif error:
+                    raise IPFSError(error)
+                elif (max_blocks := max_blocks - 1) < 0:
                     return False
-        return True
+        return has_ended
 
     async def get_block(self, cid: bytes) -> bytes:
         """Return the data of a block. A missing one is an error."""
@@ -227,33 +182,25 @@ class BlockCommands(Commands):
 
     async def get_blocks(self, cids: Sequence[bytes], *, max_bytes: int) -> list[bytes]:
         """Request all blocks at once. Return those before the first error, and within about ``max_bytes``."""
+        return [*filter(None, takewhile(bool, await self.try_blocks(cids, max_bytes=max_bytes)))]
+
+    async def try_blocks(self, cids: Sequence[bytes], *, max_bytes: int) -> list[bytes | None]:
+        """Request all blocks at once. Return those within about ``max_bytes``, with None for an error."""
         queries = [{"arg": text, "offline": "true"} for text in cid_texts(cids)]
-        bodies = await self._http.read_each(
+        return await self._http.read_each(
             "block/get", queries, timeout_s=self._request_timeout_s, max_bytes=max_bytes
         )
-        return [*filter(None, takewhile(bool, bodies))]
+
+    async def wait_for_block(self, cid: bytes, timeout_s: float) -> None:
+        """Have the daemon fetch a block that it lacks."""
+        query = {"arg": cid_text(cid)}
+        await self._http.read("block/get", query, timeout_s=timeout_s, keep_bytes=1024)
 
     async def remove_block(self, cid: bytes) -> None:
         """Remove a block. It is an error if a pin covers it, or if the daemon lacks it."""
         query = {"arg": cid_text(cid), "offline": "true"}
         if error := await self._ask("block/rm", query, lambda answer: answer.get("Error")):
             raise IPFSError(str(error))
-
-    async def _refs(self, *roots: bytes, fetch_s: float = 0) -> AsyncGenerator[bytes]:
-        """Yield the CIDs below ``roots``.
-
-        If ``fetch_s`` is set, wait that many seconds for each missing block.
-        """
-        query = {"arg": cid_texts(roots), "recursive": "true", "unique": "true"}
-        query |= {} if fetch_s else {"offline": "true"}
-        timeout_s = fetch_s or self._request_timeout_s
-        async with self._http.post("refs", query, timeout_s=timeout_s) as answers:
-            async for answer in answers:
-                if answer.get("Err"):
-                    raise IPFSError(str(answer["Err"]))
-                with checked("refs", answer):
-                    link = parse_cid(answer["Ref"])
-                yield link
 
     def upload(
         self,
@@ -266,11 +213,6 @@ class BlockCommands(Commands):
         return self._http.upload(
             command, options, body, content_type, timeout_s=self._request_timeout_s
         )
-
-    async def fetch_dag(self, root: bytes, *, timeout_s: float) -> None:
-        """Fetch the missing blocks below ``root``, without a pin. Each may take ``timeout_s``."""
-        async for _ in self._refs(root, fetch_s=timeout_s):
-            pass
 
     async def resolve(self, path: str) -> bytes:
         """Return the CID that ``path`` leads to, such as ``/ipfs/<cid>/a/b`` or ``/ipns/<name>``.
@@ -323,23 +265,14 @@ class BlockCommands(Commands):
         await self._ask("swarm/connect", {"arg": addresses}, ignore)
 
 
-def _is_lone_block(cid: bytes, data: bytes) -> bool:
-    """Tell whether a block has no links, because it is raw, or is DAG-PB with only the field ``Data``."""
-    with suppress(ValueError):
-        if (codec := codec_and_multihash(cid)[0]) == _RAW:
-            return True
-        if codec == DAG_PB and data.startswith(b"\x0a"):
-            size, start = read_varint(data, 1)
-            return start + size == len(data)
-    return False
-
-
 def _put_query(cid: bytes) -> dict[str, str]:
     codec, multihash = codec_and_multihash(cid)
     hash_code, hash_bytes = hash_of(cid)
+    if (codec_name := str(Code(codec))).startswith("Code("):  # Kubo also accepts a number.
+        codec_name = hex(codec)
     return {
         # Keep the CID version: a pin that waits for this block notices it only under the same version.
-        **({"format": "v0"} if cid == multihash else {"cid-codec": str(Code(codec))}),
+        **({"format": "v0"} if cid == multihash else {"cid-codec": codec_name}),
         "mhtype": str(Code(hash_code)),
         "mhlen": str(hash_bytes),
         "pin": "false",

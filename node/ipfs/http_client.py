@@ -37,10 +37,13 @@ Query: TypeAlias = Mapping[str, object]
 """Arguments of a command. A list is sent as several arguments with the same name."""
 
 _READ_BYTES: Final = 64 * 1024
-_PIECE_BYTES: Final = 256 * 1024
 _LONG_READ_BYTES: Final = 1024 * 1024
 _GATHER_S: Final = 0.005
-"""The pause between reads of pipelined responses. Reading several at once saves processor time."""
+"""The longest pause between reads of pipelined responses. Reading several at once saves processor time."""
+_RESPONSE_S: Final = 0.0002
+"""About Kubo's time for a response. A pause should end before the daemon runs out of requests."""
+_MIN_PAUSE_S: Final = 0.001
+"""The event loop cannot sleep for less."""
 _TRICKLE_READS: Final = 8
 _TRICKLE_PAUSE_S: Final = 0.002
 """After that many short reads in a row, each read waits this long. Kubo sends a packet for each answer."""
@@ -318,12 +321,17 @@ class Exchange:
         bodies: list[bytes | None] = []
         self._bodies = bodies
         try:
-            max_bytes -= len(self._unparsed)
+            read_bytes, is_behind = len(self._unparsed), False
             self._parse()
-            while not self._is_complete and max_bytes >= 0:
-                await trio.sleep(_GATHER_S)
-                data = await self._next_data(_LONG_READ_BYTES)
-                max_bytes -= len(data)
+            while not self._is_complete and read_bytes <= max_bytes:
+                pause_s = min(_GATHER_S, (self._requests - len(bodies)) * _RESPONSE_S)
+                if read_bytes >= _READ_BYTES:
+                    pause_s = max(pause_s, _TRICKLE_PAUSE_S)
+                if pause_s >= _MIN_PAUSE_S and not is_behind:
+                    await trio.sleep(pause_s)
+                is_long = self._requests > 1 or read_bytes >= _READ_BYTES
+                data = await self._next_data(_LONG_READ_BYTES if is_long else _READ_BYTES)
+                read_bytes, is_behind = read_bytes + len(data), len(data) == _LONG_READ_BYTES
                 self._feed(data)
             return bodies
         finally:
@@ -347,20 +355,6 @@ class Exchange:
         finally:
             # The parser and this object refer to each other, so they are freed late.
             self._body = bytearray()
-
-    async def next_piece(self) -> bytes:
-        """Return the next bytes of the response body without parsing them, or ``b""`` at its end."""
-        while True:
-            self._parse()
-            if self._status == _OK and len(self._body) > self._is_complete:
-                end = len(self._body) - self._is_complete  # on_message_complete appends a line end.
-                piece = bytes(memoryview(self._body)[:end])
-                del self._body[:end]
-                return piece
-            self._check()
-            if self._is_complete:
-                return b""
-            await self._receive(_PIECE_BYTES)
 
     async def _receive(self, most_bytes: int = _READ_BYTES) -> None:
         # TLS returns one record for each read, so its reads are short even if more data waits.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterator
 from contextlib import suppress
@@ -9,16 +10,20 @@ from typing import Final
 
 from node.ipfs.blocks import codec_and_multihash
 from node.ipfs.dag_pb import DAG_PB, link_cids
-from pinstate.cid import check_cid_bytes, parse_cid
+from node.ipfs.git_links import GIT_RAW, git_links
+from pinstate.cid import check_cid_bytes, parse_cid, read_varint
 
 RAW: Final = 0x55
 _DAG_CBOR, _DAG_JOSE, _DAG_JSON = 0x71, 0x85, 0x0129
 _WITHOUT_LINKS: Final = frozenset({RAW, 0x51, 0x0200})
 """Raw data, plain CBOR and plain JSON."""
-_JSON_LINK: Final = re.compile(rb'\{\s*"(?:\\?/|\\u002[fF])"\s*:\s*"([\w+/=-]+)"\s*\}')
-# The major types of CBOR (RFC 8949) that are followed by data, and the tag of a CID.
-_BYTES, _TEXT = 2, 3
-_CID_TAG: Final = b"\xd8\x2a"
+_JSON_LINK: Final = re.compile(rb'\{\s*"(?:\\?/|\\u002[fF])"\s*:\s*("[^"]*")[\s,]*\}')
+_SIGNED: Final = re.compile(rb"\xa2\x67payload\x58(.)", re.DOTALL)
+"""The usual start of a signed DAG-JOSE block, up to the length of its payload."""
+# Major types of CBOR (RFC 8949).
+_BYTES, _TEXT, _TAG = 2, 3, 6
+_CID_TAG: Final = 42
+_INDEFINITE: Final = 31
 _LONG_ARGUMENTS: Final = {24: 1, 25: 2, 26: 4, 27: 8}
 
 
@@ -39,10 +44,14 @@ def links_in_steps(cid: bytes, data: bytes) -> Iterator[bytes | None]:
     links: Iterator[bytes | None] = iter(())
     if codec == DAG_PB:
         links = link_cids(data)
-    elif codec in {_DAG_CBOR, _DAG_JOSE}:
+    elif codec == _DAG_CBOR:
         links = _cbor_links(data)
+    elif codec == _DAG_JOSE:
+        links = _jose_links(data)
     elif codec == _DAG_JSON:
-        links = (parse_cid(found[1].decode()) for found in _JSON_LINK.finditer(data))
+        links = json_links(data)
+    elif codec == GIT_RAW:
+        links = git_links(data)
     elif codec not in _WITHOUT_LINKS:
         raise ValueError(f"its codec {codec:#x} is unknown")
     for link in links:
@@ -51,17 +60,44 @@ def links_in_steps(cid: bytes, data: bytes) -> Iterator[bytes | None]:
         yield link
 
 
+def is_plain_leaf(cid: bytes, data: bytes) -> bool:
+    """Tell whether a block has no links, because it is raw, or is DAG-PB with only the field ``Data``."""
+    if (codec := codec_and_multihash(cid)[0]) == DAG_PB and data.startswith(b"\x0a"):
+        with suppress(ValueError):
+            size_bytes, start = read_varint(data, 1)
+            return start + size_bytes == len(data)
+    return codec == RAW
+
+
+def json_links(data: bytes) -> Iterator[bytes]:
+    """Yield the links in DAG-JSON, or raise ValueError."""
+    return (parse_cid(json.loads(found[1])) for found in _JSON_LINK.finditer(data))
+
+
+def _jose_links(data: bytes) -> Iterator[bytes | None]:
+    """The payload of a signature is a CID without a tag, and a pin follows it."""
+    if signed := _SIGNED.match(data):
+        yield data[signed.end() : signed.end() + ord(signed[1])]
+    elif b"payload" in data:
+        raise ValueError("its signed payload has an unusual encoding")
+    yield from _cbor_links(data)
+
+
 def _cbor_links(data: bytes) -> Iterator[bytes | None]:
     """Read one item after the other. Their nesting does not matter."""
-    position, is_link, last_tag = 0, False, data.rfind(_CID_TAG)
-    while position < len(data) and (is_link or position <= last_tag):
-        follows_tag, is_link = is_link, data.startswith(_CID_TAG, position)
+    # The number of a tag may have leading zeros.
+    position, follows_tag, last_tag = 0, False, max(map(data.rfind, (b"\xd8\x2a", b"\x00\x2a")))
+    while position < len(data) and (follows_tag or position <= last_tag):
         major_type, argument = divmod(data[position], 32)
         start = position + 1
         position = start + _LONG_ARGUMENTS.get(argument, 0)
+        if position > start:
+            argument = int.from_bytes(data[start:position])
+        elif argument == _INDEFINITE:  # The parts of such a string are items of their own.
+            argument = 0
+        if follows_tag and major_type == _BYTES:
+            yield data[position + 1 : position + argument]  # A zero byte comes first.
         if major_type in {_BYTES, _TEXT}:
-            size_bytes = int.from_bytes(data[start:position]) if position > start else argument
-            if follows_tag:
-                yield data[position + 1 : position + size_bytes]  # A zero byte comes first.
-            position += size_bytes
+            position += argument
+        follows_tag = major_type == _TAG and argument == _CID_TAG
         yield None

@@ -60,4 +60,4 @@ async def test_new_pins_are_not_verified_although_their_first_batch_fails(cluste
         await pin_at_once(holder, cids)
         await trio.sleep(5)
 
-    assert (set(cids), 0) == (holder.kubo.pins.keys(), calls["dag/export"])
+    assert (set(cids), 0) == (holder.kubo.pins.keys(), calls["block/get"])

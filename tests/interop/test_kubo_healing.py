@@ -158,7 +158,7 @@ async def test_io_errors_are_a_fault_only_while_another_block_can_be_read(kubos)
             path.write_bytes(data)
 
 
-async def test_exports_that_are_requested_together_confirm_only_small_whole_pins(kubos) -> None:
+async def test_pins_that_are_read_together_are_confirmed_only_if_small_and_whole(kubos) -> None:
     texts = ["first", "missing leaf", "empty root", "second", token_hex(2_000_000), "after it"]
     roots = [
         kubos[0].add(text, chunker=f"size-{4 if len(text) < 20 else 99_999}") for text in texts
@@ -168,7 +168,7 @@ async def test_exports_that_are_requested_together_confirm_only_small_whole_pins
     async with connected(kubos[0]) as daemon:
         whole = await daemon.whole_among([DENIED, *map(parse_cid, roots)])
     file_of(kubos[0], roots[2]).unlink()
-    assert {parse_cid(roots[0]), parse_cid(roots[3])} == whole
+    assert {parse_cid(roots[n]) for n in (0, 3, 5)} == whole
 
 
 async def test_changed_file_of_the_filestore_needs_another_holder(kubos, tmp_path) -> None:

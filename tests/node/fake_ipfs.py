@@ -15,7 +15,6 @@ from urllib.parse import parse_qs
 import trio
 
 from node.config.settings import IPFSConfig
-from node.ipfs.car import Block, encode_header, encode_section
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.http_client import HTTPClient
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
@@ -150,16 +149,12 @@ class FakeIPFS:
         cid = parse_cid(query["arg"][0])
         while "offline" not in query and cid in self.missing:  # noqa: ASYNC110 - tests change a set
             await trio.sleep(0.5)
+        if cid in self.export_s:
+            await trio.sleep(self.export_s[cid])
         yield self._read(cid)
 
     async def _block_stat(self, query: Query, _body: bytes) -> AsyncGenerator[Answer]:
         yield {"Key": query["arg"][0], "Size": len(self._read(parse_cid(query["arg"][0])))}
-
-    async def _dag_export(self, query: Query, _body: bytes) -> AsyncGenerator[Answer]:
-        cid = parse_cid(query["arg"][0])
-        yield encode_header(cid)
-        await trio.sleep(self.export_s.get(cid, 0))
-        yield encode_section(Block(cid, self._read(cid)))
 
     def _read(self, cid: bytes) -> bytes:
         if cid in self.missing:

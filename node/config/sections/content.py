@@ -16,7 +16,7 @@ from node.config.sections.setting import (
 )
 
 KUBO_COMMANDS: Final = (
-    "add", "block/get", "block/put", "block/rm", "block/stat", "dag/export", "dag/get", "dag/import",
+    "add", "block/get", "block/put", "block/rm", "block/stat", "dag/get", "dag/import",
     "dag/put", "id", "pin/add", "pin/ls", "pin/rm", "pin/update", "refs", "repo/gc", "repo/stat",
     "repo/verify", "resolve", "swarm/connect", "swarm/peers",
 )  # fmt: skip

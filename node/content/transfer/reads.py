@@ -29,7 +29,6 @@ from node.content.transfer.read_repair import ReadRepair
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.blocks import cid_versions
 from node.ipfs.daemon import IPFSDaemon
-from node.ipfs.links import links_of
 from node.unixfs.blocks import Blocks
 from node.work.task import run_all
 from pinstate.cid import cid_text
@@ -148,7 +147,7 @@ class HeldBlocks:
         """Return the pins that hold a sharded file. If they are unknown, any member may hold a block."""
 
         async def read_links(cid: bytes) -> list[bytes]:
-            return list(links_of(cid, await blocks.get(cid)))
+            return await self._ipfs.links_in(cid, await blocks.get(cid))
 
         shards: list[Pin] = []
         if dag := self._get(meta.reference or b""):

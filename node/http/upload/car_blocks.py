@@ -29,7 +29,7 @@ class CarBlocks:
         await self._cids.add(cid.hex())
         self._count += 1
 
-    async def blocks(self, _root: bytes, _count: int = 0, /) -> AsyncGenerator[tuple[bytes, bytes]]:
+    async def blocks(self, _root: bytes, /) -> AsyncGenerator[tuple[bytes, bytes]]:
         """Yield the CID and data of each block. A missing one is an error."""
         async with aclosing(self._cids.pages()) as pages:
             async for page in pages:

@@ -15,7 +15,6 @@ from multiaddr import Multiaddr
 
 from node import limits
 from node.errors import IPFSError, IPFSUnavailable
-from node.ipfs.car import Block
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.http_client import Exchange, HTTPClient
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
@@ -80,52 +79,6 @@ async def test_waiting_pin_of_a_cid_v0_notices_its_block(kubo: Kubo) -> None:
             await ipfs.put_blocks([block])
 
         assert PinMode.RECURSIVE is await ipfs.pin_mode(cid)
-
-
-@pytest.mark.parametrize(
-    ("codec", "data", "asks_for_links"),
-    [
-        (b"", b"\x0a\x03abc", False),
-        (b"\x01\x70", b"\x0a\x03abc", False),
-        (b"", b"\x0a\x03abc\x12\x00", True),
-        (b"", b"\x12\x03abc", True),
-        (b"", b"\x0a\x80", True),
-        (b"\x01\x71", b"\x0a\x03abc", True),
-        (b"\x01\x55", b"\x12\x03abc", False),
-    ],
-)
-async def test_links_are_looked_up_unless_the_root_is_a_file_of_one_block(
-    codec: bytes, data: bytes, *, asks_for_links: bool
-) -> None:
-    async def get_block(_cid: bytes) -> bytes:
-        return data
-
-    async def export(cid: bytes) -> AsyncIterator[Block]:
-        yield Block(cid, data)
-        yield Block(OTHER, b"other")
-
-    ipfs, root = IPFSDaemon(None, CONFIG), codec + b"\x12\x20" + bytes(32)
-    ipfs.get_block, ipfs._export, ipfs._refs = get_block, export, _refs_to_other
-
-    assert [root] + [OTHER] * asks_for_links == [cid async for cid, _ in ipfs.blocks(root)]
-
-
-async def _refs_to_other(_root: bytes) -> AsyncIterator[bytes]:
-    yield OTHER
-
-
-async def test_export_that_ends_early_without_an_error_is_not_taken_for_the_whole_dag() -> None:
-    async def get_block(_cid: bytes) -> bytes:
-        return b"\x12\x03abc"
-
-    async def export(cid: bytes) -> AsyncIterator[Block]:
-        yield Block(cid, await get_block(cid))
-
-    ipfs, root = IPFSDaemon(None, CONFIG), b"\x12\x20" + bytes(32)
-    ipfs.get_block, ipfs._export, ipfs._refs = get_block, export, _refs_to_other
-
-    assert [root, OTHER] == [cid async for cid, _ in ipfs.blocks(root)]
-    assert [root, OTHER] == [cid async for cid, _ in ipfs.blocks(root, known_count=2)]
 
 
 async def test_block_is_freed_without_the_cycle_collector() -> None:

@@ -1,0 +1,50 @@
+"""Remembers the blocks of a walk through a DAG, on disk if they are many."""
+
+# ruff: noqa: S608 - only constants and question marks are put into statements
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from node.pinset.scratch_tables import ScratchTables, marks
+from node.work.batches import batched
+
+_PAGE_BLOCKS: Final = 64
+
+
+class BlockList(ScratchTables):
+    """The blocks that a walk has seen. Each is visited once. Methods raise ``StorageError``."""
+
+    def __init__(self, folder: Path | None) -> None:
+        super().__init__("CREATE TABLE blocks (cid BLOB UNIQUE);", folder)
+        self._last_row = 0
+        self._unvisited: list[range] = []
+        """A stack of row numbers. It grows only when a page leaves new blocks behind."""
+
+    async def add(self, cids: Iterable[bytes]) -> None:
+        """Add those of ``cids`` that were never in the list."""
+        for page in batched(cids, _PAGE_BLOCKS):
+            rows = marks(len(page), "(?)")
+            self.write(f"INSERT OR IGNORE INTO blocks VALUES {rows}", [page])
+            await trio.lowlevel.checkpoint()
+
+    def take(self, max_blocks: int = _PAGE_BLOCKS) -> list[bytes]:
+        """Return the next page of blocks to visit.
+
+        The blocks that were added since the last page come first. So a walk soon reaches the leaves.
+        """
+        [(last_row,)] = self.read("SELECT coalesce(max(rowid), 0) FROM blocks")
+        self._unvisited.append(range(self._last_row + 1, last_row + 1))
+        self._last_row = last_row
+        query = "SELECT cid FROM blocks WHERE rowid >= ? AND rowid < ? ORDER BY rowid"
+        page: list[bytes] = []
+        while self._unvisited and (room := max_blocks - len(page)):
+            rows = self._unvisited.pop()
+            page += [cid for (cid,) in self.read(query, rows.start, rows[:room].stop)]
+            if rows[room:]:
+                self._unvisited.append(rows[room:])
+        return page
