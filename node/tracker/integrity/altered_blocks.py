@@ -76,6 +76,8 @@ class AlteredBlocks:
         self._error = ""
         try:
             async with self._ipfs.removal_lock:
+                # A ``block/rm`` that has timed out could still remove a block's replacement.
+                await self._ipfs.gate.wait_for_removals()
                 if await self._put(held):
                     async with self._guard.reading(REPOSITORY):
                         await self._check_repository()

@@ -44,7 +44,7 @@ from node.work.worker import Worker
 from pinstate.cid import cid_text
 from pinstate.pin import NANOSECONDS_PER_S
 from pinstate.state import PinState
-from raft_over_libp2p.errors import StorageError
+from raft_over_libp2p.errors import RaftError, StorageError
 
 logger = logging.getLogger(__name__)
 
@@ -335,7 +335,7 @@ class Scrub:
                     batch.pending = await self._verify(batch, batch.pending, outcome, began, stops)
                     if outcome != Outcome():
                         await save(outcome, last=None)
-            except StorageError as error:  # The pins stay due.
+            except RaftError as error:  # The pins stay due.
                 batch.error = str(error)
         finally:
             self._batches.remove(batch)
@@ -363,7 +363,7 @@ class Scrub:
         if self._stops != stops:  # The blocks may have been lost after they were read.
             outcome.waiting += cids
             return []
-        pending, failed = [], []
+        pending, failed = [], list[bytes]()
         for cid in cids:
             finding = results[cid].finding
             if finding is Finding.PENDING:
