@@ -96,6 +96,7 @@ class Member:
         self._addresses = addresses
         self._consensus = consensus
         self._ipfs = ipfs
+        ipfs.scratch_folder = config.folder.path
         self._config = config
         self._events = events
         self._workers: list[BackgroundTask] = []
