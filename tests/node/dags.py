@@ -1,46 +1,88 @@
-"""DAGs of unusual shapes and codecs. Each list has its root last."""
+"""Builds UnixFS DAGs in memory, also malformed ones."""
 
 from __future__ import annotations
 
-import hashlib
+from collections import defaultdict
+from collections.abc import AsyncGenerator, Iterable, Sequence
+from contextlib import aclosing
 
-from node.ipfs.car import Block
-from pinstate.cid import varint
-
-
-def block(codec: int, data: bytes) -> Block:
-    return Block(b"\x01%b\x12\x20%b" % (varint(codec), hashlib.sha256(data).digest()), data)
-
-
-def link(cid: bytes) -> bytes:
-    size = len(cid) + 1
-    return b"\xd8\x2a%b\x00%b" % (bytes([0x40 + size] if size < 24 else [0x58, size]), cid)
+from node.errors import IPFSError
+from node.ipfs.dag_pb import DAG_PB, MURMUR3, Kind, Link, Node, UnixFS, encode_node, hash_name
+from node.unixfs.content import Form, open_content
+from tests.node.cars import RAW, block
 
 
-def chain(length: int, links: int = 1) -> list[Block]:
-    """Return a log in DAG-CBOR. Each entry has ``links`` links to the one before."""
-    entries = [block(0x71, b"\x80")]
-    for _ in range(length - 1):
-        parents = bytes([0x80 + links]) + link(entries[-1].cid) * links
-        entries.append(block(0x71, b"\xa1\x67parents" + parents))
-    return entries
+class MemoryBlocks:
+    """Implements ``Blocks``. The methods that add a block return its CID."""
 
+    def __init__(self) -> None:
+        self.data: dict[bytes, bytes] = {}
+        self.fetched: list[bytes] = []
 
-def git_history() -> list[Block]:
-    objects: list[Block] = []
+    async def get(self, cid: bytes) -> bytes:
+        if cid not in self.data:
+            raise IPFSError("no holder has the block")
+        self.fetched.append(cid)
+        return self.data[cid]
 
-    def add(kind: bytes, body: bytes) -> bytes:
-        data = b"%b %d\0%b" % (kind, len(body), body)
-        digest = hashlib.sha1(data, usedforsecurity=False).digest()
-        objects.append(Block(b"\x01\x78\x11\x14" + digest, data))
-        return digest.hex().encode()
+    async def each(self, cids: Sequence[bytes]) -> AsyncGenerator[bytes]:
+        for cid in cids:
+            yield await self.get(cid)
 
-    person = b"A <a@example.org> 1 +0000\n"
-    people = b"author %bcommitter %b" % (person, person)
-    tree = add(b"tree", b"100644 a b\0" + bytes.fromhex(add(b"blob", b"text").decode()))
-    first = add(b"commit", b"tree %b\n%b\nparent %b\n" % (tree, people, b"0" * 40))
-    other = add(b"commit", b"tree %b\n%b\nother\n" % (tree, people))
-    merged = b"mergetag object %b\n type commit\n tag t\n tagger %b \n text\n" % (other, person)
-    last = add(b"commit", b"tree %b\nparent %b\n%b%b\nlast\n" % (tree, first, people, merged))
-    add(b"tag", b"object %b\ntype commit\ntag v1\ntagger %b\ntext\n" % (last, person))
-    return objects
+    def put(self, data: bytes, codec: int = RAW) -> bytes:
+        cid = block(data, codec).cid
+        self.data[cid] = data
+        return cid
+
+    def file(self, parts: Sequence[tuple[bytes, int]], data: bytes = b"") -> bytes:
+        """Add a file's block, with the CID and the stated size of each part."""
+        links = [Link(b"", cid, 0) for cid, _ in parts]
+        node = Node(links, {UnixFS.KIND: Kind.FILE, UnixFS.DATA: data}, [size for _, size in parts])
+        return self.put(encode_node(node), DAG_PB)
+
+    def symlink(self, target: bytes) -> bytes:
+        node = Node([], {UnixFS.KIND: Kind.SYMLINK, UnixFS.DATA: target})
+        return self.put(encode_node(node), DAG_PB)
+
+    def folder(self, entries: Iterable[tuple[bytes, bytes]]) -> bytes:
+        links = [Link(name, cid, 0) for name, cid in entries]
+        return self.put(encode_node(Node(links, {UnixFS.KIND: Kind.FOLDER})), DAG_PB)
+
+    def shard(self, slots: dict[int, tuple[bytes, bytes]]) -> bytes:
+        links = [Link(b"%02X%b" % (n, name), cid, 0) for n, (name, cid) in sorted(slots.items())]
+        fields: dict[int, int | bytes] = {
+            UnixFS.KIND: Kind.SHARD,
+            UnixFS.DATA: sum(1 << slot for slot in slots).to_bytes(32),
+            UnixFS.HASH: MURMUR3,
+            UnixFS.FANOUT: 256,
+        }
+        return self.put(encode_node(Node(links, fields)), DAG_PB)
+
+    def trie(self, entries: Iterable[tuple[bytes, bytes]], level: int = 0) -> bytes:
+        slots = defaultdict(list)
+        for entry in entries:
+            slots[hash_name(entry[0])[level]].append(entry)
+        return self.shard(
+            {
+                slot: (b"", self.trie(shared, level + 1)) if shared[1:] else shared[0]
+                for slot, shared in slots.items()
+            }
+        )
+
+    def doubled(self, leaf: bytes, times: int) -> bytes:
+        """Add a file that consists of ``2**times`` copies of ``leaf``."""
+        cid = self.put(leaf)
+        for level in range(times):
+            cid = self.file([(cid, len(leaf) << level)] * 2)
+        return cid
+
+    async def read(
+        self, root: bytes, *names: bytes, form: Form = "bytes", span: tuple[int, ...] = ()
+    ) -> bytes:
+        async with (
+            open_content(self, root, names, form) as content,
+            aclosing(content.chunks(*span)) as chunks,
+        ):
+            data = b"".join([chunk async for chunk in chunks])
+        assert span or content.length_bytes in {None, len(data)}
+        return data

@@ -148,7 +148,7 @@ class Cluster(FakeIPFS):
     def copies(self) -> set[PeerID]:
         return {peer for peer, h in self.holders.items() if len(h.blocks) >= self.block_count}
 
-    async def blocks(self, root: bytes, _count: int = 0) -> AsyncIterator[tuple[bytes, bytes]]:
+    async def blocks(self, root: bytes) -> AsyncIterator[tuple[bytes, bytes]]:
         for number in range(self.block_count):
             yield raw_sha256_cid(b"%d" % number), b"%d" % number
         await self.check_complete(root)

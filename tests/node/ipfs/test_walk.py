@@ -15,8 +15,8 @@ from node.ipfs.dag_pb import Link, Node, encode_node
 from node.ipfs.integrity import Fault, Flaw
 from node.pinset import scratch_tables
 from pinstate.cid import cid_text, parse_cid
-from tests.node.dags import block, chain
 from tests.node.fake_ipfs import CONFIG
+from tests.node.odd_dags import block, chain
 
 LEAVES = [block(0x55, b"%d" % n) for n in range(100)]
 ROOT = block(0x70, encode_node(Node([Link(b"", leaf.cid, 0) for leaf in LEAVES], {})))

@@ -127,8 +127,8 @@ async def test_car_has_each_block_once_and_no_part_of_it_looks_whole(dag: Memory
 
 
 async def test_car_of_an_unknown_codec_fails(dag: MemoryBlocks) -> None:
-    with pytest.raises(BadDag, match="codec 0x78 is unknown"):
-        await dag.read(dag.folder([(b"git", dag.put(b"tree", 0x78))]), form="car")
+    with pytest.raises(BadDag, match="codec 0x90 is unknown"):
+        await dag.read(dag.folder([(b"eth", dag.put(b"block", 0x90))]), form="car")
 
 
 async def test_endless_file_is_refused_after_few_requests() -> None:
