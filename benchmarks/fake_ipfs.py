@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import multiprocessing
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qs
@@ -13,7 +13,6 @@ from benchmarks.generated_dag import GeneratedDag
 from benchmarks.http_calls import call, port_of
 from benchmarks.prepared_pinset import PreparedPinset
 from keys.identity import Identity
-from node.ipfs.car import Block, encode_header, encode_section
 from pinstate.cid import parse_cid
 
 _Query = Mapping[str, list[str]]
@@ -33,9 +32,9 @@ class _Server(ThreadingHTTPServer):
         self.prepared = prepared
         self.added: dict[str, str] = {}
         """The name of each pin that was made since the start."""
-        self.dags = {dag.cid: dag for dag in dags}
-        self.exported: list[str] = []
-        """The root of each complete export."""
+        self.dags = dags
+        self.reads: list[None] = []
+        """One item for each block that was read. Threads may append to a list at once."""
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -47,10 +46,10 @@ class _Handler(BaseHTTPRequestHandler):
         command, _, text = self.path.removeprefix("/api/v0/").partition("?")
         query, prepared = parse_qs(text), self.server.prepared
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        if command in {"dag/export", "block/get"}:
-            self._read(_cids(query)[0], is_export=command == "dag/export")
-        elif command == "stand-in/exports":
-            self._send(_lines(len(self.server.exported)))
+        if command in {"block/get", "dag/export"}:  # No client parses an export.
+            self._read(_cids(query)[0])
+        elif command == "stand-in/reads":
+            self._send(_lines(len(self.server.reads)))
         elif not command.startswith("pin/"):
             self._send(_lines(self.server.answers.get(command, {})))
         elif prepared is None and "arg" in query:
@@ -69,22 +68,15 @@ class _Handler(BaseHTTPRequestHandler):
         else:
             self._fail(f"the stand-in for Kubo does not support {self.path[:100]}")
 
-    def _read(self, cid: str, *, is_export: bool) -> None:
-        dag, prepared = self.server.dags.get(cid), self.server.prepared
-        data = dag.root.data if dag else prepared and prepared.block(cid)
+    def _read(self, cid: str) -> None:
+        prepared = self.server.prepared
+        generated = filter(None, (dag.block(parse_cid(cid)) for dag in self.server.dags))
+        data = next(generated, None) or (prepared.block(cid) if prepared else None)
         if data is None:  # A peer must not take this for damage.
             self._fail("the stand-in for Kubo knows only the blocks of prepared pins")
-        elif not is_export:
-            self._send(data)
         else:
-            root = Block(parse_cid(cid), data)
-            start = encode_header(root.cid) + encode_section(root)
-            self._send(start, more=self._rest_of_export(cid, dag))
-
-    def _rest_of_export(self, cid: str, dag: GeneratedDag | None) -> Iterator[bytes]:
-        """Count the export before its end is sent, because the client may then ask for the count."""
-        yield from dag.sections_below_root() if dag else ()
-        self.server.exported.append(cid)
+            self.server.reads.append(None)
+            self._send(data)
 
     def _list_some(self, prepared: PreparedPinset, query: _Query) -> None:
         """Answer as Kubo does, which stops at the first CID that is not pinned."""
@@ -123,15 +115,10 @@ class _Handler(BaseHTTPRequestHandler):
     def _fail(self, message: str) -> None:
         self._send(_lines({"Message": message, "Code": 0, "Type": "error"}), status=500)
 
-    def _send(
-        self, body: bytes, late_error: str = "", status: int = 200, more: Iterable[bytes] = ()
-    ) -> None:
+    def _send(self, body: bytes, late_error: str = "", status: int = 200) -> None:
         head = b"HTTP/1.1 %d \r\nContent-Type: application/json\r\n" % status
         trailer = b"X-Stream-Error: %b\r\n" % late_error.encode() if late_error else b""
         unsent = b"%bTransfer-Encoding: chunked\r\n\r\n%b" % (head, _chunk(body))
-        for data in more:
-            self.wfile.write(unsent)
-            unsent = _chunk(data)
         self.wfile.write(b"%b0\r\n%b\r\n" % (unsent, trailer))
 
     def handle(self) -> None:
@@ -155,9 +142,9 @@ def _lines(*answers: object) -> bytes:
     return "".join(json.dumps(answer) + "\n" for answer in answers).encode()
 
 
-def count_exports(multiaddr: str) -> int:
-    """Return how many DAGs a stand-in has exported to their end."""
-    return int(call(port_of(multiaddr), "POST /api/v0/stand-in/exports"))
+def count_reads(multiaddr: str) -> int:
+    """Return how many blocks were read from a stand-in."""
+    return int(call(port_of(multiaddr), "POST /api/v0/stand-in/reads"))
 
 
 @contextmanager

@@ -7,12 +7,24 @@ from contextlib import suppress
 from pathlib import Path
 
 from benchmarks.validity import InvalidRun
+from tests.interop.kubo import Kubo
 from tests.system.daemons import Daemon
 
 
 def peak_bytes(daemon: Daemon) -> int:
     """Return the largest resident size since :func:`reset_peak`."""
-    words = (_proc(daemon) / "status").read_text().split()
+    return _peak_bytes(_proc(daemon))
+
+
+def kubo_peak_bytes(kubo: Kubo) -> int:
+    """Return the largest resident size since the start of ``kubo``."""
+    if (process := kubo._process) is None:  # noqa: SLF001 - only this needs the process
+        raise InvalidRun("Kubo does not run")
+    return _peak_bytes(Path(f"/proc/{process.pid}"))
+
+
+def _peak_bytes(process: Path) -> int:
+    words = (process / "status").read_text().split()
     return int(words[words.index("VmHWM:") + 1]) * 1024
 
 

@@ -9,7 +9,7 @@ from time import perf_counter
 from typing import Final
 
 from benchmarks.daemon_cluster import PythonDaemons
-from benchmarks.fake_ipfs import count_exports, fake_ipfs
+from benchmarks.fake_ipfs import count_reads, fake_ipfs
 from benchmarks.http_calls import port_of
 from benchmarks.plan import CACHE, LeftOut, Part, Plan, scratch_folder
 from benchmarks.prepared_pinset import PreparedPinset
@@ -34,12 +34,12 @@ _MAX_PERIODS: Final = 15
 
 def _run_round(series: str, plan: Plan, results: Results) -> None:
     def write() -> float:
-        before, writes = list(map(count_exports, ipfs)), steps.writes
+        before, writes = list(map(count_reads, ipfs)), steps.writes
         for _ in range(_MAX_PERIODS):
             end = perf_counter() + _LOADS * plan.seconds
             while perf_counter() < end:
                 writes.send(port_of(cluster.known_leader.url))
-            verified = [count_exports(each) - old for each, old in zip(ipfs, before, strict=True)]
+            verified = [count_reads(each) - old for each, old in zip(ipfs, before, strict=True)]
             if series == _OFF or all(verified):
                 break
         if writes.failed or (any(verified) if series == _OFF else not all(verified)):
@@ -61,7 +61,7 @@ def _run_round(series: str, plan: Plan, results: Results) -> None:
         cluster.pins = pinset.pins
         cluster.start()
         for daemon, address in zip(cluster.daemons, ipfs, strict=True) if series == OURS else ():
-            cluster.wait_until(daemon, lambda _, a=address: count_exports(a) >= _WARM_UP_PINS)
+            cluster.wait_until(daemon, lambda _, a=address: count_reads(a) >= _WARM_UP_PINS)
         wait_until_idle(cluster)
         steps = Steps(cluster, results, series)
         steps.run(_MEAN, write, with_writes=False)

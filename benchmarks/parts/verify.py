@@ -1,4 +1,4 @@
-"""The time of ``pin verify`` beside Kubo's exports alone, and its memory with a very large DAG."""
+"""The time of ``pin verify`` beside Kubo's exports alone, and the memory with large and deep DAGs."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from time import perf_counter
 from typing import Final
 
 from benchmarks.daemon_cluster import PythonDaemons
-from benchmarks.fake_ipfs import count_exports, fake_ipfs
+from benchmarks.fake_ipfs import count_reads, fake_ipfs
 from benchmarks.generated_dag import GeneratedDag
 from benchmarks.http_calls import FORM, call, port_of, streamed_form
 from benchmarks.kubos import export_all, running_kubos
@@ -21,18 +21,21 @@ from benchmarks.plan import LeftOut, Part, Plan, scratch_folder
 from benchmarks.prepared_pinset import PreparedPinset
 from benchmarks.results import OURS, Goal, Metric, Results
 from benchmarks.steps import Steps, wait_until_idle
-from benchmarks.usage import peak_bytes
+from benchmarks.usage import kubo_peak_bytes, peak_bytes
 from benchmarks.validity import InvalidRun
+from node.ipfs.car import encode_header, encode_section
+from pinstate.cid import cid_text
+from tests.node.odd_dags import chain
 from tests.system.daemons import Daemon, made_peers
 
-_ALONE: Final = "`dag/export` alone"
+_ALONE: Final = "Kubo alone"
 _TIME_GOALS: Final = (Goal("<=", 1.5, _ALONE),)
 _MEMORY_GOALS: Final = (Goal("<=", 300),)
 _EXPORTS_AT_ONCE: Final = 8
-"""As many as a peer runs."""
+"""A peer verifies this many pins at once."""
 _SMALL_BYTES: Final = 1000
 _MB: Final = 10**6
-_LIMIT_S: Final = 600.0
+_LIMIT_S: Final = 1800.0
 
 
 @contextmanager
@@ -96,7 +99,7 @@ def _measure_memory(title: str, dag: GeneratedDag, results: Results) -> None:
         return peak_bytes(cluster.known_leader) / _MB
 
     def check() -> None:
-        if not count_exports(ipfs):
+        if count_reads(ipfs) < dag.block_count:
             raise InvalidRun("the peer did not read the DAG to its end")
 
     with (
@@ -107,6 +110,33 @@ def _measure_memory(title: str, dag: GeneratedDag, results: Results) -> None:
         _pin(cluster, [dag.cid])
         metric = Metric(f"peak resident memory with {title}", "MB", _MEMORY_GOALS)
         Steps(cluster, results, OURS).run(metric, verify, with_writes=False, check=check)
+
+
+def _measure_chain(length: int, results: Results) -> None:
+    """Compare with ``pin/add``, because an export of a long chain would exhaust the memory."""
+    title, entries = f"a chain of {length} blocks", chain(length)
+    time = Metric(title, "s")
+    kubo_memory = Metric(f"Kubo's peak memory with {title}", "MB", (Goal("<=", 2, _ALONE),))
+    memory = Metric(f"peak resident memory with {title}", "MB", _MEMORY_GOALS)
+    car = b"".join([encode_header(entries[-1].cid), *map(encode_section, entries)])
+    with scratch_folder() as folder, running_kubos(folder, 1) as (kubo,):
+        port, cid = port_of(kubo.api_multiaddr), cid_text(entries[-1].cid)
+        form = streamed_form([[car]])
+        call(port, "POST /api/v0/dag/import?pin-roots=false", form, FORM, limit_s=_LIMIT_S)
+        kubo.stop()  # Each peak is that of a new process.
+        kubo.start()
+        began = perf_counter()
+        call(port, f"POST /api/v0/pin/add?arg={cid}", limit_s=_LIMIT_S)
+        results.add(time, _ALONE, perf_counter() - began)
+        results.add(kubo_memory, _ALONE, kubo_peak_bytes(kubo) / _MB)
+        kubo.stop()
+        kubo.start()
+        with _one_peer(folder, kubo.api_multiaddr) as cluster:
+            _pin(cluster, [cid])
+            verify = partial(_verify, cluster, 1, [cid])
+            if Steps(cluster, results, OURS).run(time, verify, with_writes=False):
+                results.add(kubo_memory, OURS, kubo_peak_bytes(kubo) / _MB)
+                results.add(memory, OURS, peak_bytes(cluster.known_leader) / _MB)
 
 
 def _measure(plan: Plan, results: Results) -> None:
@@ -122,6 +152,8 @@ def _measure(plan: Plan, results: Results) -> None:
     if "small" in steps:
         files = [[os.urandom(_SMALL_BYTES)] for _ in range(pins)]
         _measure_time(f"{pins} pins of 1 kB", files, pins * _SMALL_BYTES, plan, results)
+    if "chain" in steps:
+        _measure_chain(100_000 * plan.content_percent // 100, results)
     if "memory" in steps:
         _measure_memory(f"a DAG of {dag_mb / 1000:g} GB", GeneratedDag(dag_mb, _MB), results)
         _measure_memory(f"a DAG of {blocks} blocks", GeneratedDag(blocks, 100), results)
@@ -132,5 +164,5 @@ PART: Final = Part(
     "One peer verifies its copies, with {plan.content_percent} % of the loads",
     _measure,
     beside=_ALONE,
-    steps=("large", "small", "memory"),
+    steps=("large", "small", "chain", "memory"),
 )

@@ -10,7 +10,7 @@ import pytest
 
 from benchmarks import steps
 from benchmarks.daemon_cluster import PythonDaemons
-from benchmarks.fake_ipfs import count_exports, fake_ipfs
+from benchmarks.fake_ipfs import count_reads, fake_ipfs
 from benchmarks.generated_dag import GeneratedDag
 from benchmarks.http_calls import call, count_in, port_of
 from benchmarks.http_load import random_cid
@@ -18,8 +18,9 @@ from benchmarks.kubos import export_all
 from benchmarks.prepared_pinset import PreparedPinset
 from benchmarks.results import Metric, Results
 from benchmarks.validity import InvalidRun
-from node.ipfs.car import Block, CarReader
-from pinstate.cid import cid_text
+from node.ipfs.car import Block
+from node.ipfs.links import links_in_steps
+from pinstate.cid import cid_text, parse_cid
 from pinstate.pin_protobuf import decode_pin
 from pinstate.snapshot import read_records
 
@@ -64,21 +65,22 @@ def test_stand_in_for_kubo_lists_only_prepared_and_added_pins(pinset, port) -> N
     assert b"" == call(port, "POST /api/v0/pin/ls?stream=true&type=direct")
 
 
-def exported(port: int, cid: str) -> list[Block]:
-    car = call(port, f"POST /api/v0/dag/export?offline=true&arg={cid}")
-    return CarReader().feed(car)
+def read_dag(port: int, root: str) -> list[Block]:
+    top = Block(parse_cid(root), call(port, f"POST /api/v0/block/get?arg={root}"))
+    links = filter(None, links_in_steps(*top))
+    return [top, *(block for link in links for block in read_dag(port, cid_text(link)))]
 
 
-def test_stand_in_for_kubo_exports_blocks_that_have_their_hashes(pinset) -> None:
+def test_stand_in_for_kubo_serves_blocks_that_have_their_hashes(pinset) -> None:
     dag = GeneratedDag(1001, 100)
     with fake_ipfs(pinset, dags=[dag]) as address:
-        small, large = (exported(port_of(address), cid) for cid in (pinset.cid(7), dag.cid))
+        small, large = (read_dag(port_of(address), cid) for cid in (pinset.cid(7), dag.cid))
         with pytest.raises(InvalidRun, match="knows only the blocks"):
-            exported(port_of(address), random_cid().decode())
-        assert export_all(port_of(address), [dag.cid] * 3, 2) > 3 * 1001 * 100
+            read_dag(port_of(address), random_cid().decode())
+        assert 1 + dag.block_count == count_reads(address)
+        assert export_all(port_of(address), [dag.cid] * 3, 2) > 3 * len(dag.root.data)
         with pytest.raises(InvalidRun, match="an export failed"):
             export_all(port_of(address), [random_cid().decode()], 1)
-        assert 5 == count_exports(address)
 
     assert [pinset.cid(7), dag.cid] == [cid_text(blocks[0].cid) for blocks in (small, large)]
     assert (1, 1 + 2 + 1001) == (len(small), len(set(large)))
