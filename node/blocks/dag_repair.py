@@ -9,55 +9,29 @@ Invariants:
 4. The list of the blocks is on disk, so the memory does not grow with the DAG.
 """
 
-# ruff: noqa: S608 - only constants and question marks are put into statements
-
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import aclosing
+from collections.abc import Callable, Sequence
+from contextlib import aclosing, nullcontext, suppress
 from dataclasses import KW_ONLY, dataclass
-from pathlib import Path
 from typing import Final
 
 import trio
 
 from node.blocks.sources import BlockSearch
+from node.errors import IPFSError
+from node.ipfs.block_list import BlockList
 from node.ipfs.blocks import codec_and_multihash
 from node.ipfs.car import Block
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.integrity import Fault, Flaw
-from node.ipfs.links import RAW, links_of
-from node.pinset.scratch_tables import ScratchTables, marks
+from node.ipfs.links import RAW
 from node.rpc.asking import ask_all
-from node.work.batches import batched
 
-_PAGE_BLOCKS: Final = 64
 _FETCH_S: Final = 5.0
 """For the daemon to find the next of a page of blocks by itself."""
 _VAIN_FETCHES: Final = 3
 """After so many pages without a result, a walk no longer waits for the daemon."""
-
-
-class BlockList(ScratchTables):
-    """The blocks that a walk has seen. Each is visited once. Methods raise ``StorageError``."""
-
-    def __init__(self, folder: Path) -> None:
-        super().__init__("CREATE TABLE blocks (cid BLOB UNIQUE);", folder)
-        self._taken = 0
-
-    async def add(self, cids: Iterable[bytes]) -> None:
-        """Append those of ``cids`` that were never in the list."""
-        for page in batched(cids, _PAGE_BLOCKS):
-            rows = marks(len(page), "(?)")
-            self.write(f"INSERT OR IGNORE INTO blocks VALUES {rows}", [page])
-            await trio.lowlevel.checkpoint()
-
-    def take(self) -> list[bytes]:
-        """Return the next page of blocks to visit."""
-        query = "SELECT rowid, cid FROM blocks WHERE rowid > ? ORDER BY rowid LIMIT ?"
-        rows = self.read(query, self._taken, _PAGE_BLOCKS)
-        self._taken = rows[-1][0] if rows else self._taken
-        return [cid for _, cid in rows]
 
 
 async def find_altered_node(ipfs: IPFSDaemon, blocks: BlockList) -> Fault | None:
@@ -68,7 +42,7 @@ async def find_altered_node(ipfs: IPFSDaemon, blocks: BlockList) -> Fault | None
             if data is Flaw.ALTERED:
                 return Fault(cid, data)
             if isinstance(data, bytes):
-                await blocks.add(filter(may_have_links, links_of(cid, data)))
+                await blocks.add(filter(may_have_links, await ipfs.links_in(cid, data)))
     return None
 
 
@@ -127,14 +101,17 @@ class DagRepair:
         await self._ipfs.put_blocks([b for b in blocks if flaws[b.cid] is not Flaw.ALTERED])
         self.stored_count += sum(flaws[block.cid] is Flaw.MISSING for block in blocks)
         for block in blocks:
-            if flaws.pop(block.cid) is Flaw.ALTERED:
+            if (flaw := flaws.pop(block.cid)) is Flaw.ALTERED:
                 self.altered_count += 1
                 self.on_altered(block)
-            await self._follow(block)
+            # The daemon lists the links of an unknown codec only from an intact copy of its own. The next
+            # verification finds the faults below such a block.
+            with nullcontext() if flaw is Flaw.MISSING else suppress(IPFSError):
+                await self._follow(block)
 
     async def _follow(self, block: Block) -> None:
         if self.is_recursive:
-            await self._blocks.add(links_of(*block))
+            await self._blocks.add(await self._ipfs.links_in(*block))
 
     async def _fetch(self, cids: Sequence[bytes]) -> None:
         """Have the daemon look for blocks. Only in this way does it get those of a Go member."""

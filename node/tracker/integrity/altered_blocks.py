@@ -22,9 +22,10 @@ from typing import Final
 
 import trio
 
-from node.blocks.dag_repair import BlockList, DagRepair
+from node.blocks.dag_repair import DagRepair
 from node.blocks.sources import BlockSearch
 from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.block_list import BlockList
 from node.ipfs.car import Block
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.integrity import Flaw

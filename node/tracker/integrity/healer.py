@@ -23,9 +23,10 @@ from typing import Final
 import trio
 
 from node import limits
-from node.blocks.dag_repair import BlockList, DagRepair, find_altered_node, may_have_links
+from node.blocks.dag_repair import DagRepair, find_altered_node, may_have_links
 from node.blocks.sources import BlockSearch, BlockSources
 from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.block_list import BlockList
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.integrity import Fault, Flaw
 from node.tracker.integrity.altered_blocks import AlteredBlocks
@@ -47,7 +48,7 @@ _AT_ONCE: Final = 4
 _MAX_COPIES: Final = 16_384
 """The size of each queue. The review of the marks leaves half of the places to callers."""
 _MAX_ROUNDS: Final = 8
-"""Walks in one attempt. A walk does not see the links of an unknown codec, but a verification does."""
+"""Walks in one attempt. The verification after a walk may find a fault that the walk did not reach."""
 _RETRY: Final = Backoff(2.0, 300.0)
 _INSPECTION_RETRY: Final = Backoff(60.0, 24 * 3600.0)
 """For the search for an altered block in a pin that keeps failing. Most such pins just lack a provider."""

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 import pytest
 import trio
@@ -129,12 +129,16 @@ async def test_damaged_block_is_healed_under_the_pin_of_the_operator(
     assert (BLOCKS, {ROOT: own}) == (kubo.blocks, kubo.pins)
 
 
-async def test_copy_without_any_block_is_healed_with_two_exports(tmp_path, autojump_clock) -> None:
+async def test_copy_without_any_block_is_healed_with_two_verifications(
+    tmp_path, autojump_clock
+) -> None:
     kubo = Kubo(0)
-    async with holder(tmp_path, daemon_of(kubo), daemon_of(Kubo(1))) as peer:
+    daemon = daemon_of(kubo)
+    daemon.find_fault = AsyncMock(wraps=daemon.find_fault)
+    async with holder(tmp_path, daemon, daemon_of(Kubo(1))) as peer:
         kubo.blocks.clear()
         assert TrackerStatus.PINNED == (await peer.tracker.recover(ROOT)).status
-    assert (BLOCKS, 2) == (kubo.blocks, kubo.commands.count("dag/export"))
+    assert (BLOCKS, 2) == (kubo.blocks, daemon.find_fault.call_count)
 
 
 async def test_blocks_come_from_copies_with_other_damage_and_never_from_a_liar(

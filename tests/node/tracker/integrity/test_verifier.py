@@ -18,8 +18,8 @@ async def finding(
     return found[cid(name)].finding
 
 
-def exports(peer: Peer) -> int:
-    return sum(command.startswith("dag/export") for command in peer.ipfs.commands)
+def reads(peer: Peer) -> int:
+    return sum(command.startswith("block/get") for command in peer.ipfs.commands)
 
 
 async def assert_damaged_everywhere(peer: Peer, name: object) -> None:
@@ -101,10 +101,10 @@ async def test_callers_share_a_verification_only_if_it_is_young_enough(
         assert Finding.PENDING == await finding(peer, "a", wait_s=3)
         assert Finding.WHOLE == await finding(peer, "a", max_age_s=3.1)
         assert Finding.WHOLE == await finding(peer, "a", max_age_s=60, wait_s=0)
-        assert 1 == exports(peer)
+        assert 1 == reads(peer)
         assert Finding.PENDING == await finding(peer, "a", wait_s=3)
         assert Finding.WHOLE == await finding(peer, "a", max_age_s=1)
-        assert 3 == exports(peer)
+        assert 3 == reads(peer)
 
 
 async def test_stop_of_the_daemon_voids_results_and_is_no_damage(tmp_path, autojump_clock) -> None:
@@ -151,11 +151,11 @@ async def test_direct_pin_is_verified_by_its_root_alone(tmp_path, autojump_clock
     async with running(tmp_path, pin("a", max_depth=0, mode=PinMode.DIRECT)) as peer:
         await peer.until_pinned("a")
         assert Finding.WHOLE == await finding(peer, "a")
-        assert 0 == exports(peer)
+        assert 1 == reads(peer)
         peer.consensus.pin(pin("a"))
         await trio.sleep(1)
         assert Finding.WHOLE == await finding(peer, "a", max_age_s=60)
-        assert 1 == exports(peer)
+        assert 2 == reads(peer)
 
 
 async def test_has_made_is_true_only_until_the_pin_is_written_again(
@@ -205,4 +205,4 @@ async def test_suspect_copy_counts_if_its_store_turns_out_unable_to_verify(
         await peer.tracker.owned_pins.note_lost([cid("a")])
         peer.tracker._ipfs.can_verify = False
         await trio.sleep(5)
-        assert (TrackerStatus.PINNED, 0) == (await peer.status("a"), exports(peer))
+        assert (TrackerStatus.PINNED, 0) == (await peer.status("a"), reads(peer))
