@@ -40,6 +40,7 @@ from node.consensus.unstored_pins import UnstoredPins
 from node.consensus.voters import Voters
 from node.consensus.write_groups import WriteGroups
 from node.consensus_config import ConsensusConfig
+from node.pinset.database import damage_alone
 from node.pinset.machine import DatabaseFSM
 from node.pinset.scanning import ScanningIndex
 from node.pinset.search import PinIndex
@@ -215,7 +216,7 @@ class Consensus:
             consensus._database = DatabaseFSM(
                 database, state, applied, is_inline=sync_inline, before_write=save
             )
-        with single_error():
+        with single_error(), damage_alone():
             async with AsyncExitStack() as stack:
                 if consensus._database is not None:
                     stack.push_async_callback(consensus._database.close)

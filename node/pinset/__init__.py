@@ -9,6 +9,7 @@ peer applies more entries.
 - ``stored_state.py``: a pinset: one version of the database, and the changes since then in memory.
 - ``writer.py``: writes those changes in a thread, about once a second, and gives each pin its ``created``.
 - ``database.py``: the tables; keeps replaced rows while a version needs them; verifies checksums.
+- ``index_check.py``: compares the indexes of a small file with its pins at the start.
 - ``digest.py``: the digest of the stored pins, and its checkpoints by log index;
   ``node/monitoring/digest_check.py`` compares them between members.
 - ``loading.py``: builds a new file from a snapshot.

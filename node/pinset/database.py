@@ -29,7 +29,7 @@ import msgspec
 from node.pinset import limits
 from node.pinset.connections import connect
 from pinstate.limits import PAGE_PINS
-from raft_over_libp2p.errors import DiskFull, StorageError
+from raft_over_libp2p.errors import DiskFull, RaftError, StorageError
 
 FORMAT: Final = 1
 """A file of another format is built again, so a change of the tables needs no migration."""
@@ -65,6 +65,7 @@ SQLITE_ERRORS: Final = (sqlite3.Error, UnicodeDecodeError)
 """Python cannot decode an error of SQLite that quotes a damaged part of the schema."""
 _SQLITE_IOERR_CORRUPTFS: Final = 8458
 """A read failed with EIO, as it does on a bad sector. Python names this code only with SQLite 3.34."""
+WRONG_INDEX: Final = "an index does not match the pins"
 _WRONG_CHECKSUM: Final = "a pin has a wrong checksum"
 _READERS: Final = 3
 """Connections that are opened at once: for the event loop, a snapshot and a digest."""
@@ -74,6 +75,20 @@ _MAX_STATEMENT_ROWS: Final = 128
 
 class DatabaseDamaged(StorageError):
     """The database of the pinset, or the record of pins, is damaged. The next start builds a new one."""
+
+
+@contextmanager
+def damage_alone() -> Iterator[None]:
+    """Raise ``DatabaseDamaged`` without the errors of the calls that failed because it stopped the peer."""
+    try:
+        yield
+    except ExceptionGroup as errors:
+        damage: Exception | None = errors.subgroup(DatabaseDamaged)
+        while isinstance(damage, ExceptionGroup):
+            damage = damage.exceptions[0]
+        if damage is None or errors.split(RaftError)[1]:
+            raise
+        raise damage from damage.__cause__
 
 
 class Position(msgspec.Struct, frozen=True):
@@ -254,7 +269,8 @@ class Version:
                 # ``checked`` is inlined here, because calling it would take a tenth of the time of a scan.
                 if not (type(cid) is type(value) is bytes and crc32(cid + value) == crc):
                     raise database.damaged(_WRONG_CHECKSUM)
-                if type(born) is int and born <= version and (died is None or died > version):
+                is_alive = died is None or (type(died) is int and died > version)
+                if type(born) is int and born <= version and is_alive:
                     page.append((cid, value))
                     crc_sum += crc
                 if (size_bytes := size_bytes + len(value)) > most_bytes:

@@ -15,7 +15,7 @@ import trio
 
 from node.pinset import limits, terms
 from node.pinset.completion import Completion
-from node.pinset.database import Database, Version
+from node.pinset.database import WRONG_INDEX, Database, Version
 from node.pinset.reader import Reader
 from node.pinset.search import Hit, PinSearch, Place, name_key
 from node.pinset.writer import Unwritten
@@ -214,6 +214,8 @@ def _count(
     """Count up to ``limit`` entries. Also return the last one, if more may follow."""
     query = f"SELECT count(*), max(created) FROM ({_entries(term)} LIMIT ?4)"  # noqa: S608
     [(count, last_ms)] = database.read(query, term, after_ms, before_ms, limit)
+    if count and not (type(last_ms) is int and last_ms > after_ms):
+        raise database.damaged(WRONG_INDEX)
     return count, last_ms if count == limit else None
 
 
@@ -231,6 +233,8 @@ def _by_time(
         }
         if not found:
             return
+        if not all(type(created_ms) is int and created_ms < before_ms for created_ms in found):
+            raise database.damaged(WRONG_INDEX)  # The search might never end.
         page = sorted(found, reverse=True)[:limit]
         yield page
         before_ms, limit = page[-1], min(4 * limit, PAGE_PINS)
@@ -244,15 +248,18 @@ def _by_term(database: Database, start: tuple[bytes, int], end: bytes) -> Iterat
     """
     limit = limits.FIRST_SEARCH_PAGE_PINS
     while rows := database.read(query, *start, end, limit):
+        if not all(type(t) is bytes and type(ms) is int and (t, ms) > start for t, ms in rows):
+            raise database.damaged(WRONG_INDEX)  # The search might never end.
         yield [created_ms for _, created_ms in rows]
         start, limit = rows[-1], min(4 * limit, PAGE_PINS)
 
 
 def _rows(database: Database, candidates: Sequence[int]) -> Iterator[list[_Row]]:
     """Yield the pins with these values of ``created``, in the same order. A page may be empty."""
+    # An entry without its pin gives a row of NULLs, which fails the checksum.
     query = """
         SELECT cid, times.created, crc, pins.value FROM json_each(?) AS wanted
-        CROSS JOIN times ON times.created = wanted.value CROSS JOIN pins USING (cid)
+        CROSS JOIN times ON times.created = wanted.value LEFT JOIN pins USING (cid)
     """
     while candidates:
         page, size_bytes = [], 0

@@ -37,10 +37,12 @@ from node.pinset.database import (
     Position,
     Version,
     delete,
+    has_usable_header,
     storage_error,
 )
 from node.pinset.digest import Checkpoint, is_shared
 from node.pinset.index import DatabaseIndex
+from node.pinset.index_check import check_indexes
 from node.pinset.loading import SUFFIX, load, read_digest
 from node.pinset.lookahead import Lookahead
 from node.pinset.reader import Reader
@@ -177,7 +179,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
             with ExitStack() as on_error:
                 for path in sorted(self._folder.glob(f"*{SUFFIX}")):
                     try:
-                        database = on_error.enter_context(closing(Database(path)))
+                        database = on_error.enter_context(closing(_open_file(path)))
                         _check(database, self._log_id, stores.log, start)
                         _check_digest(database, self._check_cancelled)
                     except DatabaseDamaged as error:
@@ -359,6 +361,12 @@ def _stored(state: PinState) -> StoredPinState:
     return cast("StoredPinState", state)
 
 
+def _open_file(path: Path) -> Database:
+    if not has_usable_header(path):
+        raise DatabaseDamaged(f"the database {path.parent.name}/{path.name} has an invalid header")
+    return Database(path)
+
+
 def _check(database: Database, log_id: str, log: LogStore, start: tuple[Index, Term]) -> None:
     """Check invariant 1, and the structure of a small database. ``start`` ends the newest snapshot."""
     position = database.head.position
@@ -373,6 +381,8 @@ def _check(database: Database, log_id: str, log: LogStore, start: tuple[Index, T
         raise database.damaged("an entry could not be applied to it")
     if _is_small(database) and (report := database.read("PRAGMA quick_check(1)")[0][0]) != "ok":
         raise database.damaged(" ".join(report.split()))
+    if _is_small(database) and database.is_indexed:
+        check_indexes(database)
 
 
 def _check_digest(database: Database, check_cancelled: Callable[[], None]) -> None:

@@ -92,7 +92,9 @@ class ScratchTables:
             raise ScratchFailed(self._failure)
         try:
             yield
-        except (sqlite3.OperationalError, OSError) as error:
+        except (sqlite3.IntegrityError, sqlite3.ProgrammingError):
+            raise  # The statement is wrong, and not the file.
+        except (sqlite3.DatabaseError, OSError) as error:
             where = self._folder or tempfile.gettempdir()
             self._failure = f"cannot keep a temporary table in {where}: {error}"
             raise ScratchFailed(self._failure) from error

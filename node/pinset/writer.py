@@ -23,6 +23,7 @@ from msgspec import structs
 from node.pinset import limits
 from node.pinset.database import (
     WRITER_SETUP,
+    WRONG_INDEX,
     Database,
     Head,
     Position,
@@ -142,6 +143,8 @@ class Writer:
         return Unwritten(cids, before, after)
 
     def _rows_of(self, found: Sequence[tuple[bytes, int, int, int, bytes]]) -> dict[bytes, _Row]:
+        if any(type(created_ms) is not int for _, _, created_ms, _, _ in found):
+            raise self.database.damaged(WRONG_INDEX)
         return {
             cid: _Row(created_ms, value, _parse(self.database.checked(cid, crc, value)))
             for cid, _, created_ms, crc, value in found
@@ -233,7 +236,10 @@ class Writer:
             (_DELETE_TERMS, list(old_terms)),
             ("INSERT INTO terms {}", sorted(new_terms)),
         ):
+            expected = connection.total_changes + len(rows)
             execute_rows(connection, statement, rows)
+            if connection.total_changes != expected and self.database.is_indexed:
+                raise self.database.damaged(WRONG_INDEX)
         head = structs.replace(
             head,
             count=head.count + len(new) - len(old),
