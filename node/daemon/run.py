@@ -139,7 +139,7 @@ async def _run(
 ) -> None:
     """Run the peer until a signal stops it.
 
-    Two errors restart the peer in this process, each at most once: its database of pins is damaged, or it
+    Two errors restart the peer in this process, each at most once: one of its databases is damaged, or it
     has replaced its Raft log with an empty one to rejoin its cluster.
     """
     next_steps: dict[type[Exception], str] = {

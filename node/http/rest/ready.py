@@ -59,6 +59,8 @@ def content_obstacle(backend: Backend) -> Obstacle | None:
         # This route needs no password, so the message leaves out the IPFS daemon's address.
         text = "this peer cannot use its IPFS daemon or its record of pins; see `raft-node status`"
         return Obstacle("no-ipfs", text)
+    if backend.owned_pins and not backend.owned_pins.damage.is_open:
+        return Obstacle("catching-up", "this peer is still checking its record of pins")
     if backend.cordon.is_draining:
         return Obstacle("draining", "this peer is drained; remove it, or cancel the drain")
     if backend.content.restore.is_running:
