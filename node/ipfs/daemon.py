@@ -12,7 +12,7 @@ from collections.abc import (
     Collection,
     Sequence,
 )
-from contextlib import aclosing, asynccontextmanager, suppress
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
@@ -434,13 +434,6 @@ class IPFSDaemon(IntegrityCommands):
                     await self.remove_block(cid)
             return
         raise IPFSError(f"the IPFS daemon has not removed the block in {_REMOVE_BLOCK_S:g} s")
-
-    async def altered_blocks(self, *, drops: bool) -> AsyncGenerator[bytes]:
-        if drops:  # A ``block/rm`` that has timed out could still remove a block's replacement.
-            await self.gate.wait_for_removals()
-        async with aclosing(super().altered_blocks(drops=drops)) as cids:
-            async for cid in cids:
-                yield cid
 
     async def _pass_pin_lock(self) -> None:
         """Send a command that waits for Kubo's pin lock, and then fails without any effect."""

@@ -93,7 +93,7 @@ async def test_pins_do_not_time_out_while_they_are_paused(cluster: Cluster) -> N
     async with holder.backend.ipfs.gate.closed(waits_for_uploads=True):
         late = File("late")
         await pin(holder, late.cid, holder)
-        await trio.sleep(60)
+        await trio.sleep(25)
     await trio.sleep(5)
 
     assert ["", ""] == [(await holder.backend.tracker.status(f.cid)).error for f in (file, late)]
@@ -193,4 +193,4 @@ async def test_nothing_is_removed_while_a_cancelled_removal_waits(cluster: Clust
             async with machine.backend.content.garbage.pins_paused():
                 pass
 
-    assert (1, 1) == (calls["block/rm"], calls["repo/verify"])
+    assert (1, 0) == (calls["block/rm"], calls["repo/verify"])

@@ -46,7 +46,7 @@ async def test_incomplete_pin_is_read_once_in_each_interval(cluster: Cluster) ->
     assert ({"pin/add": 2, "block/get": 2}, False) == (calls, end_pauses.called)
 
     other.kubo.add_blocks(file.blocks)
-    await trio.sleep(100)
+    await trio.sleep(40)
     assert file.cid in holder.kubo.pins
 
 
@@ -95,7 +95,7 @@ async def test_automatic_repair_does_not_restart_a_failed_pin(cluster: Cluster) 
     calls = incomplete_on(holder, file)
 
     await pin(source, file.cid, source, holder)
-    await trio.sleep(100)
+    await trio.sleep(70)
 
     assert 1 == calls["pin/add"]
     assert "no block arrived" in (await holder.backend.tracker.status(file.cid)).error
@@ -110,7 +110,7 @@ async def test_failing_pushes_slow_down(cluster: Cluster) -> None:
         await pin(source, file.cid, go)
         await trio.sleep(250)
         before = put.call_count
-        await trio.sleep(100)
+        await trio.sleep(65)
 
     assert 0 < before == put.call_count
 

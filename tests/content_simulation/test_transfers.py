@@ -177,7 +177,7 @@ async def test_pull_that_brings_nothing_hides_no_timeout(cluster: Cluster) -> No
     file = File("in a codec whose links only Kubo knows")
     new.kubo.add_blocks({file.cid: file.blocks[file.cid]})
 
-    with patch.object(dag_repair, "links_of", lambda *_: iter(())):
+    with patch.object(dag_repair.DagRepair, "_follow"):
         await pin(old, file.cid, new)
         await trio.sleep(100)
         for _ in range(20):

@@ -97,7 +97,7 @@ class _Root:
 
     ipfs: IPFSDaemon
 
-    async def blocks(self, root: bytes, _count: int = 0, /) -> AsyncGenerator[tuple[bytes, bytes]]:
+    async def blocks(self, root: bytes, /) -> AsyncGenerator[tuple[bytes, bytes]]:
         yield root, await self.ipfs.get_block(root)
 
     async def check_complete(self, root: bytes, /) -> int:

@@ -21,8 +21,9 @@ from typing import Final
 import trio
 
 from node import limits
-from node.blocks.dag_repair import BlockList, DagRepair
+from node.blocks.dag_repair import DagRepair
 from node.blocks.sources import BlockSearch, BlockSources
+from node.ipfs.block_list import BlockList
 from node.ipfs.daemon import IPFSDaemon
 from node.tracker.share import Share
 from node.work.backoff import Backoff
