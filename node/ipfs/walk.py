@@ -22,12 +22,15 @@ from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.block_list import BlockList
 from node.ipfs.checked_reads import MAX_CHECKED_BYTES, CheckedReads, Fault, Flaw
 from node.ipfs.links import is_plain_leaf
+from node.ipfs.read_ahead import ReadAhead
 from node.limits import MAX_IPFS_ANSWER_BYTES
 from node.pinset.scratch_tables import ScratchFailed
 from node.rpc.asking import call_each
 from pinstate.cid import cid_text
 
 _PAGE_BLOCKS: Final = 32
+_MANY_LEAVES: Final = 8
+"""Fewer leaves are read, and are not worth a question of their own."""
 _PAGE_BYTES: Final = 2 * 1024 * 1024
 """The blocks that are requested together should have this size. At twice the size, the rest is cancelled."""
 
@@ -66,7 +69,7 @@ class WalkCommands(CheckedReads):
             IPFSError: a block or its links cannot be read for another reason than damage.
 
         """
-        reader = _PageReader(self, leaves, fetch_s)
+        reader = _PageReader(self, ReadAhead(self), leaves, fetch_s)
         page, below = [root], None
         try:
             while page:
@@ -133,6 +136,7 @@ class _PageReader:
     """Reads the blocks of one walk. It expects the next blocks to be as large as the last ones."""
 
     _ipfs: CheckedReads
+    _ahead: ReadAhead
     _leaves: Leaves
     _fetch_s: float
     _at_once: int = _PAGE_BLOCKS
@@ -141,15 +145,16 @@ class _PageReader:
 
     async def can_skip(self, page: Sequence[bytes]) -> bool:
         """Tell whether ``page`` has only stored leaves, whose data the walk does not need."""
-        if self._leaves is Leaves.FIND and self._was_leaf:
+        if self._leaves is Leaves.FIND and self._was_leaf and len(page) >= _MANY_LEAVES:
             with suppress(IPFSError):  # The read of the page finds the reason.
                 return await self._ipfs.are_small_and_whole(page, 0)
         return False
 
     async def read(self, page: Sequence[bytes]) -> list[bytes | None]:
         """Return the unchecked data of one or more blocks at the start of ``page``; None for an error."""
-        cids, bodies = page[: self._at_once], []
-        if len(cids) > 1 and self._can_pipeline:
+        cids = page[: self._at_once]
+        bodies = await self._ahead.take(page) if self._can_pipeline else []
+        if not bodies and len(cids) > 1 and self._can_pipeline:
             try:
                 bodies = await self._ipfs.try_blocks(cids, max_bytes=2 * _PAGE_BYTES)
             except IPFSUnavailable:  # A proxy may refuse pipelined requests.
@@ -160,7 +165,7 @@ class _PageReader:
         size_bytes = sum(map(len, filter(None, bodies)))
         self._at_once = max(1, round(len(bodies) * _PAGE_BYTES / (size_bytes + 1)))
         if self._fetch_s and None in bodies:
-            lacking = [cid for cid, body in zip(cids, bodies, strict=False) if body is None]
+            lacking = [cid for cid, body in zip(page, bodies, strict=False) if body is None]
             await call_each(lambda cid: self._ipfs.wait_for_block(cid, self._fetch_s), lacking)
         return bodies
 

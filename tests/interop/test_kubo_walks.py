@@ -5,6 +5,7 @@ from __future__ import annotations
 import zlib
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -133,7 +134,7 @@ async def test_count_notices_a_missing_leaf_that_it_does_not_read(kubo, ipfs) ->
         await ipfs.check_complete(parse_cid(root))
 
 
-async def test_kubo_does_not_swell_while_a_chain_is_verified(kubo, ipfs) -> None:
+async def test_chain_is_verified_in_few_round_trips_and_with_little_memory(kubo, ipfs) -> None:
     def peak_mb() -> int:
         status = Path(f"/proc/{kubo._process.pid}/status").read_text()
         return int(status.partition("VmHWM:")[2].split()[0]) // 1024
@@ -145,5 +146,13 @@ async def test_kubo_does_not_swell_while_a_chain_is_verified(kubo, ipfs) -> None
     kubo.kill()
     kubo.start()
     before_mb = peak_mb()
+    ipfs.try_blocks = Mock(wraps=ipfs.try_blocks)
     assert None is await ipfs.find_fault(entries[-1].cid, is_recursive=True)
     assert peak_mb() - before_mb < 60
+    assert ipfs.try_blocks.call_count < 100
+
+    altered = entries[1800].cid
+    file_of(kubo, cid_text(altered)).write_bytes(b"\x80")
+    fault = await ipfs.find_fault(entries[-1].cid, is_recursive=True)
+    await ipfs.remove_block(altered)
+    assert Fault(altered, Flaw.ALTERED) == fault
