@@ -14,6 +14,7 @@ import trio
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs import hashes
 from node.ipfs.blocks import BlockCommands, codec_and_multihash
+from node.ipfs.commands import suppress_unless_outage
 from node.ipfs.links import is_plain_leaf, json_links, links_in_steps
 from pinstate.cid import cid_text
 
@@ -87,7 +88,7 @@ class CheckedReads(BlockCommands):
 
         async def can_read(other: bytes) -> bool:
             if codec_and_multihash(other)[1] != codec_and_multihash(cid)[1]:
-                with suppress(IPFSError):
+                with suppress_unless_outage():
                     await self.get_block(other)
                     self._readable_cid = other
                     return True
@@ -95,7 +96,7 @@ class CheckedReads(BlockCommands):
 
         if self._readable_cid and await can_read(self._readable_cid):
             return True
-        with suppress(IPFSError), trio.move_on_after(self._request_timeout_s):
+        with suppress_unless_outage(), trio.move_on_after(self._request_timeout_s):
             for other in await self.some_blocks(_OTHER_BLOCKS):
                 if await can_read(other):
                     return True

@@ -38,6 +38,11 @@ class Commands:
         self._config = config
         self._request_timeout_s = config.ipfs_request_timeout_s
 
+    @property
+    def run_mark(self) -> tuple[int, bool]:
+        """A value that changes when the daemon stops or restarts. Reading it sends no request."""
+        return self._http.apart.hang_ups, self._http.apart.is_connected
+
     async def _ask(
         self,
         command: str,
@@ -64,6 +69,17 @@ def checked(command: str, answer: object) -> Iterator[None]:
         raise IPFSError(
             f"the IPFS daemon gave an unexpected answer to {command}: {str(answer)[:200]}"
         ) from error
+
+
+@contextmanager
+def suppress_unless_outage() -> Iterator[None]:
+    """Suppress an ``IPFSError``, but not ``IPFSUnavailable``: a read that ended Kubo must not be repeated."""
+    try:
+        yield
+    except IPFSUnavailable:
+        raise
+    except IPFSError:
+        pass
 
 
 @contextmanager

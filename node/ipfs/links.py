@@ -27,12 +27,6 @@ _INDEFINITE: Final = 31
 _LONG_ARGUMENTS: Final = {24: 1, 25: 2, 26: 4, 27: 8}
 
 
-def links_of(cid: bytes, data: bytes) -> Iterator[bytes]:
-    """Yield the CIDs in the block ``cid``. Yields none for an unknown codec, and stops at malformed data."""
-    with suppress(ValueError):
-        yield from filter(None, links_in_steps(cid, data))
-
-
 def links_in_steps(cid: bytes, data: bytes) -> Iterator[bytes | None]:
     """Yield all CIDs in the block ``cid``, and None for other items, so that the caller can pause.
 

@@ -6,12 +6,11 @@ The daemon's list of those blocks is only a guess. The walk still follows the li
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 from itertools import takewhile
 from typing import Final
 
-from node.errors import IPFSError
 from node.ipfs.blocks import BlockCommands
+from node.ipfs.commands import suppress_unless_outage
 
 _NARROW_BLOCKS: Final = 8
 """A page with fewer blocks is narrow."""
@@ -48,7 +47,7 @@ class ReadAhead:
 
     async def _guess(self, page: Sequence[bytes]) -> None:
         cids, self._bodies = [*page], {}
-        with suppress(IPFSError):  # The walk's own reads find the reason.
+        with suppress_unless_outage():  # The walk's own reads find the reason.
             cids += await self._ipfs.some_below(page, levels=_LEVELS, max_count=_MAX_BLOCKS)
             bodies = await self._ipfs.try_blocks(cids, max_bytes=_MAX_BYTES)
             self._bodies = dict(zip(cids, bodies, strict=False))

@@ -12,7 +12,7 @@ This peer follows the links itself, because Kubo's own walks can harm Kubo (docs
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Sequence
-from contextlib import aclosing, suppress
+from contextlib import aclosing
 from dataclasses import dataclass
 from enum import Enum, auto
 from pathlib import Path
@@ -21,6 +21,7 @@ from typing import Final, NamedTuple
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.block_list import BlockList
 from node.ipfs.checked_reads import MAX_CHECKED_BYTES, CheckedReads, Fault, Flaw
+from node.ipfs.commands import suppress_unless_outage
 from node.ipfs.links import is_plain_leaf
 from node.ipfs.read_ahead import ReadAhead
 from node.limits import MAX_IPFS_ANSWER_BYTES
@@ -146,19 +147,22 @@ class _PageReader:
     async def can_skip(self, page: Sequence[bytes]) -> bool:
         """Tell whether ``page`` has only stored leaves, whose data the walk does not need."""
         if self._leaves is Leaves.FIND and self._was_leaf and len(page) >= _MANY_LEAVES:
-            with suppress(IPFSError):  # The read of the page finds the reason.
+            with suppress_unless_outage():  # The read of the page finds the reason.
                 return await self._ipfs.are_small_and_whole(page, 0)
         return False
 
     async def read(self, page: Sequence[bytes]) -> list[bytes | None]:
         """Return the unchecked data of one or more blocks at the start of ``page``; None for an error."""
-        cids = page[: self._at_once]
-        bodies = await self._ahead.take(page) if self._can_pipeline else []
-        if not bodies and len(cids) > 1 and self._can_pipeline:
+        cids, bodies, run_mark = page[: self._at_once], [], self._ipfs.run_mark
+        if self._can_pipeline:
             try:
-                bodies = await self._ipfs.try_blocks(cids, max_bytes=2 * _PAGE_BYTES)
-            except IPFSUnavailable:  # A proxy may refuse pipelined requests.
-                self._can_pipeline = False
+                bodies = await self._ahead.take(page)
+                if not bodies and len(cids) > 1:
+                    bodies = await self._ipfs.try_blocks(cids, max_bytes=2 * _PAGE_BYTES)
+            except IPFSUnavailable:
+                if self._ipfs.run_mark != run_mark:  # A second read could end the daemon again.
+                    raise
+                self._can_pipeline = False  # A proxy may refuse pipelined requests.
         bodies = bodies or await self._ipfs.try_blocks(cids[:1], max_bytes=MAX_CHECKED_BYTES)
         if not bodies:
             raise IPFSError(f"block {cid_text(cids[0])} has over {MAX_CHECKED_BYTES} bytes")

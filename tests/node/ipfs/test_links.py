@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.ipfs.links import links_of
+from node.ipfs.links import links_in_steps
 from pinstate.cid import check_cid_bytes, cid_text, raw_sha256_cid, varint
 
 A, B = raw_sha256_cid(b"a"), raw_sha256_cid(b"b")
 
 
 def _links(codec: int, data: bytes) -> list[bytes]:
-    return list(links_of(b"\x01" + varint(codec) + A[2:], data))
+    return list(filter(None, links_in_steps(b"\x01" + varint(codec) + A[2:], data)))
 
 
 def _cbor_link(cid: bytes) -> bytes:
@@ -28,9 +30,12 @@ def test_link_inside_a_string_is_no_link() -> None:
 
 
 @given(
-    st.sampled_from([0x70, 0x71, 0x0129]),
+    st.sampled_from([0x70, 0x71, 0x78, 0x85, 0x0129]),
     st.lists(st.binary(max_size=8) | st.sampled_from([_cbor_link(A), b"\xd8\x2a", b'{"/":"a"}'])),
 )
 def test_any_block_gives_only_valid_cids(codec: int, parts: list[bytes]) -> None:
-    for link in _links(codec, b"".join(parts)):
+    links = []
+    with suppress(ValueError):
+        links = _links(codec, b"".join(parts))
+    for link in links:
         check_cid_bytes(link)

@@ -32,6 +32,7 @@ class Proxy:
         """How many reads of a block return nothing, without an error."""
         self.decoded = b""
         self.can_pipeline = True
+        self.apart, self.hang_ups, self.is_connected = self, 0, True
         self.ipfs = IPFSDaemon(self, CONFIG)
 
     def _body(self, command: str, query) -> bytes | None:
