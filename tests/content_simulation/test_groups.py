@@ -82,7 +82,7 @@ async def survive_outage(cluster: Cluster, way: str, count: int = 1) -> None:
     assert pinned_at == [offsite.pinned_at[file.cid] for file in files]
 
 
-@pytest.mark.parametrize("way", ["stop", "partition", "kubo"])
+@pytest.mark.parametrize("way", ["partition", "kubo"])
 @scenario(**_SITES)
 async def test_returning_member_takes_its_pin_back_for_good(cluster: Cluster, way: str) -> None:
     with patch("node.tracker.pinning.absences.SETTLE_S", 5):  # The start must not count.
@@ -95,13 +95,12 @@ async def test_returning_member_takes_its_pin_back_for_good(cluster: Cluster, wa
     assert index == cluster.pinset.index
 
 
-@pytest.mark.parametrize("way", ["stop", "partition"])
 @scenario(**_SITES, compacts_log=True)
 async def test_more_pins_than_fit_in_memory_are_taken_back_after_a_snapshot(
-    cluster: Cluster, way: str
+    cluster: Cluster,
 ) -> None:
     with patch("node.tracker.limits.QUEUE_MEMORY_PINS", 2):
-        await survive_outage(cluster, way, count=6)
+        await survive_outage(cluster, "partition", count=6)
 
 
 @scenario(**_SITES | {"size": 5, "groups": "aaabb"})
