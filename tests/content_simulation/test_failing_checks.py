@@ -84,12 +84,13 @@ async def test_only_the_pin_that_kills_kubo_is_stopped(cluster: Cluster) -> None
     assert [files[3]] == [file for file in files if file.text in str(body["problems"])]
 
 
-@with_kubo(size=2)
+@with_kubo(size=2, scrub_interval_s=0)
 async def test_pin_verify_allows_one_try_and_pin_recover_none(cluster: Cluster) -> None:
     machine, other = cluster.machines
     [file], machine.kubo.restart_s = await stored("a", machine), 0
     cluster.damage.cause(machine, leaf_of(file), "fatal")
-    await keep_asking(machine, [file])
+    await keep_asking(machine, [file], times=1)
+    assert 2 == len(machine.kubo.ends)  # The member has repeated the check by itself.
 
     assert (await other.request(f"POST /pins/{file.text}/recover")).is_success
     assert 2 == len(machine.kubo.ends)

@@ -275,8 +275,8 @@ class Healer:
             self._queue_suspect(cid)
 
     async def _review_deaths(self) -> None:
-        """Queue the checks whose stop has ended. The scrub may be off."""
-        for cid in self._damage.deaths.unchecked():
+        """Repeat the checks that a death has cut off, unless they are stopped. The scrub may be off."""
+        for cid in self._damage.deaths.pins():
             if self._damage.error_of(cid) or self._verifier.is_busy(cid):
                 continue
             if self._share.wanted(cid) is None:
@@ -289,8 +289,10 @@ class Healer:
             self._suspects.add(cid)
 
     async def _verify_suspects(self, cids: list[bytes]) -> None:
+        deaths, is_resting = self._damage.deaths, self._damage.deaths.is_resting
         for cid in cids:
-            self._verify_suspect(cid)
+            if not (is_resting and deaths.count(cid)):
+                self._verify_suspect(cid)
             self._suspects.pause(cid)
 
     async def _inspect(self, cids: list[bytes]) -> None:

@@ -53,9 +53,13 @@ class DaemonDeaths:
         """Return the number of deaths since a check of ``cid`` last came to its end."""
         return self._deaths[cid].number if cid in self._deaths else 0
 
+    def pins(self) -> list[bytes]:
+        """Return the pins with at least one death."""
+        return [cid for cid in self._deaths if cid != REPOSITORY]
+
     def unchecked(self) -> list[bytes]:
         """Return the pins whose check was stopped, and has not come to its end since."""
-        return [cid for cid in self._deaths if cid != REPOSITORY and self.count(cid) >= MAX_DEATHS]
+        return [cid for cid in self.pins() if self.count(cid) >= MAX_DEATHS]
 
     def is_stopped(self, cid: bytes) -> bool:
         """Tell whether the blocks of ``cid`` must not be read now."""
@@ -66,7 +70,7 @@ class DaemonDeaths:
 
     @property
     def is_resting(self) -> bool:
-        """Whether the scrub must rest after the latest death. Many pins may share the fatal block."""
+        """Whether the background checks rest after the latest death. Many pins may share the fatal block."""
         rest_ns = (len(self.unchecked()) - 1) * _REST_PER_STOP_S * NANOSECONDS_PER_S
         latest_ns = max((deaths.latest_ns for deaths in self._deaths.values()), default=0)
         return abs(self._clock() - latest_ns) < min(rest_ns, self._stop_ns / 10)
