@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass
 
 import trio
+from msgspec import UNSET
 
 from keys.peer_id import PeerID
 from node.content.counts.copy_counts import CopyCounts
@@ -59,7 +60,9 @@ def copies_view(
     failed = _failed_holders(counts, body, checks) if counts else 0
     certain = _certain_copies(counts, body, failed) if counts else None
     is_all_counted = counts is not None and not counts.new and counts.index >= applied_index
-    spread = counts.spread if counts and certain is not None else None
+    spread = (
+        counts.spread if counts and certain is not None and counts.spread is not UNSET else None
+    )
     if counts and certain is not None:
         pin = "pin" if is_all_counted else "older pin"
         certainty = f"{certain} {'copy' if certain == 1 else 'copies'} of every {pin}"

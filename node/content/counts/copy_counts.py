@@ -43,8 +43,8 @@ class CopyCounts(msgspec.Struct, frozen=True, kw_only=True):
     """Recent pins whose holders are still fetching them, and pins that changed during the count."""
     certain_copies: _Count | None = None
     """The fewest confirmed copies of any pin that is not new. None without such pins, or from 0.3."""
-    spread: GroupCounts | None = None
-    """None if release 0.4 or an older one counted."""
+    spread: GroupCounts | msgspec.UnsetType = msgspec.UNSET
+    """Unset if release 0.4 or an older one counted."""
     unknown_members: dict[str, str] = msgspec.field(default_factory=dict)
     """Why members did not tell, by their IDs."""
     holders: tuple[str, ...] = ()

@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Final
 
 import trio
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from keys.peer_id import PeerID
@@ -249,7 +250,7 @@ class CopyCounter:
 
     def _tells_more_than(self, counts: CopyCounts) -> bool:
         """Tell whether ``counts`` ignore the groups, and own counts would be as good in all else."""
-        if counts.spread or counts.repair_after_s != self._repair_after_s:
+        if counts.spread is not UNSET or counts.repair_after_s != self._repair_after_s:
             return False
         return len(set(self.candidates().widest_groups().values())) > 1
 
