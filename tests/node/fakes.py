@@ -520,6 +520,7 @@ class FakeTracker:
 
     queue_length: int = 0
     failures: tuple[int, str] = (0, "")
+    outage = ""
     pinning: Sequence[PinInfo] = ()
 
 
