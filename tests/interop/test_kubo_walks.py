@@ -156,3 +156,15 @@ async def test_chain_is_verified_in_few_round_trips_and_with_little_memory(kubo,
     fault = await ipfs.find_fault(entries[-1].cid, is_recursive=True)
     await ipfs.remove_block(altered)
     assert Fault(altered, Flaw.ALTERED) == fault
+
+
+async def test_missing_blocks_of_a_dag_are_fetched(kubo, ipfs, tmp_path) -> None:
+    other = Kubo(build_ipfs(), tmp_path / "ipfs")
+    try:
+        other.start()
+        root = parse_cid(other.add("".join(f"{n:5}" for n in range(50)), chunker="size-5"))
+        kubo.connect(other)
+        await ipfs.fetch_dag(root, timeout_s=30)
+    finally:
+        other.kill()
+    assert 51 == await ipfs.check_complete(root)
