@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Annotated, Final, TypeAlias
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from node.rpc.codecs import message
 
@@ -30,7 +30,7 @@ class VerifyRequest(Struct, frozen=True, kw_only=True):
     """Each CID, with the number of seconds since its verification may have begun."""
     wait_s: Annotated[float, Meta(ge=0, le=MAX_VERIFY_WAIT_S)] = 0.0
     heals: bool = True
-    resumed: Annotated[tuple[bytes, ...], Meta(max_length=MAX_VERIFY_PINS)] = ()
+    resumed: Annotated[tuple[bytes, ...], Meta(max_length=MAX_VERIFY_PINS)] | UnsetType = UNSET
     """The CIDs for ``ResumesChecks.resume_checks``. Release 0.4 neither sends nor reads this field."""
 
 

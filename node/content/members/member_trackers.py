@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Final, TypeAlias, TypeVar
 
 import trio
+from msgspec import UNSET
 
 from keys.peer_id import PeerID
 from node import limits
@@ -184,7 +185,7 @@ class MemberTrackers:
         for page in batched(list(began), MAX_VERIFY_PINS):
             now = trio.current_time()
             ages = [(cid, min(max(0.0, now - began[cid]), MAX_AGE_S)) for cid in page]
-            some = tuple(cid for cid in page if cid in resumed)
+            some = tuple(cid for cid in page if cid in resumed) or UNSET
             request = VerifyRequest(pins=ages, wait_s=VERIFY_WAIT_S, heals=heals, resumed=some)
             found.update(zip(page, await self._verify(peer, request), strict=True))
         return found
