@@ -313,7 +313,8 @@ class Scrub:
         return batch
 
     def _part_of_round_s(self, batch: _Batch) -> float:
-        return self._round_s * max(batch.covered_pins, 1) / max(len(self._share.state), 1)
+        pins = max(batch.covered_pins, 1)  # The pinset may have shrunk below this meanwhile.
+        return self._round_s * pins / max(len(self._share.state), pins)
 
     async def _run_batch(
         self, record: ScrubRecord, batch: _Batch, *, task_status: trio.TaskStatus[None]

@@ -488,3 +488,16 @@ async def test_release_0_3_can_add_pins_to_a_scrubbed_record(tmp_path, autojump_
 
         assert [(21,)] == record.execute("SELECT pins FROM totals").fetchall()
         assert [] == record.execute("SELECT * FROM scrub_stored").fetchall()
+
+
+async def test_rest_is_at_most_a_round_if_the_pinset_shrinks(tmp_path, autojump_clock) -> None:
+    own = max(old_pins(100), key=lambda each: each.cid)
+    others = [on_other_peer(each) for each in old_pins(100) if each != own]
+    machine = Machine(tmp_path, PinState([own, *others]), read_s={own.cid: 10})
+    async with machine.running(30):
+        await trio.sleep(1)
+        machine.pins = PinState([own])
+        await trio.sleep(15)
+        machine.reads.clear()
+        await trio.sleep(30)
+    assert machine.times_of(own.cid)
