@@ -31,6 +31,10 @@ class Cluster:
         self.is_disturbed = False
         """Whether any fault or procedure has begun."""
         self.has_had_procedure = False
+        self.is_resting = False
+        """Whether the calls to Kubo are measured, so that the checks must cause none."""
+        self.groups_before_outage: dict[bytes, set[str]] = {}
+        """The groups that had a copy of each pin before the last outage."""
         self.interfere: Callable[[bytes], None] | None = None
         """Starts a request about a CID, while users are active."""
         self.pinset = Pinset(journal)

@@ -55,6 +55,8 @@ class Copies:
         """The operator's pins that a member was asked to adopt, each with that request."""
         self.collections: list[float] = []
         """When the running requests for a garbage collection began."""
+        self.is_collection_forced = False
+        """Whether the user of the latest such request has accepted the loss of unpinned blocks."""
         self.promised: dict[bytes, str] = {}
         """The name of the latest pin of each CID whose upload succeeded."""
         self._inherited: set[KuboPin] = set()
@@ -129,7 +131,7 @@ class Copies:
 
     def on_removal(self, machine: Machine, command: str, blocks: Mapping[bytes, bytes]) -> None:
         self._damage.on_removal(machine, command, blocks)
-        if command != "repo/gc" or machine.is_go:
+        if command != "repo/gc" or machine.is_go or self.is_collection_forced:
             return
         self._journal.note(machine, "collects garbage on request", f"of {len(blocks)} blocks")
         last = {

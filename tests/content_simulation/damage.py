@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 import trio
@@ -13,6 +14,7 @@ from node.tracker.verification import DAMAGED
 from pinstate.cid import cid_text
 from pinstate.pin import Pin
 from tests.content_simulation.blocks import is_intact
+from tests.content_simulation.blockstore import BAD_SECTOR, FATAL
 from tests.content_simulation.journal import BLOCKS, Journal
 
 if TYPE_CHECKING:
@@ -38,10 +40,16 @@ def exists(pin: Pin, machines: Iterable[Machine]) -> bool:
     return all(any(m.kubo.has_intact(cid) for m in machines) for cid in blocks_of(pin))
 
 
-def is_spoiled(machine: Machine, pin: Pin) -> bool:
-    """Tell whether ``machine`` has an altered block of ``pin`` that its member cannot replace."""
+def can_drop(machine: Machine) -> bool:
+    """Tell whether a member may drop altered blocks. Kubo would also drop each one with a bad sector."""
     kubo = machine.kubo
-    return not (machine.can_verify and kubo.has_drop) and any(
+    return machine.can_verify and kubo.has_drop and BAD_SECTOR not in kubo.blocks.values()
+
+
+def is_spoiled(machine: Machine, pin: Pin) -> bool:
+    """Tell whether ``machine`` has a bad block of ``pin`` that its member cannot replace."""
+    kubo = machine.kubo
+    return not can_drop(machine) and any(
         cid in kubo.blocks and not kubo.has_intact(cid) for cid in blocks_of(pin)
     )
 
@@ -53,6 +61,8 @@ class Damage:
         """When a fault last changed or removed each block."""
         self.hidden_at: dict[tuple[Machine, bytes], float] = {}
         """Since when each block cannot be opened."""
+        self.fatal: set[tuple[Machine, bytes]] = set()
+        """The blocks that a fault has ever made fatal."""
         self._whole_until: dict[tuple[Machine, bytes, bool], float] = defaultdict(lambda: -math.inf)
         """When each file, or only its root, last lost a block while it had all."""
         self._known_since: dict[tuple[Machine, bytes], float] = {}
@@ -61,6 +71,17 @@ class Damage:
         self._journal.note(machine, "has a damaged block", f"{cid_text(cid)}: {kind}")
         self.note_loss(machine, [cid] if machine.kubo.has_intact(cid) else [], is_fault=True)
         machine.kubo.damage(cid, kind)
+
+    @contextmanager
+    def fatal_block(self, machine: Machine, cid: bytes) -> Iterator[None]:
+        """Let each read of an intact block end Kubo, until the operator repairs the disk."""
+        block = machine.kubo.blocks[cid]
+        self.fatal.add((machine, cid))
+        self.cause(machine, cid, "fatal")
+        yield
+        if machine.kubo.blocks.get(cid) == FATAL:
+            self._journal.note(machine, "has a repaired disk", f"at {cid_text(cid)}")
+            machine.kubo.blocks[cid] = block
 
     def note_loss(self, machine: Machine, lost: Iterable[bytes], *, is_fault: bool) -> None:
         """Take note that intact blocks go now."""
@@ -148,7 +169,7 @@ class Damage:
     async def watch(self, machine: Machine) -> None:
         """Ask ``machine`` again and again about those of its copies that are damaged, or seem so."""
         pinset, kubo = machine.cluster.pinset, machine.kubo
-        while True:
+        while not machine.cluster.is_resting:
             await trio.sleep(_LOOK_EVERY_S)
             for pin in filter(None, map(pinset.state.get, list(kubo.pins))):
                 if has_blocks(machine, pin) and kubo.unreadable.isdisjoint(blocks_of(pin)):

@@ -36,6 +36,15 @@ class DiskFaults:
         if cids:
             self._damage(machine, self._rng.choice(cids))
 
+    async def break_sector(self, machine: Machine, _: float) -> None:
+        if cids := self._pinned_blocks(machine):
+            self._damage(machine, self._rng.choice(cids), "bad sector")
+
+    async def make_block_fatal(self, machine: Machine, lasts_s: float) -> None:
+        if cids := list(filter(machine.kubo.has_intact, self._pinned_blocks(machine))):
+            with self._cluster.damage.fatal_block(machine, self._rng.choice(cids)):
+                await trio.sleep(lasts_s)
+
     async def damage_garbage(self, machine: Machine, _: float) -> None:
         """Leave damaged files without a pin on a machine, which may become their holder."""
         roots = [p.cid for p in self._cluster.pinset.state.list() if p.cid not in machine.kubo.pins]

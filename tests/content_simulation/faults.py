@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from tests.content_simulation import test_lost_pins
+from tests.content_simulation import rest, test_lost_pins, verdict
 from tests.content_simulation.seeds import run_seed
 from tests.simulation.faults import Fault, fault_of
 
@@ -16,6 +16,17 @@ _NO_VERIFICATION = (
     "content.members.holders:Holders.verified",
     "await ask_all(self._consensus.peers(), verify)",
     "whole = reported",
+)
+_EXPORT = (
+    "ipfs.integrity:IntegrityCommands.find_fault",
+    "async with aclosing(",
+    'await self._http.read("dag/export", {"arg": cid_texts([root])}, timeout_s=9)\n    async with aclosing(',
+)
+_NO_SHORTCUT = _fault(
+    "no DAG counts as small",
+    "ipfs.integrity:IntegrityCommands.whole_among",
+    "_SMALL_DAGS_BYTES",
+    "0",
 )
 _UNDONE = ("no write is undone", "nothing expires early")
 
@@ -40,6 +51,12 @@ def _healing(*requests: str, **fields: object) -> dict[str, object]:
     short = {"faults_s": 30, "request_pause_s": 2, "fault_pause_s": 2, "files": 4}
     healing = {"scrub_interval_s": 20, "repair_after_s": 20, "repins": False}
     return _world(*requests, **quick | short | healing | fields)
+
+
+def _brief(*requests: str, **fields: object) -> dict[str, object]:
+    """Return such fields for a few pins with two copies each, so that the schedule hardly matters."""
+    few = {"size": 2, "faults_s": 8, "request_pause_s": 1, "factors": ((2, 2),), "recovery_s": 60}
+    return _healing(*requests, **few | fields)
 
 
 FAULTS = (
@@ -201,6 +218,7 @@ FAULTS = (
         "self._missing.lacks()",
         "()",
         "status is true",
+        verdict.CHECK,
         world=_world(
             "pin", faults=("empty_kubo",), fault_pause_s=3, faults_s=12, files=40, recovery_s=60
         ),
@@ -363,9 +381,93 @@ FAULTS = (
         "if is_damaged or not copies:",
         "if False:",
         "our garbage collection keeps the last block",
-        first_seed=2,
         world=_healing(
-            "pin", "pin", "collect_garbage", faults=("partition_kubos",), files=40, faults_s=60
+            "pin_rare_file",
+            "collect_garbage",
+            factors=((1, 1),),
+            size=2,
+            faults_s=60,
+            request_pause_s=4,
+        ),
+    ),
+    # Upkeep does no harm.
+    _fault(
+        "a verification exports a deep DAG",
+        *_EXPORT,
+        "no Kubo swells",
+        world=_brief("add_deep_file"),
+        with_=(_NO_SHORTCUT,),
+    ),
+    _fault(
+        "a verification exports a long hash",
+        *_EXPORT,
+        "no Kubo ends",
+        world=_brief("add_long_hash"),
+        with_=(_NO_SHORTCUT,),
+    ),
+    _fault(
+        "an incomplete pin is retried at once",
+        "tracker.pinning.scheduler:Scheduler._pin",
+        "if operation.blocks:",
+        "if False:",
+        rest.CHECK,
+        world=_brief("pin_rare_file", factors=((1, 1),), pin_recover_interval_s=720, rest_s=120),
+    ),
+    _fault(
+        "a check goes on although Kubo dies under it",
+        "tracker.ownership.doubts:DaemonDeaths.is_stopped",
+        "self.count(cid) < MAX_DEATHS",
+        "True",
+        "no Kubo ends",
+        world=_brief("upload", files=1, last_outage="fatal block", scrub_interval_s=60),
+    ),
+    _fault(
+        "the verdict ignores a stopped check",
+        "monitoring.content_overview:_doubts",
+        "check_doubts(body)",
+        "()",
+        verdict.CHECK,
+        world=_brief("upload", files=1, last_outage="fatal block", scrub_interval_s=60),
+    ),
+    _fault(
+        "a bad sector is no damage",
+        "ipfs.checked_reads:CheckedReads.read_checked",
+        "return Flaw.UNREADABLE",
+        'raise IPFSError("input/output error")',
+        "pins get their copies",
+        "status is true",
+        world=_brief("pin", size=3, faults=("break_sector",), fault_pause_s=1, files=12),
+    ),
+    _fault(
+        "a returning member takes nothing back",
+        "content.replication.take_back:TakeBack.decide",
+        "self._absences.moved_in_absence(moved)",
+        "()",
+        "groups stay covered",
+        world=_brief("upload", size=3, groups="aba", last_outage="group", recovery_s=100),
+    ),
+    _fault(
+        "each copy counts as a group",
+        "content.counts.tally:_groups_of",
+        "groups[name]",
+        "groups[peer]",
+        verdict.CHECK,
+        world=_brief("upload", groups="aa"),
+    ),
+    _fault(
+        "a collection pauses no pin",
+        "ipfs.pin_gate:PinGate.attempt",
+        ", self._pins.running(scope):",
+        ":",
+        "no collection waits behind a fetch",
+        world=_brief("pin_rare_file", "force_collection", faults_s=15),
+        with_=(
+            _fault(
+                "no refusal",
+                "content.upkeep.garbage_collection:GarbageCollection.pins_paused",
+                "self._ipfs.gate.unfinished",
+                "[]",
+            ),
         ),
     ),
 )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Awaitable, Callable
 
 import trio
 
@@ -11,36 +12,62 @@ from pinstate.cid import cid_text
 from pinstate.pin import Pin
 from tests.content_simulation.cluster import Cluster
 from tests.content_simulation.copies import has_copy, is_allocated, stores
-from tests.content_simulation.damage import exists, is_spoiled
+from tests.content_simulation.damage import can_drop, exists, is_spoiled
 from tests.content_simulation.machine import Machine
 from tests.content_simulation.pinset import describe
+from tests.content_simulation.verdict import check_verdict
 from tests.node.fake_floodsub import wall_clock
-from tests.simulation.violation import violated
+from tests.simulation.violation import Violation, violated
 
 _ERRORS = frozenset({"pin_error", "cluster_error", "unexpectedly_unpinned"})
+_CHECK_EVERY_S = 20
+
+
+async def await_check(cluster: Cluster, check: Callable[[], Awaitable[None]]) -> None:
+    """Repeat ``check`` until it passes. After ``recovery_s``, its violation ends the run."""
+    deadline = trio.current_time() + cluster.profile.recovery_s
+    while True:
+        await trio.sleep(_CHECK_EVERY_S)
+        try:
+            return await check()
+        except Violation as violation:
+            cluster.journal.note("run", "waits", violation)
+            if trio.current_time() > deadline:
+                cluster.journal.fail(violation.checker, violation.message)
 
 
 async def check_all(cluster: Cluster) -> None:
-    """Raise ``Violation`` unless the cluster has come to rest."""
+    """Raise ``Violation`` unless the cluster has finished its work, and reports the truth."""
     for machine in cluster.machines:
         if not (machine.backend and machine.backend.consensus.raft.is_in_sync):
             violated("progress", f"{machine} is not in sync")
     await check_healed(cluster, cluster.machines)
     _check_pinset(cluster)
+    _check_groups(cluster)
     await check_repaired(cluster, cluster.machines)
     for machine in cluster.python_machines:
         await _check_kubo(cluster, machine)
     for machine in cluster.python_machines:
+        await check_verdict(machine)
         await check_status(cluster, machine)
         _check_counts(cluster, machine)
         _check_digests(cluster, machine)
         _check_tasks(machine)
 
 
+def groups_of(cluster: Cluster, pin: Pin) -> set[str]:
+    return {m.group for m in cluster.machines if is_allocated(m, pin) and has_copy(m, pin)}
+
+
+def _check_groups(cluster: Cluster) -> None:
+    for cid, before in cluster.groups_before_outage.items():
+        if (pin := cluster.pinset.state.get(cid)) and len(groups_of(cluster, pin)) < len(before):
+            violated("groups stay covered", f"{describe(pin)} had copies in {sorted(before)}")
+
+
 def _check_tasks(machine: Machine) -> None:
     for task in machine.backend.overview.member_tasks():
-        # An old Kubo cannot drop altered blocks, and no recovery ends that.
-        if task.is_failing and (task.name != "altered-blocks" or machine.kubo.has_drop):
+        if task.is_failing and (task.name != "altered-blocks" or can_drop(machine)):
             violated("no false alarm", f"{task.name} keeps failing on {machine}: {task.last_error}")
 
 

@@ -1,4 +1,4 @@
-"""The requests that verify copies, or that could destroy content which has no copy yet."""
+"""The requests that verify copies, that pin difficult content, or that could destroy content which has no copy yet."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ import trio
 
 from pinstate.cid import cid_text, parse_cid
 from tests.content_simulation.copies import EVIDENCE_S, is_allocated
-from tests.content_simulation.journal import BLOCKS
+from tests.content_simulation.journal import BLOCKS, DEEP_FILE, LONG_HASH_FILE, RARE_FILES
 from tests.content_simulation.pinset import describe
 from tests.content_simulation.users import Users
+from tests.content_simulation.verdict import check_verdict_during_faults
 
 _PATIENCE_S = 2
 """A slower request may have stopped waiting for Kubo."""
@@ -39,21 +40,47 @@ class HealingUsers(Users):
                 f"{machine} has {describe(pin)} without a pin",
             )
 
+    async def add_deep_file(self) -> None:
+        await self._add(DEEP_FILE)
+
+    async def add_long_hash(self) -> None:
+        await self._add(LONG_HASH_FILE)
+
+    async def _add(self, cid: bytes) -> None:
+        self._rng.choice(self._cluster.machines).kubo.add_blocks(BLOCKS[cid])
+        await self._rng.choice([self.upload, self._pin])(cid)
+
+    async def pin_rare_file(self) -> None:
+        """Pin a file of which no Kubo has the leaf. Of the first such file, none has any block."""
+        dead, *_ = cids = list(RARE_FILES)
+        if (cid := self._rng.choice(cids)) != dead:
+            _, *nodes = BLOCKS[cid].items()
+            self._rng.choice(self._cluster.machines).kubo.add_blocks(dict(nodes))
+        await self._pin(cid)
+
+    async def read_verdict(self) -> None:
+        await check_verdict_during_faults(self._cluster.any_python())
+
     async def update(self) -> None:
         """Pin a file as a new version of a pin with which it shares a block."""
         old = self._pinned_cid()
-        cid = self._rng.choice([c for c in self._cids if BLOCKS[c].keys() & BLOCKS[old].keys()])
+        similar = [c for c in self._cids if BLOCKS[c].keys() & BLOCKS[old].keys()]
+        cid = self._rng.choice(similar or self._cids)
         self._rng.choice(self._cluster.machines).kubo.add_blocks(BLOCKS[cid])
         await self._pin(cid, {"pin-update": cid_text(old)})
 
-    async def collect_garbage(self) -> None:
-        collections = self._cluster.copies.collections
-        if not collections:
-            collections.append(trio.current_time())
-            query = self._rng.choice(["", "", "?local=true"])
-            if (await self._cluster.any_python().request(f"POST /ipfs/gc{query}")).is_unknown:
+    async def collect_garbage(self, *, is_forced: bool = False) -> None:
+        copies = self._cluster.copies
+        if not copies.collections:
+            copies.collections.append(trio.current_time())
+            copies.is_collection_forced = is_forced
+            query = self._rng.choice(["", "", "local=true"]) + "&force=true" * is_forced
+            if (await self._cluster.any_python().request(f"POST /ipfs/gc?{query}")).is_unknown:
                 await trio.sleep(EVIDENCE_S)
-            collections.clear()
+            copies.collections.clear()
+
+    async def force_collection(self) -> None:
+        await self.collect_garbage(is_forced=True)
 
     async def recover(self) -> None:
         line, began_at = f"POST /pins/{cid_text(self._pinned_cid())}/recover", trio.current_time()
@@ -83,7 +110,7 @@ class HealingUsers(Users):
                     )
         whole = [
             machine
-            for cid in named or self._cids
+            for cid in named or BLOCKS
             for machine in cluster.copies.holders_since(cid, began_at)
             if any(
                 pin and cluster.damage.was_whole(machine, pin, began_at)

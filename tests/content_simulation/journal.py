@@ -6,22 +6,34 @@ import re
 
 from keys.identity import Identity
 from pinstate.cid import cid_text
-from tests.content_simulation.blocks import split
+from tests.content_simulation.blocks import chain, long_cid, split
 from tests.server_simulation import journal
 
 IDENTITIES = [Identity(bytes([n]) * 32) for n in range(1, 10)]
 """The journal calls these members n1 to n9."""
 FILES = {split(data)[0]: data for data in (b"shared %dfile %03d" % (n % 3, n) for n in range(40))}
 """The files f0 to f39 by CID. Each shares a block with others."""
-BLOCKS = {cid: split(data)[1] for cid, data in FILES.items()}
-"""The blocks of each file. The journal calls the shared ones s0 to s2, and the other leaves l0 to l39."""
+_ODD_FILES = dict([chain(b"deep", 10), chain(b"long hash", 1, long_cid)])
+"""The blocks of o0 and o1, whose exports swell and end Kubo."""
+DEEP_FILE, LONG_HASH_FILE = _ODD_FILES
+RARE_FILES = dict(chain(b"rare %d" % n, 2) for n in range(4))
+"""The blocks of r0 to r3, which users pin although no Kubo has them all."""
+BLOCKS = {cid: split(data)[1] for cid, data in FILES.items()} | _ODD_FILES | RARE_FILES
+"""The blocks of each file. The journal calls the shared ones s0 to s2, and the other leaves l0 to l39.
+The block o0.2 lies two levels below o0."""
 
 _NAMES = {str(identity.peer_id): f"n{n}" for n, identity in enumerate(IDENTITIES, 1)} | {
     cid_text(cid): name
-    for n, blocks in enumerate(BLOCKS.values())
-    for cid, name in zip(blocks, (f"s{n % 3}", f"l{n}", f"f{n}"), strict=True)
+    for n, root in enumerate(FILES)
+    for cid, name in zip(BLOCKS[root], (f"s{n % 3}", f"l{n}", f"f{n}"), strict=True)
 }
-_ANY_ID = re.compile("(?:12D3KooW|baf)[A-Za-z0-9]{44,56}")
+_NAMES |= {
+    cid_text(cid): f"{letter}{n}.{depth}".removesuffix(".0")
+    for letter, files in (("o", _ODD_FILES), ("r", RARE_FILES))
+    for n, blocks in enumerate(files.values())
+    for depth, cid in enumerate(reversed(blocks))
+}
+_ANY_ID = re.compile("(?:12D3KooW|baf)[A-Za-z0-9]{44,107}")
 
 
 def _shorten(text: object) -> str:

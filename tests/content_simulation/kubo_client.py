@@ -30,9 +30,6 @@ class _Exchange:
         answer = await anext(self._answers, None)
         return [] if answer is None else [answer]
 
-    async def next_piece(self) -> bytes:
-        return await anext(self._answers, b"")
-
     async def read(self) -> bytes:
         return b"".join([piece async for piece in self._answers])
 

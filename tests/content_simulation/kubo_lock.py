@@ -22,10 +22,13 @@ class CollectionLock:
         self._waiting = trio.lowlevel.ParkingLot()
 
     @property
+    def wait_s(self) -> float:
+        """How long the running pins have held up a collection."""
+        return 0 if self._blocked_since is None else trio.current_time() - self._blocked_since
+
+    @property
     def longest_wait_s(self) -> float:
-        """The longest time for which pins have held up a collection, including a present wait."""
-        since = self._blocked_since
-        return max(self._longest_wait_s, 0 if since is None else trio.current_time() - since)
+        return max(self._longest_wait_s, self.wait_s)
 
     @property
     def blocks_pins(self) -> bool:

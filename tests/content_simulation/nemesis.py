@@ -30,6 +30,8 @@ class Nemesis(DiskFaults):
     async def collect_garbage(self, until: float) -> None:
         cluster = self._cluster
         while await cluster.pause(cluster.profile.garbage_pause_s, until):
+            if cluster.is_resting:
+                return
             machine = self._rng.choice(cluster.machines)
             if removed := machine.kubo.collect_garbage():
                 self._note(machine, "collects garbage", f"of {len(removed)} blocks")
@@ -52,6 +54,13 @@ class Nemesis(DiskFaults):
             self._note(machine, "stops")
             machine.down_until = trio.current_time() + lasts_s
             machine.process.stop()
+
+    async def stop_group(self, machine: Machine, lasts_s: float) -> None:
+        async with trio.open_nursery() as nursery:
+            for each in self._cluster.machines:
+                if each.group == machine.group:
+                    each.crash(lasts_s)
+                    nursery.start_soon(self.stop_kubo, each, lasts_s)
 
     async def partition(self, machine: Machine, lasts_s: float) -> None:
         others = [other for other in self._cluster.machines if other is not machine]

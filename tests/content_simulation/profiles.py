@@ -46,6 +46,9 @@ DISK_FAULTS = (
 """The methods of ``DiskFaults``. Only a scrub finds all their damage."""
 HEALING_REQUESTS = ("pin_own_content", "collect_garbage", "verify", "recover", "update")
 """More methods of ``Users``."""
+_FACTORS = ((1, 1), (1, 1), (1, 1), (1, 2), (2, 2), (2, 3), (-1, -1))
+_GROUPS = {2: ["ba"], 3: ["aba", "baa"], 4: ["abaa", "baca", "abcc"]}
+"""The last member is never in the group ``b``, because a Go holder takes no pin back."""
 PROCEDURES = (
     "drain",
     "repair",
@@ -91,6 +94,8 @@ class Profile:
     """Whether the first member keeps its pins in a store of its own."""
     groups: str = ""
     """A letter for the group of each member, such as ``aab``."""
+    factors: tuple[tuple[int, int], ...] = _FACTORS
+    """The replication factors from which users choose."""
     has_database: bool = True
     """Whether the members keep the pinset in SQLite, as daemons do."""
     has_tiny_limits: bool = False
@@ -104,8 +109,9 @@ class Profile:
     has_old_kubo: bool = False
     """Whether the Kubo of the second member cannot drop a block."""
     last_outage: str = ""
-    """Lasts after the other faults until the cluster has healed: ``kubos`` cannot reach each other, or
-    a ``member`` is dead."""
+    """A key of ``LAST_OUTAGES``."""
+    rest_s: int = 0
+    """How long the cluster must be at rest in the end. 0 turns that check off."""
     recovery_s: float = 1200
     """For the cluster to come to rest. Longer than a member keeps an upload with an unknown outcome."""
 
@@ -126,6 +132,28 @@ class Profile:
             repair_after_s=rng.choice([20, 60]),
             has_old_kubo=rng.random() < 0.25,
             last_outage=rng.choice(["", "", "kubos", "member"]),
+        )
+
+    def with_hardships(self, rng: Random) -> Profile:
+        """Return this profile with groups and difficult content. With a scrub, reads fail, too."""
+        odd = rng.choice(["add_deep_file", "add_long_hash"])
+        rare = rng.choice([(), ("pin_rare_file", "force_collection")])
+        hard = replace(
+            self,
+            groups=rng.choice(_GROUPS[self.size]),
+            factors=rng.choice([_FACTORS, ((1, 2), (2, 2), (2, 2), (2, 3))]),
+            requests=(*self.requests, odd, "read_verdict", *rare),
+            faults=(*self.faults, "stop_group"),
+        )
+        if not self.scrub_interval_s:
+            return hard
+        last_outage = rng.choice(["group", "group", "fatal block", self.last_outage])
+        return replace(
+            hard,
+            faults=(*hard.faults, rng.choice(["break_sector", "make_block_fatal"])),
+            faults_s=min(self.faults_s, 80),  # The last outage takes time, too.
+            last_outage=last_outage,
+            scrub_interval_s=30 if last_outage == "fatal block" else self.scrub_interval_s,
         )
 
     @staticmethod

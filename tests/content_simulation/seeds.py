@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 import tempfile
-from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -17,14 +16,15 @@ from tests.content_simulation import final_checks, seams
 from tests.content_simulation.administrator import Administrator
 from tests.content_simulation.adopting_users import AdoptingUsers
 from tests.content_simulation.cluster import Cluster
+from tests.content_simulation.harm import watch_kubo
 from tests.content_simulation.journal import Journal
+from tests.content_simulation.last_outages import LAST_OUTAGES
 from tests.content_simulation.nemesis import Nemesis
 from tests.content_simulation.patience import Patience
 from tests.content_simulation.profiles import Profile
-from tests.simulation.violation import Violation
+from tests.content_simulation.rest import Rest
 
 _FOUNDING_S = 15
-_CHECK_EVERY_S = 20
 
 
 def run_seed(seed: int, **fixed: object) -> Journal:
@@ -32,7 +32,7 @@ def run_seed(seed: int, **fixed: object) -> Journal:
 
     Without ``fixed``, every fourth seed has a member with a store, every third one has tiny limits, and
     every fifth one keeps the pinset in memory. Four of seven have damaged blocks. In three of eleven,
-    a member without a log restores copies.
+    a member without a log restores copies. Three of seven have groups and difficult content.
     """
     rng, journal = Random(seed), Journal()
     by_seed = {
@@ -40,10 +40,13 @@ def run_seed(seed: int, **fixed: object) -> Journal:
         "has_tiny_limits": seed % 3 == 1,
         "has_database": seed % 5 != 0,
         "restores": seed % 11 > 7,
+        "rest_s": 40,
     }
     profile = replace(Profile.draw(rng), **(fixed or by_seed))
     if not fixed and seed % 7 % 2 == 0:
         profile = profile.with_healing(rng)
+    if not fixed and seed % 7 < 3:
+        profile = profile.with_hardships(rng)
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(rng, journal, profile, Path(folder))
         with seams.replaced(rng, journal, has_tiny_limits=profile.has_tiny_limits):
@@ -65,6 +68,7 @@ async def _run(cluster: Cluster) -> None:
         async with trio.open_nursery() as nursery:
             for machine in cluster.machines:
                 nursery.start_soon(machine.keep_running)
+                nursery.start_soon(watch_kubo, machine)
                 if machine.can_verify and profile.scrub_interval_s:
                     nursery.start_soon(cluster.damage.watch, machine)
             if profile.repair_after_s and not profile.repins:
@@ -84,41 +88,12 @@ async def _run(cluster: Cluster) -> None:
             journal.check(
                 not waiting.cancelled_caught, "progress", "a request or a procedure does not end"
             )
-            await _last_outage(cluster, nemesis)
+            if profile.last_outage:
+                await LAST_OUTAGES[profile.last_outage](cluster)
             journal.note("run", "has no more faults")
-            await _await(cluster, partial(final_checks.check_all, cluster))
+            await final_checks.await_check(cluster, partial(final_checks.check_all, cluster))
+            if profile.rest_s:
+                cluster.is_resting = True
+                await Rest(cluster).wait()
             journal.note("run", "ends")
             journal.scope.cancel()
-
-
-async def _last_outage(cluster: Cluster, nemesis: Nemesis) -> None:
-    """Keep one fault until the members have done what they can in spite of it."""
-    machines = cluster.machines
-    if cluster.profile.last_outage == "kubos":
-        cluster.journal.note("Kubos", "stay cut off")
-        cluster.connect_kubos([])
-        await nemesis.damage_two_copies(cluster.any_python(), 0)
-        sources = [machine for machine in machines if machine.can_verify]
-        await _await(cluster, partial(final_checks.check_healed, cluster, sources))
-        await _await(cluster, partial(final_checks.check_arrived, cluster, sources))
-        cluster.connect_kubos(machines)
-    elif cluster.profile.last_outage == "member" and len(machines) > 2:
-        dead = cluster.rng.choice(machines)
-        cluster.journal.note(dead, "stays dead")
-        dead.crash(math.inf)
-        dead.kubo.is_up = False
-        running = [machine for machine in machines if machine is not dead]
-        await _await(cluster, partial(final_checks.check_repaired, cluster, running))
-        dead.kubo.restart()
-        dead.down_until, dead.kubo.is_up = 0, True
-
-
-async def _await(cluster: Cluster, check: Callable[[], Awaitable[None]]) -> None:
-    deadline = trio.current_time() + cluster.profile.recovery_s
-    while True:
-        await trio.sleep(_CHECK_EVERY_S)
-        try:
-            return await check()
-        except Violation as violation:
-            if trio.current_time() > deadline:
-                cluster.journal.fail(violation.checker, violation.message)

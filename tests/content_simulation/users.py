@@ -23,7 +23,6 @@ from tests.content_simulation.pinset import Write
 from tests.node.cars import car
 from tests.node.fake_floodsub import wall_clock
 
-_FACTORS = ((1, 1), (1, 1), (1, 1), (1, 2), (2, 2), (2, 3), (-1, -1))
 _QUIET_S = 3
 """Longer than the time between two commands with which a member changes one pin."""
 
@@ -133,7 +132,11 @@ class Users:
 
     async def upload(self, cid: bytes = b"") -> None:
         cid, machine = cid or self._rng.choice(self._cids), self._cluster.any_python()
-        await self._upload(cid, machine, ADD_OPTIONS, FILES[cid])
+        if cid in FILES:
+            await self._upload(cid, machine, ADD_OPTIONS, FILES[cid])
+        else:
+            blocks = map(Block._make, BLOCKS[cid].items())
+            await self._upload(cid, machine, {"format": "car"}, car(cid, *blocks))
 
     async def upload_car(self) -> None:
         """Upload a file as one CAR or as two. Some users forget the first of the two."""
@@ -242,7 +245,7 @@ class Users:
         return cid
 
     def _options(self, write: Write) -> dict[str, object]:
-        minimum, maximum = self._rng.choice(_FACTORS)
+        minimum, maximum = self._rng.choice(self._cluster.profile.factors)
         options = {"name": write.name, "replication-min": minimum, "replication-max": maximum}
         if minimum > 0 and self._rng.random() < 0.3:
             options["user-allocations"] = self._rng.choice(self._cluster.machines).peer
