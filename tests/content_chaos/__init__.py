@@ -2,5 +2,8 @@
 
 ``uploads`` makes the content, and ``workload`` has the clients. ``nemesis`` kills, wipes and damages the
 ``machines``, as far as ``last_copies`` allows by what is on the ``disks``. ``verdict`` judges the end.
-``run`` puts these together, and each writes to the ``journal``.
+``vitals`` watches the processes. ``run`` puts these together by a ``plan``, and each writes to the ``journal``.
+
+A hard run has two groups of ``sites``, and the ``hard_pins`` of unusual ``dags``. It ends with ``scenes``,
+in which the ``observer`` collects facts for the judges in ``harm``.
 """

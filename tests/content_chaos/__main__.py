@@ -1,8 +1,9 @@
 """Run five real peers with Kubo under faults, and check that every file ends with all its copies.
 
-The run fails if a file is lost or short of copies, a peer crashes, or a move never ends. It also fails if
-a drain goes wrong while the faults pause, or if it had no upload or no fault. After a failure, the journal,
-the logs and the disks are kept. A seed reproduces the random choices, but not the timing.
+The run fails if a file is lost or short of copies, a daemon crashes, Kubo swells, or a move never ends.
+It also fails if a drain goes wrong while the faults pause, or if it had no upload or no fault.
+After a failure, the journal, the logs and the disks are kept.
+A seed reproduces the random choices, but not the timing.
 """
 
 from __future__ import annotations
@@ -13,16 +14,19 @@ import shutil
 import sys
 import tempfile
 from collections.abc import Sequence
-from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from tests.chaos.namespaces import missing_for_namespaces, open_namespace
+from node.config.durations import parse_duration
+from tests.chaos.namespaces import missing_for_namespaces
+from tests.content_chaos import faulty_peer
+from tests.content_chaos.dags import UNUSUAL
 from tests.content_chaos.journal import Journal
 from tests.content_chaos.nemesis import FAULTS
-from tests.content_chaos.run import Plan, run
+from tests.content_chaos.plan import Plan
+from tests.content_chaos.run import run
 from tests.interop.go_build import build_ipfs, go_command
-from tests.interop_cluster.cluster import ADDRESS
+from tests.interop_cluster.nat import missing_for_nat
 
 _SHOWN_PROBLEMS: Final = 10
 _WORK: Final = (
@@ -37,15 +41,35 @@ def _arguments(argv: Sequence[str]) -> argparse.Namespace:
     add("--minutes", type=float, required=True, help="of clients and faults")
     add("--seed", type=int, help="of the faults and clients [random]")
     add("--settle-seconds", type=float, default=300, help="longest wait for all copies [300]")
-    add("--scrub-interval", default="30s", help="the peers' setting; 0s is off [30s]")
-    add("--repair-after", default="10s", help="the peers' setting; 0s is off [10s]")
+    add("--scrub-interval", type=parse_duration, default=30, help="0s is off [30s]")
+    add("--repair-after", type=parse_duration, default=10, help="0s is off [10s]")
+    add("--hard", action="store_true", help="two groups, unusual content, and all checks of harm")
+    add("--without", action="append", choices=UNUSUAL, default=[], help="leave out this DAG")
+    source = parser.add_mutually_exclusive_group().add_argument
+    source("--source", type=Path, help="run the peers from this checkout")
+    source("--fault", action="append", help="seed this fault of tests/content_simulation/faults.py")
     add("--keep", action="store_true", help="keep the folder of a good run too")
-    return parser.parse_args(argv)
+    arguments = parser.parse_args(argv)
+    if arguments.source and not (arguments.source / "node" / "__main__.py").exists():
+        parser.error(f"{arguments.source} is no checkout of this project")
+    if arguments.hard and not (arguments.scrub_interval and arguments.repair_after):
+        parser.error("--hard needs the scrub and the automatic repair")
+    if unknown := set(arguments.fault or ()) - faulty_peer.BY_NAME.keys():
+        parser.error(f"no fault {unknown.pop()}; choose from {', '.join(faulty_peer.BY_NAME)}")
+    return arguments
+
+
+def _program(arguments: argparse.Namespace) -> tuple[str, ...]:
+    if arguments.fault:
+        return (sys.executable, "-m", faulty_peer.__name__, " ".join(arguments.fault))
+    # Python looks for packages in the working folder first.
+    return ("env", f"--chdir={arguments.source or '.'}", sys.executable, "-m", "node")
 
 
 def _main(argv: Sequence[str]) -> int:
     arguments = _arguments(argv)
-    missing = missing_for_namespaces() or (None if go_command() else "go is not installed")
+    missing = missing_for_nat() if arguments.hard else missing_for_namespaces()
+    missing = missing or (None if go_command() else "go is not installed")
     if missing is not None:
         sys.stderr.write(f"content chaos cannot run here: {missing}\n")
         return 2
@@ -55,26 +79,31 @@ def _main(argv: Sequence[str]) -> int:
         seed=random.SystemRandom().randrange(10**6) if arguments.seed is None else arguments.seed,
         seconds=arguments.minutes * 60,
         settle_s=arguments.settle_seconds,
-        scrub_interval=arguments.scrub_interval,
-        repair_after=arguments.repair_after,
+        scrub_interval_s=arguments.scrub_interval,
+        repair_after_s=arguments.repair_after,
+        program=_program(arguments),
+        is_hard=arguments.hard,
+        dags=tuple(name for name in UNUSUAL if name not in arguments.without),
     )
     _say(f"{plan.seconds:.0f} s with seed {plan.seed}; the journal is {plan.folder}/journal.txt")
     journal = Journal(plan.folder / "journal.txt")
-    with closing(open_namespace(ADDRESS)) as namespace, namespace.entered():
-        verdict = run(plan, journal)
+    verdict = run(plan, journal)
 
     counts = journal.counts
     for kind in _WORK:
         _say(f"  {kind}: {counts[kind]} done, {counts[f'{kind} failed']} not")
     _say(f"  faults: {', '.join(f'{counts[kind]} {kind}' for kind in FAULTS)}")
+    for note in journal.notes:
+        _say(f"  {note}")
     for kind, texts in (
         ("LOST", verdict.lost),
         ("SHORT", verdict.short),
         ("ERROR", verdict.errors),
+        ("HARM", verdict.harms),
     ):
         for number, text in enumerate(texts):
             journal.write(kind, text)
-            if number < _SHOWN_PROBLEMS:
+            if number < _SHOWN_PROBLEMS or kind == "HARM":
                 _say(f"  {kind} {text}")
     if verdict.is_good and not arguments.keep:
         shutil.rmtree(plan.folder)

@@ -14,8 +14,14 @@ class Journal:
     def __init__(self, path: Path) -> None:
         self.counts: Counter[str] = Counter()
         """The number of events of each kind."""
+        self.notes: list[str] = []
+        """Measurements for the summary."""
         self._path = path
         self._lock = Lock()
+
+    def note(self, text: str) -> None:
+        self.notes.append(text)
+        self.write("measured", text)
 
     def write(self, kind: str, details: str = "") -> None:
         """Append an event. Its time is that of the clock which the daemons' logs show."""

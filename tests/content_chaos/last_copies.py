@@ -53,9 +53,12 @@ class Store:
 
 def below(cid: bytes, links: Links, passes: Callable[[bytes], bool] = bool) -> set[bytes]:
     """Return ``cid`` and the blocks below it, as far as they are reached through blocks that pass."""
-    if not passes(cid):
-        return set()
-    return {cid}.union(*(below(child, links, passes) for child in links.get(cid, ())))
+    reached, waiting = set(), [cid]
+    while waiting:
+        if (block := waiting.pop()) not in reached and passes(block):
+            reached.add(block)
+            waiting += links.get(block, ())
+    return reached
 
 
 def is_expendable(

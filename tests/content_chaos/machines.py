@@ -6,11 +6,12 @@ Only the main thread starts processes, because a daemon ends with the thread tha
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import signal
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cache, partial
 from pathlib import Path
 from typing import Any, Final
@@ -18,22 +19,20 @@ from typing import Any, Final
 import httpx
 
 from pinstate.cid import cid_text, parse_cid
-from tests.content_chaos.disks import read_good
+from tests.content_chaos.disks import multihash_of, read_good
+from tests.content_chaos.harm import Work
 from tests.content_chaos.last_copies import Placement, Store
+from tests.content_chaos.sites import Site
 from tests.interop.kubo import Kubo
-from tests.interop_cluster.cluster import ADDRESS, Member, open_cluster, running_kubo
+from tests.interop_cluster.cluster import ADDRESS, TIMERS, Cluster, Member, connect
 from tests.system.daemons import Daemon, made_peers
 
-COUNT: Final = 5
 _PATIENCE_S: Final = 10.0
 _TIMERS: Final = {
     # Ten daemons share the cores.
     "CLUSTER_RAFT_HEARTBEATTIMEOUT": "3s",
     "CLUSTER_RAFT_ELECTIONTIMEOUT": "3s",
     "CLUSTER_RAFT_LEADERLEASETIMEOUT": "3s",
-    # With the defaults of 12 and 2 minutes, a short run would end before a failed pin is retried.
-    "CLUSTER_PINRECOVERINTERVAL": "20s",
-    "CLUSTER_IPFSHTTP_PINTIMEOUT": "20s",
 }
 
 
@@ -59,12 +58,17 @@ class Machine:
 
     daemon: Daemon
     kubo: Kubo
+    site: Site
     is_peer_up: bool = True
     is_serving: bool = True
     """The peer has answered as a voter since its start. On a busy machine, a start takes long."""
     is_kubo_up: bool = True
     is_gone: bool = False
     """It is lost for good."""
+    rotten: set[bytes] = field(default_factory=set)
+    """The blocks with a flipped bit in pebble's tables. Kubo ends when it reads or lists one."""
+    _listed: frozenset[bytes] = frozenset()
+    """The multihashes in pebble's latest list of blocks."""
 
     def __str__(self) -> str:
         return self.daemon.folder.name
@@ -85,8 +89,30 @@ class Machine:
 
     def ask_kubo(self, command: str, *, timeout_s: float = _PATIENCE_S, **query: str) -> bytes:
         """Run a command of Kubo's API. Return the body, or raise ``Failed``."""
-        url = f"http://127.0.0.1:{self.kubo.api_multiaddr.rpartition('/')[2]}/api/v0/{command}"
-        return _request(url, "POST", timeout_s, params=query)
+        return _request(f"{self._kubo_url}/api/v0/{command}", "POST", timeout_s, params=query)
+
+    @property
+    def _kubo_url(self) -> str:
+        return f"http://127.0.0.1:{self.kubo.api_multiaddr.rpartition('/')[2]}"
+
+    def put_blocks(self, car: bytes) -> None:
+        """Store the blocks of a CAR file in Kubo without a pin, or raise ``Failed``."""
+        url = f"{self._kubo_url}/api/v0/dag/import?pin-roots=false"
+        _request(url, "POST", 60, files={"file": car})
+
+    def work(self) -> Work:
+        """Return what Kubo has counted since its start, or raise ``Failed``."""
+        text = _request(f"{self._kubo_url}/debug/metrics/prometheus", "GET", _PATIENCE_S).decode()
+        calls = re.findall(r"^ipfs_http_requests_total\S* (.+)", text, re.MULTILINE)
+        (read,) = re.findall(r"^ipfs_fsrepo_datastore_get_size_bytes_sum (.+)", text, re.MULTILINE)
+        return Work(sum(map(float, calls)), float(read))
+
+    def kubo_peak_bytes(self) -> int:
+        """Return the most memory that the Kubo process has had; 0 if it has ended."""
+        if self.kubo.process is None or self.kubo.process.poll() is not None:
+            return 0
+        status = Path(f"/proc/{self.kubo.process.pid}/status").read_text()
+        return sum(int(kib) * 1024 for kib in re.findall(r"VmHWM:\s*(\d+)", status))
 
     def read(self, root: bytes, path: str) -> bytes | None:
         """Return what Kubo gives for a file without the network; None for an error."""
@@ -102,8 +128,23 @@ class Machine:
             pinned = set(map(parse_cid, listed))
         except Failed:
             pinned = None
+        if self.kubo.has_pebble:
+            return self._pebble_store(pinned)
         read = partial(read_good, self.kubo.folder)
         return Store(pinned, cache(lambda cid: read(cid) is not None))
+
+    def _pebble_store(self, pinned: set[bytes] | None) -> Store:
+        """Only Kubo can read pebble's files. While it does not answer, no block counts as good."""
+        if not self.rotten:
+            try:
+                refs = [
+                    json.loads(line)["Ref"] for line in self.ask_kubo("refs/local").splitlines()
+                ]
+            except Failed:
+                return Store(None, lambda _: False)
+            self._listed = frozenset(multihash_of(parse_cid(ref)) for ref in refs if ref)
+        good = self._listed.difference(map(multihash_of, self.rotten))
+        return Store(pinned, lambda cid: multihash_of(cid) in good)
 
     def kill(self, *, peer: bool, kubo: bool) -> None:
         if peer and self.is_peer_up:
@@ -119,8 +160,15 @@ class Machine:
             self.daemon.start()
             self.is_peer_up = True
         if not self.is_kubo_up:
+            self.start_kubo()
+
+    def start_kubo(self) -> None:
+        try:
             self.kubo.start()
-            self.is_kubo_up = True
+        except AssertionError:
+            if self.kubo.process.poll() is None:  # ``Vitals`` reports a Kubo that has ended.
+                raise
+        self.is_kubo_up = True
 
     def probe(self) -> None:
         """Note whether a peer that was started serves by now."""
@@ -141,8 +189,8 @@ class Machine:
 class Machines:
     """The members of the cluster."""
 
-    def __init__(self, folder: Path, members: list[Member], stack: ExitStack) -> None:
-        self.all = [Machine(member.daemon, member.kubo) for member in members]
+    def __init__(self, folder: Path, members: list[Machine], stack: ExitStack) -> None:
+        self.all = members
         """Is replaced and never changed, because other threads read it."""
         self._folder = folder
         self._stack = stack
@@ -152,8 +200,17 @@ class Machines:
         return [machine for machine in self.all if not machine.is_gone]
 
     def serving(self) -> list[Machine]:
-        """Return the machines whose peer answers. The faults leave at least three."""
+        """Return the machines whose peer answers. The faults leave at least two."""
         return [machine for machine in self.all if machine.is_serving]
+
+    def stores(self) -> dict[str, Store]:
+        return {machine.peer_id: machine.store() for machine in self.living()}
+
+    def groups(self) -> dict[str, str]:
+        return {machine.peer_id: machine.site.group for machine in self.living()}
+
+    def in_group(self, group: str) -> list[Machine]:
+        return [machine for machine in self.living() if machine.site.group == group]
 
     def pinset(self) -> dict[bytes, Placement]:
         """Return the pinset with all acknowledged writes, or raise ``Failed``."""
@@ -175,7 +232,7 @@ class Machines:
     def replace(self, removed: Machine) -> Machine:
         """Start a new machine that joins the cluster, in the place of one that is no member now."""
         self._made += 1
-        kubo = self._stack.enter_context(running_kubo(self._folder / f"ipfs-of-node-{self._made}"))
+        kubo = removed.site.start_kubo(self._folder / f"ipfs-of-node-{self._made}", self._stack)
         with removed.daemon.settings() as service:
             secret = service["cluster"]["secret"]
         (daemon,) = self._stack.enter_context(
@@ -188,6 +245,7 @@ class Machines:
             )
         )
         daemon.folder = daemon.folder.rename(self._folder / f"node-{self._made}")
+        removed.site.place(Member(daemon, kubo))
         daemon.program, daemon.environment = removed.daemon.program, removed.daemon.environment
         with daemon.settings() as service:
             service["cluster"]["peername"] = daemon.folder.name
@@ -195,16 +253,28 @@ class Machines:
             service["consensus"]["raft_node"]["join_multiaddresses"] = addresses
         daemon.start()
         shutil.rmtree(removed.daemon.folder)
-        new = Machine(daemon, kubo, is_serving=False)
+        new = Machine(daemon, kubo, removed.site, is_serving=False)
         self.all = [new if machine is removed else machine for machine in self.all]
         return new
 
 
 @contextmanager
-def open_machines(folder: Path, environment: Mapping[str, str]) -> Iterator[Machines]:
-    """Start the cluster. All its processes end with the block."""
+def open_machines(
+    folder: Path, sites: Sequence[Site], program: Sequence[str], environment: Mapping[str, str]
+) -> Iterator[Machines]:
+    """Start a machine at each of ``sites``. All processes end with the block."""
     with ExitStack() as stack:
-        cluster = stack.enter_context(
-            open_cluster(folder, "python " * COUNT, environment=_TIMERS | dict(environment))
-        )
-        yield Machines(folder, cluster.members, stack)
+        kubos = [s.start_kubo(folder / f"ipfs-of-node-{n}", stack) for n, s in enumerate(sites, 1)]
+        connect(kubos)
+        ipfs = tuple(kubo.api_multiaddr for kubo in kubos)
+        daemons = stack.enter_context(made_peers(folder, len(sites), address=ADDRESS, ipfs=ipfs))
+        cluster = Cluster(list(map(Member, daemons, kubos)))
+        for member, site in zip(cluster.members, sites, strict=True):
+            member.daemon.program = (*site.home.command, *program)
+            member.daemon.environment = TIMERS | _TIMERS | dict(environment)
+            site.place(member)
+        for daemon in daemons:
+            (daemon.folder / "peerstore").write_text("".join(f"{d.multiaddr}\n" for d in daemons))
+            daemon.start()
+        cluster.wait_until_ready()
+        yield Machines(folder, list(map(Machine, daemons, kubos, sites)), stack)

@@ -12,11 +12,13 @@ from functools import partial
 from typing import Final
 
 from pinstate.cid import cid_text
-from tests.content_chaos.disks import DAMAGES, damage, learn_links
+from tests.content_chaos.disks import DAMAGES, UNREADABLE, damage, delete_if_unreadable, learn_links
 from tests.content_chaos.journal import Journal
 from tests.content_chaos.last_copies import Placement, Store, below, is_expendable
 from tests.content_chaos.machines import Failed, Machine, Machines
+from tests.content_chaos.sites import OFFICE, OFFSITE
 from tests.content_chaos.uploads import Upload
+from tests.content_chaos.vitals import Vitals
 from tests.content_chaos.workload import Workload
 
 _KILLS: Final = {
@@ -25,14 +27,19 @@ _KILLS: Final = {
     "both killed": (True, True),
 }
 _LOSSES: Final = ("repository lost", "machine lost")
-FAULTS: Final = (*_KILLS, *_LOSSES, *DAMAGES)
+OUTAGE: Final = "group down"
+FAULTS: Final = (*_KILLS, *_LOSSES, *DAMAGES, UNREADABLE, OUTAGE)
 _DECK: Final = (*_KILLS, *_KILLS, *_LOSSES, *DAMAGES * 5)
 """Each kind comes up once in a while, also in a short run."""
+_HARD_DECK: Final = (*_DECK, OUTAGE, *[UNREADABLE] * 3)
 
 _MAX_DOWN: Final = 2
-"""Of five machines, so that a majority and three holders remain."""
+"""Of five machines, so that a majority and three holders remain. Only an outage of a group takes more."""
 _DOWN_S: Final = (0, 0, 2, 5, 25)
 """Shorter and longer than ``repair_after``."""
+_OUTAGE_S: Final = ((OFFSITE, 5), (OFFSITE, 40), (OFFSITE, 40), (OFFICE, 15))
+_UNREADABLE_S: Final = (10, 60)
+"""The operator deletes an unreadable file after this time, which is shorter or longer than a scrub."""
 _BELIEVED_S: Final = 10.0
 """Members may believe the last answer of a lost machine for 5 s. This has a margin."""
 _TRIES: Final = 5
@@ -42,8 +49,7 @@ _MAX_POSTPONED: Final = 2
 class Nemesis:
     def __init__(self, machines: Machines, workload: Workload, journal: Journal, seed: int) -> None:
         self.links = workload.links
-        self.crashes: list[str] = []
-        """Describes each peer that ended by itself."""
+        self.vitals = Vitals(machines, journal)
         self._machines = machines
         self._workload = workload
         self._journal = journal
@@ -54,15 +60,16 @@ class Nemesis:
         self._returns_at: dict[Machine, float] = {}
         self._lost_at: dict[Machine, float] = {}
         self._damaged: list[Upload] = []
+        self._unreadable_until: dict[tuple[Machine, bytes], float] = {}
+        self._outages: list[tuple[str, int]] = []
+        """The outage that waits until the other group is up, with its seconds."""
 
     def run(self, seconds: float) -> None:
         """Make faults, and then start all daemons again. A machine that is gone by then stays gone."""
         end, next_at = time.monotonic() + seconds, time.monotonic() + 5
         while (now := time.monotonic()) < end and not self._workload.is_over.wait(0.2):
             self.watch()
-            for machine, returns_at in list(self._returns_at.items()):
-                if now >= returns_at:
-                    self._bring_back(machine)
+            self.end_due_faults()
             if now >= next_at and self._workload.turn.acquire(blocking=False):
                 try:
                     self._take_turn()
@@ -72,6 +79,20 @@ class Nemesis:
         for machine in list(self._returns_at):
             if not machine.is_gone:
                 self._bring_back(machine)
+        self._unreadable_until = dict.fromkeys(self._unreadable_until, 0)
+        self._returns_at = dict.fromkeys(self._returns_at, 0)
+
+    def end_due_faults(self) -> None:
+        """Start or replace machines, and delete unreadable files. After :meth:`run`, all are due."""
+        now = time.monotonic()
+        for machine, returns_at in list(self._returns_at.items()):
+            if now >= returns_at:
+                self._bring_back(machine)
+        for (machine, block), until in list(self._unreadable_until.items()):
+            if now >= until:
+                delete_if_unreadable(machine.kubo.folder, block)
+                del self._unreadable_until[machine, block]
+                self._journal.write("read error ends", f"{cid_text(block)} on {machine}")
 
     def make_last_faults(self) -> None:
         """Lose a machine unless one is gone, and damage blocks. Call this when the clients have ended.
@@ -82,26 +103,27 @@ class Nemesis:
             self._destroy(kind)
 
     def watch(self) -> None:
-        """Learn the blocks of new uploads, and start each peer again that has ended by itself."""
+        """Learn the blocks of new uploads, and start each daemon again that has ended by itself."""
         repositories = [machine.kubo.folder for machine in self._machines.living()]
         for upload in list(self._workload.acknowledged):
             if upload.root not in self.links:
                 learn_links(self.links, upload.root, repositories)
-        for machine in self._machines.living():
-            machine.probe()
-            if machine.is_peer_up and (code := machine.daemon.process.poll()) is not None:
-                self.crashes.append(f"{machine} ended by itself with the exit code {code}")
-                self._journal.write("crash", self.crashes[-1])
-                machine.daemon.start()
+        self.vitals.check()
 
     def _take_turn(self) -> None:
+        if self._outages and self._stop_group(*self._outages[0]):
+            self._outages.clear()
+            return
         if self._postponed and self._destroy(self._postponed[0]):
             del self._postponed[0]
             return
-        self._deck = self._deck or self._dice.sample(_DECK, len(_DECK))
+        deck = _HARD_DECK if self._workload.hard_pins else _DECK
+        self._deck = self._deck or self._dice.sample(deck, len(deck))
         kind = self._deck.pop()
         if kind in _KILLS:
             self._kill(kind)
+        elif kind == OUTAGE:
+            self._outages = self._outages or [self._dice.choice(_OUTAGE_S)]
         elif not self._destroy(kind) and kind in _LOSSES:
             self._postponed = [*self._postponed, kind][:_MAX_POSTPONED]
 
@@ -119,6 +141,15 @@ class Nemesis:
             down_s = self._dice.choice(_DOWN_S)
             self._returns_at[machine] = time.monotonic() + down_s
             self._journal.write(kind, f"{machine}, for {down_s} s")
+
+    def _stop_group(self, group: str, down_s: int) -> bool:
+        if not all(m.is_up for m in self._machines.all if m.site.group != group):
+            return False
+        for machine in self._machines.in_group(group):
+            machine.kill(peer=True, kubo=True)
+            self._returns_at[machine] = time.monotonic() + down_s
+        self._journal.write(OUTAGE, f"{group}, for {down_s} s")
+        return True
 
     def _bring_back(self, machine: Machine) -> None:
         if not machine.is_gone:
@@ -184,9 +215,15 @@ class Nemesis:
         return uploads, stores, allows
 
     def _lose(
-        self, kind: str, uploads: list[Upload], _: object, allows: Callable[..., bool]
+        self,
+        kind: str,
+        uploads: list[Upload],
+        stores: Mapping[str, Store],
+        allows: Callable[..., bool],
     ) -> bool:
         for machine in self._victims():
+            if machine.kubo.has_pebble and stores[machine.peer_id].pinned is None:
+                continue  # Its blocks are unknown.
             if all(allows(upload, upload.root, machine) for upload in uploads):
                 machine.is_gone = kind == "machine lost"
                 machine.kill(peer=machine.is_gone or self._dice.random() < 0.5, kubo=True)
@@ -209,9 +246,12 @@ class Nemesis:
         dice = self._dice
         for _ in range(_TRIES):
             # Often hit a pin again, so that its copies have different damage.
-            upload = dice.choice(
-                self._damaged[-3:] if self._damaged and dice.random() < 0.3 else uploads
+            is_again = self._damaged and dice.random() < 0.3
+            upload = (
+                dice.choice(self._damaged[-3:]) if is_again else self._workload.choose_upload(dice)
             )
+            if upload not in uploads:
+                continue  # It is newer than ``stores``.
             blocks = sorted(below(upload.root, self.links))
             nodes = [block for block in blocks if self.links.get(block)]
             block = dice.choice(nodes if nodes and dice.random() < 0.3 else blocks)
@@ -221,6 +261,9 @@ class Nemesis:
                 if not damage(machine.kubo.folder, block, kind, dice):
                     continue
                 self._damaged.append(upload)
+                if kind == UNREADABLE:
+                    until = time.monotonic() + dice.choice(_UNREADABLE_S)
+                    self._unreadable_until[machine, block] = until
                 if dice.random() < 0.3:  # A move must not rely on the damaged copy.
                     self._workload.wanted_moves.append((upload, machine))
                 self._journal.write(

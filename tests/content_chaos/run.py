@@ -6,14 +6,16 @@ import json
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import dataclass
-from pathlib import Path
 from typing import Final
 
 from pinstate.cid import cid_text
+from tests.content_chaos.hard_pins import HardPins
 from tests.content_chaos.journal import Journal
 from tests.content_chaos.machines import Failed, Machines, open_machines
 from tests.content_chaos.nemesis import FAULTS, Nemesis
+from tests.content_chaos.plan import Plan
+from tests.content_chaos.scenes import Scenes
+from tests.content_chaos.sites import open_sites
 from tests.content_chaos.verdict import Verdict, is_settled, judge
 from tests.content_chaos.workload import Workload
 
@@ -21,48 +23,54 @@ _LOOK_PAUSE_S: Final = 3.0
 _MAX_STATUSES: Final = 20
 
 
-@dataclass(frozen=True, slots=True)
-class Plan:
-    folder: Path
-    seed: int
-    seconds: float
-    settle_s: float
-    """The longest wait for all copies after the last fault."""
-    scrub_interval: str
-    repair_after: str
-
-
 def run(plan: Plan, journal: Journal) -> Verdict:
-    """Run a cluster in the network namespace of this thread."""
-    environment = {
-        "CLUSTER_RAFTNODE_SCRUBINTERVAL": plan.scrub_interval,
-        "CLUSTER_RAFTNODE_REPAIRAFTER": plan.repair_after,
-    }
-    with open_machines(plan.folder, environment) as machines:
+    """Run a cluster in network namespaces of its own."""
+    with (
+        open_sites(is_hard=plan.is_hard) as sites,
+        open_machines(plan.folder, sites, plan.program, plan.environment) as machines,
+    ):
         for machine in machines.all:
             journal.write("member", f"{machine}, {machine.peer_id}, {machine.kubo.folder.name}")
-        workload = Workload(machines, journal, plan.seed, plan.seconds)
+        hard_pins = HardPins(machines, plan.seed, plan.dags) if plan.is_hard else None
+        workload = Workload(machines, journal, plan.seed, plan.seconds, hard_pins)
         nemesis = Nemesis(machines, workload, journal, plan.seed)
-        clients = workload.clients()
-        with ThreadPoolExecutor(len(clients)) as threads:
-            running = [threads.submit(client) for client in clients]
-            try:
-                for client in running:  # A client ends early only with an exception.
-                    client.add_done_callback(lambda _: workload.is_over.set())
-                nemesis.run(plan.seconds)
-            finally:
-                workload.is_over.set()
-        for client in running:
-            client.result()
-        if has_settled := _settle(plan, machines, workload, nemesis, journal):
+        scenes = hard_pins and Scenes(plan, machines, workload, nemesis, journal)
+        if scenes:
+            scenes.play(scenes.add_pins)
+        _run_clients_and_faults(plan, workload, nemesis)
+        if scenes:
+            scenes.play(scenes.complete_cluster)
+        has_settled = _settle(plan, machines, workload, nemesis, journal)
+        if scenes:
+            scenes.play_checks()
+        if has_settled:
             nemesis.make_last_faults()
             has_settled = _settle(plan, machines, workload, nemesis, journal)
         verdict = _judge(machines, workload, nemesis)
         verdict.faults = sum(journal.counts[kind] for kind in FAULTS)
-        verdict.errors += nemesis.crashes + workload.errors
+        verdict.errors += nemesis.vitals.crashes + workload.errors
+        verdict.harms += nemesis.vitals.harms()
+        journal.note(f"Kubo's peak memory: {max(nemesis.vitals.peak_bytes.values()) / 1e6:.0f} MB")
+        if scenes:
+            verdict.errors += scenes.errors
+            verdict.harms += scenes.harms
         if not has_settled:
             verdict.errors.append("pins still lack copies or are being moved; see the journal")
         return verdict
+
+
+def _run_clients_and_faults(plan: Plan, workload: Workload, nemesis: Nemesis) -> None:
+    clients = workload.clients()
+    with ThreadPoolExecutor(len(clients)) as threads:
+        running = [threads.submit(client) for client in clients]
+        try:
+            for client in running:  # A client ends early only with an exception.
+                client.add_done_callback(lambda _: workload.is_over.set())
+            nemesis.run(plan.seconds)
+        finally:
+            workload.is_over.set()
+    for client in running:
+        client.result()
 
 
 def _settle(
@@ -78,7 +86,7 @@ def _settle(
         workload.cancel_drains()
         with suppress(Failed):
             pinset = machines.pinset()
-            stores = {machine.peer_id: machine.store() for machine in machines.living()}
+            stores = machines.stores()
             # Look at all uploads again only when the known ones have settled.
             for uploads in (unsettled, workload.acknowledged):
                 unsettled = [u for u in uploads if not is_settled(u, pinset, stores, nemesis.links)]
@@ -102,7 +110,8 @@ def _judge(machines: Machines, workload: Workload, nemesis: Nemesis) -> Verdict:
     living = {machine.peer_id: machine for machine in machines.living()}
     for machine in living.values():
         machine.kill(peer=True, kubo=False)
-    stores = {peer_id: machine.store() for peer_id, machine in living.items()}
+    nemesis.watch()
+    stores = machines.stores()
     return judge(
         workload.acknowledged,
         pinset,

@@ -9,9 +9,20 @@ from pathlib import Path
 import pytest
 
 from node.ipfs.dag_pb import Kind, Link, Node, UnixFS, encode_node
+from node.ipfs.hashes import is_intact
 from pinstate.cid import raw_sha256_cid
-from tests.content_chaos.disks import DAMAGES, block_file, damage, learn_links, read_good
-from tests.content_chaos.last_copies import EVERYWHERE, Placement, Store, is_expendable
+from tests.content_chaos import dags, harm
+from tests.content_chaos.disks import (
+    DAMAGES,
+    UNREADABLE,
+    block_file,
+    damage,
+    delete_if_unreadable,
+    flip_in_tables,
+    learn_links,
+    read_good,
+)
+from tests.content_chaos.last_copies import EVERYWHERE, Placement, Store, below, is_expendable
 from tests.content_chaos.uploads import Upload, content, make_upload
 from tests.content_chaos.verdict import Verdict, is_settled, judge, without_whole_copy
 
@@ -112,7 +123,12 @@ def test_drain_must_leave_all_blocks_on_one_other_disk() -> None:
 
 
 def test_run_is_good_only_if_it_tested_something_and_found_nothing() -> None:
-    bad = [Verdict(0, 1), Verdict(1, 0), Verdict(1, 1, errors=["a crash"])]
+    bad = [
+        Verdict(0, 1),
+        Verdict(1, 0),
+        Verdict(1, 1, errors=["a crash"]),
+        Verdict(1, 1, harms=["a"]),
+    ]
     bad += [Verdict(1, 1, lost=["a"]), Verdict(9, 4, short=["a", "b"])]
 
     assert Verdict(1, 1).is_good
@@ -125,7 +141,7 @@ def put(repository: Path, cid: bytes, data: bytes) -> None:
     block_file(repository, cid).write_bytes(data)
 
 
-@pytest.mark.parametrize("kind", DAMAGES)
+@pytest.mark.parametrize("kind", [*DAMAGES, UNREADABLE])
 def test_damaged_node_is_no_good_block_and_its_links_come_from_another_disk(kind, tmp_path) -> None:
     node = encode_node(Node([Link(b"", LEFT, 1)], {UnixFS.KIND: Kind.FILE}))
     cid, disks, links = b"\x12\x20" + hashlib.sha256(node).digest(), [tmp_path, tmp_path / "b"], {}
@@ -145,3 +161,126 @@ def test_seed_determines_the_uploads_and_some_of_them_share_pieces() -> None:
 
     assert first == second
     assert len(set(pieces)) < len(pieces)
+
+
+def test_operator_deletes_an_unreadable_file_but_not_a_healed_one(tmp_path) -> None:
+    put(tmp_path, ROOT, b"\x00")
+    delete_if_unreadable(tmp_path, ROOT)
+    assert damage(tmp_path, ROOT, UNREADABLE, random.Random(1))
+
+    delete_if_unreadable(tmp_path, ROOT)
+
+    assert [] == list(block_file(tmp_path, ROOT).parent.iterdir())
+
+
+def test_second_flip_restores_a_table(tmp_path) -> None:
+    table = tmp_path / "pebbleds" / "1.sst"
+    table.parent.mkdir()
+    table.write_bytes(b"a mark0")
+
+    assert not flip_in_tables(tmp_path, b"other")
+    for expected in (b"a mark1", b"a mark0"):
+        assert flip_in_tables(tmp_path, b"mark")
+        assert expected == table.read_bytes()
+
+
+@pytest.mark.parametrize("name", dags.UNUSUAL)
+def test_unusual_dag_is_valid_and_is_judged_by_all_its_blocks(name, tmp_path) -> None:
+    dag = dags.UNUSUAL[name](random.Random(1))
+    leaf, pinset = next(iter(dag.blocks)), {dag.root: Placement(2, frozenset("ab"))}
+    put(tmp_path, leaf, dag.blocks[leaf])
+
+    def lost_and_short(*bad: bytes) -> tuple[int, int]:
+        stores = {n: store(cid, pinned=pinset) for n, cid in zip("ab", bad, strict=True)}
+        upload = Upload({}, {}, 2, root=dag.root)
+        verdict = judge([upload], pinset, stores, dag.links, lambda *_: None)
+        return len(verdict.lost), len(verdict.short)
+
+    assert all(is_intact(cid, data) for cid, data in dag.blocks.items())
+    assert dag.blocks.keys() == below(dag.root, dag.links)
+    assert dag.blocks[leaf] == read_good(tmp_path, leaf)
+    assert (0, 0) == lost_and_short(b"", b"")
+    assert (0, 1) == lost_and_short(b"", leaf)
+    assert (1, 0) == lost_and_short(leaf, leaf)
+
+
+GROUPS = {"a": "office", "b": "office", "c": "offsite"}
+
+
+def test_copy_needs_a_running_kubo_with_the_pin_and_all_blocks() -> None:
+    stores = {"a": store(), "b": store(LEFT), "c": store(pinned=()), "d": store(pinned=None)}
+
+    assert {ROOT: {"a"}} == harm.copies_on_disks([ROOT], stores, LINKS)
+
+
+def test_each_kubo_that_ends_or_swells_is_reported() -> None:
+    assert [
+        "the Kubo of a ended by itself 2 times",
+        "the Kubo of b grew to 839 MB",
+    ] == harm.harm_to_kubo({"a": 2}, {"a": 79_000_000, "b": 839_000_000})
+
+
+def test_rotten_block_may_end_kubo_twice_in_a_scrub_interval() -> None:
+    assert not harm.repeated_ends([0, 3], 30)
+    assert not harm.repeated_ends([0, 3, 35, 38], 30)
+    assert harm.repeated_ends([0, 35, 38, 41], 30)
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "is_harm"),
+    [("ac", "ab", True), ("ac", "bc", False), ("ab", "ab", False), ("c", "a", False)],
+)
+def test_outage_must_leave_each_pin_in_as_many_groups(before, after, is_harm) -> None:
+    found = harm.lost_groups({NODE: "ab", ROOT: before}, {NODE: "ac", ROOT: after}, GROUPS)
+
+    assert is_harm == bool(found)
+
+
+@pytest.mark.parametrize(
+    ("claim", "factor", "enough", "too_few"),
+    [
+        ({"verdict": "safe"}, 2, "ab", "a"),
+        ({"verdict": "safe"}, EVERYWHERE, "abc", "ab"),
+        ({"verdict": "pending"}, 1, "a", ""),
+        ({"certain_copies": 2}, 3, "ab", "a"),
+        ({"survives_members": 1}, 3, "ab", "a"),
+        ({"survives_members": 0}, 1, "a", ""),
+        ({"survives_group": True}, 2, "ac", "ab"),
+    ],
+)
+def test_each_claim_must_hold_for_the_weakest_pin(claim, factor, enough, too_few) -> None:
+    pinset = {ROOT: Placement(factor), NODE: Placement(3)}
+    modest = {"verdict": "unknown", "survives_members": None, "survives_group": False}
+
+    def false_fields(view: dict[str, object], holders: str) -> list[str]:
+        found = harm.false_claims(view, pinset, {ROOT: holders, NODE: "abc"}, GROUPS)
+        return [text.split()[0] for text in found]
+
+    assert [] == false_fields(modest, too_few)
+    assert [] == false_fields(modest | claim, enough)
+    assert list(claim) == false_fields(modest | claim, too_few)
+
+
+PIN = harm.Work(calls=1000, read_bytes=20e6)
+
+
+@pytest.mark.parametrize(
+    ("load", "scrub_interval_s", "retry_interval_s", "walks"),
+    [
+        (harm.Load([], [], 0), 30, 40, 0),
+        (harm.Load([PIN], [], 0), 30, 40, 2),
+        (harm.Load([PIN], [], 0), 10, 40, 5),
+        (harm.Load([], [PIN], 0), 30, 40, 6),
+        (harm.Load([], [PIN], 0), 30, 720, 3),
+    ],
+)
+def test_rest_allows_only_the_walks_that_the_intervals_explain(
+    load, scrub_interval_s, retry_interval_s, walks
+) -> None:
+    allowed = harm.budget(
+        load, 41, scrub_interval_s=scrub_interval_s, retry_interval_s=retry_interval_s
+    )
+
+    assert not harm.unrest("a", harm.Work(walks * PIN.calls, walks * PIN.read_bytes), allowed)
+    assert harm.unrest("a", harm.Work((walks + 1) * PIN.calls, 0), allowed)
+    assert harm.unrest("a", harm.Work(0, (walks + 1) * PIN.read_bytes), allowed)

@@ -24,10 +24,10 @@ def content(pieces: Pieces) -> bytes:
 
 @dataclass(slots=True)
 class Upload:
-    """A file or a folder, which gets one pin."""
+    """A file, a folder or another DAG, which gets one pin."""
 
     files: Mapping[str, Pieces]
-    """By the path below the root, which is empty for a single file."""
+    """By the path below the root, which is empty for a single file. Another DAG has no files."""
     options: Mapping[str, str]
     factor: int
     """The latest factor that the cluster has acknowledged."""

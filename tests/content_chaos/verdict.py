@@ -21,16 +21,19 @@ class Verdict:
     """Describes each other file that has too few holders, or that one of its holders cannot return."""
     errors: list[str] = field(default_factory=list)
     """What else fails the run, such as a peer that crashed."""
+    harms: list[str] = field(default_factory=list)
+    """Describes each violation of a rule in ``harm``."""
 
     @property
     def is_good(self) -> bool:
-        return bool(self.files and self.faults) and not (self.lost or self.short or self.errors)
+        problems = self.lost + self.short + self.errors + self.harms
+        return bool(self.files and self.faults) and not problems
 
     def __str__(self) -> str:
         return (
             f"content chaos: {self.files} files, {self.faults} faults, {len(self.lost)} lost, "
             f"{len(self.short)} short of copies"
-        )
+        ) + (f", {len(self.harms)} cases of harm" if self.harms else "")
 
 
 def shortage(
@@ -81,17 +84,24 @@ def judge(
     links: Links,
     read: Callable[[str, bytes, str], bytes | None],
 ) -> Verdict:
-    """Read each file from each holder with ``read(holder, root, path)``, and compare the bytes."""
+    """Read each file from each holder with ``read(holder, root, path)``, and compare the bytes.
+
+    A DAG without files counts as one file, and is judged by its blocks.
+    """
     verdict = Verdict()
     for upload in uploads:
         placement = pinset.get(upload.root)
-        for path, pieces in upload.files.items():
+        for path, pieces in (upload.files or {"": ()}).items():
             verdict.files += 1
             name, data = cid_text(upload.root) + path, content(pieces)
             if placement is None:
                 verdict.lost.append(f"{name}: the pinset lacks its pin")
                 continue
-            whole = {h for h in placement.holders(stores) if read(h, upload.root, path) == data}
+            holders, blocks = placement.holders(stores), below(upload.root, links)
+            if upload.files:
+                whole = {h for h in holders if read(h, upload.root, path) == data}
+            else:
+                whole = {h for h in holders if all(map(stores[h].is_good, blocks))}
             if not whole and (block := _lost_block(upload.root, stores, links)):
                 verdict.lost.append(f"{name}: no disk has the block {cid_text(block)}")
             elif missing := shortage(upload, placement, stores, whole.__contains__):

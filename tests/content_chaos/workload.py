@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import random
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from itertools import count
 from threading import Event, Lock
@@ -12,6 +13,7 @@ from typing import Final
 
 from pinstate.cid import cid_text, parse_cid
 from tests.content_chaos.disks import Links
+from tests.content_chaos.hard_pins import HardPins
 from tests.content_chaos.journal import Journal
 from tests.content_chaos.last_copies import EVERYWHERE
 from tests.content_chaos.machines import Failed, Machine, Machines
@@ -22,6 +24,8 @@ _UPLOADERS: Final = 2
 _MAX_UPLOADS: Final = 600
 _MAX_CONTENT_BYTES: Final = 150_000_000
 """Both limits are spread over the run, and include the uploads that fail."""
+_MAX_HARD_CONTENT_BYTES: Final = 40_000_000
+"""A lost repository may get all its content over the slow link."""
 _LONG_CALL_S: Final = 40.0
 _WHOLE_DRAIN_EVERY: Final = 5
 _WHOLE_DRAIN_S: Final = 240.0
@@ -31,9 +35,17 @@ _WHOLE_DRAIN_S: Final = 240.0
 class Workload:
     """Each of :meth:`clients` runs in a thread of its own, until ``is_over`` is set."""
 
-    def __init__(self, machines: Machines, journal: Journal, seed: int, seconds: float) -> None:
-        self.acknowledged: list[Upload] = []
-        self.links: Links = {}
+    def __init__(
+        self,
+        machines: Machines,
+        journal: Journal,
+        seed: int,
+        seconds: float,
+        hard_pins: HardPins | None,
+    ) -> None:
+        self.acknowledged: list[Upload] = list(hard_pins.uploads) if hard_pins else []
+        self.links: Links = hard_pins.links if hard_pins else {}
+        self.hard_pins = hard_pins
         self.errors: list[str] = []
         """Describes each drain that hung, or reported success too early, while the faults paused."""
         self.is_over = Event()
@@ -59,6 +71,11 @@ class Workload:
             for number, loop in enumerate(loops)
         ]
 
+    def choose_upload(self, dice: random.Random) -> Upload:
+        """Return an acknowledged upload. The few unusual DAGs come up more often than the files."""
+        unusual = self.hard_pins.uploads if self.hard_pins else []
+        return dice.choice(unusual if unusual and dice.random() < 0.15 else self.acknowledged)
+
     def cancel_drains(self) -> bool:
         """Try to let all members take pins again, and tell whether they do."""
         for machine in list(self._drained):
@@ -82,6 +99,7 @@ class Workload:
 
     def _upload_files(self, number: int, dice: random.Random) -> None:
         pause_s = 0.0
+        max_bytes = _MAX_HARD_CONTENT_BYTES if self.hard_pins else _MAX_CONTENT_BYTES
         while not self.is_over.wait(pause_s):
             upload, asked = make_upload(dice), dice.choice(self._machines.serving())
             self.uploading_since[number] = time.monotonic()
@@ -90,7 +108,7 @@ class Workload:
                 self.acknowledged.append(upload)
                 self._journal.write("acknowledged", f"{cid_text(upload.root)}, {details}")
             del self.uploading_since[number]
-            share = max(1 / _MAX_UPLOADS, upload.size_bytes / _MAX_CONTENT_BYTES)
+            share = max(1 / _MAX_UPLOADS, upload.size_bytes / max_bytes)
             pause_s = max(1.0, share * _UPLOADERS * self._seconds)
 
     def _send(self, upload: Upload, factor: int, asked: Machine) -> None:
@@ -106,8 +124,10 @@ class Workload:
             if not self.acknowledged:
                 continue
             asked, factor = dice.choice(self._machines.serving()), dice.choice(FACTORS)
-            upload, named = dice.choice(self.acknowledged), dice.sample(self._machines.all, 3)
+            upload, named = self.choose_upload(dice), dice.sample(self._machines.all, 3)
             kind = dice.choice(("new factor", "new holders", "new holders", "second upload"))
+            if kind == "second upload" and not upload.files:
+                kind = "new factor"
             if self.wanted_moves:
                 upload, first = self.wanted_moves.pop(0)
                 kind, factor, named = "new holders", 2, list(dict.fromkeys([first, *named]))
@@ -138,10 +158,24 @@ class Workload:
                     drain = partial(self._drain, machine, dice, patience_s)
                     self._try("drain under faults", str(machine), drain)
                 else:
-                    with self.turn:
+                    with self.turn, self._without_hopeless_pins():
                         self._drain_to_the_end(dice.choice(self._machines.serving()), dice)
                 self.is_over.wait(dice.uniform(0, 5))
                 self.cancel_drains()
+
+    @contextmanager
+    def _without_hopeless_pins(self) -> Iterator[None]:
+        """Remove the pins that cannot be stored for the time of the block, because no drain ends beside them."""
+        if self.hard_pins:
+            self._insist("removal of hopeless pins", self.hard_pins.remove_hopeless)
+        yield
+        if self.hard_pins:
+            self.cancel_drains()
+            self._insist("hopeless pins", self.hard_pins.add_hopeless)
+
+    def _insist(self, kind: str, request: Callable[[], None]) -> None:
+        while not self.is_over.is_set() and not self._try(kind, "all", request):
+            self.is_over.wait(2)
 
     def _drain_to_the_end(self, machine: Machine, dice: random.Random) -> None:
         """Drain ``machine`` while the other clients go on, and check on the disks that it may be removed."""

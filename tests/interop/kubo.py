@@ -32,9 +32,12 @@ class Kubo:
         address: str = "127.0.0.1",
         launcher: Sequence[str] = (),
         has_swarm_key: bool = True,
+        has_pebble: bool = False,
     ) -> None:
         """Other IPFS daemons connect to ``address``. ``launcher`` is a prefix of the daemon's command."""
         self.folder = folder
+        self.has_pebble = has_pebble
+        """Whether the datastore is pebble. The default, flatfs, has a file for each block."""
         self._binary = binary
         self._launcher = launcher
         self._has_swarm_key = has_swarm_key
@@ -52,7 +55,7 @@ class Kubo:
 
     def init(self) -> None:
         """Create an empty repository with a new peer ID."""
-        self.run("init", "--empty-repo")
+        self.run("init", "--empty-repo", *(["--profile=pebbleds"] if self.has_pebble else []))
         if self._has_swarm_key:
             (self.folder / "swarm.key").write_text(_SWARM_KEY)
         file = self.folder / "config"
@@ -81,6 +84,11 @@ class Kubo:
     @property
     def swarm_multiaddr(self) -> str:
         return f"{self._listen}/p2p/{self.peer_id}"
+
+    @property
+    def process(self) -> subprocess.Popen[bytes] | None:
+        """None before :meth:`start` and after :meth:`stop`."""
+        return self._process
 
     def start(self) -> None:
         """Start the daemon, and wait until its API responds."""

@@ -70,7 +70,12 @@ def missing_for_nat() -> str | None:
     return missing_for_namespaces() or (None if shutil.which("nft") else "nft is not installed")
 
 
-class _Nat:
+def make_public(namespace: Namespace) -> None:
+    """Prepare ``namespace`` for the routers that connect to it."""
+    _configure(namespace, _INTERNET)
+
+
+class Nat:
     """A router, and the namespace ``home`` behind it."""
 
     def __init__(self, public: Namespace, number: int, kind: str, stack: ExitStack) -> None:
@@ -103,7 +108,7 @@ class _Nat:
         return replace(self._router, address=address)
 
     def let_through(self, port: int) -> None:
-        _configure(self._public, f"ip route add {self.address} via 10.78.{self._number}.2")
+        _configure(self._public, f"ip route replace {self.address} via 10.78.{self._number}.2")
         _configure(self._router, f"nft insert rule ip router through tcp dport {port} accept")
 
 
@@ -111,7 +116,7 @@ class _Nat:
 class NatCluster(Cluster):
     """A cluster whose first member is public, and has founded it."""
 
-    nats: dict[str, _Nat] = field(default_factory=dict)
+    nats: dict[str, Nat] = field(default_factory=dict)
     """By the name of the member."""
 
     def join(self, *members: Member) -> None:
@@ -129,7 +134,7 @@ class NatCluster(Cluster):
 
     def let_through(self, member: Member) -> None:
         """Let everybody dial the peer of ``member``. Its IPFS daemon stays behind the NAT."""
-        self.nats[member.name].let_through(_port_of(member.daemon.multiaddr))
+        self.nats[member.name].let_through(port_of(member.daemon.multiaddr))
 
 
 def answers(asker: Member, other: Member) -> bool:
@@ -165,9 +170,9 @@ def open_nat_cluster(
         build_cluster_daemon()
     with ExitStack() as stack:
         public = stack.enter_context(closing(open_namespace(ADDRESS)))
-        _configure(public, _INTERNET)
+        make_public(public)
         stack.enter_context(public.entered())
-        nats = [_Nat(public, n, kind, stack) if kind else None for n, kind in enumerate(kinds)]
+        nats = [Nat(public, n, kind, stack) if kind else None for n, kind in enumerate(kinds)]
         if delay_s:
             ends = [public, *(nat.use_tun() for nat in nats if nat)]
             network = stack.enter_context(connected(ends, seed=0))
@@ -179,7 +184,7 @@ def open_nat_cluster(
             )
             kubo = Kubo(binary, folder / f"ipfs-{number}", address=address, launcher=launcher)
             if nat:
-                nat.expose_api(_port_of(kubo.api_multiaddr))
+                nat.expose_api(port_of(kubo.api_multiaddr))
             stack.callback(kubo.stop)
             kubo.start()
             kubos.append(kubo)
@@ -194,14 +199,14 @@ def open_nat_cluster(
             member.set_language(language)
             cluster.members.append(member)
             if nat:
-                _move_behind(nat, member)
+                move_behind(nat, member)
                 cluster.nats[member.name] = nat
         daemons[0].start()
         cluster.wait_until_ready(cluster.members[0])
         yield cluster
 
 
-def _move_behind(nat: _Nat, member: Member) -> None:
+def move_behind(nat: Nat, member: Member) -> None:
     daemon = member.daemon
     daemon.program = (*nat.home.command, *daemon.program)
     daemon.multiaddr = daemon.multiaddr.replace(ADDRESS, nat.address)
@@ -210,7 +215,7 @@ def _move_behind(nat: _Nat, member: Member) -> None:
     nat.expose_api(int(daemon.url.rpartition(":")[2]))
 
 
-def _port_of(multiaddr: str) -> int:
+def port_of(multiaddr: str) -> int:
     return int(multiaddr.split("/")[4])
 
 

@@ -1,0 +1,134 @@
+"""Collects the facts for the judges in ``harm``, and waits until they are satisfied."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import Any, Final
+
+from pinstate.cid import cid_text
+from tests.content_chaos import harm
+from tests.content_chaos.journal import Journal
+from tests.content_chaos.last_copies import below
+from tests.content_chaos.machines import Failed, Machine, Machines
+from tests.content_chaos.nemesis import Nemesis
+from tests.content_chaos.plan import Plan
+from tests.content_chaos.verdict import is_settled
+from tests.content_chaos.workload import Workload
+
+_LOOK_PAUSE_S: Final = 2.0
+
+Check = Callable[[], list[str] | None]
+"""Returns what is wrong now. May raise ``Failed``."""
+
+
+class Observer:
+    def __init__(
+        self, plan: Plan, machines: Machines, workload: Workload, nemesis: Nemesis, journal: Journal
+    ) -> None:
+        self._plan = plan
+        self._machines = machines
+        self._workload = workload
+        self._nemesis = nemesis
+        self._journal = journal
+
+    def sleep(self, seconds: float) -> None:
+        end = time.monotonic() + seconds
+        while time.monotonic() < end:
+            time.sleep(0.2)
+            self._nemesis.watch()
+
+    def wait(self, check: Check, within_s: float, *, for_s: float = 0) -> list[str]:
+        """Wait until ``check`` has passed for ``for_s`` on end. Return what it finds after ``within_s``.
+
+        Raises:
+            Failed: the last check could not be made.
+
+        """
+        deadline, good_since = time.monotonic() + within_s, None
+        while True:
+            try:
+                problems = check()
+            except Failed as error:
+                if time.monotonic() > deadline:
+                    raise
+                problems = [str(error)]
+            now = time.monotonic()
+            good_since = None if problems else good_since or now
+            if good_since and now >= good_since + for_s:
+                return []
+            if problems:
+                self._journal.write("waiting", f"{problems[0]} (1 of {len(problems)})")
+                if now > deadline:
+                    return problems
+            self.sleep(_LOOK_PAUSE_S)
+
+    def copies(self, *roots: bytes) -> harm.Copies:
+        return harm.copies_on_disks(roots, self._machines.stores(), self._workload.links)
+
+    def allocated_copies(self, *roots: bytes) -> harm.Copies:
+        """Leave out the copies that their machines may be about to give up."""
+        pinset = self._machines.pinset()
+        return {
+            r: pinset[r].holders(names) if r in pinset else ()
+            for r, names in self.copies(*roots).items()
+        }
+
+    def unsettled(self) -> list[str]:
+        pinset, stores = self._machines.pinset(), self._machines.stores()
+        return [
+            f"{cid_text(upload.root)} lacks copies, or is being moved"
+            for upload in self._workload.acknowledged
+            if not is_settled(upload, pinset, stores, self._workload.links)
+        ]
+
+    def marked(self) -> list[str]:
+        """Name the copies with an error. A healed copy keeps its error until it has been verified."""
+        cids = {cid_text(upload.root) for upload in self._workload.acknowledged}
+        failed = self._machines.serving()[0].ask("GET /pins?filter=pin_error")
+        return [f"{pin['cid']} has an error" for pin in failed if pin["cid"] in cids]
+
+    def views(self) -> dict[Machine, dict[str, Any]]:
+        """Return what each running peer says about the copies."""
+        return {m: m.ask("GET /raft/overview")[0]["copies"] for m in self._machines.serving()}
+
+    def false_claims(self) -> list[str]:
+        pinset, groups = self._machines.pinset(), self._machines.groups()
+        copies, views = self.copies(*pinset), self.views().values()
+        return sorted(
+            {c for view in views for c in harm.false_claims(view, pinset, copies, groups)}
+        )
+
+    def unrest(self) -> list[str]:
+        """Measure the work of each Kubo for one interval of retries. Nothing here calls Kubo meanwhile."""
+        plan, began, loads = self._plan, time.monotonic(), self._loads()
+        before = {machine: (machine.kubo.process, machine.work()) for machine in loads}
+        self.sleep(plan.retry_interval_s)
+        problems = []
+        for machine, (process, earlier) in before.items():
+            if machine.kubo.process is not process:
+                problems.append(f"the Kubo of {machine} ended")
+                continue
+            done, seconds = machine.work().since(earlier), time.monotonic() - began
+            allowed = harm.budget(
+                loads[machine],
+                seconds,
+                scrub_interval_s=plan.scrub_interval_s,
+                retry_interval_s=plan.retry_interval_s,
+            )
+            self._journal.note(f"{machine} at rest for {seconds:.0f} s: {done}, of {allowed}")
+            problems += harm.unrest(str(machine), done, allowed)
+        return problems
+
+    def _loads(self) -> dict[Machine, harm.Load]:
+        pinset, pins = self._machines.pinset(), self._workload.hard_pins
+        sizes = {u.root: u.size_bytes for u in self._workload.acknowledged} | pins.sizes_bytes
+        all_failing = sum(len(p.allocations) for root, p in pinset.items() if root in pins.hopeless)
+        walks = {r: harm.Work(len(below(r, pins.links)), sizes.get(r, 0)) for r in pinset}
+        loads = {}
+        for machine in self._machines.living():
+            held = [root for root, pin in pinset.items() if pin.holders([machine.peer_id])]
+            stored = [walks[root] for root in held if root not in pins.hopeless]
+            failing = [walks[root] for root in held if root in pins.hopeless]
+            loads[machine] = harm.Load(stored, failing, all_failing - len(failing))
+        return loads

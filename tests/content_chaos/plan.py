@@ -1,0 +1,38 @@
+"""The settings of a run."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    folder: Path
+    seed: int
+    seconds: float
+    settle_s: float
+    """The longest wait for all copies after the last fault."""
+    scrub_interval_s: float
+    repair_after_s: float
+    program: tuple[str, ...]
+    """The command that starts a peer."""
+    is_hard: bool
+    dags: tuple[str, ...]
+    """The names of the unusual DAGs that a hard run pins."""
+
+    @property
+    def retry_interval_s(self) -> float:
+        """With the default of 12 minutes, a short run would end before a failed pin is retried."""
+        return 40 if self.is_hard else 20
+
+    @property
+    def environment(self) -> dict[str, str]:
+        # A retry without a pause shows only if an attempt is much shorter than the interval.
+        pin_timeout_s = 6 if self.is_hard else 20
+        return {
+            "CLUSTER_RAFTNODE_SCRUBINTERVAL": f"{self.scrub_interval_s}s",
+            "CLUSTER_RAFTNODE_REPAIRAFTER": f"{self.repair_after_s}s",
+            "CLUSTER_PINRECOVERINTERVAL": f"{self.retry_interval_s}s",
+            "CLUSTER_IPFSHTTP_PINTIMEOUT": f"{pin_timeout_s}s",
+        }

@@ -1,0 +1,75 @@
+"""Where the machines stand: their network, their group and their kind of datastore."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from tests.chaos.namespaces import Namespace, open_namespace
+from tests.interop.go_build import build_ipfs
+from tests.interop.kubo import Kubo
+from tests.interop_cluster.cluster import ADDRESS, Member
+from tests.interop_cluster.nat import Nat, make_public, move_behind, port_of
+
+OFFICE: Final = "office"
+OFFSITE: Final = "offsite"
+_SLOW_LINK: Final = "rate 6mbit burst 32kb latency 50ms"
+
+
+@dataclass(frozen=True, slots=True)
+class Site:
+    """The place of one machine, and of each machine that replaces it."""
+
+    public: Namespace
+    router: Nat | None = None
+    """The office can dial both daemons through it. The clients' requests do not pass it."""
+    has_pebble: bool = False
+
+    @property
+    def group(self) -> str:
+        return OFFSITE if self.router else OFFICE
+
+    @property
+    def home(self) -> Namespace:
+        return self.router.home if self.router else self.public
+
+    def start_kubo(self, folder: Path, stack: ExitStack) -> Kubo:
+        """Run a new Kubo until ``stack`` closes."""
+        kubo = Kubo(
+            build_ipfs(),
+            folder,
+            address=self.home.address,
+            launcher=self.home.command,
+            has_pebble=self.has_pebble,
+        )
+        if self.router:
+            self.router.expose_api(port_of(kubo.api_multiaddr))
+            self.router.let_through(port_of(kubo.swarm_multiaddr))
+        stack.callback(kubo.stop)
+        kubo.start()
+        return kubo
+
+    def place(self, member: Member) -> None:
+        """Configure a peer that has not started yet."""
+        member.daemon.environment["CLUSTER_TAGS_TAGS"] = f"group:{self.group}"
+        if self.router:
+            move_behind(self.router, member)
+            self.router.let_through(port_of(member.daemon.multiaddr))
+
+
+@contextmanager
+def open_sites(*, is_hard: bool) -> Iterator[list[Site]]:
+    """Yield five sites. The calling thread is in the network of the office during the block."""
+    with closing(open_namespace(ADDRESS)) as public, public.entered(), ExitStack() as stack:
+        office = Site(public)
+        if not is_hard:
+            yield [office] * 5
+            return
+        make_public(public)
+        router = Nat(public, 0, "cone", stack)
+        router.throttle(_SLOW_LINK)
+        offsite = Site(public, router)
+        yield [office, office, Site(public, has_pebble=True), offsite, offsite]
