@@ -36,8 +36,8 @@ async def await_check(cluster: Cluster, check: Callable[[], Awaitable[None]]) ->
                 cluster.journal.fail(violation.checker, violation.message)
 
 
-async def check_all(cluster: Cluster) -> None:
-    """Raise ``Violation`` unless the cluster has finished its work, and reports the truth."""
+async def check_placed(cluster: Cluster) -> None:
+    """Raise ``Violation`` unless all healing, fetching and moving has ended."""
     for machine in cluster.machines:
         if not (machine.backend and machine.backend.consensus.raft.is_in_sync):
             violated("progress", f"{machine} is not in sync")
@@ -45,6 +45,11 @@ async def check_all(cluster: Cluster) -> None:
     _check_pinset(cluster)
     _check_groups(cluster)
     await check_repaired(cluster, cluster.machines)
+
+
+async def check_all(cluster: Cluster) -> None:
+    """Raise ``Violation`` unless the cluster has finished its work, and reports the truth."""
+    await check_placed(cluster)
     for machine in cluster.python_machines:
         await _check_kubo(cluster, machine)
     for machine in cluster.python_machines:
@@ -184,6 +189,7 @@ async def check_status(cluster: Cluster, asked: Machine) -> None:
     members = {machine.peer.multihash for machine in cluster.machines}
     if listed.keys() != pins.keys():
         violated("status is true", f"{asked} lists {sorted(listed)} instead of {sorted(pins)}")
+    singly = await _statuses(asked, *(f"/pins/{text}" for text in pins))
     for text, pin in pins.items():
         has_lost_holder = not members.issuperset(pin.allocations or ())
         holders = [machine for machine in cluster.machines if is_allocated(machine, pin)]
@@ -194,7 +200,7 @@ async def check_status(cluster: Cluster, asked: Machine) -> None:
             violated(
                 "status is true", f"{asked} lists the errors {failed.get(text)} for {describe(pin)}"
             )
-        for statuses in (listed[text], (await _statuses(asked, f"/pins/{text}"))[text]):
+        for statuses in (listed[text], singly[text]):
             for machine in cluster.machines:
                 expected = {"pinned"} if has_copy(machine, pin) else _ERRORS
                 if is_retrying(machine, pin):
@@ -223,11 +229,20 @@ def _check_counts(cluster: Cluster, asked: Machine) -> None:
         violated("status is true", f"{asked} has {counts} instead of {dict(expected)}")
 
 
-async def _statuses(machine: Machine, path: str) -> dict[str, dict[str, str]]:
-    reply = await machine.request(f"GET {path}")
-    if not reply.is_success:
-        violated("status is true", f"{machine} answers {path} with {reply}")
+async def _statuses(machine: Machine, *paths: str) -> dict[str, dict[str, str]]:
+    replies = {}
+
+    async def ask(path: str) -> None:
+        replies[path] = await machine.request(f"GET {path}")
+
+    async with trio.open_nursery() as nursery:
+        for path in paths:
+            nursery.start_soon(ask, path)
+    for path, reply in replies.items():
+        if not reply.is_success:
+            violated("status is true", f"{machine} answers {path} with {reply}")
     return {
         line["cid"]: {peer: info["status"] for peer, info in line["peer_map"].items()}
+        for reply in replies.values()
         for line in reply.objects
     }

@@ -43,7 +43,7 @@ async def _stop_group(cluster: Cluster) -> None:
     group = [machine for machine in cluster.machines if machine.group == "b"]
     if not 0 < len(group) < len(cluster.machines) / 2:
         return
-    await await_check(cluster, partial(final_checks.check_all, cluster))
+    await await_check(cluster, partial(final_checks.check_placed, cluster))
     before = {pin.cid: final_checks.groups_of(cluster, pin) for pin in cluster.pinset.state.list()}
     await _stop_until_repaired(cluster, group)
     cluster.groups_before_outage = before
@@ -61,7 +61,7 @@ async def _stop_until_repaired(cluster: Cluster, dead: list[Machine]) -> None:
 
 async def _keep_fatal_block(cluster: Cluster) -> None:
     """Let the scrub meet a block whose read ends Kubo. No user reads it."""
-    await await_check(cluster, partial(final_checks.check_all, cluster))
+    await await_check(cluster, partial(final_checks.check_placed, cluster))
     blocks = [
         (machine, cid)
         for pin in cluster.pinset.state.list()
