@@ -66,6 +66,10 @@ class HardPins:
         first, *others = self._machines.all
         self.pin(self._large, first)
         self.pin(self._small, others[0], others[-1])
+        at_first = {
+            r for r, pin in self._machines.pinset().items() if first.peer_id in pin.allocations
+        }
+        self.unpin(*(dag.root for dag in self._dead if dag.root in at_first))  # A drain moves them.
         pinset = self._machines.pinset()
         missing = [dag for dag in self._dead if dag.root not in pinset]
         _send_all(partial(self.pin, dag, *self._dice.sample(others, 2)) for dag in missing)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from node.limits import SLOW_PINS
 from pinstate.cid import cid_text
 from tests.content_chaos.disks import Links
 from tests.content_chaos.last_copies import EVERYWHERE, Placement, Store, below
@@ -98,6 +99,7 @@ _ROUND_FRACTION: Final = 0.9
 _WALKS_PER_RETRY: Final = 3
 _EXTRA_CALLS_PER_WALK: Final = 2
 _CALLS_PER_SEARCH: Final = 2
+_CALLS_PER_WAIT: Final = 6
 _IDLE_CALLS_PER_S: Final = 2
 _IDLE_BYTES_PER_S: Final = 20_000
 
@@ -126,11 +128,20 @@ class Load(NamedTuple):
     """The number of copies that other machines cannot store. They ask this machine for blocks."""
 
 
-def budget(load: Load, seconds: float, *, scrub_interval_s: float, retry_interval_s: float) -> Work:
+def budget(
+    load: Load,
+    seconds: float,
+    *,
+    scrub_interval_s: float,
+    retry_interval_s: float,
+    pin_timeout_s: float,
+) -> Work:
     """Return the most work that the scrub and the retries explain in ``seconds``."""
     checks = 1 + seconds // (_ROUND_FRACTION * scrub_interval_s)
     retries = 1 + seconds // retry_interval_s
     calls = seconds * _IDLE_CALLS_PER_S + retries * _CALLS_PER_SEARCH * load.failing_elsewhere
+    waiting = min(SLOW_PINS, sum(not pin.read_bytes for pin in load.failing))
+    calls += (1 + seconds // pin_timeout_s) * waiting * _CALLS_PER_WAIT
     read_bytes = seconds * _IDLE_BYTES_PER_S
     for walks, pins in ((checks, load.stored), (retries * _WALKS_PER_RETRY, load.failing)):
         calls += walks * sum(pin.calls + _EXTRA_CALLS_PER_WALK for pin in pins)

@@ -100,10 +100,10 @@ class Observer:
         )
 
     def unrest(self) -> list[str]:
-        """Measure the work of each Kubo for one interval of retries. Nothing here calls Kubo meanwhile."""
-        plan, began, loads = self._plan, time.monotonic(), self._loads()
+        """Measure the work of each Kubo. Nothing here calls Kubo meanwhile."""
+        plan, loads, began = self._plan, self._loads(), time.monotonic()
         before = {machine: (machine.kubo.process, machine.work()) for machine in loads}
-        self.sleep(plan.retry_interval_s)
+        self.sleep(plan.rest_s)
         problems = []
         for machine, (process, earlier) in before.items():
             if machine.kubo.process is not process:
@@ -115,6 +115,7 @@ class Observer:
                 seconds,
                 scrub_interval_s=plan.scrub_interval_s,
                 retry_interval_s=plan.retry_interval_s,
+                pin_timeout_s=plan.pin_timeout_s,
             )
             self._journal.note(f"{machine} at rest for {seconds:.0f} s: {done}, of {allowed}")
             problems += harm.unrest(str(machine), done, allowed)

@@ -27,12 +27,20 @@ class Plan:
         return 40 if self.is_hard else 20
 
     @property
+    def pin_timeout_s(self) -> float:
+        """A retry without a pause shows only if an attempt is much shorter than the interval."""
+        return 6 if self.is_hard else 20
+
+    @property
+    def rest_s(self) -> float:
+        """The length of a measurement at rest. It has room for only one retry."""
+        return 0.8 * self.retry_interval_s
+
+    @property
     def environment(self) -> dict[str, str]:
-        # A retry without a pause shows only if an attempt is much shorter than the interval.
-        pin_timeout_s = 6 if self.is_hard else 20
         return {
             "CLUSTER_RAFTNODE_SCRUBINTERVAL": f"{self.scrub_interval_s}s",
             "CLUSTER_RAFTNODE_REPAIRAFTER": f"{self.repair_after_s}s",
             "CLUSTER_PINRECOVERINTERVAL": f"{self.retry_interval_s}s",
-            "CLUSTER_IPFSHTTP_PINTIMEOUT": f"{pin_timeout_s}s",
+            "CLUSTER_IPFSHTTP_PINTIMEOUT": f"{self.pin_timeout_s}s",
         }

@@ -127,7 +127,7 @@ class Scenes:
 
     def _rest(self) -> None:
         """Measure up to three times, because the last moves may still be causing work."""
-        self._report(self._observer.wait(self._observer.unrest, 2.5 * self._plan.retry_interval_s))
+        self._report(self._observer.wait(self._observer.unrest, 2.5 * self._plan.rest_s))
 
     def _hopeless_pins(self) -> None:
         """Remove the pins that keep the verdict at "missing", which no disk can contradict."""

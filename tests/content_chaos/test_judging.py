@@ -269,16 +269,20 @@ PIN = harm.Work(calls=1000, read_bytes=20e6)
     [
         (harm.Load([], [], 0), 30, 40, 0),
         (harm.Load([PIN], [], 0), 30, 40, 2),
-        (harm.Load([PIN], [], 0), 10, 40, 5),
-        (harm.Load([], [PIN], 0), 30, 40, 6),
-        (harm.Load([], [PIN], 0), 30, 720, 3),
+        (harm.Load([PIN], [], 0), 10, 40, 4),
+        (harm.Load([], [PIN], 0), 30, 20, 6),
+        (harm.Load([], [PIN], 0), 30, 40, 3),
     ],
 )
 def test_rest_allows_only_the_walks_that_the_intervals_explain(
     load, scrub_interval_s, retry_interval_s, walks
 ) -> None:
     allowed = harm.budget(
-        load, 41, scrub_interval_s=scrub_interval_s, retry_interval_s=retry_interval_s
+        load,
+        33,
+        scrub_interval_s=scrub_interval_s,
+        retry_interval_s=retry_interval_s,
+        pin_timeout_s=6,
     )
 
     assert not harm.unrest("a", harm.Work(walks * PIN.calls, walks * PIN.read_bytes), allowed)
