@@ -209,10 +209,12 @@ class Workload:
             query = {"retry": "false"}
 
     def _collect_garbage(self, dice: random.Random) -> None:
+        # The cluster's collection waits long for hopeless pins, and no block is damaged meanwhile.
+        cluster_odds = 0.1 if self.hard_pins else 0.5
         while not self.is_over.wait(dice.uniform(3, 12)):
             machine = dice.choice(self._machines.serving())
             with self.collecting:
-                if dice.random() < 0.5:
+                if dice.random() < cluster_odds:
                     request = partial(machine.ask, "POST /ipfs/gc", timeout_s=_LONG_CALL_S)
                     self._try("cluster's collection", f"at {machine}", request)
                 else:
