@@ -29,7 +29,7 @@ _MISSING: Final = re.compile(
 )
 _ALTERED: Final = re.compile(f"{WRONG_HASH}|^data in file did not match|^(unexpected )?EOF$")
 # Go's texts for EIO, and for EBADMSG and EUCLEAN, with which file systems report a wrong checksum.
-_IO_ERROR: Final = re.compile(r"(^|: )(input/output error|bad message|structure needs cleaning)$")
+IO_ERROR: Final = re.compile(r"(^|: )(input/output error|bad message|structure needs cleaning)$")
 _REREADS: Final = 2
 """How often a block is read again after an I/O error."""
 _OTHER_BLOCKS: Final = 64
@@ -76,7 +76,7 @@ class CheckedReads(BlockCommands):
             except IPFSUnavailable:
                 raise
             except IPFSError as error:
-                if not (_IO_ERROR.search(str(error)) and await self._can_read_other_than(cid)):
+                if not (IO_ERROR.search(str(error)) and await self._can_read_other_than(cid)):
                     raise
         return Flaw.UNREADABLE
 

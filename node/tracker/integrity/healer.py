@@ -27,8 +27,10 @@ from node.blocks.dag_repair import DagRepair, find_altered_node, may_have_links
 from node.blocks.sources import BlockSearch, BlockSources
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.block_list import BlockList
+from node.ipfs.checked_reads import IO_ERROR
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.integrity import Fault, Flaw
+from node.ipfs.walk import Leaves
 from node.tracker.integrity.altered_blocks import AlteredBlocks
 from node.tracker.integrity.verifier import Result, Verifier
 from node.tracker.limits import PAGE_PINS
@@ -200,9 +202,13 @@ class Healer:
                 self._verifier.poll(cid, trio.current_time())
 
     def note_failure(self, cid: bytes) -> None:
-        """Find out whether an altered block keeps the daemon from pinning ``cid``."""
-        if not self._ipfs.is_store and may_have_links(cid):
+        """Find out whether an altered or unreadable block keeps the daemon from pinning ``cid``."""
+        if not self._ipfs.is_store and (may_have_links(cid) or self._has_io_error(cid)):
             self._failed_pins.add(cid)
+
+    def _has_io_error(self, cid: bytes) -> bool:
+        operation = self._operations.get(cid)
+        return bool(operation and IO_ERROR.search(operation.error))
 
     def _note_result(self, cid: bytes, result: Result) -> None:
         if result.has_healed or result.verification.finding.is_whole:
@@ -300,9 +306,8 @@ class Healer:
         if self._share.wanted(cid) is None or self._operations.get(cid) is None:
             return  # The pin was removed or stored during its pause.
         with suppress(IPFSError):  # The pin's status shows an error already.
-            async with self._guard.reading(cid), aclosing(BlockList(self._scratch)) as blocks:
-                await blocks.add([cid])
-                fault = await find_altered_node(self._ipfs, blocks)
+            async with self._guard.reading(cid):
+                fault = await self._find_obstacle(cid)
             if not self._damage.get(cid):
                 await self._damage.deaths.forget(cid)
         self._failed_pins.pause(cid)
@@ -311,15 +316,28 @@ class Healer:
         if has_changed := not self._damage.error_of(cid):
             self._verifier.forget(cid)
             await self._damage.mark(cid, f"{DAMAGED}: {fault}")
-        # The daemon refuses this for a pinned block. Otherwise it can now fetch the block from anywhere.
-        with suppress(IPFSError):
-            await self._ipfs.remove_if_altered(fault.cid)
-            has_changed = True
-            self._failed_pins.end_pause(cid)  # The next altered block may lie below this one.
-            self._verifier.forget(cid)
-            self._on_healed(cid)
+        if fault.flaw is Flaw.ALTERED:
+            # The daemon refuses this for a pinned block. Otherwise it can now fetch the block anew.
+            with suppress(IPFSError):
+                await self._ipfs.remove_if_altered(fault.cid)
+                has_changed = True
+                self._failed_pins.end_pause(cid)  # The next altered block may lie below this one.
+                self._verifier.forget(cid)
+                self._on_healed(cid)
         if has_changed:
             self._request(cid, trio.current_time())
+
+    async def _find_obstacle(self, root: bytes) -> Fault | None:
+        """Return the block at which the pin of ``root`` fails. Leaves are read only after an I/O error."""
+        if self._has_io_error(root):
+            async with aclosing(self._ipfs.walk(root, Leaves.CHECK)) as visits:
+                async for cid, found in visits:
+                    if found is Flaw.UNREADABLE:
+                        return Fault(cid, found)
+            return None
+        async with aclosing(BlockList(self._scratch)) as blocks:
+            await blocks.add([root])
+            return await find_altered_node(self._ipfs, blocks)
 
     # -- healing
 
