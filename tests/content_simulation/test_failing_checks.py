@@ -315,3 +315,18 @@ async def test_scrub_counts_no_failure_in_ordinary_events(cluster: Cluster, even
         await trio.sleep(30)
 
     assert [0, 0] == [task.total_failures for task in tracker_of(machine).scrub.tasks]
+
+
+@with_kubo()
+async def test_failed_check_is_forgotten_soon_after_its_pin_is_removed(cluster: Cluster) -> None:
+    [machine] = cluster.machines
+    [file] = await stored("a", machine)
+    machine.kubo.denied.add(leaf_of(file))
+    machine.kubo.restart()
+    await trio.sleep(300)
+    assert "unknown" == await verdict(machine)
+
+    await machine.request(f"DELETE /pins/{file.text}")
+    await trio.sleep(15)
+
+    assert "safe" == await verdict(machine)

@@ -244,6 +244,9 @@ class Scrub:
         if self.outage() or self._tracker.damage.deaths.is_resting:
             return _PAUSE_S
         await self._follow_recheck(record)
+        # The failed check of a removed pin would keep the verdict unknown until its next try.
+        gone = [cid for cid in record.failed(PAGE_PINS) if not self._share.wanted(cid)]
+        await record.end_waits(gone)
         if (stops := self._stops) != self._handled_stops:
             await record.suspect_stored()
             self._handled_stops, self._rests_until, self._unrested_s = stops, -math.inf, UNRESTED_S

@@ -135,6 +135,12 @@ class ScrubRecord:
         query = "SELECT count(*) FROM (SELECT 1 FROM scrub_due WHERE has_failed LIMIT ?)"
         return int(self._value(query, MAX_COUNTED_PINS))
 
+    def failed(self, most: int) -> list[bytes]:
+        """Return up to ``most`` pins whose latest check failed, and which wait for another try."""
+        query = "SELECT cid, due_at FROM scrub_due WHERE has_failed LIMIT ?"
+        now = self.now()
+        return [cid for cid, due_at in self._record.read(query, most) if due_at > now]
+
     @property
     def next_due_at(self) -> float:
         """When :meth:`due` will return a pin."""
