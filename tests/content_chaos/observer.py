@@ -82,12 +82,6 @@ class Observer:
             if not is_settled(upload, pinset, stores, self._workload.links)
         ]
 
-    def marked(self) -> list[str]:
-        """Name the copies with an error. A healed copy keeps its error until it has been verified."""
-        cids = {cid_text(upload.root) for upload in self._workload.acknowledged}
-        failed = self._machines.serving()[0].ask("GET /pins?filter=pin_error")
-        return [f"{pin['cid']} has an error" for pin in failed if pin["cid"] in cids]
-
     def views(self) -> dict[Machine, dict[str, Any]]:
         """Return what each running peer says about the copies."""
         return {m: m.ask("GET /raft/overview")[0]["copies"] for m in self._machines.serving()}

@@ -94,7 +94,6 @@ class Scenes:
     def _outage(self) -> None:
         """Stop the second group until the repair has moved most of its pins, and start it intact."""
         observer, away = self._observer, self._machines.in_group(OFFSITE)
-        self._need(observer.marked)
         before = observer.allocated_copies(*(upload.root for upload in self._workload.acknowledged))
         ids, groups = {machine.peer_id for machine in away}, self._machines.groups()
 

@@ -9,6 +9,8 @@ from unittest.mock import patch
 import pytest
 import trio
 
+from node.tracker.integrity.healer import Healer
+from node.tracker.verification import UNHEALABLE
 from tests.content_simulation.cluster import Cluster
 from tests.content_simulation.machine import Machine
 from tests.content_simulation.stage import File, pin, scenario
@@ -206,3 +208,26 @@ async def test_chosen_holders_stay_across_a_restart_until_a_repair_is_requested(
     assert ("safe", False) == (before["copies"]["verdict"], before["copies"]["survives_group"])
     assert "copies of 2 pins share a group; `raft-node pin repair` spreads them" in before["notes"]
     assert (True, 0) == (after["copies"]["survives_group"], after["copies"]["spreadable"])
+
+
+@pytest.mark.parametrize("is_healable", [True, False])
+@scenario(**_SITES)
+async def test_damaged_copy_is_taken_back_only_if_it_heals(
+    cluster: Cluster, is_healable: bool
+) -> None:
+    first, second, offsite = cluster.machines
+    file = await stored(cluster, first, offsite)
+    cluster.damage.cause(offsite, next(iter(file.leaves)), "missing")
+    take_away(offsite, "partition")
+    await offsite.backend.tracker.verify([file.cid], max_age_s=0, wait_s=5, heals=False)
+    if not is_healable:
+        await offsite.backend.tracker.damage.mark(file.cid, f"{UNHEALABLE}: a bad sector")
+
+    with patch.object(Healer, "_heal", return_value=""):
+        await until(lambda: offsite not in holders(cluster, file))
+        bring_back(offsite)
+        await trio.sleep(40)
+    await offsite.request("POST /pins/recover")
+
+    last = offsite if is_healable else second
+    await until(lambda: is_only_on(cluster, file, first, last) and file.is_on(last))

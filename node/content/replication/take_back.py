@@ -25,11 +25,13 @@ from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.tracker.ownership.owned_pins import OwnedPins, covers
 from node.tracker.pinning.absences import Absences
+from node.tracker.verification import UNHEALABLE
 from pinstate.pin import Pin
 
-GROUP_WAIT_S: Final = 3600.0
-"""How long after its return this peer waits for a holder to publish its group."""
+DECISION_WAIT_S: Final = 3600.0
+"""How long after its return this peer waits for a holder to publish its group, or for a copy to heal."""
 _NO_GROUP: Final = "this peer may take the pin back, and waits to learn the groups of the holders"
+_HEALING: Final = "this peer may take the pin back, and waits for its damaged copy to heal"
 _TAKING: Final = "this peer is to take the pin back, because its holders share a group"
 
 
@@ -57,15 +59,18 @@ class TakeBack:
             self._cede(pins)
             return {}
         candidates, goal = self._reconciler.candidates(), Goal(returning=own)
+        may_wait = self._absences.present_s < DECISION_WAIT_S
         kept, due = {}, []
         for pin in pins:
             draft = plan(pin, frozenset(), candidates, goal)
             members = [p for p in (own, *(pin.allocations or ())) if p in candidates.members]
-            if draft.new != pin:
+            if draft.new != pin and may_wait and self._may_heal(pin):
+                kept[pin.cid] = _HEALING
+            elif draft.new != pin:
                 due.append(pin)
             elif draft.allocator_error:
                 kept[pin.cid] = draft.allocator_error
-            elif self._absences.present_s < GROUP_WAIT_S and not candidates.knows_groups(members):
+            elif may_wait and not candidates.knows_groups(members):
                 kept[pin.cid] = _NO_GROUP
         # A repair that still misses this peer would move the pins away again.
         is_noticed = counts and not counts.is_stale and str(self._own) not in counts.unknown_members
@@ -83,6 +88,11 @@ class TakeBack:
     def _cede(self, pins: Sequence[Pin]) -> None:
         for pin in pins:
             self._absences.cede(pin.cid)
+
+    def _may_heal(self, pin: Pin) -> bool:
+        """Tell whether the copy is damaged, and the healer has not given up on it."""
+        error = self._owned_pins.damage.error_of(pin.cid)
+        return bool(error) and not error.startswith(f"{UNHEALABLE}:")
 
     async def _is_stored(self, pin: Pin) -> bool:
         try:
