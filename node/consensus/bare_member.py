@@ -70,6 +70,7 @@ class BareMember:
             | methods.RECOVER_LOCAL.handler(self._status)
             | methods.SET_DRAINING.handler(_set_draining)
             | methods.ALLOCATES.handler(_allocates)
+            | methods.MISSED_DRAIN.handler(_missed_drain)
             | methods.SWARM_PEERS.handler(_call_without_ipfs)
             | methods.REPO_STAT.handler(_call_without_ipfs)
             | methods.REPO_GC_LOCAL.handler(_call_without_ipfs)
@@ -157,6 +158,10 @@ async def _set_draining(_caller: PeerID, _is_draining: int) -> None:
 
 async def _allocates(_caller: PeerID, _peer: bytes) -> int:
     return 0  # This peer chooses no holders.
+
+
+async def _missed_drain(_caller: PeerID, _: None) -> int:
+    return 0  # This peer runs no drains.
 
 
 async def _call_without_ipfs(*_: object) -> NoReturn:
