@@ -15,6 +15,7 @@ from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs import hashes
 from node.ipfs.blocks import BlockCommands, codec_and_multihash
 from node.ipfs.commands import suppress_unless_outage
+from node.ipfs.http_client import AnswerTooLarge
 from node.ipfs.links import is_plain_leaf, json_links, links_in_steps
 from pinstate.cid import cid_text
 
@@ -105,6 +106,11 @@ class CheckedReads(BlockCommands):
     async def _read_once(self, cid: bytes) -> bytes | Flaw:
         try:
             data = await self.get_block(cid)
+        except AnswerTooLarge:  # No caller can use so much data, but a wrong hash is still damage.
+            for body in await self.try_blocks([cid], max_bytes=MAX_CHECKED_BYTES):
+                if body and not await self.is_intact(cid, body):
+                    return Flaw.ALTERED
+            raise
         except IPFSUnavailable:
             raise
         except IPFSError as error:

@@ -53,6 +53,10 @@ _SECRET_SETTING: Final = "ipfs_connector.ipfshttp.auth_secret"  # noqa: S105 - t
 _JSON_OBJECTS: Final = msgspec.json.Decoder(dict[str, Any])
 
 
+class AnswerTooLarge(IPFSError):
+    """The daemon has sent more than ``MAX_IPFS_ANSWER_BYTES`` in one answer."""
+
+
 class _AccessRefused(IPFSUnavailable):
     """The daemon answered with a status of ``_REFUSED``, which is the text of this error."""
 
@@ -399,7 +403,7 @@ class Exchange:
 
     def _check_size(self) -> None:
         if len(self._body) > limits.MAX_IPFS_ANSWER_BYTES:
-            raise IPFSError(f"an answer has over {limits.MAX_IPFS_ANSWER_BYTES} bytes")
+            raise AnswerTooLarge(f"an answer has over {limits.MAX_IPFS_ANSWER_BYTES} bytes")
 
     # httptools calls these methods.
 
