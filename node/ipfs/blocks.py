@@ -21,7 +21,6 @@ from keys.peer_id import PeerID
 from node.errors import IPFSError
 from node.ipfs.commands import Commands, checked, ignore
 from node.ipfs.dag_pb import DAG_PB
-from node.ipfs.http_client import Query
 from node.rpc.iteration import closing
 from pinstate.cid import cid_text, cid_texts, parse_cid, read_varint
 
@@ -146,23 +145,11 @@ class BlockCommands(Commands):
 
     async def some_blocks(self, max_count: int) -> list[bytes]:
         """Return the first blocks in the daemon's list of its repository. Their CIDs are all raw."""
-        # Kubo's AllowedPaths are prefixes, so the path of ``refs`` allows this command, too.
-        return await self._first_refs("refs/local", {}, max_count)
-
-    async def some_below(
-        self, roots: Sequence[bytes], *, levels: int, max_count: int
-    ) -> list[bytes]:
-        """Return the first blocks within ``levels`` below ``roots``. The list may be incomplete."""
-        query = dict.fromkeys(("recursive", "unique", "offline"), "true") | {
-            "max-depth": str(levels)
-        }
-        return await self._first_refs("refs", {"arg": cid_texts(roots), **query}, max_count)
-
-    async def _first_refs(self, command: str, query: Query, max_count: int) -> list[bytes]:
         cids: list[bytes] = []
-        async with self._http.post(command, query, timeout_s=self._request_timeout_s) as answers:
+        # Kubo's AllowedPaths are prefixes, so the path of ``refs`` allows this command, too.
+        async with self._http.post("refs/local", {}, timeout_s=self._request_timeout_s) as answers:
             while len(cids) < max_count and (page := await answers.next_page()):
-                with checked(command, page):
+                with checked("refs/local", page):
                     cids += [parse_cid(answer["Ref"]) for answer in page[: max_count - len(cids)]]
         return cids
 

@@ -23,7 +23,6 @@ from node.ipfs.block_list import BlockList
 from node.ipfs.checked_reads import MAX_CHECKED_BYTES, CheckedReads, Fault, Flaw
 from node.ipfs.commands import suppress_unless_outage
 from node.ipfs.links import is_plain_leaf
-from node.ipfs.read_ahead import ReadAhead
 from node.limits import MAX_IPFS_ANSWER_BYTES
 from node.pinset.scratch_tables import ScratchFailed
 from node.rpc.asking import call_each
@@ -70,7 +69,7 @@ class WalkCommands(CheckedReads):
             IPFSError: a block or its links cannot be read for another reason than damage.
 
         """
-        reader = _PageReader(self, ReadAhead(self), leaves, fetch_s)
+        reader = _PageReader(self, leaves, fetch_s)
         page, below = [root], None
         try:
             while page:
@@ -137,7 +136,6 @@ class _PageReader:
     """Reads the blocks of one walk. It expects the next blocks to be as large as the last ones."""
 
     _ipfs: CheckedReads
-    _ahead: ReadAhead
     _leaves: Leaves
     _fetch_s: float
     _at_once: int = _PAGE_BLOCKS
@@ -154,11 +152,9 @@ class _PageReader:
     async def read(self, page: Sequence[bytes]) -> list[bytes | None]:
         """Return the unchecked data of one or more blocks at the start of ``page``; None for an error."""
         cids, bodies, run_mark = page[: self._at_once], [], self._ipfs.run_mark
-        if self._can_pipeline:
+        if self._can_pipeline and len(cids) > 1:
             try:
-                bodies = await self._ahead.take(page)
-                if not bodies and len(cids) > 1:
-                    bodies = await self._ipfs.try_blocks(cids, max_bytes=2 * _PAGE_BYTES)
+                bodies = await self._ipfs.try_blocks(cids, max_bytes=2 * _PAGE_BYTES)
             except IPFSUnavailable:
                 if self._ipfs.run_mark != run_mark:  # A second read could end the daemon again.
                     raise

@@ -5,7 +5,6 @@ from __future__ import annotations
 import zlib
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 
@@ -56,6 +55,11 @@ def kubo(go_binaries, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Kubo
 async def ipfs(kubo: Kubo) -> AsyncIterator[IPFSDaemon]:
     async with connected(kubo) as daemon:
         yield daemon
+
+
+def peak_mb(kubo: Kubo) -> int:
+    status = Path(f"/proc/{kubo.process.pid}/status").read_text()
+    return int(status.partition("VmHWM:")[2].split()[0]) // 1024
 
 
 async def check_whole(ipfs: IPFSDaemon, blocks: list[Block]) -> None:
@@ -134,22 +138,16 @@ async def test_count_notices_a_missing_leaf_that_it_does_not_read(kubo, ipfs) ->
         await ipfs.check_complete(parse_cid(root))
 
 
-async def test_chain_is_verified_in_few_round_trips_and_with_little_memory(kubo, ipfs) -> None:
-    def peak_mb() -> int:
-        status = Path(f"/proc/{kubo._process.pid}/status").read_text()
-        return int(status.partition("VmHWM:")[2].split()[0]) // 1024
-
+async def test_chain_is_verified_with_little_memory(kubo, ipfs) -> None:
     entries = chain(2000)
     for cid, data in entries:  # This is much faster than puts, which are synced.
         file_of(kubo, cid_text(cid)).parent.mkdir(exist_ok=True)
         file_of(kubo, cid_text(cid)).write_bytes(data)
     kubo.kill()
     kubo.start()
-    before_mb = peak_mb()
-    ipfs.try_blocks = Mock(wraps=ipfs.try_blocks)
+    before_mb = peak_mb(kubo)
     assert None is await ipfs.find_fault(entries[-1].cid, is_recursive=True)
-    assert peak_mb() - before_mb < 60
-    assert ipfs.try_blocks.call_count < 100
+    assert peak_mb(kubo) - before_mb < 60
 
     altered = entries[1800].cid
     file_of(kubo, cid_text(altered)).write_bytes(b"\x80")
@@ -168,3 +166,27 @@ async def test_missing_blocks_of_a_dag_are_fetched(kubo, ipfs, tmp_path) -> None
     finally:
         other.kill()
     assert 51 == await ipfs.check_complete(root)
+
+
+async def test_log_with_attachments_is_verified_with_little_memory(kubo, ipfs) -> None:
+    entry = LEAF
+    await ipfs.put_blocks([entry])
+    for number in range(130):
+        attached = [block(0x55, bytes([number]) * 2_000_000)] if number < 64 else []
+        links = [link(each.cid) for each in (entry, *attached)]
+        entry = block(0x71, bytes([0x80 + len(links)]) + b"".join(links))
+        await ipfs.put_blocks([*attached, entry])
+    kubo.kill()
+    kubo.start()
+    before_mb = peak_mb(kubo)
+
+    assert None is await ipfs.find_fault(entry.cid, is_recursive=True)
+    assert peak_mb(kubo) - before_mb < 60
+
+
+async def test_altered_block_that_is_too_large_to_be_sent_is_damage(kubo, ipfs) -> None:
+    large = block(0x55, bytes(5_000_000))
+    await ipfs.put_blocks([large])
+    file_of(kubo, cid_text(large.cid)).write_bytes(large.data + b"!")
+
+    assert Fault(large.cid, Flaw.ALTERED) == await ipfs.find_fault(large.cid, is_recursive=True)

@@ -126,4 +126,5 @@ def test_reference_names_every_command_that_a_peer_sends() -> None:
 
     sent = re.findall(r'\.(?:_ask|post|read|upload|post_each|read_each)\(\s*"([a-z/]+)"', source)
 
+    sent.remove("refs/local")  # AllowedPaths are prefixes, so `refs` covers it.
     assert {*sent, "dag/put"} == set(KUBO_COMMANDS)  # The proxy sends dag/put.

@@ -53,16 +53,11 @@ class Proxy:
 
     @asynccontextmanager
     async def post(self, *_, **__):
-        yield self
+        async def nothing():
+            for answer in ():
+                yield answer
 
-    def __aiter__(self) -> Proxy:
-        return self
-
-    async def __anext__(self) -> None:
-        raise StopAsyncIteration
-
-    async def next_page(self) -> list[object]:
-        return []
+        yield nothing()
 
 
 @pytest.mark.parametrize("can_pipeline", [True, False])
@@ -72,17 +67,6 @@ async def test_each_block_is_read_once(blocks: list[Block], *, can_pipeline: boo
     proxy.can_pipeline = can_pipeline
     assert None is await proxy.ipfs.find_fault(blocks[-1].cid, is_recursive=True)
     assert dict.fromkeys(proxy.blocks, 1) == proxy.reads
-
-
-async def test_bad_guesses_about_a_chain_become_rare_and_hide_nothing() -> None:
-    async def some_below(*_, **__) -> list[bytes]:
-        return [ROOT.cid]
-
-    first, *entries = chain(1000)
-    proxy = Proxy(*entries, ROOT)
-    proxy.ipfs.some_below = some_below
-    fault = await proxy.ipfs.find_fault(entries[-1].cid, is_recursive=True)
-    assert (Fault(first.cid, Flaw.MISSING), 4) == (fault, proxy.reads[ROOT.cid])
 
 
 async def test_one_answer_that_is_cut_short_is_no_damage() -> None:
