@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 from collections.abc import Iterator
 from pathlib import Path
@@ -82,6 +83,27 @@ def test_emptied_ipfs_daemon_gets_its_content_back(cluster: Cluster) -> None:
         cluster.wait_until(lambda: second.holds(recovered), "the content is fetched again")
         repair(first)
         assert second.holds(repaired)
+
+
+@follows("Pins that fail", "Pins during a garbage collection")
+def test_incomplete_pin_holds_up_no_collection_and_is_completed_by_an_upload(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    holder, text = cluster.members[0], os.urandom(300_000).hex()
+    with sole_copies(cluster) as files:
+        cid = holder.kubo.add(text)
+        holder.kubo.run("block", "rm", holder.kubo.run("refs", cid).split()[0])
+        run(holder, "pin", "add", "-r", "1", "--allocations", holder.peer_id, "--name", "n", cid)
+        pinning_here = "/pins?local=true&filter=pinning"
+        cluster.wait_until(lambda: holder.get(pinning_here), "the holder waits for the block")
+
+        assert "refused" in run(holder, "ipfs", "gc", "--local", "--force", code=1)
+        files.add(holder)
+        (tmp_path / "file").write_text(text)
+        run(holder, "add", "--keep-options", str(tmp_path / "file"))
+
+        files.texts[cid] = text
+        assert "n" == stored_pin(holder, cid)["name"]
 
 
 def _set_repair_after(member: Member, duration: str) -> None:
