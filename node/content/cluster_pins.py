@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
-from typing import Final
+from typing import Final, TypeAlias
 from weakref import WeakValueDictionary
 
 import trio
@@ -45,6 +45,11 @@ _AFTER_KEEPING_S: Final = 1.0
 """The end of a request's timeout, which is left for its answer or its next write."""
 _PARTS: Final[dict[int, str]] = {PinType.SHARD: "shard", PinType.CLUSTER_DAG: "Cluster DAG"}
 _SHARDED: Final = frozenset({PinType.META, *_PARTS})
+
+Amend: TypeAlias = Callable[[Pin, Pin | None], Pin]
+"""Takes a requested pin and the stored one, and returns the pin to write. It may raise ``PinConflict``.
+
+If another write comes first, it is called again with the new stored pin."""
 
 
 class NotPinned(Exception):
@@ -84,7 +89,7 @@ class ClusterPins:
         if self.is_follower:
             raise FollowerMode
 
-    async def pin(self, pin: Pin, *, timeout_s: float) -> Pin:
+    async def pin(self, pin: Pin, *, timeout_s: float, amend: Amend | None = None) -> Pin:
         """Choose the peers that hold ``pin``, commit it, and return it as it was committed.
 
         Allocations of ``pin``, or else those of the earlier pin of its CID, are kept if these peers
@@ -100,11 +105,13 @@ class ClusterPins:
             return await self.update(pin.pin_update, pin, timeout_s=timeout_s)
         deadline = await self._begin_write(pin, timeout_s)
         await self._sync_for_write(deadline)
-        new = await self._commit(pin, self._moves.allocate, deadline)
+        new = await self._commit(pin, self._moves.allocate, deadline, amend)
         await self.keep(new, deadline)
         return new
 
-    async def adopt(self, pin: Pin, owned_pins: OwnedPins, *, timeout_s: float) -> Pin:
+    async def adopt(
+        self, pin: Pin, owned_pins: OwnedPins, *, timeout_s: float, amend: Amend | None = None
+    ) -> Pin:
         """Do as :meth:`pin`, and hand this peer's own copy over to the cluster.
 
         This peer is preferred as a holder of a new pin that names none.
@@ -116,9 +123,10 @@ class ClusterPins:
         """
         deadline = await self._begin_write(pin, timeout_s)
         await self._sync(deadline)
+        adopted = amend(pin, self.find(pin.cid)) if amend else pin
         try:
-            async with owned_pins.adopting(pin, deadline) as hand_over:
-                new = await self._commit(pin, self._allocate_here, deadline)
+            async with owned_pins.adopting(adopted, deadline) as hand_over:
+                new = await self._commit(pin, self._allocate_here, deadline, amend)
                 try:
                     await self._sync(deadline)
                     reason = "" if await hand_over() else "another request has removed the pin"
@@ -267,7 +275,11 @@ class ClusterPins:
                 ) from error
 
     async def _commit(
-        self, wanted: Pin, allocate: Callable[[Pin, Pin | None], tuple[bytes, ...]], deadline: float
+        self,
+        wanted: Pin,
+        allocate: Callable[[Pin, Pin | None], tuple[bytes, ...]],
+        deadline: float,
+        amend: Amend | None = None,
     ) -> Pin:
         """Commit ``wanted`` with the holders that ``allocate`` chooses for it and the stored pin."""
         raft, cid = self._consensus.raft, wanted.cid
@@ -275,22 +287,24 @@ class ClusterPins:
 
         def decide() -> tuple[Pin | None, Pin]:
             stored = self.find(cid)
-            _check_repin(stored, wanted)
-            allocations, now = allocate(wanted, stored), self._clock()
-            if stored and stored.mode != wanted.mode:
+            pin = amend(wanted, stored) if amend else wanted
+            _check_repin(stored, pin)
+            allocations, now = allocate(pin, stored), self._clock()
+            if stored and stored.mode != pin.mode:
                 # A holder reports the timestamp of its pin in whole seconds, but not the mode. With
                 # equal seconds, a report about the direct pin would count for the recursive one.
                 now = max(now, (stored.timestamp or 0) + NANOSECONDS_PER_S)
-            return stored, unmarked(wanted).replace(allocations=allocations, timestamp=now)
+            return stored, unmarked(pin).replace(allocations=allocations, timestamp=now)
 
         if raft.is_disk_full:
             stored, pin = decide()
             await self._log_unsynced(stored, pin, deadline)
             return pin
         may_take_away = not wanted.is_everywhere or wanted.mode != PinMode.RECURSIVE
-        is_checked = may_take_away and not await self._is_leader_go(deadline)
+        needs_stored = may_take_away or amend is not None
+        is_checked = needs_stored and not await self._is_leader_go(deadline)
         # A sync with a Go leader takes several of its ``commit_timeout``, so a new CID gets none.
-        if may_take_away and (self.find(cid) or (not is_checked and raft.may_apply_soon(cid))):
+        if needs_stored and (self.find(cid) or (not is_checked and raft.may_apply_soon(cid))):
             await self._sync(deadline)
         if is_checked:
             stored, pin = await self._log_decided(cid, decide, deadline)

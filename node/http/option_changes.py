@@ -14,7 +14,7 @@ import trio
 from starlette.requests import Request
 
 from node.api.pin_query import KEEP_OPTIONS_PATH, SHOW_REPLACED
-from node.content.cluster_pins import PinConflict
+from node.content.cluster_pins import Amend, PinConflict
 from node.http.api_error import APIError
 from node.http.backend import Backend
 from node.http.json_objects import JSONObject
@@ -28,35 +28,22 @@ class OptionChanges:
 
     def __init__(self, backend: Backend, request: Request) -> None:
         self._pins = backend.pins
-        self._raft = backend.consensus.raft
         self._query = request.query_params
         self._keeps = request.scope["path"].startswith(KEEP_OPTIONS_PATH)
         self._reports = flag(self._query, SHOW_REPLACED)
-        self._stored: dict[bytes, Pin] = {}
+        self._stored: dict[bytes, Pin | None] = {}
 
-    async def amend(self, pin: Pin, timeout_s: float) -> Pin:
-        """Return the pin to write in place of the requested ``pin``.
-
-        Raises:
-            PinConflict: the stored options cannot be kept.
-            RaftError: the stored pin is not known.
-
-        """
-        if not (self._keeps or self._reports):
-            return pin
-        self._pins.check_may_write()
-        may_lag = not self._raft.is_in_sync or self._raft.may_apply_soon(pin.cid)
-        if self._keeps or (may_lag and not self._raft.is_disk_full):
+    async def prepare(self, timeout_s: float) -> Amend | None:
+        """Return the function for ``ClusterPins.pin``, if the request needs one. Raises ``RaftError``."""
+        if self._keeps:  # A Go leader would not refuse a write that is based on an old pinset.
+            self._pins.check_may_write()
             await self._pins.latest_state(timeout_s=timeout_s)
-        if (stored := self._pins.find(pin.cid)) is None:
-            self._stored.pop(pin.cid, None)
-            return pin
-        self._stored[pin.cid] = stored
-        return self._merged(stored, pin) if self._keeps else pin
+        return self._amend if self._keeps or self._reports else None
 
-    def _merged(self, stored: Pin, pin: Pin) -> Pin:
-        if pin.pin_update:
-            raise PinConflict("the CID is pinned already, and pin-update would replace its options")
+    def _amend(self, pin: Pin, stored: Pin | None) -> Pin:
+        self._stored[pin.cid] = stored
+        if not (stored and self._keeps):
+            return pin
         now_ns = time.time_ns()
         try:
             merged = with_given_options(stored, pin, {}, self._query, now_ns=now_ns)
@@ -64,7 +51,12 @@ class OptionChanges:
             raise PinConflict(f"the pin's other options cannot be kept: {error}") from error
         if merged.expire_at and merged.expire_at <= now_ns:
             raise PinConflict("the pin has expired; give it a new expiry, or replace its options")
-        return merged.replace(type=pin.type, allocations=pin.allocations, pin_update=None)
+        return merged.replace(
+            type=pin.type,
+            allocations=pin.allocations,
+            user_allocations=pin.user_allocations,
+            pin_update=None,
+        )
 
     def report(self, written: Pin) -> JSONObject:
         """Return the field ``replaced`` if the client asks for it, and ``written`` has changed options."""
@@ -78,8 +70,10 @@ class OptionChanges:
     async def write(
         self, write: Callable[..., Awaitable[Pin]], pin: Pin, timeout_s: float
     ) -> JSONObject:
-        """Amend ``pin``, give it to ``write``, and return the body of the response."""
+        """Give ``pin`` to ``write``, and return the body of the response."""
+        if self._keeps and pin.pin_update:
+            raise APIError(400, "pin-update takes the options of another pin, and cannot keep any")
         deadline = trio.current_time() + timeout_s
-        pin = await self.amend(pin, timeout_s)
-        written = await write(pin, timeout_s=deadline - trio.current_time())
+        amend = await self.prepare(timeout_s)
+        written = await write(pin, timeout_s=deadline - trio.current_time(), amend=amend)
         return pin_to_json(written) | self.report(written)

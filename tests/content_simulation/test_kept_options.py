@@ -84,3 +84,15 @@ async def test_an_upload_keeps_a_name_that_was_given_during_its_transfer(cluster
 
     assert file.is_on(second)
     assert "new" == (await stored(first, file)).name
+
+
+@scenario(size=3)
+async def test_concurrent_requests_keep_the_changes_of_each_other(cluster):
+    first, file = cluster.machines[0], File("a")
+    await send(first, "/add", file, "replication=-1")
+
+    async with trio.open_nursery() as nursery:
+        for key, machine in zip("abc", cluster.machines, strict=True):
+            nursery.start_soon(send, machine, KEEP + "/pins/{}", file, f"meta-{key}=1")
+
+    assert dict.fromkeys("abc", "1") == (await stored(first, file)).metadata

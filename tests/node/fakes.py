@@ -337,7 +337,7 @@ class FakeClusterPins:
     def check_may_write(self) -> None:
         pass
 
-    async def pin(self, pin: Pin, *, timeout_s: float) -> Pin:
+    async def pin(self, pin: Pin, *, timeout_s: float, amend: object = None) -> Pin:
         if pin.pin_update:
             return await self.update(pin.pin_update, pin, timeout_s=timeout_s)
         if not pin.is_everywhere:

@@ -26,7 +26,7 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, nullcontext
 from dataclasses import dataclass
 from functools import partial
@@ -37,7 +37,7 @@ import trio
 from keys.peer_id import PeerID
 from node.blocks.upload_content import AlteredBlock, BlockSource, MissingBlocks, UploadContent
 from node.consensus import Consensus
-from node.content.cluster_pins import ClusterPins, PinConflict
+from node.content.cluster_pins import Amend, ClusterPins, PinConflict
 from node.content.members.member_trackers import MemberTrackers
 from node.content.moves import Moves
 from node.content.placement.allocation import CannotAllocate, NotEnoughPeers
@@ -103,7 +103,7 @@ class Uploads:
         is_pinned: bool = True,
         unpinned_blocks: BlockSource | None = None,
         note_blocks: Callable[[int], None] = lambda _count: None,
-        amend: Callable[[Pin, float], Awaitable[Pin]] | None = None,
+        amend: Amend | None = None,
         timeout_s: float,
     ) -> list[Stored]:
         """Store the content below each of ``roots``.
@@ -115,7 +115,7 @@ class Uploads:
             is_pinned: if False, only put the blocks on the members that would hold the pins.
             unpinned_blocks: the blocks to send instead of a root's DAG. Used only without ``is_pinned``.
             note_blocks: called with the number of blocks of each root.
-            amend: takes a root's pin and a timeout, and returns the pin to commit instead.
+            amend: as for ``ClusterPins.pin``. Its result is made recursive.
             timeout_s: for each commit.
 
         Raises:
@@ -124,20 +124,19 @@ class Uploads:
 
         """
         options = _recursive(options)
+        amended: Amend | None = (lambda *pins: _recursive(amend(*pins))) if amend else None
         source = self._ipfs if is_pinned else unpinned_blocks or self._ipfs
         unread = deque(dict.fromkeys(roots))
         results: dict[bytes, Stored] = {}
         failures: list[tuple[_Upload, Exception]] = []
 
-        async def amended(pin: Pin) -> Pin:
-            return _recursive(await amend(pin, timeout_s)) if amend else pin
-
         async def store_one(upload: _Upload) -> None:
             pin = options.replace(cid=upload.content.cid)
             try:
                 if is_pinned:
-                    wanted = partial(amended, pin)
-                    pin = await self._pin(wanted, upload, is_local=is_local, timeout_s=timeout_s)
+                    pin = await self._pin(
+                        pin, amended, upload, is_local=is_local, timeout_s=timeout_s
+                    )
                 else:
                     pin = await self._send(pin, upload, is_local=is_local, is_pinned=False)
                 results[pin.cid] = Stored(pin, self._holders_of(pin))
@@ -211,7 +210,8 @@ class Uploads:
 
     async def _pin(
         self,
-        wanted: Callable[[], Awaitable[Pin]],
+        pin: Pin,
+        amend: Amend | None,
         upload: _Upload,
         *,
         is_local: bool,
@@ -219,13 +219,11 @@ class Uploads:
     ) -> Pin:
         is_safe_here = is_local and self._owned_pins is not None
         async with AsyncExitStack() as kept:
-            sent = await self._keep_and_send(kept, await wanted(), upload, is_local=is_local)
-            # Options that the upload keeps may have changed during the transfer.
-            pin = (await wanted()).replace(
-                allocations=sent.allocations, user_allocations=sent.user_allocations
-            )
+            expected = amend(pin, self._pins.find(pin.cid)) if amend else pin
+            sent = await self._keep_and_send(kept, expected, upload, is_local=is_local)
+            pin = pin.replace(allocations=sent.allocations, user_allocations=sent.user_allocations)
             stored = self._pins.find(pin.cid)
-            pin = await self._pins.pin(pin, timeout_s=timeout_s)
+            pin = await self._pins.pin(pin, timeout_s=timeout_s, amend=amend)
             try:
                 found = self._pins.find(pin.cid)
                 if found is None or not (found.timestamp and is_version_of(found, pin)):

@@ -13,6 +13,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from node.api.pin_query import KEEP_OPTIONS_PATH
+from node.content.cluster_pins import Amend
 from node.http.backend import Backend
 from node.http.errors import APIError
 from node.http.json_objects import json_response
@@ -43,10 +44,10 @@ class AdoptHandlers:
         changes = OptionChanges(self._backend, request)
         return json_response(await changes.write(self.adopt, pin, timeout_s))
 
-    async def adopt(self, pin: Pin, *, timeout_s: float) -> Pin:
+    async def adopt(self, pin: Pin, *, timeout_s: float, amend: Amend | None = None) -> Pin:
         """Do as ``ClusterPins.adopt``. Raises ``APIError``, too."""
         if pin.pin_update:
             raise APIError(400, "pin-update cannot be combined with adopting")
         if (owned_pins := self._backend.owned_pins) is None:
             raise APIError(501, "this peer has a tracker of its own, which cannot adopt a copy")
-        return await self._backend.pins.adopt(pin, owned_pins, timeout_s=timeout_s)
+        return await self._backend.pins.adopt(pin, owned_pins, timeout_s=timeout_s, amend=amend)
