@@ -330,7 +330,7 @@ class Member:
             )
             | self._directory.methods()
             | content.methods()
-            | block_methods(self._ipfs)
+            | block_methods(self._ipfs, tracker.guard if isinstance(tracker, IPFSTracker) else None)
             | status_methods(consensus, tracker)
             | verify_method(tracker)
             | self._cordon.methods()

@@ -6,7 +6,7 @@ A member hands out each intact block that its IPFS daemon has, whatever the stat
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Final
+from typing import Final, Protocol
 
 import trio
 
@@ -23,7 +23,18 @@ _FULL_REPLY_S: Final = 2.0
 """A reply ends with the block that is read after this time."""
 
 
-def block_methods(ipfs: IPFSDaemon) -> dict[str, Method]:
+class ReadGuard(Protocol):
+    """Keeps the requests of other members from killing the IPFS daemon again and again."""
+
+    @property
+    def suspects_fatal_block(self) -> bool:
+        """Whether blocks must be read one by one, with :meth:`read_checked`."""
+
+    async def read_checked(self, cid: bytes) -> bytes | Flaw:
+        """Do as ``IPFSDaemon.read_checked``, but raise ``IPFSError`` for a block that kills the daemon."""
+
+
+def block_methods(ipfs: IPFSDaemon, guard: ReadGuard | None = None) -> dict[str, Method]:
     """Return ``ReadBlocks`` by its name. A store without an IPFS daemon does not serve it."""
     places = trio.Semaphore(_SERVED_AT_ONCE)
 
@@ -32,16 +43,19 @@ def block_methods(ipfs: IPFSDaemon) -> dict[str, Method]:
             return BlocksReply([False] * len(request.cids))
         with trio.move_on_after(SERVED_S):
             async with places:
-                return await read_own(ipfs, request)
+                return await read_own(ipfs, request, guard)
         raise IPFSUnavailable("the IPFS daemon does not answer in time")
 
     return {} if ipfs.is_store and not ipfs.has_daemon else READ_BLOCKS.handler(serve)
 
 
-async def read_own(ipfs: IPFSDaemon, request: BlocksRequest) -> BlocksReply:
+async def read_own(
+    ipfs: IPFSDaemon, request: BlocksRequest, guard: ReadGuard | None = None
+) -> BlocksReply:
     """Answer ``request`` with the blocks of ``ipfs``. Raises ``IPFSUnavailable``."""
     cids = request.cids
-    if request.is_streamed and len(cids) > 1:
+    reader = guard if guard and guard.suspects_fatal_block else ipfs
+    if reader is ipfs and request.is_streamed and len(cids) > 1:
         # A proxy may refuse pipelined requests. The loop below also finds the reason of an error.
         with suppress(IPFSError), trio.move_on_after(_FULL_REPLY_S):
             if found := await ipfs.get_blocks(cids, max_bytes=2 * FULL_REPLY_BYTES):
@@ -50,7 +64,7 @@ async def read_own(ipfs: IPFSDaemon, request: BlocksRequest) -> BlocksReply:
     size_bytes, until = 0, trio.current_time() + _FULL_REPLY_S
     for cid in cids:
         try:
-            data = await ipfs.read_checked(cid)
+            data = await reader.read_checked(cid)
         except IPFSUnavailable:
             raise
         except IPFSError:

@@ -31,7 +31,8 @@ def checks_report(damage: DamageMarks, scrub: Scrub) -> ChecksReport | None:
         without_source=tuple(map(cid_text, damage.without_source(MAX_NAMED_PINS))),
         scrub_interval_s=scrub.interval_s,
         oldest_check_age_s=progress.oldest_check_age_s if progress else None,
-        unchecked=progress.unchecked if progress else 0,
+        # A sum would count the pins twice that the scrub has just tried.
+        unchecked=max(progress.unchecked if progress else 0, len(damage.unread)),
         stopped=tuple(map(cid_text, damage.deaths.unchecked()[:MAX_NAMED_PINS])),
         is_rechecking=damage.recheck.is_needed,
     )
@@ -81,7 +82,8 @@ def check_problems(body: OverviewBody) -> Iterator[str]:
         if stopped:
             yield f"{name}: its IPFS daemon died under a check; test its disk, then run `pin verify`"
         if count := checks["unchecked"]:
-            yield f"{name}: the scrub cannot check {count} of its pins; its log tells why"
+            checker = "the scrub" if interval_s else "the peer"
+            yield f"{name}: {checker} cannot check {count} of its pins; its log tells why"
         elif interval_s and (checks["oldest_check_age_s"] or 0) > 2 * interval_s + _OVERDUE_GRACE_S:
             yield f"{name}: its oldest check is more than twice as old as scrub_interval"
 

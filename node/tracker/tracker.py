@@ -107,6 +107,7 @@ class IPFSTracker:
             clock=clock,
         )
         verifier = Verifier(ipfs, share, self.damage)
+        self.guard = verifier.guard
         self._healer = healer = Healer(
             owned_pins, ipfs, share, verifier, operations, scratch, self._retry_operation, clock
         )

@@ -154,6 +154,27 @@ async def test_checks_during_an_outage_count_no_death(cluster: Cluster) -> None:
     assert [0, 0] == [tracker_of(machine).damage.deaths.count(file.cid) for file in files]
 
 
+@with_kubo(size=2, has_transfers=True)
+async def test_only_the_block_that_kills_kubo_is_withheld(cluster: Cluster) -> None:
+    machine, other = cluster.machines
+    [file, good], machine.kubo.restart_s = await stored("ab", machine), 0
+    cluster.damage.cause(machine, leaf_of(file), "fatal")
+    await keep_asking(machine, [file], times=2)
+    assert 2 == len(machine.kubo.ends)
+
+    await pin(machine, file.cid, machine, other)
+    await trio.sleep(100)
+    await pin(machine, good.cid, machine, other)
+    await trio.sleep(30)
+
+    assert 4 == len(machine.kubo.ends)
+    assert [leaf_of(file)] == [c for c in file.blocks | good.blocks if not other.kubo.has_intact(c)]
+    machine.kubo.blocks.update(file.blocks)
+    await pin_verify(machine, file)
+    await trio.sleep(60)
+    assert file.is_on(other)
+
+
 # -- pauses
 
 
@@ -245,6 +266,32 @@ async def test_other_read_error_is_a_doubt_and_no_damage(cluster: Cluster, fault
     await pin_verify(machine, file)
 
     assert "safe" == await verdict(machine)
+
+
+@pytest.mark.parametrize("scrub_interval_s", [0, 30 * DAY_S])
+def test_read_error_in_pin_verify_is_a_doubt_until_a_check_succeeds(scrub_interval_s: int) -> None:
+    @with_kubo(scrub_interval_s=scrub_interval_s)
+    async def play(cluster: Cluster) -> None:
+        [machine] = cluster.machines
+        file, removed = await stored("ab", machine)
+        await trio.sleep(30)
+        for each in (file, removed):
+            machine.kubo.unreadable.add(leaf_of(each))
+            assert 1 == (await pin_verify(machine, each))["not_checked"]
+        assert "unknown" == await verdict(machine)
+        await trio.sleep(10)
+        if scrub_interval_s:
+            machine.crash()
+        await trio.sleep(25)
+        assert "unknown" == await verdict(machine)
+
+        machine.kubo.unreadable.remove(leaf_of(file))
+        await machine.request(f"DELETE /pins/{removed.text}")
+        await trio.sleep(60)
+
+        assert "safe" == await verdict(machine)
+
+    play()
 
 
 # -- blocks that a healing removes

@@ -9,6 +9,8 @@ The read of one block can end the daemon: the pebble datastore exits at a wrong 
 3. Two such pins are never read at once. Apart from that, a check waits for another one only until the
    other is ``_ALONE_S`` old, so that a large pin holds up no upload.
 4. No block of a pin is read while ``DaemonDeaths`` has stopped its check.
+5. While any check is stopped, each block that another member asks for is treated like a pin of its own.
+   At other times, no restart of the daemon can keep a block from being served.
 """
 
 from __future__ import annotations
@@ -23,7 +25,8 @@ import trio
 from node import limits
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon, short_question
-from node.tracker.ownership.doubts import REPOSITORY, DaemonDeaths
+from node.ipfs.integrity import Flaw
+from node.tracker.ownership.doubts import REPOSITORY, SERVED, DaemonDeaths
 from node.tracker.verification import DAEMON_DIED
 from pinstate.cid import cid_text
 
@@ -77,6 +80,18 @@ class CrashGuard:
                     logger.warning("%s", _why_stopped(cid))
                 raise IPFSUnavailable(f"{DAEMON_DIED} during the check") from error
 
+    @property
+    def suspects_fatal_block(self) -> bool:
+        """See ``ReadGuard.suspects_fatal_block``."""
+        return self._deaths.has_fatal_check
+
+    async def read_checked(self, cid: bytes) -> bytes | Flaw:
+        """See ``ReadGuard.read_checked``."""
+        async with self.reading(SERVED + cid):
+            data = await self._ipfs.read_checked(cid)
+        await self._deaths.forget(SERVED + cid)
+        return data
+
     def _refuse_stopped(self, cids: Sequence[bytes]) -> None:
         for cid in filter(self._deaths.is_stopped, cids):
             raise IPFSError(_why_stopped(cid))
@@ -107,6 +122,9 @@ class CrashGuard:
 
 
 def _why_stopped(cid: bytes) -> str:
+    if cid.startswith(SERVED):
+        block = cid_text(cid.removeprefix(SERVED))
+        return f"{DAEMON_DIED} twice while it read block {block}, so no member gets that block"
     subject = "its whole repository" if cid == REPOSITORY else cid_text(cid)
     return (
         f"{DAEMON_DIED} twice while it read {subject}, so that check is stopped; "

@@ -38,7 +38,15 @@ from node.tracker.ownership.doubts import REPOSITORY
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.pinning.operation_queue import Operations
 from node.tracker.share import Share
-from node.tracker.verification import DAMAGED, NO_SOURCE, UNHEALABLE, Finding, Verification
+from node.tracker.verification import (
+    DAEMON_DIED,
+    DAMAGED,
+    NO_PIN,
+    NO_SOURCE,
+    UNHEALABLE,
+    Finding,
+    Verification,
+)
 from node.work.backoff import Backoff
 from node.work.queue import WorkQueue
 from node.work.task import TaskFailed
@@ -197,7 +205,8 @@ class Healer:
     def _verify_suspect(self, cid: bytes) -> None:
         with suppress(StorageError):
             mark = self._damage.get(cid)
-            is_suspect = not mark.error if mark else self._damage.deaths.count(cid) > 0
+            has_failed = cid in self._damage.unread or self._damage.deaths.count(cid) > 0
+            is_suspect = not mark.error if mark else has_failed
             if is_suspect and self._share.wanted(cid):
                 self._verifier.poll(cid, trio.current_time())
 
@@ -213,6 +222,7 @@ class Healer:
     def _note_result(self, cid: bytes, result: Result) -> None:
         if result.has_healed or result.verification.finding.is_whole:
             self._forget(cid)
+            self._damage.unread.discard(cid)
         if result.has_healed:
             self._on_healed(cid)
         elif result.has_marked:
@@ -226,6 +236,15 @@ class Healer:
             if not copy.has_met_outage:
                 work_s = result.ended_at - result.began_at
                 copy.rests_until = result.ended_at + _REST_FACTOR * work_s
+                self._note_unread(cid, result.verification.reason)
+
+    def _note_unread(self, cid: bytes, reason: str) -> None:
+        if reason == NO_PIN or reason.startswith(DAEMON_DIED):  # The status reports these already.
+            self._damage.unread.discard(cid)
+            return
+        with suppress(StorageError):
+            if self._share.wanted(cid):
+                self._damage.note_unread(cid, reason)
 
     def _request(self, cid: bytes, since: float) -> None:
         if cid not in self._attempts and self._queue.add(cid):
@@ -258,6 +277,7 @@ class Healer:
                     await self._review(cid)
             await trio.lowlevel.checkpoint()
         await self._review_deaths()
+        count += await self._review_unread()
         await self._damage.save_all()
         return _RETRY.first_s + count / _REVIEWED_PER_S
 
@@ -289,6 +309,17 @@ class Healer:
                 await self._damage.deaths.forget(cid)
             elif not self._damage.deaths.is_stopped(cid):
                 self._queue_suspect(cid)
+
+    async def _review_unread(self) -> int:
+        """Repeat the failed checks if the scrub is off. Return their number."""
+        cids = [] if self._damage.has_scrub else list(self._damage.unread)
+        for cid in cids:
+            if self._share.wanted(cid) is None or not self._ipfs.can_verify:
+                self._damage.unread.discard(cid)
+            elif not self._verifier.is_busy(cid):
+                self._queue_suspect(cid)
+            await trio.lowlevel.checkpoint()
+        return len(cids)
 
     def _queue_suspect(self, cid: bytes) -> None:
         if trio.current_time() >= self._copies.get(cid, _Copy()).rests_until:

@@ -39,6 +39,7 @@ from node.tracker.pinning.operation_queue import Operations
 from node.tracker.share import Share
 from node.tracker.verification import DAEMON_DIED, NO_PIN, Finding, Verifies
 from node.work.backoff import Backoff
+from node.work.batches import batched
 from node.work.task import TaskFailed, run_all
 from node.work.worker import Worker
 from pinstate.cid import cid_text
@@ -244,6 +245,7 @@ class Scrub:
         if self.outage() or self._tracker.damage.deaths.is_resting:
             return _PAUSE_S
         await self._follow_recheck(record)
+        await self._record_unread(record)
         # The failed check of a removed pin would keep the verdict unknown until its next try.
         gone = [cid for cid in record.failed(PAGE_PINS) if not self._share.wanted(cid)]
         await record.end_waits(gone)
@@ -261,6 +263,14 @@ class Scrub:
         await look_up(self._share.state, record.due(PAGE_PINS))
         is_current = (stops, cursor) == (self._stops, record.cursor)
         return self._next_batch(record, page, is_last=is_last) if is_current else 0
+
+    async def _record_unread(self, record: ScrubRecord) -> None:
+        """Take over the failed checks, whoever has asked for them."""
+        if self.interval_s:
+            unread = self._tracker.damage.unread
+            for page in batched(sorted(unread), PAGE_PINS):
+                await record.note_failed(page)
+                unread.difference_update(page)
 
     async def _follow_recheck(self, record: ScrubRecord) -> None:
         if self._recheck.is_due:

@@ -183,6 +183,15 @@ class ScrubRecord:
         self.cursor = cursor
         return None
 
+    async def note_failed(self, cids: Sequence[bytes]) -> None:
+        """Count a page of pins as failed. They are due now, unless they already wait for another try."""
+        rows = marks(len(cids), "(?)")
+        statement = (
+            f"INSERT INTO scrub_due SELECT column1, ?, ?, 0, 1 FROM (VALUES {rows}) WHERE true "
+            "ON CONFLICT (cid) DO UPDATE SET has_failed = 1"
+        )
+        await self._write([(statement, (self.now(), math.inf, *cids))])
+
     async def void_checks(self) -> None:
         """Let no earlier check count, so that a whole round is overdue."""
         tables = ("scrub_ranges", "scrub_due")

@@ -64,6 +64,12 @@ class DamageMarks:
         """Changes that the table may lack. None removes a mark."""
         self.unchecked: dict[bytes, str] = {}
         """Why the verification of a suspect copy has failed."""
+        self.unread: set[bytes] = set()
+        """The copies without a mark whose latest check has failed. They still count.
+
+        The scrub moves them to its record. If the scrub is off, the healer repeats their checks.
+        """
+        self.has_scrub = bool(scrub_interval_s)
 
     def __bool__(self) -> bool:
         return bool(self._count)
@@ -174,6 +180,13 @@ class DamageMarks:
         if (mark := self.get(cid)) and not mark.error and len(self.unchecked) < _MAX_UNSAVED_MARKS:
             self.unchecked[cid] = f"the new copy could not be verified: {reason}"[:_MAX_ERROR_CHARS]
 
+    def note_unread(self, cid: bytes, reason: str) -> None:
+        """Add ``cid`` to ``unread``, unless its copy has a mark."""
+        if not (cid in self.unread or self.get(cid)) and len(self.unread) < _MAX_UNSAVED_MARKS:
+            if not self.unread:  # A failed disk would cause a line for each pin.
+                logger.info("cannot check %s: %s", cid_text(cid), reason)
+            self.unread.add(cid)
+
     async def save_all(self) -> None:
         """Write the changes whose write has failed."""
         for page in batched(list(self._unsaved), limits.PAGE_PINS):
@@ -184,6 +197,7 @@ class DamageMarks:
         self.damaged_count += bool(new and new.error) - bool(old and old.error)
         self._unsaved[cid] = new
         self.unchecked.pop(cid, None)
+        self.unread.discard(cid)
 
     async def _try_to_save(self, cid: bytes) -> None:
         try:

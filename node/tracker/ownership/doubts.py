@@ -19,6 +19,8 @@ from raft_over_libp2p.errors import StorageError
 
 REPOSITORY: Final = b""
 """Stands in the place of a CID for ``repo/verify``, which reads all blocks."""
+SERVED: Final = b"block:"
+"""Precedes the CID of a single block that was read for another member."""
 MAX_DEATHS: Final = 2
 """The check of a pin stops after this many deaths."""
 _STOP_WITHOUT_SCRUB_S: Final = 24 * 3600.0
@@ -55,7 +57,18 @@ class DaemonDeaths:
 
     def pins(self) -> list[bytes]:
         """Return the pins with at least one death."""
-        return [cid for cid in self._deaths if cid != REPOSITORY]
+        return [cid for cid in self._deaths if cid != REPOSITORY and not cid.startswith(SERVED)]
+
+    def _served_blocks(self) -> list[bytes]:
+        return [key for key in self._deaths if key.startswith(SERVED)]
+
+    def _is_fatal_check(self, key: bytes) -> bool:
+        return self.count(key) >= MAX_DEATHS and not key.startswith(SERVED)
+
+    @property
+    def has_fatal_check(self) -> bool:
+        """Whether any check was stopped, and has not come to its end since."""
+        return any(map(self._is_fatal_check, self._deaths))
 
     def unchecked(self) -> list[bytes]:
         """Return the pins whose check was stopped, and has not come to its end since."""
@@ -76,7 +89,9 @@ class DaemonDeaths:
         return abs(self._clock() - latest_ns) < min(rest_ns, self._stop_ns / 10)
 
     def allow(self, cids: Sequence[bytes]) -> None:
-        """Lift the stops of ``cids`` until their next death."""
+        """Lift the stops of ``cids``, and of the blocks that may be theirs, until their next death."""
+        if any(map(self._is_fatal_check, cids)):
+            cids = [*cids, *self._served_blocks()]
         self._allowed.update(filter(self.is_stopped, cids))
 
     async def note(self, counts: Mapping[bytes, int]) -> None:
@@ -92,9 +107,13 @@ class DaemonDeaths:
 
     async def forget(self, cid: bytes) -> None:
         """Forget the deaths of ``cid``, because its check has come to its end, or its copy is gone."""
-        if self._deaths.pop(cid, None):
-            self._allowed.discard(cid)
-            await self._save([("DELETE FROM daemon_deaths WHERE cid = ?", (cid,))])
+        if cid in self._deaths:
+            # Any of the served blocks may belong to this pin.
+            keys = [cid, *self._served_blocks()] if self._is_fatal_check(cid) else [cid]
+            for key in keys:
+                del self._deaths[key]
+                self._allowed.discard(key)
+            await self._save([("DELETE FROM daemon_deaths WHERE cid = ?", (key,)) for key in keys])
 
     async def _save(self, writes: Sequence[Write]) -> None:
         with trio.CancelScope(shield=True), suppress(StorageError):
