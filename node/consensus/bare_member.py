@@ -71,6 +71,7 @@ class BareMember:
             | methods.SET_DRAINING.handler(_set_draining)
             | methods.ALLOCATES.handler(_allocates)
             | methods.MISSED_DRAIN.handler(_missed_drain)
+            | methods.FORGET_DRAIN.handler(_forget_drain)
             | methods.SWARM_PEERS.handler(_call_without_ipfs)
             | methods.REPO_STAT.handler(_call_without_ipfs)
             | methods.REPO_GC_LOCAL.handler(_call_without_ipfs)
@@ -162,6 +163,10 @@ async def _allocates(_caller: PeerID, _peer: bytes) -> int:
 
 async def _missed_drain(_caller: PeerID, _: None) -> int:
     return 0  # This peer runs no drains.
+
+
+async def _forget_drain(_caller: PeerID, _peer: PeerID) -> None:
+    """Do nothing, because this peer runs no drains."""
 
 
 async def _call_without_ipfs(*_: object) -> NoReturn:

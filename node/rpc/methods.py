@@ -89,6 +89,8 @@ ALLOCATES: Final = RemoteMethod("Cluster", "Allocates", BYTES, NUMBER)
 """Return whether the called peer would allocate new pins to the given one."""
 MISSED_DRAIN: Final = RemoteMethod("Cluster", "MissedDrain", EMPTY, NUMBER)
 """Return whether the called peer has drained the caller lately, and could not tell it."""
+FORGET_DRAIN: Final = RemoteMethod("Cluster", "ForgetDrain", PEER, EMPTY)
+"""Note that the drain of the given peer was cancelled, so that ``MissedDrain`` no longer reports it."""
 PIN_TRACKER_UNUSUAL: Final = RemoteMethod("PinTracker", "Unusual", QUESTION, ANSWER)
 """Stream the statuses that do not follow from the pinset (``node.rpc.unusual``)."""
 PIN_TRACKER_STATUSES: Final = RemoteMethod(

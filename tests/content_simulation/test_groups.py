@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
 import pytest
 import trio
 
+from node.consensus import Consensus
+from node.content.counts.repair_queue import RepairQueue
 from node.tracker.integrity.healer import Healer
 from node.tracker.verification import UNHEALABLE
 from tests.content_simulation.cluster import Cluster
@@ -181,6 +184,81 @@ async def test_nothing_is_taken_back_without_the_automatic_repair(cluster: Clust
     bring_back(offsite)
 
     await until(lambda: is_only_on(cluster, file, first, second))
+
+
+@scenario(**_SITES | {"repair_after_s": 0, "size": 4, "groups": "aaba"})
+async def test_silent_member_delays_the_release_only_for_a_while(cluster: Cluster) -> None:
+    first, second, offsite, silent = cluster.machines
+    file = await stored(cluster, first, offsite)
+    take_away(offsite)
+    await trio.sleep(20)
+    await pin(first, file.cid, first, second)
+    await until(lambda: offsite not in holders(cluster, file))
+    take_away(silent)
+
+    with patch("node.content.replication.take_back.DECISION_WAIT_S", 40):
+        bring_back(offsite)
+        await trio.sleep(35)
+        assert file.cid in offsite.kubo.pins
+        await until(lambda: is_only_on(cluster, file, first, second))
+
+
+@pytest.mark.parametrize("is_silent", [False, True])
+@scenario(**_SITES | {"repair_after_s": 0, "groups": "aba"})
+async def test_one_member_with_the_automatic_repair_is_enough(
+    cluster: Cluster, is_silent: bool
+) -> None:
+    repairing, offsite, first = cluster.machines
+    assert offsite is min(cluster.machines, key=lambda m: str(m.peer))  # It copies no counts.
+
+    def queue(consensus: Consensus, _after_s: float, folder: Path) -> RepairQueue:
+        return RepairQueue(consensus, 10 * (consensus.peer_id == repairing.peer), folder)
+
+    with patch("node.content.parts.RepairQueue", queue):
+        repairing.crash(1)
+        await trio.sleep(10)
+        file = await stored(cluster, first, offsite)
+        take_away(offsite)
+        await until(lambda: offsite not in holders(cluster, file))
+        if is_silent:
+            repairing.crash(25)
+        bring_back(offsite)
+
+        await until(lambda: is_only_on(cluster, file, first, offsite))
+
+
+@scenario(**_SITES | {"groups": "baa"})
+async def test_pin_moves_once_during_a_broken_link_and_returns_after_it(cluster: Cluster) -> None:
+    offsite, counting, leader = cluster.machines
+    assert leader.peer == leader.backend.consensus.leader()
+    file = await stored(cluster, leader, offsite)
+    ends = {str(offsite.peer), str(counting.peer)}
+
+    with (
+        patch("node.tracker.pinning.absences.SETTLE_S", 5),
+        # Both ends of the link count. The repair of this end would move the pin back by itself.
+        patch.object(offsite.backend.content.counter.repair_queue, "has_due", return_value=False),
+    ):
+        with patch.object(cluster.network, "is_cut", lambda *pair: set(pair) == ends):
+            await until(lambda: offsite not in holders(cluster, file))
+            index = cluster.pinset.index
+            await trio.sleep(60)
+            assert index == cluster.pinset.index
+
+        await until(lambda: is_only_on(cluster, file, leader, offsite))
+
+
+@scenario(**_SITES)
+async def test_drain_that_another_member_cancelled_is_no_obstacle(cluster: Cluster) -> None:
+    first, second, offsite = cluster.machines
+    take_away(offsite)
+    await trio.sleep(10)
+    assert (await first.request(f"POST /raft/drain/{offsite.peer}")).is_success
+    bring_back(offsite)
+    await trio.sleep(20)
+    assert (await second.request(f"DELETE /raft/drain/{offsite.peer}")).is_success
+
+    await survive_outage(cluster, "stop")
 
 
 @scenario(**_SITES)

@@ -84,6 +84,9 @@ class FakeConsensus:
         ops, self.unseen = self.unseen, []
         self.apply(ops)
 
+    def status(self) -> SimpleNamespace:
+        return SimpleNamespace(links={})
+
     def history(self) -> History:
         return self.known_history
 

@@ -70,6 +70,11 @@ class CopyCounts(msgspec.Struct, frozen=True, kw_only=True):
         return 3 * self.took_s + self.pause_s + _GRACE_S
 
     @property
+    def is_repair_on(self) -> bool:
+        """Whether the counting member repairs the pins that lack copies."""
+        return self.repair_after_s not in {None, NEVER_S}
+
+    @property
     def is_stale(self) -> bool:
         """Whether newer counts are overdue."""
         return self.age_s > self.lifetime_s

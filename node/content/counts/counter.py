@@ -42,8 +42,9 @@ from node.content.status.survey_result import Surveyed
 from node.content.status.survey_round import SurveyRound
 from node.content.status.surveyor import ALWAYS_FRESH_PINS
 from node.pinset.completion import IndexesUnfinished
+from node.rpc.asking import ask_all
 from node.rpc.client import RpcClient
-from node.rpc.errors import RpcError
+from node.rpc.errors import MethodMissing, RpcError
 from node.rpc.remote_method import Method
 from node.work.backoff import Backoff
 from node.work.worker import Worker
@@ -62,6 +63,7 @@ BURST_ENTRIES: Final = 100
 BURST_PAUSE_S: Final = 8.0
 """The least age of counts while more entries than that arrive each second. A count slows the writes.
 Counts of this age are not stale yet."""
+_ANSWERS_KEPT_S: Final = 5.0
 _POLL_S: Final = 1.0
 _CALL_S: Final = 3.0
 """For a member to send its counts, and for this peer to sync."""
@@ -101,6 +103,8 @@ class CopyCounter:
         self._waiting = trio.lowlevel.ParkingLot()
         """The tasks that wait for the next count with new lists."""
         self._seen_index = 0
+        self._of_others: list[CopyCounts | None] = []
+        self._others_asked_at = -math.inf
         # Longer pauses after a failure would let the counts go stale.
         self._worker = Worker(
             "copy-count", self._step, interval_s=_POLL_S, retry=Backoff(_POLL_S, _POLL_S)
@@ -113,6 +117,26 @@ class CopyCounter:
         if self._counts is None:
             return None
         return replace(self._counts, age_s=trio.current_time() - self._counted_at)
+
+    async def counts_of_others(self) -> list[CopyCounts | None]:
+        """Return the counts of each other member that keeps counts, or None if it does not tell."""
+
+        async def ask(peer: PeerID) -> CopyCounts | None:
+            if str(peer) in unreachable:
+                return None
+            return await COPY_COUNTS.call(self._client, peer, argument=False, timeout_s=_CALL_S)
+
+        if trio.current_time() - self._others_asked_at > _ANSWERS_KEPT_S:
+            links = self._consensus.status().links
+            unreachable = {peer for peer, link in links.items() if not link.is_connected}
+            others = [peer for peer in self._consensus.peers() if peer != self._consensus.peer_id]
+            self._of_others = [
+                None if isinstance(answer, Exception) else answer
+                for answer in (await ask_all(others, ask)).values()
+                if not isinstance(answer, MethodMissing)
+            ]
+            self._others_asked_at = trio.current_time()
+        return self._of_others
 
     def methods(self) -> dict[str, Method]:
         """Return the RPC method that other members call."""

@@ -19,7 +19,7 @@ from node import limits
 from node.rpc.asking import ask_all, successes
 from node.rpc.client import RpcClient
 from node.rpc.errors import MethodMissing, RpcError
-from node.rpc.methods import ALLOCATES, MISSED_DRAIN, SET_DRAINING
+from node.rpc.methods import ALLOCATES, FORGET_DRAIN, MISSED_DRAIN, SET_DRAINING
 from node.rpc.remote_method import Method
 from raft_over_libp2p.errors import StorageError
 
@@ -63,10 +63,14 @@ class Cordon:
             age_s = trio.current_time() - self._untold_at.get(caller, -math.inf)
             return int(age_s < MISSED_DRAIN_S)
 
+        async def serve_forget(_caller: PeerID, peer: PeerID) -> None:
+            self._untold_at.pop(peer, None)
+
         return (
             SET_DRAINING.handler(serve)
             | ALLOCATES.handler(serve_allocates)
             | MISSED_DRAIN.handler(serve_missed)
+            | FORGET_DRAIN.handler(serve_forget)
         )
 
     async def has_missed_drain(self, members: Collection[bytes]) -> bool:
@@ -80,6 +84,14 @@ class Cordon:
             self._has_missed_drain = any(successes(await ask_all(others, ask)).values())
             self._asked_at = trio.current_time()
         return self._has_missed_drain
+
+    async def forget_drain(self, peer: PeerID, members: Collection[PeerID]) -> None:
+        """Tell those of ``members`` that answer that the drain of ``peer`` was cancelled."""
+
+        async def tell(member: PeerID) -> None:
+            await FORGET_DRAIN.call(self._client, member, peer, timeout_s=limits.CONFIRM_S)
+
+        await ask_all((member for member in members if member != self._own), tell)
 
     async def allocates(self, member: PeerID, peer: PeerID) -> bool | None:
         """Tell whether ``member`` would allocate new pins to ``peer``. Return None if the request fails."""

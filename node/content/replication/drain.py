@@ -172,6 +172,7 @@ class Drain:
             raise OutcomeUnknown(f"{peer} may still take no pins: {error}") from error
         except CALL_FAILED as error:
             raise ProposalRefused(f"the drain was not cancelled: {reason_of(error)}") from error
+        await self._cordon.forget_drain(peer, self._consensus.peers())
 
     def _check_member(self, peer: PeerID) -> None:
         if peer not in self._consensus.peers():

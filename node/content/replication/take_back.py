@@ -6,7 +6,9 @@ which copies it still has. So it needs nothing new from the leader or the other 
 1. ``UnpinEvidence`` asks here before it releases a moved copy, and keeps the copy while the answer is open.
    Its queue paces and retries this work. After a restart, the tracker finds the same copies again.
 2. Taking back is an ordinary move. The crowded holder stays until this peer has verified its copy.
-3. Each such move lessens the crowding, and follows an absence (``node.tracker.pinning.absences``).
+3. Each such move lessens the crowding, and follows an absence or a broken link
+   (``node.tracker.pinning.absences``). It waits while a repair is known or suspected to miss this peer.
+4. The repair is on if it is on for any member. A silent member counts as off after ``DECISION_WAIT_S``.
 """
 
 from __future__ import annotations
@@ -16,7 +18,6 @@ from dataclasses import dataclass
 from typing import Final
 
 from keys.peer_id import PeerID
-from node.content.counts.copy_counts import NEVER_S
 from node.content.counts.counter import CopyCounter
 from node.content.placement.cordon import Cordon
 from node.content.placement.planner import Goal, plan
@@ -29,9 +30,10 @@ from node.tracker.verification import UNHEALABLE
 from pinstate.pin import Pin
 
 DECISION_WAIT_S: Final = 3600.0
-"""How long after its return this peer waits for a holder to publish its group, or for a copy to heal."""
+"""How long this peer waits for a holder's group, for a silent member's counts, or for a copy to heal."""
 _NO_GROUP: Final = "this peer may take the pin back, and waits to learn the groups of the holders"
 _HEALING: Final = "this peer may take the pin back, and waits for its damaged copy to heal"
+_NO_SETTING: Final = "this peer may take the pin back, and waits to learn whether a member repairs"
 _TAKING: Final = "this peer is to take the pin back, because its holders share a group"
 
 
@@ -54,12 +56,14 @@ class TakeBack:
         """
         own, counts = self._own.multihash, self._counter.counts
         pins = [p for p in self._absences.moved_in_absence(moved) if p.replication_factor_max > 1]
-        # The member that counts has the shortest ``repair_after`` of all.
-        if self._cordon.is_draining or (counts and counts.repair_after_s in {None, NEVER_S}):
+        is_open = pins and not self._cordon.is_draining
+        answers = [counts, *await self._counter.counts_of_others()] if is_open else []
+        repairs = [answer for answer in answers if answer and answer.is_repair_on]
+        may_wait = min(self._absences.present_s, self._absences.since_dispute_s) < DECISION_WAIT_S
+        if not is_open or (not repairs and (all(answers) or not may_wait)):
             self._cede(pins)
             return {}
         candidates, goal = self._reconciler.candidates(), Goal(returning=own)
-        may_wait = self._absences.present_s < DECISION_WAIT_S
         kept, due = {}, []
         for pin in pins:
             draft = plan(pin, frozenset(), candidates, goal)
@@ -72,9 +76,10 @@ class TakeBack:
                 kept[pin.cid] = draft.allocator_error
             elif may_wait and not candidates.knows_groups(members):
                 kept[pin.cid] = _NO_GROUP
+        fresh = [each for each in repairs if not each.is_stale]
         # A repair that still misses this peer would move the pins away again.
-        is_noticed = counts and not counts.is_stale and str(self._own) not in counts.unknown_members
-        if due and is_noticed and self._absences.present_s:
+        is_noticed = fresh and not any(str(self._own) in each.unknown_members for each in fresh)
+        if due and is_noticed and self._absences.present_s and not self._absences.is_disputed:
             if await self._cordon.has_missed_drain(candidates.members):
                 self._cede(pins)
                 return {}
@@ -83,7 +88,7 @@ class TakeBack:
             plans = await self._reconciler.plan(due, goal, known)
             if not self._cordon.is_draining:
                 await self._reconciler.apply(plans, known)
-        return kept | {pin.cid: _TAKING for pin in due}
+        return kept | {pin.cid: _TAKING if repairs else _NO_SETTING for pin in due}
 
     def _cede(self, pins: Sequence[Pin]) -> None:
         for pin in pins:

@@ -10,6 +10,9 @@ other holders, or only keeps it for them. Every other moved copy went in its abs
    pin cannot move back and forth while this peer stays present.
 3. A copy stays ceded, also after a restart, until it is unpinned or this peer is to keep it again.
 4. If this peer misses writes while it is present, all pins with a timestamp of that time are ceded.
+5. As an exception to 2, a move of the cluster cedes nothing if the link to a member was down within
+   ``SETTLE_S``. That member may have taken this peer for absent. This peer's presence is then *disputed*
+   until all links are up or it returns from an absence. It takes nothing back meanwhile.
 
 Times are on the wall clock, because trio's clock stands still while the machine sleeps.
 """
@@ -63,6 +66,9 @@ class Absences:
         self._present_at = self._returned_at = -math.inf
         self._missed_from, self._missed_until = math.inf, -math.inf
         """The time of invariant 4."""
+        self._link_down_at = self._disputed_at = -math.inf
+        self.is_disputed = False
+        """Whether a member that this peer cannot reach may be moving its pins away."""
         self._unsaved: dict[bytes, bool] = {}
         """Whether each of these copies is ceded."""
         self._saver = Worker("ceded-pins", self._save, queue_length=self._unsaved.__len__)
@@ -73,6 +79,11 @@ class Absences:
         """The time since the latest absence. It is 0 during one."""
         is_present = self._is_in_sync() and not self._outage()
         return abs(self._now() - self._returned_at) if is_present else 0
+
+    @property
+    def since_dispute_s(self) -> float:
+        """The time since a pin last moved away while a link was down."""
+        return abs(self._now() - self._disputed_at)
 
     def moved_in_absence(self, pins: Sequence[Pin]) -> list[Pin]:
         """Return those of a page of moved ``pins`` that are not ceded. Raises ``StorageError``."""
@@ -118,12 +129,17 @@ class Absences:
         return pin.is_everywhere or self._consensus.peer_id.multihash in staying
 
     def _cedes(self, old: Pin | None, new: Pin) -> bool:
-        """Tell whether the write of ``new``, in which this peer does not stay, cedes its copy."""
+        """Tell whether ``new``, in which this peer does not stay, cedes its copy. Note a dispute."""
         if old is None or (new.user_allocations and self._consensus.raft.is_in_sync):
             return True
         if old.timestamp != new.timestamp:
             return self._absent_s() < BRIEF_S
-        return self._stays(old) and self.present_s > SETTLE_S
+        if not self._stays(old) or self.present_s <= SETTLE_S:
+            return False
+        if abs(self._now() - self._link_down_at) > SETTLE_S:
+            return True
+        self.is_disputed, self._disputed_at = True, self._now()
+        return False
 
     def _note_missed(self) -> None:
         if self._absent_s() < BRIEF_S:
@@ -142,8 +158,12 @@ class Absences:
             if self._absent_s() > _GAP_S:
                 self._returned_at = self._now()
             if self._absent_s() >= BRIEF_S:
-                self._missed_from = math.inf
+                self._missed_from, self.is_disputed = math.inf, False
             self._present_at = self._now()
+            if all(link.is_connected for link in self._consensus.status().links.values()):
+                self.is_disputed = False
+            else:
+                self._link_down_at = self._now()
 
     def _is_in_sync(self) -> bool:
         """A process that was suspended has not noticed yet that it lags."""

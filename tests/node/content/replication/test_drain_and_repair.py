@@ -80,6 +80,9 @@ class Cordon:
         is_late = trio.current_time() < self.counts_until.get(member, 0)
         return None if member in self.mute else is_late or peer in self.member.monitor.space
 
+    async def forget_drain(self, peer: PeerID, members: object) -> None:
+        pass
+
     async def set_draining(self, peer: PeerID, *, is_draining: bool) -> bool:
         if peer in self.member.monitor.silent:
             raise CallNotSent("connection refused")

@@ -33,6 +33,9 @@ class Peer:
         histories.has_entered.set()
         self.absences = Absences(self, histories, self.share, str, self.clock)
 
+    def status(self) -> SimpleNamespace:
+        return SimpleNamespace(links={})
+
     def clock(self) -> int:
         return int((trio.current_time() + self.slept_s) * 1e9)
 
