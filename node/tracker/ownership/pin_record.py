@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+import shutil
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
@@ -19,7 +20,7 @@ from node.consensus.history import History
 from node.pinset.connections import connect
 from node.pinset.database import SQLITE_ERRORS, DatabaseDamaged, is_disk_full, is_passing
 from node.pinset.scratch_tables import marks
-from node.tracker.ownership.record_file import condemn, replace_if_damaged
+from node.tracker.ownership.record_file import condemn, create_if_missing, replace_if_damaged
 from node.tracker.ownership.record_schema import create_tables
 from node.work.batches import batched
 from pinstate.cid import parse_cid
@@ -114,11 +115,12 @@ class PinRecord:
         try:
             path.parent.mkdir(mode=0o700, exist_ok=True)
             replace_if_damaged(path)
+            create_if_missing(path)
             path.touch(mode=0o600)
             with ExitStack() as on_error:
                 self._writer = connect(path, check_same_thread=False)
                 on_error.callback(self._writer.close)
-                create_tables(self._writer)
+                create_tables(self._writer, free_bytes=shutil.disk_usage(path).free)
                 query = "SELECT 1 FROM sqlite_master WHERE name = 'lost_marks'"
                 self.has_lost_marks = bool(self._writer.execute(query).fetchall())
                 """Whether this record replaces a damaged one, and any copy may lack its mark."""

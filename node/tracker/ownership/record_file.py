@@ -8,6 +8,7 @@ Invariants:
    entry could remove a pin, but a missing entry only keeps one.
 3. The new file has the table ``lost_marks`` before it takes the place of the old one. So no kill leaves
    a record that has forgotten damaged copies without saying so.
+4. A first record has its header before it gets its name. So an empty file is always damaged.
 """
 
 from __future__ import annotations
@@ -54,6 +55,20 @@ def replace_if_damaged(path: Path) -> None:
         RealFileSystem().sync_directory(str(path.parent))
         new.replace(path)
     condemned.unlink(missing_ok=True)
+
+
+def create_if_missing(path: Path) -> None:
+    """Make a record without tables, unless one exists. Raises ``OSError`` and ``sqlite3.Error``."""
+    if path.exists():
+        return
+    path = path.resolve()  # A symbolic link stays.
+    first = _beside(path, ".first")
+    delete(first)
+    first.touch(mode=0o600)
+    with closing(connect(first)) as record:
+        record.executescript("PRAGMA journal_mode = WAL")  # This writes and syncs the header.
+    delete(path)  # A deleted record may have left its write-ahead log.
+    first.replace(path)
 
 
 def _damage_of(path: Path) -> str:

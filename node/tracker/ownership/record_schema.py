@@ -9,10 +9,16 @@ Never change a released definition: a start takes that for damage. Add a table o
 
 from __future__ import annotations
 
+import logging
+import math
 import sqlite3
+from contextlib import suppress
 from typing import Final
 
 from node.pinset.connections import allow_large_sorts
+from node.pinset.database import is_disk_full
+
+logger = logging.getLogger(__name__)
 
 _SETUP: Final = """
     -- A power failure may undo the newest transactions, but only from the end.
@@ -88,17 +94,47 @@ _SETUP: Final = """
 """
 _WITHOUT_MIRROR: Final = frozenset({"forgotten", "scrub_stored", "pinned"})
 """These tables are empty, or have only hints. To compare ``forgotten`` with its index would take seconds."""
+_ROOM_FACTOR: Final = 3
+"""A new mirror is as large as its table. It goes to a sort file, the write-ahead log and the record."""
 
 
-def create_tables(record: sqlite3.Connection) -> None:
-    """Add what ``record`` lacks, in one transaction. Raises ``sqlite3.Error``."""
-    allow_large_sorts(record)  # The record of an earlier release may be large, and has no mirrors.
+def create_tables(record: sqlite3.Connection, *, free_bytes: float = math.inf) -> None:
+    """Add what ``record`` lacks. Raises ``sqlite3.Error``.
+
+    Without room for the mirrors, this leaves them out, because only an open record lets unpins free space.
+    """
     record.executescript(_SETUP)
-    for table in mirrored_tables(record):
-        columns = ", ".join(row[1] for row in record.execute(f"PRAGMA table_info({table})"))
-        record.execute(f"CREATE INDEX IF NOT EXISTS {table}_mirror ON {table} ({columns})")
     record.commit()
-    record.execute("PRAGMA temp_store = MEMORY")
+    found = definitions(record)
+    tables = [table for table in mirrored_tables(record) if f"{table}_mirror" not in found]
+    if tables and not _add_mirrors(record, tables, free_bytes):
+        logger.warning(
+            "the disk has no room for the indexes that find changed bits in the record of pins; "
+            "the next start tries again"
+        )
+
+
+def _add_mirrors(record: sqlite3.Connection, tables: list[str], free_bytes: float) -> bool:
+    """Give each of ``tables`` its mirror, in one transaction. Tell whether the disk had room."""
+    size = "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size"
+    if free_bytes < _ROOM_FACTOR * record.execute(size).fetchall()[0][0]:
+        return False  # An attempt could take the last space, which Raft needs.
+    allow_large_sorts(record)  # The record of an earlier release may be large, and has no mirrors.
+    try:
+        with record:
+            record.execute("BEGIN")
+            for table in tables:
+                columns = ", ".join(row[1] for row in record.execute(f"PRAGMA table_info({table})"))
+                record.execute(f"CREATE INDEX {table}_mirror ON {table} ({columns})")
+    except sqlite3.Error as error:
+        if not is_disk_full(error):
+            raise
+        with suppress(sqlite3.OperationalError):  # A checkpoint may need room, too.
+            record.execute("PRAGMA wal_checkpoint(TRUNCATE)")  # A rollback frees no space.
+        return False
+    finally:
+        record.execute("PRAGMA temp_store = MEMORY")
+    return True
 
 
 def mirrored_tables(record: sqlite3.Connection) -> list[str]:

@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager, closing
 from copy import copy
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -223,3 +224,55 @@ async def test_interrupted_replacement_keeps_the_entries_and_the_doubt(
         await record.end_lost_marks()
     with PinRecord.open(path) as record:
         assert not record.has_lost_marks
+
+
+def limit_pages(patch: pytest.MonkeyPatch, pages: int) -> None:
+    """Make SQLite report a full disk when a file would grow beyond ``pages``."""
+    connect = sqlite3.connect
+
+    def limited(database, **options) -> sqlite3.Connection:
+        connection = connect(database, **options)
+        if database != ":memory:":
+            connection.executescript(f"PRAGMA max_page_count = {pages}; PRAGMA cache_size = 5")
+        return connection
+
+    patch.setattr(sqlite3, "connect", limited)
+
+
+@pytest.mark.parametrize("is_foreseen", [True, False])
+async def test_mirrors_wait_for_a_start_with_room(tmp_path, monkeypatch, is_foreseen) -> None:
+    path, mirror = tmp_path / "record", "SELECT 1 FROM sqlite_master WHERE name = 'pins_mirror'"
+    with PinRecord.open(path) as record:
+        await record.add_found([cid(n) for n in range(5000)])
+    with closing(sqlite3.connect(path)) as old:
+        old.executescript("DROP INDEX pins_mirror; DROP TABLE recheck; VACUUM")
+
+    with monkeypatch.context() as patch:
+        if is_foreseen:
+            patch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=40 * 4096))
+        else:
+            limit_pages(patch, path.stat().st_size // 4096 + 40)
+        with PinRecord.open(path) as record:
+            assert (tmp_path / "record-wal").stat().st_size < 10 * 4096
+            await record.remove(cid(0))
+            assert [] == record.read(mirror) == record.read("SELECT * FROM recheck")
+
+    with PinRecord.open(path) as record:
+        assert (4999, False) == (len(recorded(record)), record.has_lost_marks)
+        assert record.read(mirror)
+
+
+@pytest.mark.parametrize("has_header", [False, True])
+def test_interrupted_first_start_is_no_damage(tmp_path, monkeypatch, has_header) -> None:
+    path = tmp_path / "record"
+    with monkeypatch.context() as patch:
+        if has_header:
+            limit_pages(patch, 1)
+        else:
+            patch.setattr(sqlite3, "connect", Mock(side_effect=OSError("killed")))
+        with pytest.raises(StorageError, match=r"killed|full"), PinRecord.open(path):
+            pass
+
+    with PinRecord.open(path) as record:
+        assert not record.has_lost_marks
+    assert ([path], 0o600) == (list(tmp_path.iterdir()), path.stat().st_mode & 0o777)
