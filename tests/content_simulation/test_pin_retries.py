@@ -14,7 +14,7 @@ from node.tracker.integrity.healer import Healer
 from tests.content_simulation.cluster import Cluster
 from tests.content_simulation.machine import Machine
 from tests.content_simulation.stage import File, options_for, pin, scenario
-from tests.content_simulation.test_garbage import stored
+from tests.content_simulation.test_garbage import collect, stored
 from tests.content_simulation.test_shared_uploads import before_commands, upload_each
 
 
@@ -142,3 +142,56 @@ async def test_copy_whose_check_is_stopped_is_not_pushed(cluster: Cluster) -> No
     await trio.sleep(80)
 
     assert not go.kubo.blocks
+
+
+def in_fetch_order(file: File) -> list[tuple[bytes, bytes]]:
+    """Return the blocks of a deep ``file``, beginning with its root."""
+    blocks = list(file.blocks.items())
+    return blocks if blocks[0][0] == file.cid else blocks[::-1]
+
+
+@pytest.mark.parametrize(
+    ("collector", "at_once"), [("cluster", 0), ("cluster", 3), ("operator", 0)]
+)
+@scenario(pin_recover_interval_s=100)
+async def test_collection_spares_a_retry_that_fetches_removed_blocks_again(
+    cluster: Cluster, collector: str, at_once: int
+) -> None:
+    source, holder = cluster.machines
+    file = await stored(File("deep", depth=30), source)
+    blocks = in_fetch_order(file)
+    holder.kubo.add_blocks(dict(blocks[:25]))
+    await pin(source, file.cid, source, holder)
+    await trio.sleep(40)
+    if collector == "cluster":
+        await collect(source)
+    else:
+        holder.kubo.blocks.clear()
+    assert file.cid not in holder.kubo.blocks
+    holder.kubo.add_blocks(dict(blocks[:at_once]))
+    await trio.sleep(2 if collector == "cluster" else 70)
+    assert (await holder.backend.tracker.status(file.cid)).error
+
+    for cid, block in blocks[:10]:
+        holder.kubo.add_blocks({cid: block})
+        await trio.sleep(1)
+
+    assert not (await holder.backend.tracker.status(file.cid)).error
+    assert file.text in (await collect(source))[holder]
+    assert file.cid in holder.kubo.blocks
+
+
+@pytest.mark.parametrize("new_blocks", [0, 1])
+@scenario(pin_recover_interval_s=720)
+async def test_restarts_fail_only_a_pin_that_gets_no_further(cluster: Cluster, new_blocks: int):
+    holder, file = cluster.machines[1], File("deep", depth=8)
+    await pin(holder, file.cid, holder)
+
+    for restarts in range(4):
+        holder.kubo.add_blocks(dict(in_fetch_order(file)[: 1 + restarts * new_blocks]))
+        await trio.sleep(6)
+        holder.kubo.restart()
+    holder.kubo.add_blocks(file.blocks)
+    await trio.sleep(10)
+
+    assert bool(new_blocks) == (file.cid in holder.kubo.pins)

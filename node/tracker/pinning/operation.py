@@ -36,6 +36,8 @@ class Operation:
     """Whether it has failed because a block below its root did not arrive."""
     daemon_stops: int = 0
     """The number of attempts in a row during which the IPFS daemon has stopped."""
+    most_blocks: int = 0
+    """The highest block count of all attempts. An attempt that passes it resets ``daemon_stops``."""
     must_repeat: bool = False
     """Whether it was interrupted."""
     pin: Pin | None = None
@@ -47,7 +49,7 @@ class Operation:
     confirmed_time: float = 0
     """When the holders of the moved pin confirmed it, on trio's clock."""
     blocks: int = 0
-    """The most blocks that an attempt has fetched."""
+    """The block count that an attempt must pass to make progress."""
     progress_time: float | None = None
     """When the first attempt began or the last new block arrived, on trio's clock."""
     is_held: bool = False

@@ -42,7 +42,7 @@ _SCHEMA: Final = """
 _SELECT: Final = "SELECT cid, lane, since, details FROM parked"
 _DETAILS: Final = (
     "is_priority", "is_slow", "attempts", "error", "confirmed_time", "blocks", "progress_time",
-    "is_held", "moved_time", "is_incomplete", "daemon_stops",
+    "is_held", "moved_time", "is_incomplete", "daemon_stops", "most_blocks",
 )  # fmt: skip
 """The fields of ``Operation`` that are parked as they are."""
 _PRIORITY: Final = "!"

@@ -5,7 +5,8 @@ Each attempt of a pin reads all blocks that the IPFS daemon has of it. So after 
 1. A pin that has some blocks fails. It waits for the retry of all failed pins, for new blocks from a pull,
    or for :meth:`Scheduler.restart`.
 2. A pin without any block goes on waiting. That reads nothing, and holds no lock in the daemon.
-3. Both show their error until a further block arrives, or until they are restarted.
+3. Both show their error until a further block arrives, or until they are restarted. A block that was
+   removed and arrives again counts, too, because a garbage collection spares no pin that shows an error.
 """
 
 from __future__ import annotations
@@ -169,7 +170,7 @@ class Scheduler:
         new = Operation(cid, is_pin=True)
         if old is not None and old.is_pin:
             new.attempts, new.is_slow = old.attempts, old.is_slow or bool(old.error)
-            new.daemon_stops = old.daemon_stops
+            new.daemon_stops, new.most_blocks = old.daemon_stops, old.most_blocks
             if old.is_incomplete:
                 self.pulls.forget_findings(cid)
             if old.is_incomplete or not old.has_failed:
@@ -324,11 +325,17 @@ class Scheduler:
 
     def _report_progress(self, operation: Operation, blocks: int) -> None:
         now = trio.current_time()
+        if blocks > operation.most_blocks:
+            operation.most_blocks, operation.daemon_stops = blocks, 0
         # A pin that resumes counts from 0 again. After an error, only further blocks are progress.
         has_resumed = blocks < operation.blocks and not operation.error
         if blocks > operation.blocks or has_resumed or operation.progress_time is None:
             operation.blocks, operation.progress_time, operation.error = blocks, now, ""
             return
+        had_removal = self._ipfs.gate.open_for_s < now - operation.progress_time
+        if blocks < operation.blocks and (had_removal or not blocks):
+            # The blocks of earlier attempts may be gone, so the next block is progress.
+            operation.blocks, operation.progress_time = blocks, now
         waited_s = min(now - operation.progress_time, self._ipfs.gate.open_for_s)
         self.pulls.note_wait(operation.cid, blocks=blocks, waited_s=waited_s)
         if self._queue and not operation.is_slow and waited_s > limits.STALLED_PIN_S:
