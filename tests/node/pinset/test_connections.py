@@ -86,7 +86,8 @@ def test_each_connection_to_a_durable_database_asks_for_full_syncs(
     record._writer.close()
 
     assert of_pinset > 2
-    assert [(1,)] * (of_pinset + 2) == settings
+    # The record has a reader, a writer, and a connection that creates its file.
+    assert [(1,)] * (of_pinset + 3) == settings
 
 
 def open_files_without_a_name() -> set[Path]:
