@@ -1,6 +1,7 @@
 """Says which losses the content survives: of how many members, and of a group.
 
-A promise covers every pin, so there is none while pins are new or uncounted. A known weakness is always told.
+The status claims that the content survives a loss only after all pins are counted. It reports a single copy,
+or copies in one group, as soon as a count finds them.
 """
 
 from __future__ import annotations

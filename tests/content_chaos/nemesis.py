@@ -62,7 +62,7 @@ class Nemesis:
         self._damaged: list[Upload] = []
         self._unreadable_until: dict[tuple[Machine, bytes], float] = {}
         self._outages: list[tuple[str, int]] = []
-        """The outage that waits until the other group is up, with its seconds."""
+        """The planned outage, as (group, duration in seconds). It begins when the other group is up."""
 
     def run(self, seconds: float) -> None:
         """Make faults, and then start all daemons again. A machine that is gone by then stays gone."""

@@ -15,7 +15,7 @@ class Vitals:
         self.crashes: list[str] = []
         """Describes each peer that ended by itself."""
         self.peak_bytes: Counter[str] = Counter()
-        """The most memory of the Kubo of each machine."""
+        """The peak memory use of each machine's Kubo process."""
         self.ends_at_rot: list[float] = []
         """The times at which a Kubo with a rotten table ended."""
         self._other_ends: Counter[str] = Counter()

@@ -17,7 +17,7 @@ CHECK = "the verdict is no better than the disks"
 
 
 async def check_verdict(asked: Machine) -> None:
-    """Raise ``Violation`` unless the verdict allows for all damage."""
+    """Raise ``Violation`` if the status of ``asked`` promises more safety than the intact copies give."""
     cluster, view = asked.cluster, await _view_of(asked)
     for pin in cluster.pinset.state.list() if view else ():
         if text := _false_promise(view, pin, [m for m in cluster.machines if has_copy(m, pin)]):

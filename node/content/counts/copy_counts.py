@@ -71,7 +71,7 @@ class CopyCounts(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_repair_on(self) -> bool:
-        """Whether the counting member repairs the pins that lack copies."""
+        """Whether the automatic repair is enabled on the member that made these counts."""
         return self.repair_after_s not in {None, NEVER_S}
 
     @property

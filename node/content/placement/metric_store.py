@@ -93,7 +93,7 @@ class MetricStore:
     def __post_init__(self) -> None:
         self._metrics: dict[PeerID, dict[str, _Kept]] = {}
         self._groups: dict[PeerID, dict[str, Metric]] = {}
-        """The newest partitionable metrics, even if they have expired."""
+        """The metrics that name each member's groups, such as ``tag:group``. They outlive their expiry."""
         self._silent: set[PeerID] = set()
         self._awaited: dict[PeerID, float] = {}
         """Members without a ping, and when this peer began to wait for the first one."""

@@ -36,7 +36,7 @@ class Candidates:
     metrics: Metrics
     rank: Rank | None = None
     groups: Metrics = field(default_factory=dict)
-    """The last known tags by which pins are spread, also of the members that take no pins."""
+    """Each member's last known groups. Unlike ``metrics``, this includes members that are down or drained."""
 
     @cached_property
     def able(self) -> frozenset[bytes]:

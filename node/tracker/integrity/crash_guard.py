@@ -111,7 +111,7 @@ class CrashGuard:
                 check.ended.set()
 
     async def _has_died(self, error: IPFSError, restarts: int) -> bool:
-        # The shield keeps a cancelled check from losing its death.
+        # The shield lets even a cancelled check find out that the daemon has stopped.
         with trio.move_on_after(limits.IPFS_PROBE_S, shield=True):
             try:
                 await self._ipfs.identity()

@@ -36,7 +36,10 @@ class _Deaths(NamedTuple):
 
 
 class DaemonDeaths:
-    """The deaths under the checks of each pin. A change that cannot be written still holds in memory."""
+    """Counts, for each pin, how often the IPFS daemon has stopped while this peer read that pin.
+
+    A count that cannot be written to disk still holds in memory.
+    """
 
     def __init__(self, clock: Callable[[], int], scrub_interval_s: float) -> None:
         self._clock = clock

@@ -38,7 +38,10 @@ def condemn(path: Path) -> None:
 
 
 def replace_if_damaged(path: Path) -> None:
-    """Read the whole record, which must not be open. Raises ``OSError`` and ``sqlite3.Error``."""
+    """Check the SQLite file at ``path``, and replace it if it is damaged.
+
+    Call this before the file is opened. Raises ``OSError`` and ``sqlite3.Error``.
+    """
     new, aside, condemned = (_beside(path, end) for end in (".new", ".damaged", ".condemned"))
     if path.exists():
         if not (damage := "the last run met damage" if condemned.exists() else _damage_of(path)):
