@@ -307,10 +307,7 @@ class IPFSDaemon(IntegrityCommands):
 
     async def fetch_block(self, cid: bytes) -> None:
         """Wait until the daemon has the block ``cid``. The caller cancels this after ``pin_timeout_s``."""
-        timeout_s = self.pin_timeout_s + self._request_timeout_s
-        await self._http.read(
-            "block/get", {"arg": cid_text(cid)}, timeout_s=timeout_s, keep_bytes=1024
-        )
+        await self.wait_for_block(cid, self.pin_timeout_s + self._request_timeout_s)
 
     async def unpin(self, *cids: bytes) -> None:
         """Remove the pins of ``cids`` in one call. A single CID need not be pinned.
