@@ -113,7 +113,7 @@ class IPFSTracker:
         )
         owned_pins.on_change = healer.note_change
         scheduler.on_success = healer.note_idle
-        scheduler.on_failure = healer.note_failure
+        scheduler.on_failure = healer.failed_pins.note_failure
         self._watch.on_stop += [self.scrub.note_stop, healer.note_stop]
         self._watch.on_stop += [verifier.forget_all, owned_pins.made.clear]
         self._opened = AsyncExitStack()

@@ -2,6 +2,7 @@
 
 - ``verifier`` reads a copy with ``node.ipfs.integrity``. Callers share each result that is young enough.
 - ``healer`` gets good blocks with ``node.blocks``. ``altered_blocks`` makes the daemon drop the bad ones.
+- ``failed_pins`` looks for a bad block in each pin that the daemon cannot finish.
 - ``crash_guard`` stops the checks of a pin under which the daemon has died twice.
 - ``scrub`` has each copy verified once in an interval. ``scrub_record`` stores how far it is.
 

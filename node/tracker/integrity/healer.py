@@ -23,15 +23,14 @@ from typing import Final
 import trio
 
 from node import limits
-from node.blocks.dag_repair import DagRepair, find_altered_node, may_have_links
+from node.blocks.dag_repair import DagRepair
 from node.blocks.sources import BlockSearch, BlockSources
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.block_list import BlockList
-from node.ipfs.checked_reads import IO_ERROR
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.integrity import Fault, Flaw
-from node.ipfs.walk import Leaves
 from node.tracker.integrity.altered_blocks import AlteredBlocks
+from node.tracker.integrity.failed_pins import FailedPinChecks
 from node.tracker.integrity.verifier import Result, Verifier
 from node.tracker.limits import PAGE_PINS
 from node.tracker.ownership.doubts import REPOSITORY
@@ -60,19 +59,17 @@ _MAX_COPIES: Final = 16_384
 _MAX_ROUNDS: Final = 8
 """Walks in one attempt. The verification after a walk may find a fault that the walk did not reach."""
 _RETRY: Final = Backoff(2.0, 300.0)
-_INSPECTION_RETRY: Final = Backoff(60.0, 24 * 3600.0)
-"""For the search for an altered block in a pin that keeps failing. Most such pins just lack a provider."""
 _REST_FACTOR: Final = 10
 _REVIEWED_PER_S: Final = 4096
 """The average number of marks that the review reads in a second, if there are many."""
 _DRY_RUN_PAUSE_S: Final = 3600.0
-"""For damage that was found without ``heals``, unless failed pins are retried earlier."""
+"""How long healing waits after a dry run has found damage. A retry of all failed pins ends the wait."""
 _GATHER_S: Final = 0.5
-"""For more pins with altered blocks, before the whole repository is read."""
+"""How long to wait for more pins with altered blocks before the daemon reads its whole repository."""
 _LONG_RUN_S: Final = 10.0
-"""If that takes longer, the waiting pins ask for another holder."""
+"""If reading the repository takes longer than this, the waiting pins ask for another holder."""
 _SUSPECT_KEPT_S: Final = 24 * 3600
-"""For the mark of a copy that this peer does not hold."""
+"""How long a suspect copy keeps its mark if its pin is not allocated to this peer."""
 
 
 @dataclass(slots=True)
@@ -127,8 +124,15 @@ class Healer:
             "healing", self._attempt, retries_all=False, rest_factor=_REST_FACTOR, at_once=_AT_ONCE
         )
         self._suspects = queue("suspect-copies", self._verify_suspects, batch_keys=PAGE_PINS)
-        self._failed_pins = queue(
-            "failed-pin-checks", self._inspect, retry=_INSPECTION_RETRY, rest_factor=_REST_FACTOR
+        self.failed_pins = FailedPinChecks(
+            self._ipfs,
+            self._share,
+            self._verifier,
+            self._operations,
+            self._damage,
+            self._scratch,
+            retry_pin=self._on_healed,
+            heal=lambda cid: self._request(cid, trio.current_time()),
         )
         self._replacer = Worker(
             "altered-blocks",
@@ -139,7 +143,7 @@ class Healer:
             has_failed_work=lambda: any(cid in self._copies for cid in self._unreplaced),
         )
         review = Worker("damage-review", self._review_and_save)
-        self.tasks = (review, self._suspects, self._failed_pins, self._queue, self._replacer)
+        self.tasks = (review, self._suspects, self.failed_pins.queue, self._queue, self._replacer)
         """Start these tasks only after the pinset is in sync with a leader."""
         self._verifier.on_result = self._note_result
 
@@ -170,7 +174,7 @@ class Healer:
         self.heal_spared()
         for copy in self._copies.values():
             copy.rests_until = -math.inf
-        for queue in (self._queue, self._suspects, self._failed_pins):
+        for queue in (self._queue, self._suspects, self.failed_pins.queue):
             queue.skip_pauses()
 
     def heal_spared(self) -> None:
@@ -194,7 +198,7 @@ class Healer:
         """Note that a pin on the daemon was made or removed."""
         self._verifier.forget(cid)
         self._forget(cid)
-        self._failed_pins.end_pause(cid)
+        self.failed_pins.queue.end_pause(cid)
         self._damage.unchecked.pop(cid, None)
 
     def note_idle(self, cid: bytes) -> None:
@@ -209,15 +213,6 @@ class Healer:
             is_suspect = not mark.error if mark else has_failed
             if is_suspect and self._share.wanted(cid):
                 self._verifier.poll(cid, trio.current_time())
-
-    def note_failure(self, cid: bytes) -> None:
-        """Find out whether an altered or unreadable block keeps the daemon from pinning ``cid``."""
-        if not self._ipfs.is_store and (may_have_links(cid) or self._has_io_error(cid)):
-            self._failed_pins.add(cid)
-
-    def _has_io_error(self, cid: bytes) -> bool:
-        operation = self._operations.get(cid)
-        return bool(operation and IO_ERROR.search(operation.error))
 
     def _note_result(self, cid: bytes, result: Result) -> None:
         if result.has_healed or result.verification.finding.is_whole:
@@ -301,7 +296,7 @@ class Healer:
             self._queue_suspect(cid)
 
     async def _review_deaths(self) -> None:
-        """Repeat the checks that a death has cut off, unless they are stopped. The scrub may be off."""
+        """Repeat the checks under which the daemon has died, unless ``DaemonDeaths`` has stopped them."""
         for cid in self._damage.deaths.pins():
             if self._damage.error_of(cid) or self._verifier.is_busy(cid):
                 continue
@@ -331,44 +326,6 @@ class Healer:
             if not (is_resting and deaths.count(cid)):
                 self._verify_suspect(cid)
             self._suspects.pause(cid)
-
-    async def _inspect(self, cids: list[bytes]) -> None:
-        [cid], fault = cids, None
-        if self._share.wanted(cid) is None or self._operations.get(cid) is None:
-            return  # The pin was removed or stored during its pause.
-        with suppress(IPFSError):  # The pin's status shows an error already.
-            async with self._guard.reading(cid):
-                fault = await self._find_obstacle(cid)
-            if not self._damage.get(cid):
-                await self._damage.deaths.forget(cid)
-        self._failed_pins.pause(cid)
-        if fault is None or self._share.wanted(cid) is None or self._damage.is_full:
-            return
-        if has_changed := not self._damage.error_of(cid):
-            self._verifier.forget(cid)
-            await self._damage.mark(cid, f"{DAMAGED}: {fault}")
-        if fault.flaw is Flaw.ALTERED:
-            # The daemon refuses this for a pinned block. Otherwise it can now fetch the block anew.
-            with suppress(IPFSError):
-                await self._ipfs.remove_if_altered(fault.cid)
-                has_changed = True
-                self._failed_pins.end_pause(cid)  # The next altered block may lie below this one.
-                self._verifier.forget(cid)
-                self._on_healed(cid)
-        if has_changed:
-            self._request(cid, trio.current_time())
-
-    async def _find_obstacle(self, root: bytes) -> Fault | None:
-        """Return the block at which the pin of ``root`` fails. Leaves are read only after an I/O error."""
-        if self._has_io_error(root):
-            async with aclosing(self._ipfs.walk(root, Leaves.CHECK)) as visits:
-                async for cid, found in visits:
-                    if found is Flaw.UNREADABLE:
-                        return Fault(cid, found)
-            return None
-        async with aclosing(BlockList(self._scratch)) as blocks:
-            await blocks.add([root])
-            return await find_altered_node(self._ipfs, blocks)
 
     # -- healing
 
