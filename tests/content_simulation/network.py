@@ -127,8 +127,11 @@ class _Floodsub(FakeFloodsub):
         self._host = host
 
     def _others(self) -> list[_Floodsub]:
-        own = self._host
-        return [h.floodsub for h in own.network.hosts.values() if h is not own and own.reaches(h)]
+        """Return the members that get a message, directly or through members that pass it on."""
+        hosts, reached = self._host.network.hosts.values(), [self._host]
+        for sender in reached:
+            reached += [host for host in hosts if host not in reached and sender.reaches(host)]
+        return [host.floodsub for host in reached[1:]]
 
     async def run(self) -> None:
         for other in self._others():

@@ -227,19 +227,33 @@ async def test_one_member_with_the_automatic_repair_is_enough(
         await until(lambda: is_only_on(cluster, file, first, offsite))
 
 
+def broken_link(cluster: Cluster, *machines: Machine):
+    ends = {str(machine.peer) for machine in machines}
+    return patch.object(cluster.network, "is_cut", lambda *pair: set(pair) == ends)
+
+
 @scenario(**_SITES | {"groups": "baa"})
-async def test_pin_moves_once_during_a_broken_link_and_returns_after_it(cluster: Cluster) -> None:
+async def test_broken_link_between_two_followers_moves_no_pin(cluster: Cluster) -> None:
+    offsite, counting, leader = cluster.machines
+    assert leader.peer == leader.backend.consensus.leader()
+    await stored(cluster, leader, offsite)
+    index = cluster.pinset.index
+
+    with broken_link(cluster, offsite, counting):
+        await trio.sleep(90)
+
+    assert index == cluster.pinset.index
+
+
+@scenario(**_SITES | {"groups": "baa"})
+async def test_pin_leaves_a_full_member_only_while_its_link_is_broken(cluster: Cluster) -> None:
     offsite, counting, leader = cluster.machines
     assert leader.peer == leader.backend.consensus.leader()
     file = await stored(cluster, leader, offsite)
-    ends = {str(offsite.peer), str(counting.peer)}
+    offsite.kubo.max_bytes = 1  # The repair spares a silent member only if it takes new pins.
 
-    with (
-        patch("node.tracker.pinning.absences.SETTLE_S", 5),
-        # Both ends of the link count. The repair of this end would move the pin back by itself.
-        patch.object(offsite.backend.content.counter.repair_queue, "has_due", return_value=False),
-    ):
-        with patch.object(cluster.network, "is_cut", lambda *pair: set(pair) == ends):
+    with patch("node.tracker.pinning.absences.SETTLE_S", 5):
+        with broken_link(cluster, offsite, counting):
             await until(lambda: offsite not in holders(cluster, file))
             index = cluster.pinset.index
             await trio.sleep(60)
