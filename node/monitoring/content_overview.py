@@ -175,7 +175,8 @@ def _why_silent(holder: MemberView | None) -> str:
         return "a holder left the cluster after the count"
     if not holder["is_reachable"]:
         return f"{holder['name']} does not respond"
-    return f"the IPFS daemon of {holder['name']} is down" if holder["ipfs"] == "down" else ""
+    # The cause can be the IPFS daemon or the record of pins. The member's problem names it.
+    return f"{holder['name']} cannot confirm its copies" if holder["ipfs"] == "down" else ""
 
 
 def _shared_daemons(body: OverviewBody) -> Iterator[str]:

@@ -60,7 +60,7 @@ class MemberView(TypedDict):
     - ``version``: ``0.3 or older`` for the releases that do not tell theirs.
     - ``pinset``: null if it is not compared.
     - ``last_failure``: the latest failure that the leader noticed, even if the member works again.
-    - ``ipfs``: ``none`` if it has no IPFS daemon, ``down`` if that does not answer; up to 15 s old.
+    - ``ipfs``: ``none`` if it has no IPFS daemon, ``down`` if it cannot use the daemon; up to 15 s old.
     - ``leftovers``: pins of an earlier history that are still on its IPFS daemon.
     - ``clock_offset_s``: how far its clock is ahead; null unless the clock is known to be off.
     - ``checks``: null if it cannot verify its copies.
