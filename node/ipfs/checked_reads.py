@@ -34,7 +34,7 @@ IO_ERROR: Final = re.compile(r"(^|: )(input/output error|bad message|structure n
 _REREADS: Final = 2
 """How often a block is read again after an I/O error."""
 _OTHER_BLOCKS: Final = 64
-"""If this many other blocks cannot be read either, the whole disk has failed."""
+"""How many other blocks are tried after an I/O error. If none can be read, the whole disk has failed."""
 
 
 class Flaw(StrEnum):
@@ -45,7 +45,7 @@ class Flaw(StrEnum):
     UNREADABLE = "cannot be read from the disk"
     """Each read of the block ends with an I/O error, while another block can be read."""
     UNKNOWN = "or one below it is missing or altered"
-    """A store tells no more."""
+    """A store has reported damage. Stores do not say which block is affected."""
 
 
 class Fault(NamedTuple):
@@ -155,9 +155,8 @@ class CheckedReads(BlockCommands):
             and [data] == await self.try_blocks([cid], max_bytes=MAX_CHECKED_BYTES)
         ):
             with suppress(ValueError, RecursionError):
-                msgspec.json.decode(
-                    bodies[0], type=msgspec.Raw
-                )  # This fails unless it is complete.
+                # Decoding fails if the answer was cut short.
+                msgspec.json.decode(bodies[0], type=msgspec.Raw)
                 return await _collect(json_links(bodies[0]))
         raise IPFSError(
             f"the IPFS daemon cannot decode block {cid_text(cid)}, so its links are unknown"

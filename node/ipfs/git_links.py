@@ -16,7 +16,7 @@ _HEADER_LINKS: Final = {
     b"tag": re.compile(rb"^object (.*)", re.MULTILINE),
 }
 _UNUSUAL_HEADER: Final = re.compile(rb"\A\n|\r|\n(tree|object) |^.{4000}", re.MULTILINE)
-"""Kubo may find other links in such a header. For example, it splits a long line."""
+"""Matches the headers in which Kubo may find other links than this module, such as very long lines."""
 
 
 def git_links(data: bytes) -> Iterator[bytes]:

@@ -41,9 +41,9 @@ _LONG_READ_BYTES: Final = 1024 * 1024
 _GATHER_S: Final = 0.005
 """The longest pause between reads of pipelined responses. Reading several at once saves processor time."""
 _RESPONSE_S: Final = 0.0002
-"""About Kubo's time for a response. A pause should end before the daemon runs out of requests."""
+"""About how long Kubo takes for one response. A pause must end before Kubo runs out of requests."""
 _MIN_PAUSE_S: Final = 0.001
-"""The event loop cannot sleep for less."""
+"""The shortest time for which the event loop can sleep."""
 _TRICKLE_READS: Final = 8
 _TRICKLE_PAUSE_S: Final = 0.002
 """After that many short reads in a row, each read waits this long. Kubo sends a packet for each answer."""

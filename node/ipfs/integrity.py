@@ -25,7 +25,7 @@ ALTERED_ADVICE: Final = (
 )
 """For an upload that meets an altered block. Kubo overwrites no block."""
 _SMALL_DAGS_BYTES: Final = 2 * 1024 * 1024
-"""Of all blocks in one :meth:`IntegrityCommands.whole_among`."""
+"""The most block data that one call of :meth:`IntegrityCommands.whole_among` reads."""
 _SMALL_DAG_LINKS: Final = 16
 """A DAG with more links gains little from sharing its requests with others."""
 _CORRUPT: Final = re.compile(r"block (\w+) was corrupt \((.*)\)(, removed)?", re.DOTALL)

@@ -30,7 +30,7 @@ from pinstate.cid import cid_text
 
 _PAGE_BLOCKS: Final = 32
 _MANY_LEAVES: Final = 8
-"""Fewer leaves are read, and are not worth a question of their own."""
+"""From this number of leaves on, asking whether the daemon has them is faster than reading them."""
 _PAGE_BYTES: Final = 2 * 1024 * 1024
 """The blocks that are requested together should have this size. At twice the size, the rest is cancelled."""
 
@@ -56,7 +56,7 @@ class WalkCommands(CheckedReads):
     """The part of ``IPFSDaemon`` that reads whole DAGs."""
 
     scratch_folder: Path | None = None
-    """Takes the list of the blocks of a large DAG. By default, TMPDIR does."""
+    """The folder for the block list of a large DAG. The default is the system's temporary folder."""
 
     async def walk(
         self, root: bytes, leaves: Leaves, *, fetch_s: float = 0

@@ -31,7 +31,7 @@ def checks_report(damage: DamageMarks, scrub: Scrub) -> ChecksReport | None:
         without_source=tuple(map(cid_text, damage.without_source(MAX_NAMED_PINS))),
         scrub_interval_s=scrub.interval_s,
         oldest_check_age_s=progress.oldest_check_age_s if progress else None,
-        # A sum would count the pins twice that the scrub has just tried.
+        # A pin that the scrub has just tried is in both numbers, so they are not added.
         unchecked=max(progress.unchecked if progress else 0, len(damage.unread)),
         stopped=tuple(map(cid_text, damage.deaths.unchecked()[:MAX_NAMED_PINS])),
         is_rechecking=damage.recheck.is_needed,

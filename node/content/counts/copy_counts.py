@@ -18,12 +18,12 @@ _Seconds: TypeAlias = Annotated[float, msgspec.Meta(ge=0, le=NEVER_S)]
 
 
 class GroupCounts(msgspec.Struct, frozen=True, kw_only=True):
-    """How the confirmed copies of the pins that are not new lie in the groups."""
+    """How the confirmed copies are spread over the groups. New pins are left out."""
 
     groups: _Count = 0
-    """The known groups of the members."""
+    """The number of different groups that the members have published."""
     certain_groups: _Count = 0
-    """The fewest known groups that have a copy of any pin."""
+    """Every pin has copies in at least this many groups."""
     in_one_group: _Count = 0
     """Pins whose copies are all known to be in one group."""
     spreadable: _Count = 0

@@ -83,7 +83,7 @@ class CopyCounter:
     repair_queue: RepairQueue | None = None
     """Receives the pins that lack copies. It is None with ``follower_mode``, which forbids repairs."""
     candidates: Callable[[], Candidates] = lambda: Candidates((), {})
-    """Tells the groups of the members."""
+    """Returns the members with their groups."""
 
     def __post_init__(self) -> None:
         queue = self.repair_queue
@@ -119,7 +119,7 @@ class CopyCounter:
         return replace(self._counts, age_s=trio.current_time() - self._counted_at)
 
     async def counts_of_others(self) -> list[CopyCounts | None]:
-        """Return the counts of each other member that keeps counts, or None if it does not tell."""
+        """Ask the other members for their counts. A silent member gives None; Go members are left out."""
 
         async def ask(peer: PeerID) -> CopyCounts | None:
             if str(peer) in unreachable:
@@ -273,7 +273,7 @@ class CopyCounter:
         return own_s is not None and (other_s is None or own_s < other_s)
 
     def _tells_more_than(self, counts: CopyCounts) -> bool:
-        """Tell whether ``counts`` ignore the groups, and own counts would be as good in all else."""
+        """Tell whether this peer should count by itself, because ``counts`` say nothing about groups."""
         if counts.spread is not UNSET or counts.repair_after_s != self._repair_after_s:
             return False
         return len(set(self.candidates().widest_groups().values())) > 1

@@ -33,7 +33,7 @@ class _Condition(NamedTuple):
     copies: int
     """The copies that holders confirmed."""
     groups: int = 0
-    """The known groups of these holders."""
+    """The number of different groups that the confirmed holders are in."""
     is_in_one_group: bool = False
     is_spreadable: bool = False
 

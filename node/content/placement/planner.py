@@ -77,7 +77,7 @@ class Goal:
     spared: frozenset[bytes] = frozenset()
     """Members that keep their places while they do not answer."""
     returning: bytes = b""
-    """A member that stores the content without being a holder. The plan then only gives it a place."""
+    """A former holder that still stores the content. If set, the plan only takes the pin back to it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -186,7 +186,7 @@ def _take_back(pin: Pin, copies: frozenset[bytes], candidates: Candidates, membe
     unchanged = Plan(pin, pin, frozenset(holders), copies)
     if not holders or member in holders or not candidates.knows_groups([member]):
         return unchanged
-    # Among equals, the repair has added the last one.
+    # Of equally crowded holders, the last one leaves, because the repair has added it.
     crowded = max(holders[::-1], key=lambda p: (crowding(p, holders, groups), p not in copies))
     rest = [peer for peer in holders if peer != crowded or len(holders) < most]
     if crowding(member, rest, groups) >= crowding(crowded, rest, groups):

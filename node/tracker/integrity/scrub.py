@@ -265,7 +265,7 @@ class Scrub:
         return self._next_batch(record, page, is_last=is_last) if is_current else 0
 
     async def _record_unread(self, record: ScrubRecord) -> None:
-        """Take over the failed checks, whoever has asked for them."""
+        """Schedule a retry of each failed check, including those that the scrub did not start."""
         if self.interval_s:
             unread = self._tracker.damage.unread
             for page in batched(sorted(unread), PAGE_PINS):

@@ -198,7 +198,7 @@ class ScrubRecord:
         await self._write([(f"UPDATE {table} SET checked_at = ?", (NEVER,)) for table in tables])
 
     async def end_waits(self, cids: Sequence[bytes]) -> None:
-        """Make those of a page of pins due that wait for another try."""
+        """Make the waiting checks of ``cids`` due now. Pass at most one page of CIDs."""
         if cids and self.next_due_at < math.inf:
             statement = "UPDATE scrub_due SET due_at = min(due_at, ?) WHERE cid IN ({cids})"
             await self._write([for_each(statement, (self.now(),), cids)])

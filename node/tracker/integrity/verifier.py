@@ -195,7 +195,7 @@ class Verifier:
                 async with self.guard.reading(*(job.cid for job in group)):
                     with trio.move_on_after(_GROUP_S):
                         whole = await self._verify_group(group)
-                    if len(whole) < len(group):  # The error makes the guard look for a death.
+                    if len(whole) < len(group):  # On an error, CrashGuard checks the daemon.
                         raise IPFSError("not all pins of the group were found whole")
         for job in jobs:
             if job.cid in whole and not job.is_void:

@@ -22,7 +22,7 @@ REPOSITORY: Final = b""
 SERVED: Final = b"block:"
 """Precedes the CID of a single block that was read for another member."""
 MAX_DEATHS: Final = 2
-"""The check of a pin stops after this many deaths."""
+"""The check of a pin stops after the IPFS daemon has died this often during it."""
 _STOP_WITHOUT_SCRUB_S: Final = 24 * 3600.0
 _REST_PER_STOP_S: Final = 300.0
 _MAX_PINS: Final = 4096

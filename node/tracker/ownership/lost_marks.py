@@ -16,7 +16,7 @@ from pinstate.pin import PinMode
 from raft_over_libp2p.errors import StorageError
 
 MARKS_LOST: Final = "the record of pins was damaged, so this peer must verify its copies again"
-"""The tracker's outage until :func:`restore_marks` has returned."""
+"""The error that the tracker reports until :func:`restore_marks` has returned."""
 
 
 async def restore_marks(owned_pins: OwnedPins, share: Share, ipfs: IPFSDaemon) -> None:

@@ -28,7 +28,7 @@ from raft_over_libp2p.storage.filesystem import RealFileSystem
 logger = logging.getLogger(__name__)
 
 _OWNERSHIP: Final = ("pins", "adopted", "history")
-"""``history`` is copied last, because each new row of ``pins`` changes it."""
+"""The tables that say which pins the cluster owns. ``history`` is last, because ``pins`` changes it."""
 
 
 def condemn(path: Path) -> None:

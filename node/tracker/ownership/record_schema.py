@@ -93,7 +93,7 @@ _SETUP: Final = """
     DELETE FROM pinned;
 """
 _WITHOUT_MIRROR: Final = frozenset({"forgotten", "scrub_stored", "pinned"})
-"""These tables are empty, or have only hints. To compare ``forgotten`` with its index would take seconds."""
+"""These tables get no mirror index. They are empty or hold only hints, and a check could take seconds."""
 _ROOM_FACTOR: Final = 3
 """A new mirror is as large as its table. It goes to a sort file, the write-ahead log and the record."""
 

@@ -41,9 +41,9 @@ from pinstate.pin import NANOSECONDS_PER_S, Pin
 from raft_over_libp2p.errors import RaftError, StorageError
 
 BRIEF_S: Final = 15.0
-"""Go's re-pinning looks like a user's write. By default, it needs a longer absence than this."""
+"""During a shorter absence, a write with a new timestamp is a user's. Go re-pins only after a longer one."""
 SETTLE_S: Final = 120.0
-"""The repair goes on moving this peer's pins until it has noticed the return."""
+"""How long after this peer's return a repair may still move its pins, before it notices the return."""
 _CHECK_S: Final = 1.0
 _GAP_S: Final = 3.0
 """A longer time between two successful checks is an absence."""
@@ -65,12 +65,12 @@ class Absences:
     def __post_init__(self) -> None:
         self._present_at = self._returned_at = -math.inf
         self._missed_from, self._missed_until = math.inf, -math.inf
-        """The time of invariant 4."""
+        """The period in which this peer was present, but missed writes."""
         self._link_down_at = self._disputed_at = -math.inf
         self.is_disputed = False
         """Whether a member that this peer cannot reach may be moving its pins away."""
         self._unsaved: dict[bytes, bool] = {}
-        """Whether each of these copies is ceded."""
+        """The changes that are not in the table ``ceded`` yet: True adds the CID, and False removes it."""
         self._saver = Worker("ceded-pins", self._save, queue_length=self._unsaved.__len__)
         self.tasks = (Worker("presence", self._check, interval_s=_CHECK_S), self._saver)
 
@@ -166,7 +166,7 @@ class Absences:
                 self._link_down_at = self._now()
 
     def _is_in_sync(self) -> bool:
-        """A process that was suspended has not noticed yet that it lags."""
+        """Tell whether this peer is in sync. After a suspension, Raft's own flag is out of date."""
         return self._consensus.raft.is_in_sync and self._absent_s() <= _GAP_S
 
     def _absent_s(self) -> float:

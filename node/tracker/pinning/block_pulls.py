@@ -77,7 +77,7 @@ class BlockPulls:
         return cid in self._walks and self._walks[cid].stored_count > 0
 
     def forget_findings(self, cid: bytes) -> None:
-        """Let the next pull of ``cid`` walk the whole DAG. Its pause stays."""
+        """Let the next pull of ``cid`` walk the whole DAG. This does not make that pull start sooner."""
         self._whole.discard(cid)
         self._lost.pop(cid, None)
 
