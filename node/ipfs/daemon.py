@@ -423,14 +423,14 @@ class IPFSDaemon(IntegrityCommands):
 
     # -- removing blocks
 
-    async def remove_if_altered(self, cid: bytes) -> None:
+    async def remove_if_altered(self, cid: bytes, *, timeout_s: float = _REMOVE_BLOCK_S) -> None:
         """Read a block, and remove it if it has a wrong hash. Raise ``IPFSError`` if a pin prevents that."""
-        with trio.move_on_after(_REMOVE_BLOCK_S):
+        with trio.move_on_after(timeout_s):
             async with self.removal_lock, self.gate.closed(waits_for_uploads=False):
                 if await self.read_checked(cid) is Flaw.ALTERED:
                     await self.remove_block(cid)
             return
-        raise IPFSError(f"the IPFS daemon has not removed the block in {_REMOVE_BLOCK_S:g} s")
+        raise IPFSError(f"the IPFS daemon has not removed the block in {timeout_s:g} s")
 
     async def _pass_pin_lock(self) -> None:
         """Send a command that waits for Kubo's pin lock, and then fails without any effect."""

@@ -270,7 +270,9 @@ class KuboModel(Blockstore):
         if cid in self.pins:
             return f"pinned: {self.pins[cid].type}"
         for root in list(filter(self.is_recursive, self.pins)):
-            await self.read(root, request)  # Kubo searches the network for a missing node.
+            # Kubo searches the network for a missing node, even if the request says ``offline``.
+            while not await self._fetch(root, is_offline=False):
+                pass
         if roots := [r for r in self.pins if self.is_recursive(r) and cid in self.dag(r)]:
             return f"pinned via {cid_text(roots[0])}"
         key = self._key(cid)

@@ -84,6 +84,23 @@ async def test_removal_of_an_altered_block_pauses_a_running_pin(cluster: Cluster
 
 
 @scenario()
+async def test_unasked_removals_that_hang_delay_uploads_only_briefly(cluster: Cluster) -> None:
+    holder = cluster.machines[0]
+    holder.kubo.pins[File("lost").cid] = KuboPin("recursive", "")  # Each block/rm waits for it.
+    calls = count_commands(holder)
+    for file in map(File, "abcd"):
+        holder.kubo.add_blocks({file.cid: b"altered"})
+        await pin(holder, file.cid, holder)
+
+    for number in range(30):
+        await trio.sleep(3)
+        with trio.fail_after(8):
+            assert (await upload_each(holder, [File(str(number))]))[0].is_success
+
+    assert 1 == calls["block/rm"]
+
+
+@scenario()
 async def test_pins_do_not_time_out_while_they_are_paused(cluster: Cluster) -> None:
     holder, file = cluster.machines[1], await long_pin(cluster)
     for number in range(12):  # More than the workers, so that some pins move to the slow queue.

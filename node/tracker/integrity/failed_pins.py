@@ -6,11 +6,15 @@ with a bad block would fail at each retry.
 
 from __future__ import annotations
 
+import logging
+import math
 from collections.abc import Callable
 from contextlib import aclosing, suppress
 from dataclasses import KW_ONLY, dataclass
 from pathlib import Path
 from typing import Final
+
+import trio
 
 from node.blocks.dag_repair import find_altered_node, may_have_links
 from node.errors import IPFSError
@@ -25,11 +29,18 @@ from node.tracker.share import Share
 from node.tracker.verification import DAMAGED
 from node.work.backoff import Backoff
 from node.work.queue import WorkQueue
+from pinstate.cid import cid_text
+
+logger = logging.getLogger(__name__)
 
 _MAX_PINS: Final = 16_384
 _RETRY: Final = Backoff(60.0, 24 * 3600.0)
 """The pauses between the checks of one pin are long, because most failed pins just lack a provider."""
 _REST_FACTOR: Final = 10
+_REMOVAL_S: Final = 5.0
+"""The timeout for removing a block. All pins and uploads of this member wait during the removal."""
+_REMOVAL_REST_FACTOR: Final = 100
+"""After a removal has failed, no block is removed for this many times its duration."""
 
 
 @dataclass(eq=False, repr=False)
@@ -47,6 +58,7 @@ class FailedPinChecks:
     heal: Callable[[bytes], None]
 
     def __post_init__(self) -> None:
+        self._next_removal_at = -math.inf
         self.queue = WorkQueue[bytes](
             "failed-pin-checks",
             self._check,
@@ -79,16 +91,31 @@ class FailedPinChecks:
         if has_changed := not self._damage.error_of(cid):
             self._verifier.forget(cid)
             await self._damage.mark(cid, f"{DAMAGED}: {fault}")
-        if fault.flaw is Flaw.ALTERED:
-            # The daemon refuses this for a pinned block. Otherwise it can now fetch the block anew.
-            with suppress(IPFSError):
-                await self._ipfs.remove_if_altered(fault.cid)
-                has_changed = True
-                self.queue.end_pause(cid)  # The next altered block may lie below this one.
-                self._verifier.forget(cid)
-                self.retry_pin(cid)
+        if fault.flaw is Flaw.ALTERED and await self._remove(fault.cid):
+            has_changed = True
+            self.queue.end_pause(cid)  # The next altered block may lie below this one.
+            self._verifier.forget(cid)
+            self.retry_pin(cid)
         if has_changed:
             self.heal(cid)
+
+    async def _remove(self, block: bytes) -> bool:
+        """Remove an altered block, so that the daemon can fetch it again. Tell whether it is gone.
+
+        Kubo first reads the nodes of all its pins. That hangs for every block if one pin lacks a node, so
+        all pins share one rest. The healer can still replace the block, without pausing any pin.
+        """
+        began_at = trio.current_time()
+        if began_at < self._next_removal_at:
+            return False
+        try:
+            await self._ipfs.remove_if_altered(block, timeout_s=_REMOVAL_S)
+        except IPFSError as error:
+            logger.warning("cannot remove the altered block %s: %s", cid_text(block), error)
+            now = trio.current_time()
+            self._next_removal_at = now + _REMOVAL_REST_FACTOR * (now - began_at)
+            return False
+        return True
 
     async def _find_obstacle(self, root: bytes) -> Fault | None:
         """Return the block at which the pin of ``root`` fails. Leaves are read only after an I/O error."""
