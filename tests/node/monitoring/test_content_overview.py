@@ -98,6 +98,13 @@ async def test_content_is_safe_only_by_current_and_complete_counts(
     assert said == "{verdict}: {reason}".format(**body["copies"])
 
 
+async def test_verdict_does_not_blame_the_ipfs_daemon_for_an_unwritable_record() -> None:
+    body = await _gather(counts=_counts, ipfs_error=lambda: "cannot write ipfs-pins.sqlite")
+
+    assert "node-a cannot confirm its copies" == body["copies"]["reason"]
+    assert "node-a: cannot write ipfs-pins.sqlite" in body["problems"]
+
+
 async def test_peer_without_a_leader_does_not_call_the_content_safe() -> None:
     body = await _gather(leader=None, counts=lambda: _counts(holders=(A,)))
 
