@@ -1473,7 +1473,7 @@ components:
     show-replaced:
       name: show-replaced
       in: query
-      description: Python only. If the request changes options of a stored pin, the answer has the field `replaced`.
+      description: Python only. If the CID was pinned before, the answer has the field `replaced`.
       schema: {type: boolean, default: false}
     shard-size:
       name: shard-size

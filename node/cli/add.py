@@ -9,7 +9,7 @@ import click
 
 from node.api.pin_query import SHOW_REPLACED, query_of
 from node.api.upload import Part, Upload, parts_of_path
-from node.cli.console import print_answer, progress_bar
+from node.cli.console import print_answer, progress_bar, warn
 from node.cli.options import Options, api_options
 from node.cli.pin_list import find_pin
 from node.cli.pin_options import WAIT_TIMEOUT, fields_of, pin_options, route_for, warn_of_replaced
@@ -86,6 +86,12 @@ def add_command(
             added = client.upload(route_for("/add", flags), query, body)
         for item in added:
             warn_of_replaced(item, flags)
+        is_new = not (flags["no_pin"] or any("replaced" in item for item in added))
+        if flags["keep_options"] and added and is_new:
+            warn(
+                f"{added[-1]['cid']} is a new pin, so no options were kept. To heal an older pin, "
+                "give its import options, such as --cid-version"
+            )
         for item in added[-1:] if quieter else added:
             text = f"added {item['cid']} {item['name']}"
             print_answer(item, item["cid"] if quiet or quieter else text, is_json=options.is_json)

@@ -166,7 +166,8 @@ class _Report:
             advice = (
                 "run the command without --dry-run to heal"
                 if is_dry_run
-                else "`raft-node pin repair` adds holders, and an upload restores lost blocks"
+                else "`raft-node pin repair` adds holders, and `raft-node add --keep-options` "
+                "with the same import options restores lost blocks"
             )
             raise NodeError(f"{_copies(lacking)} damaged or missing; {advice}")
         if counts["not_pinned"]:

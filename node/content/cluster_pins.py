@@ -102,7 +102,7 @@ class ClusterPins:
 
         """
         if pin.pin_update and pin.pin_update != pin.cid:
-            return await self.update(pin.pin_update, pin, timeout_s=timeout_s)
+            return await self.update(pin.pin_update, pin, timeout_s=timeout_s, amend=amend)
         deadline = await self._begin_write(pin, timeout_s)
         await self._sync_for_write(deadline)
         new = await self._commit(pin, self._moves.allocate, deadline, amend)
@@ -168,7 +168,9 @@ class ClusterPins:
                 return new
             await self._sync(deadline)
 
-    async def update(self, old: bytes, pin: Pin, *, timeout_s: float) -> Pin:
+    async def update(
+        self, old: bytes, pin: Pin, *, timeout_s: float, amend: Amend | None = None
+    ) -> Pin:
         """Pin the CID of ``pin`` as a new version of the pinned CID ``old``, and return the new pin.
 
         The new pin has the allocations and options of the old one. Only the name, metadata, expiry
@@ -180,7 +182,7 @@ class ClusterPins:
 
         """
         deadline = await self._begin_write(pin, timeout_s)
-        new = await self._update(await self._model(old, deadline), old, pin, deadline)
+        new = await self._update(await self._model(old, deadline), old, pin, deadline, amend)
         await self.keep(new, deadline)
         return new
 
@@ -191,7 +193,9 @@ class ClusterPins:
             raise PinConflict("this pin type cannot be updated")  # the text of IPFS Cluster
         return model
 
-    async def _update(self, model: Pin, old: bytes, pin: Pin, deadline: float) -> Pin:
+    async def _update(
+        self, model: Pin, old: bytes, pin: Pin, deadline: float, amend: Amend | None = None
+    ) -> Pin:
         updated = model.replace(
             cid=pin.cid,
             pin_update=old,
@@ -202,7 +206,7 @@ class ClusterPins:
         )
         with suppress(CannotAllocate):  # Holders may have left, or may be drained.
             updated = updated.replace(allocations=self._moves.allocate(updated, None))
-        return await self._commit(updated, self._moves.with_old_holders, deadline)
+        return await self._commit(updated, self._moves.with_old_holders, deadline, amend)
 
     async def replace(self, old: bytes, pin: Pin, *, timeout_s: float) -> Pin:
         """Do as :meth:`update`, and have ``UnfinishedMoves`` remove ``old`` when the new pin is stored.

@@ -59,13 +59,13 @@ class OptionChanges:
         )
 
     def report(self, written: Pin) -> JSONObject:
-        """Return the field ``replaced`` if the client asks for it, and ``written`` has changed options."""
+        """Return the field ``replaced`` if the client asks for it, and the CID was pinned before."""
         if not (self._reports and (stored := self._stored.get(written.cid))):
             return {}
         changes = changed_options(stored, written)
         changes.pop("shard_size", None)  # Go sets it in each upload, although only shards use it.
         replaced = {name: {"old": old, "new": new} for name, (old, new) in changes.items()}
-        return {"replaced": replaced} if replaced else {}
+        return {"replaced": replaced}
 
     async def write(
         self, write: Callable[..., Awaitable[Pin]], pin: Pin, timeout_s: float

@@ -96,3 +96,23 @@ async def test_concurrent_requests_keep_the_changes_of_each_other(cluster):
             nursery.start_soon(send, machine, KEEP + "/pins/{}", file, f"meta-{key}=1")
 
     assert dict.fromkeys("abc", "1") == (await stored(first, file)).metadata
+
+
+@scenario()
+async def test_report_tells_a_new_pin_from_an_unchanged_one(cluster):
+    first, file = cluster.machines[0], File("a")
+
+    replies = [await send(first, f"{KEEP}/add", file, "show-replaced=true") for _ in range(2)]
+
+    assert [None, {}] == [reply.objects[-1].get("replaced") for reply in replies]
+
+
+@scenario()
+async def test_pin_update_reports_what_it_replaces(cluster):
+    first, old, new = cluster.machines[0], File("old"), File("new")
+    await send(first, "/add", old, "name=draft")
+    await send(first, "/add", new, "name=contract")
+
+    reply = await send(first, "/pins/{}", new, f"pin-update={old.text}&show-replaced=true")
+
+    assert {"old": "contract", "new": "draft"} == reply.objects[-1]["replaced"]["name"]

@@ -198,3 +198,14 @@ def test_add_without_a_pin_has_nothing_to_wait_for(
     ran = run("--host", daemon.url, "add", str(folder / "empty"), "--wait", "--no-pin")
 
     assert (0, ["POST /add"]) == (ran.code, [request.name for request in daemon.requests])
+
+
+@pytest.mark.parametrize("report", [{}, {"replaced": {}}])
+def test_keep_options_warns_if_the_upload_makes_a_new_pin(
+    run: Run, daemon: FakeDaemon, folder: Path, report: dict
+) -> None:
+    daemon.answers["POST /raft/keep-options/add"] = ndjson([ADDED[0], ADDED[1] | report])
+
+    ran = run("--host", daemon.url, "add", "--keep-options", str(folder / "empty"))
+
+    assert (0, not report) == (ran.code, f"{CID_V0} is a new pin" in ran.err)
