@@ -147,17 +147,21 @@ class Administrator:
             machine.lose_raft_folder()
         self._cluster.pinset.begin_history(state, index)
         self._cluster.copies.begin_history()
-        if len(voters) == 1:  # The manual says to check the clock of a single voter.
-            voters[0].clock_offset_s, voters[0].is_clock_checked = 0, True
+        self._check_clock(voters)
         for machine in self._others(*voters):
             await self._add(machine)
-        voters[0].is_clock_checked = False
+
+    def _check_clock(self, voters: list[Machine]) -> None:
+        """Keep the clock of a single voter right until a second one joins, as the manual says."""
+        if len(voters) == 1:
+            voters[0].clock_offset_s, voters[0].is_clock_checked = 0, True
 
     def _others(self, *machines: Machine) -> list[Machine]:
         return [other for other in self._cluster.machines if other not in machines]
 
     async def _remove(self, machine: Machine) -> None:
         self._cluster.copies.has_changed_members = True
+        self._check_clock(self._others(machine))
         while str(machine.peer) in (await self._configuration()).ids:
             await self._rng.choice(self._others(machine)).request(f"DELETE /peers/{machine.peer}")
             await trio.sleep(_RETRY_S)
@@ -168,6 +172,8 @@ class Administrator:
             members = [other for other in self._cluster.machines if str(other.peer) in voters]
             await self._rng.choice(members).request("POST /peers", body)
             await trio.sleep(_RETRY_S)
+        for other in self._others(machine):
+            other.is_clock_checked = False
 
     async def _configuration(self) -> Configuration:
         """Return the members once a leader has committed them."""
