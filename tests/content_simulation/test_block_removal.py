@@ -11,7 +11,7 @@ from node.blocks.sources import BlockSearch
 from node.blocks.upload_content import AlteredBlock, UploadContent
 from node.ipfs.car import Block
 from node.ipfs.daemon import IPFSDaemon
-from node.tracker.integrity import healer
+from node.tracker.integrity import failed_pins
 from node.tracker.integrity.altered_blocks import AlteredBlocks
 from node.tracker.integrity.crash_guard import CrashGuard
 from tests.content_simulation.cluster import Cluster
@@ -50,7 +50,7 @@ async def test_a_failed_upload_spares_a_block_that_was_healed_since(cluster: Clu
 
 @scenario()
 async def test_a_failed_pin_spares_a_block_that_was_healed_since(cluster: Cluster) -> None:
-    file, machine, find = File("a"), cluster.machines[0], healer.find_altered_node
+    file, machine, find = File("a"), cluster.machines[0], failed_pins.find_altered_node
     machine.kubo.add_blocks(file.blocks)
     cluster.damage.cause(machine, file.cid, "garbled")
 
@@ -59,7 +59,7 @@ async def test_a_failed_pin_spares_a_block_that_was_healed_since(cluster: Cluste
         machine.kubo.blocks.update(file.blocks)
         return fault
 
-    with patch.object(healer, "find_altered_node", find_and_heal):
+    with patch.object(failed_pins, "find_altered_node", find_and_heal):
         await pin(machine, file.cid, machine)
         await trio.sleep(30)
 

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from node.ipfs.daemon import IPFSDaemon
-from node.tracker.integrity import healer
+from node.tracker.integrity import failed_pins
 from node.tracker.tracker import IPFSTracker
 from node.tracker.verification import UNHEALABLE, Finding
 from tests.content_simulation.cluster import Cluster
@@ -210,7 +210,9 @@ async def test_incomplete_pin_is_searched_after_growing_pauses(cluster: Cluster)
     [machine], file = cluster.machines, File("a")
     machine.kubo.add_blocks({file.cid: file.blocks[file.cid]})
 
-    with patch.object(healer, "find_altered_node", wraps=healer.find_altered_node) as search:
+    with patch.object(
+        failed_pins, "find_altered_node", wraps=failed_pins.find_altered_node
+    ) as search:
         await pin(machine, file.cid, machine)
         await trio.sleep(150)
 
