@@ -119,6 +119,11 @@ def link_cids(block: bytes) -> Iterator[bytes]:
     return (part.cid for part in _parts(block) if isinstance(part, Link))
 
 
+def linked_bytes(block: bytes) -> int:
+    """Return the size that a DAG-PB block states for all blocks below it, or raise ValueError."""
+    return sum(part.size_bytes for part in _parts(block) if isinstance(part, Link))
+
+
 def encode_node(node: Node) -> bytes:
     """Encode ``node``. Its links must be sorted by name."""
     links = (_encode([(1, link.cid), (2, link.name), (3, link.size_bytes)]) for link in node.links)

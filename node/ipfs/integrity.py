@@ -14,6 +14,7 @@ import trio
 from node.errors import IPFSError
 from node.ipfs.checked_reads import WRONG_HASH, Fault, Flaw
 from node.ipfs.commands import checked
+from node.ipfs.dag_pb import linked_bytes
 from node.ipfs.walk import Leaves, WalkCommands
 from pinstate.cid import cid_texts, parse_cid
 
@@ -57,19 +58,22 @@ class IntegrityCommands(WalkCommands):
         """Return those of ``roots`` that are small and whole. Use :meth:`find_fault` for the others.
 
         One level of all DAGs is requested at once, which saves most of this peer's time for a small one.
+        A DAG is left out early if its stated size does not fit, because its blocks would be read twice.
         """
         link_counts, intact_counts = Counter[bytes](), Counter[bytes]()
         level, room_bytes = [(root, root) for root in dict.fromkeys(roots)], _SMALL_DAGS_BYTES
         while level and room_bytes > 0:
             bodies = await self.try_blocks([cid for _, cid in level], max_bytes=room_bytes)
             room_bytes -= sum(map(len, filter(None, bodies)))
-            below = []
+            below, spare_bytes = [], room_bytes
             for (root, cid), data in zip(level, bodies, strict=False):
                 if data is not None and await self.is_intact(cid, data):
                     links = await self.links_in(cid, data)
                     intact_counts[root] += 1
                     link_counts[root] += len(links)
-                    if link_counts[root] <= _SMALL_DAG_LINKS:
+                    has_few_links = links and link_counts[root] <= _SMALL_DAG_LINKS
+                    if has_few_links and (size_bytes := _bytes_below(data)) <= spare_bytes:
+                        spare_bytes -= size_bytes
                         below += [(root, link) for link in links]
             level = below
         return {root for root in roots if intact_counts[root] == 1 + link_counts[root]}
@@ -121,6 +125,12 @@ class IntegrityCommands(WalkCommands):
             query = {"arg": texts, "type": "recursive"}
             return await self._ask("pin/ls", query, lambda a: a["Keys"].keys() >= set(texts))
         return False
+
+
+def _bytes_below(data: bytes) -> int:
+    with suppress(ValueError):  # Only DAG-PB states sizes.
+        return linked_bytes(data)
+    return 0
 
 
 def _check_report(message: str, *, drops: bool) -> None:

@@ -69,6 +69,19 @@ async def test_each_block_is_read_once(blocks: list[Block], *, can_pipeline: boo
     assert dict.fromkeys(proxy.blocks, 1) == proxy.reads
 
 
+async def test_group_reads_no_leaf_of_a_file_that_it_cannot_finish() -> None:
+    large, first, second, tiny = roots = [
+        block(0x70, encode_node(Node([Link(b"", leaf.cid, size_bytes)], {})))
+        for leaf, size_bytes in zip(LEAVES, (3_000_000, 1_500_000, 1_500_000, 1), strict=False)
+    ]
+    proxy = Proxy(*LEAVES, *roots)
+
+    whole = await proxy.ipfs.whole_among([large.cid, first.cid, second.cid, tiny.cid])
+
+    assert {first.cid, tiny.cid} == whole
+    assert [0, 1, 0, 1] == [proxy.reads[leaf.cid] for leaf in LEAVES[:4]]
+
+
 async def test_one_answer_that_is_cut_short_is_no_damage() -> None:
     proxy = Proxy(*LEAVES, ROOT)
     proxy.cuts[ROOT.cid] = 1
