@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from pinstate.cid import cid_text, varint
-from tests.content_chaos.disks import HASHES, SHA1, SHA256, Links, hash_block
+from tests.content_chaos.disks import HASHES, SHA1, SHA256, Links, hash_block, key_of
 
 _CBOR, _RAW, _DAG_CBOR, _GIT, _DAG_JSON, _JSON = 0x51, 0x55, 0x71, 0x78, 0x129, 0x200
 _LOG_ENTRIES: Final = 1100
@@ -53,9 +53,25 @@ def _link(cid: bytes) -> bytes:
     return b"\xd8\x2a" + bytes([0x40 + size] if size < 24 else [0x58, size]) + b"\x00" + cid
 
 
-def flat(dice: random.Random, leaves: int = 3, leaf_bytes: int = 100_000) -> Dag:
+def flat(dice: random.Random, leaves: int, leaf_bytes: int) -> Dag:
     dag = Dag()
     dag.add_list(*(dag.add(_RAW, dice.randbytes(leaf_bytes)) for _ in range(leaves)))
+    return dag
+
+
+def neighbours(dice: random.Random) -> Dag:
+    """Return a DAG of three leaves whose keys are so close that no other key lies between them.
+
+    Pebble also meets a rotten block when it looks for a key just before or after it. So the outer leaves
+    keep rot in the middle one from affecting other pins. The leaves differ only in their last 32 bytes.
+    """
+    start, dag = dice.randbytes(8000), Dag()  # Pebble has a checksum for about each 4096 bytes.
+    ends = (dice.randbytes(32) for _ in range(100_000))
+    # In base 36, the numbers have the same order as the texts.
+    by_key = {int(key_of(hash_block(start + end, SHA256)), 36): end for end in ends}
+    keys = sorted(by_key)
+    closest = min(zip(keys, keys[1:], keys[2:], strict=False), key=lambda k: k[2] - k[0])
+    dag.add_list(*(dag.add(_RAW, start + by_key[key]) for key in closest))
     return dag
 
 

@@ -45,9 +45,14 @@ def hash_block(data: bytes, code: int) -> bytes:
     return varint(code) + varint(len(digest)) + digest
 
 
+def key_of(multihash: bytes) -> str:
+    """Return the key of a block in Kubo's datastore."""
+    return base64.b32encode(multihash).decode().rstrip("=")
+
+
 def block_file(repository: Path, cid: bytes) -> Path:
     """Return where Kubo's flatfs keeps the block."""
-    key = base64.b32encode(multihash_of(cid)).decode().rstrip("=")
+    key = key_of(multihash_of(cid))
     return repository / "blocks" / key[-3:-1] / f"{key}.data"
 
 

@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from tests.content_chaos import harm
-from tests.content_chaos.dags import flat
+from tests.content_chaos.dags import neighbours
 from tests.content_chaos.disks import (
     UNREADABLE,
     damage,
@@ -176,7 +176,7 @@ class Scenes:
     @contextmanager
     def _probe(self, situation: str, *holders: Machine) -> Iterator[tuple[bytes, bytes, bytes]]:
         """Pin a new DAG, and wait for the verdict "safe". Yield its root, a leaf, and the leaf's data."""
-        dag = flat(self._dice)
+        dag = neighbours(self._dice)
         leaf, ids = dag.links[dag.root][1], {machine.peer_id for machine in holders}
         try:
             self._need(lambda: self._pins.pin(dag, *holders))
@@ -204,7 +204,7 @@ class Scenes:
 
     @contextmanager
     def _rotten(self, machine: Machine, block: bytes, data: bytes) -> Iterator[None]:
-        kubo, marker = machine.kubo, data[5000:5032]
+        kubo, marker = machine.kubo, data[-32:-1]
         machine.kill(peer=False, kubo=True)
         stop_compactions(kubo.folder)
         kubo.run("pin", "ls", "--type=recursive")  # Opening the store moves its log into a table.
