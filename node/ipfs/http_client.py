@@ -75,6 +75,7 @@ class HTTPClient:
         self._connect = connect
         self._host = host
         self._idle: list[DaemonStream] = []
+        self._is_closed = False
         self._apart: HTTPClient | None = None
         self.hang_ups = 0
         """How often the daemon has closed all idle connections. Kubo does that only when it stops."""
@@ -83,6 +84,8 @@ class HTTPClient:
     def apart(self) -> HTTPClient:
         """A second client of the same daemon, with connections of its own."""
         self._apart = self._apart or HTTPClient(self._connect, self._host, self._authorization)
+        if self._is_closed:
+            self._apart.close()
         return self._apart
 
     @property
@@ -91,7 +94,8 @@ class HTTPClient:
         return bool(self._idle) and not socket_of(self._idle[-1]).is_readable()
 
     def close(self) -> None:
-        """Close the connections that no request uses."""
+        """Close the idle connections now, and each other one when its request ends."""
+        self._is_closed = True
         while self._idle:
             socket_of(self._idle.pop()).close()
         if self._apart:
@@ -195,7 +199,8 @@ class HTTPClient:
         except _AccessRefused as error:
             raise IPFSUnavailable(self._why_refused(command, str(error))) from None
         finally:
-            if exchange.is_reusable and len(self._idle) < limits.MAX_IDLE_IPFS_CONNECTIONS:
+            has_room = len(self._idle) < limits.MAX_IDLE_IPFS_CONNECTIONS
+            if exchange.is_reusable and has_room and not self._is_closed:
                 self._idle.append(stream)
             else:
                 socket_of(stream).close()

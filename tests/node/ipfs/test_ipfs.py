@@ -408,6 +408,20 @@ async def test_too_long_answer_is_refused(monkeypatch: pytest.MonkeyPatch) -> No
             await ipfs.identity()
 
 
+@pytest.mark.parametrize("is_apart", [False, True])
+async def test_request_that_ends_after_the_close_leaves_no_socket(*, is_apart: bool) -> None:
+    """A peer that stops can still be answering the call of another member."""
+    ours, theirs = socket_streams()
+    async with ours, theirs:
+        http = HTTPClient(partial(returns, theirs), "localhost")
+        http.close()
+        async with (http.apart if is_apart else http).post("id", {}, timeout_s=10) as exchange:
+            await ours.send_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
+            assert b"{}" == await exchange.read()
+
+        assert -1 == theirs.socket.fileno()
+
+
 # -- uploads
 
 
