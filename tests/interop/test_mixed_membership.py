@@ -66,7 +66,8 @@ async def test_a_python_peer_that_a_go_leader_removed_campaigns_no_more(
     """
     (leader, *others), _ = await _cluster_led_by(launch, languages, "go")
     removed = next(peer for peer in others if language_of(peer) == "python")
-    await leader.apply(b"of three")
+    (first,) = await leader.apply(b"of three")
+    await await_applied(others, first)  # Go may not tell a peer that it has not reached yet.
     term = (await leader.status()).term
 
     await leader.ask("remove", peer=removed.id)
