@@ -94,7 +94,7 @@ class HTTPClient:
         return bool(self._idle) and not socket_of(self._idle[-1]).is_readable()
 
     def close(self) -> None:
-        """Close the idle connections now, and each other one when its request ends."""
+        """Close the idle connections. A busy connection is closed when its request ends."""
         self._is_closed = True
         while self._idle:
             socket_of(self._idle.pop()).close()

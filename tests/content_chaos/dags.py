@@ -62,12 +62,12 @@ def flat(dice: random.Random, leaves: int, leaf_bytes: int) -> Dag:
 def neighbours(dice: random.Random) -> Dag:
     """Return a DAG of three leaves whose keys are so close that no other key lies between them.
 
-    Pebble also meets a rotten block when it looks for a key just before or after it. So the outer leaves
+    Pebble also reads a corrupt block when it looks up an adjacent key. So the outer leaves
     keep rot in the middle one from affecting other pins. The leaves differ only in their last 32 bytes.
     """
     start, dag = dice.randbytes(8000), Dag()  # Pebble has a checksum for about each 4096 bytes.
     ends = (dice.randbytes(32) for _ in range(100_000))
-    # In base 36, the numbers have the same order as the texts.
+    # Keys that are parsed in base 36 keep pebble's order, and can be subtracted.
     by_key = {int(key_of(hash_block(start + end, SHA256)), 36): end for end in ends}
     keys = sorted(by_key)
     closest = min(zip(keys, keys[1:], keys[2:], strict=False), key=lambda k: k[2] - k[0])

@@ -410,7 +410,7 @@ async def test_too_long_answer_is_refused(monkeypatch: pytest.MonkeyPatch) -> No
 
 @pytest.mark.parametrize("is_apart", [False, True])
 async def test_request_that_ends_after_the_close_leaves_no_socket(*, is_apart: bool) -> None:
-    """A peer that stops can still be answering the call of another member."""
+    """During shutdown, an RPC handler can still use the closed client."""
     ours, theirs = socket_streams()
     async with ours, theirs:
         http = HTTPClient(partial(returns, theirs), "localhost")
