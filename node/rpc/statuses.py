@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Annotated, Final, TypeAlias
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from node.rpc.codecs import message
 
@@ -25,6 +25,8 @@ class StatusesRequest(Struct, frozen=True, kw_only=True):
     """The log index that the caller has applied. A member that lags tries to get in sync first."""
     settles: bool = False
     """Whether the member first waits up to ``SETTLE_S`` for its IPFS daemon to finish these pins."""
+    is_commit_sent: bool | UnsetType = UNSET
+    """Whether the caller leads, and is sending its commit index. The member then need not ask for it."""
 
 
 class StatusRow(Struct, frozen=True, array_like=True):

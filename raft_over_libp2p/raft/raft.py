@@ -504,6 +504,16 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
             return
         raise ProposalRefused(f"entry {index} was not applied within {timeout_s} s")
 
+    def send_commit_promptly(self, server_id: str) -> bool:
+        """Send the commit index to a follower without ``commit_timeout_s``. False unless this server leads.
+
+        :meta private:
+        """
+        if self.is_leader:
+            self._driver.core.send_commit_promptly(ServerID(server_id))
+            self._driver.wake()
+        return self.is_leader
+
     async def wait_for_sync(self, *, timeout_s: float = CALL_TIMEOUT_S) -> None:
         """Wait until this server has applied everything that its leader had committed.
 

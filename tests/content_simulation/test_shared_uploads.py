@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from unittest.mock import patch
 from urllib.parse import urlencode
 
 import pytest
@@ -212,3 +213,17 @@ async def test_upload_whose_pin_hangs_leaves_the_shared_questions(cluster: Clust
             await upload_each(taker, [file])
             assert trio.current_time() - began < SETTLE_S
             assert file.cid in holder.kubo.pins
+
+
+@scenario(size=3)
+async def test_holder_of_an_upload_at_the_leader_gets_the_commit_without_asking(
+    cluster: Cluster,
+) -> None:
+    _, holder, leader = sorted(cluster.machines, key=lambda m: m.backend.consensus.raft.is_leader)
+    raft, began = holder.backend.consensus.raft, trio.current_time()
+
+    with patch.object(raft, "wait_for_sync", wraps=raft.wait_for_sync) as sync:
+        [reply] = await upload_each(leader, files_of(1), options_for(holder))
+
+    assert (True, 0) == (reply.is_success, sync.call_count)
+    assert trio.current_time() - began < 0.5  # ``commit_timeout`` is 2 s.

@@ -89,6 +89,7 @@ class Consensus(FakeConsensus):
             read_index=self._read_index,
             may_apply_soon=lambda cid: cid in (self.unseen or ()),
             is_in_sync=self.is_in_sync,
+            send_commit_promptly=lambda _peer: False,
             has_partial_state=False,
             status=lambda: SimpleNamespace(core=SimpleNamespace(has_heard_leader=True)),
             is_disk_full=self.is_disk_full,

@@ -108,8 +108,13 @@ class MemberTrackers:
         """Return the requested statuses, or an empty list if ``peer`` needs one request for each CID."""
         if peer == self._own:
             return await own_statuses(self.own_tracker, cids, waits=settles)
-        index = self._consensus.raft.applied_index
-        request = StatusesRequest(cids=list(cids), index=index, settles=settles)
+        raft = self._consensus.raft
+        request = StatusesRequest(
+            cids=list(cids),
+            index=raft.applied_index,
+            settles=settles,
+            is_commit_sent=raft.send_commit_promptly(str(peer)) or UNSET,
+        )
         try:
             reply = await PIN_TRACKER_STATUSES.call(
                 self._client, peer, request, timeout_s=timeout_s

@@ -16,6 +16,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node.consensus import Consensus
+from node.consensus.lineage import catch_up
 from node.content.members.go_services import in_time
 from node.rpc.codecs import CID, Codec
 from node.rpc.limits import MAX_RPC_MESSAGE_BYTES
@@ -73,7 +74,12 @@ def status_methods(consensus: Consensus, tracker: PinTracker) -> dict[str, Metho
 
     async def serve(request: StatusesRequest) -> StatusesReply:
         if consensus.raft.applied_index < request.index:
-            await sync(_SYNC_S)
+            async with trio.open_nursery() as nursery:
+                if not request.is_commit_sent:
+                    nursery.start_soon(sync, _SYNC_S)
+                # The commit index arrives a round trip before the sync ends.
+                await catch_up(consensus, request.index, _SYNC_S)
+                nursery.cancel_scope.cancel()
         return reply_with(await own_statuses(tracker, request.cids, waits=request.settles))
 
     async def serve_one(cid: bytes) -> Settled:

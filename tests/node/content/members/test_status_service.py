@@ -9,6 +9,8 @@ import pytest
 import trio
 
 from node.content.members.status_service import SETTLE_S, SETTLED, own_statuses, status_methods
+from node.rpc.methods import PIN_TRACKER_STATUSES
+from node.rpc.statuses import STATUSES_REQUEST, StatusesRequest
 from node.rpc.wire import encode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import decode_pin_info
@@ -56,6 +58,28 @@ async def test_member_waits_briefly_for_the_commit_and_for_a_running_pin(
 
     assert reported == decode_pin_info(await method(OTHER, encode_bytes(CID))).status
     assert took_s <= trio.current_time() - began + 1e-9 <= 1.3 * took_s
+
+
+@pytest.mark.parametrize("is_commit_sent", [True, False])
+async def test_lagging_member_reports_when_it_has_the_index_of_the_caller(
+    autojump_clock, *, is_commit_sent: bool
+) -> None:
+    syncs = []
+
+    async def wait_for_sync(*, timeout_s: float) -> None:
+        syncs.append(timeout_s)
+        await trio.sleep(0.1)
+
+    async def wait_applied(_index: int, *, timeout_s: float) -> None:
+        await trio.sleep(0.05)
+
+    raft = SimpleNamespace(applied_index=6, wait_for_sync=wait_for_sync, wait_applied=wait_applied)
+    method = status_methods(SimpleNamespace(raft=raft), Tracker())[str(PIN_TRACKER_STATUSES)]
+    request = StatusesRequest(cids=[CID], index=7, is_commit_sent=is_commit_sent)
+
+    await method(OTHER, STATUSES_REQUEST.encode(request))
+
+    assert (0.05, not is_commit_sent) == (trio.current_time(), bool(syncs))
 
 
 @pytest.mark.parametrize("has_made", [True, False, None])
