@@ -109,6 +109,8 @@ class RpcClient:
                 is_sent.set()
             try:
                 with _outcome(peer), trio.CancelScope(deadline=deadline):
+                    if max_reply_bytes > MAX_RPC_MESSAGE_BYTES:
+                        stream.enlarge_window()
                     await stream.write(request, WRITE_S)
                     with self.missing.recording(peer, service_id):
                         _check_header(await read_object(stream, reader))

@@ -41,7 +41,7 @@ WEBSOCKET_FRAMES_PER_TURN: Final = 64
 INITIAL_WINDOW_BYTES: Final = 256 * KIB
 """The window of a new stream, as yamux defines it."""
 LARGE_WINDOW_BYTES: Final = 4 * MIB
-"""The window of a stream that carried more than half of its initial window: appends and snapshots.
+"""The window of a stream that carried more than half of its initial window, or expects a long answer.
 py-libp2p grows windows to 16 MiB by the number of reads, whatever they carry."""
 MAX_WINDOWS_BYTES: Final = 64 * MIB
 """All windows of one connection together. At this limit no window is enlarged."""
@@ -101,7 +101,9 @@ MAX_STRANGER_CIRCUITS: Final = 32
 STRANGER_CIRCUIT_S: Final = 60.0
 """The time in which a peer that is no member must join. After that, the relay ends its circuit."""
 CIRCUIT_WINDOW_BYTES: Final = 512 * KIB
-"""The largest window of a stream that carries a circuit. A relay buffers this much in each direction."""
+"""The window of a stream that carries a slow circuit. A relay buffers one window in each direction."""
+CIRCUIT_WINDOW_S: Final = 0.6
+"""A fast circuit's window grows to what it carries in at most this time, up to ``LARGE_WINDOW_BYTES``."""
 CIRCUIT_QUEUE_S: Final = 0.1
 """Data in a relay's queue may lengthen the round trip by this time, or by half if that is more."""
 MIN_IN_FLIGHT_BYTES: Final = 16 * KIB

@@ -20,6 +20,7 @@ It replaces py-libp2p's muxer. The differences, with the numbers of docs/upstrea
 from __future__ import annotations
 
 import logging
+import math
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection
 from typing import Final, Self, TypeAlias
@@ -85,7 +86,11 @@ class YamuxStream(IMuxedStream):
         self.priority = Priority.NORMAL
         self.window_bytes = limits.INITIAL_WINDOW_BYTES
         """The most bytes that the peer may have sent and this side has not read."""
-        self.max_window_bytes = limits.LARGE_WINDOW_BYTES
+        self._is_circuit = False
+        self._sized_at = -math.inf
+        """When the window of a circuit was last compared with its speed."""
+        self._carried_bytes = 0
+        """Bytes read since then."""
         self.muxed_conn = self._conn = conn
         self._sends = conn.sends
         self._chunks: deque[bytes | memoryview] = deque()
@@ -131,8 +136,13 @@ class YamuxStream(IMuxedStream):
 
     def carry_circuit(self) -> None:
         """Prepare this stream for a relayed connection, which has Raft's messages among its data."""
-        self.max_window_bytes = limits.CIRCUIT_WINDOW_BYTES
+        self._is_circuit = True
         self.priority = Priority.HIGH
+
+    def enlarge_window(self) -> None:
+        """Let the peer send a long answer at once. Otherwise it waits a round trip after the first window."""
+        if not self._reset_reason:
+            self._conn.update_window(self, limits.LARGE_WINDOW_BYTES)
 
     def unread(self, data: bytes) -> None:
         """Put back ``data``, the end of what was read last, for the next reader."""
@@ -310,8 +320,25 @@ class YamuxStream(IMuxedStream):
         self._buffered_bytes -= len(data)
         self._read_bytes += len(data)
         if self._read_bytes >= self.window_bytes // 2 and not self._is_read_closed:
-            self._conn.update_window(self)
+            wanted_bytes = self._circuit_window() if self._is_circuit else limits.LARGE_WINDOW_BYTES
+            self._conn.update_window(self, wanted_bytes)
         return data
+
+    def _circuit_window(self) -> int:
+        """Return the window that suits the speed of this circuit.
+
+        A sender without ``CircuitPacer`` fills the window, and its heartbeats wait behind that data. So only
+        a fast circuit gets a large window.
+        """
+        self._carried_bytes += self._read_bytes
+        wanted_bytes, now = self.window_bytes, trio.current_time()
+        if self._carried_bytes >= self.window_bytes:
+            took_s, self._sized_at, self._carried_bytes = now - self._sized_at, now, 0
+            if took_s < limits.CIRCUIT_WINDOW_S / 2:
+                wanted_bytes *= 2
+            elif took_s > limits.CIRCUIT_WINDOW_S:
+                wanted_bytes //= 2
+        return min(max(wanted_bytes, limits.CIRCUIT_WINDOW_BYTES), limits.LARGE_WINDOW_BYTES)
 
     def _check_writable(self) -> None:
         if self._reset_reason:
@@ -533,11 +560,14 @@ class YamuxConnection(IMuxedConn):
             self._end(str(error))
             self._scope.cancel()
 
-    def update_window(self, stream: YamuxStream) -> None:
-        """Allow the peer to send as much as was read; enlarge the window once if memory allows."""
+    def update_window(self, stream: YamuxStream, wanted_bytes: int) -> None:
+        """Allow the peer to send as much as was read, and resize the window if memory allows.
+
+        A window shrinks by at most what was read, because yamux cannot take an allowance back.
+        """
         increment = stream.take_read_bytes()
-        growth = stream.max_window_bytes - stream.window_bytes
-        if growth > 0 and self._windows_bytes + growth <= limits.MAX_WINDOWS_BYTES:
+        growth = max(wanted_bytes - stream.window_bytes, -increment)
+        if growth < 0 or self._windows_bytes + growth <= limits.MAX_WINDOWS_BYTES:
             self._windows_bytes += growth
             stream.window_bytes += growth
             increment += growth

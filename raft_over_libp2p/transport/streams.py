@@ -138,6 +138,11 @@ class RaftStream:
         if self._stop_reading is not None:
             self._muxed.priority = priority
 
+    def enlarge_window(self) -> None:
+        """Let the peer send a long answer without a pause. With py-libp2p's own muxers this does nothing."""
+        if self._stop_reading is not None:
+            self._muxed.enlarge_window()
+
     async def read(self) -> bytes:
         """Return at least one byte, or nothing at the end of the stream.
 

@@ -168,9 +168,50 @@ async def test_transfer_uses_the_whole_link(autojump_clock, place, bytes_per_s, 
         connections = await connect(network, Link(bytes_per_s, delay_s), place)
         await speed_of(connections, 2 * bytes_per_s)
 
-        # The window of a circuit, and not our limits, sets the speed on the far link.
-        share = 0.5 if place == "after" and bytes_per_s == FAST else 0.85
-        assert await speed_of(connections, 2 * bytes_per_s) > share * bytes_per_s
+        assert await speed_of(connections, 2 * bytes_per_s) > 0.85 * bytes_per_s
+
+
+@pytest.mark.slow
+async def test_relay_buffers_little_for_an_unpaced_sender_while_the_link_is_slow(
+    autojump_clock, monkeypatch
+):
+    """Go and 0.4 fill the whole window, and their heartbeats wait behind it."""
+    monkeypatch.setattr(CircuitPacer, "room_bytes", 1 << 30)
+    async with open_network() as network:
+        connections = await connect(network, Link(SLOW), "after")
+        async with round_trips(connections) as times:
+            await speed_of(connections, 6_000_000)
+
+    assert max(times) < 1.2 * (limits.CIRCUIT_WINDOW_BYTES + limits.INITIAL_WINDOW_BYTES) / SLOW
+
+
+async def test_window_of_a_circuit_follows_its_speed(autojump_clock):
+    async with open_network() as network, trio.open_nursery() as nursery:
+        sender, receiver = await open_pair(network.connect(Link(100 * FAST)))
+        receiver.carry_circuit()
+        nursery.start_soon(sender.write, bytes(30 * limits.MIB))
+        for pause_s, window_bytes in (
+            (0, limits.LARGE_WINDOW_BYTES),
+            (1, limits.CIRCUIT_WINDOW_BYTES),
+        ):
+            left_bytes = 15 * limits.MIB
+            while left_bytes:
+                left_bytes -= len(await receiver.read(min(left_bytes, limits.MIB // 4)))
+                await trio.sleep(pause_s)
+            assert window_bytes == receiver.window_bytes
+
+
+async def test_enlarged_window_saves_a_long_answer_one_round_trip(autojump_clock):
+    link = Link(100 * FAST, delay_s=0.05)
+    async with open_network() as network:
+        connections = network.connect(link)
+        await speed_of(connections[::-1], 20 * limits.MIB)
+        caller = await connections[0].open_stream()
+        caller.enlarge_window()
+        began_at = trio.current_time()
+        await transfer((await connections[1].accept_stream(), caller), bytes(limits.MIB))
+
+        assert trio.current_time() - began_at < 3 * link.delay_s
 
 
 @pytest.mark.slow

@@ -21,6 +21,9 @@ class MemoryStream:
         self.other: MemoryStream | None = None
         self.is_reset = False
 
+    def enlarge_window(self) -> None:
+        pass
+
     async def read(self) -> bytes:
         try:
             return await self._into.receive()
