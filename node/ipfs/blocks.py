@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import secrets
 from collections.abc import (
     AsyncGenerator,
@@ -19,7 +20,7 @@ from multicodec import Code
 
 from keys.peer_id import PeerID
 from node.errors import IPFSError
-from node.ipfs.commands import Commands, checked, ignore
+from node.ipfs.commands import Commands, checked, ignore, suppress_unless_outage
 from node.ipfs.dag_pb import DAG_PB
 from node.rpc.iteration import closing
 from pinstate.cid import cid_text, cid_texts, parse_cid, read_varint
@@ -27,6 +28,9 @@ from pinstate.cid import cid_text, cid_texts, parse_cid, read_varint
 _QUESTIONS_AT_ONCE: Final = 256
 _END_MARK: Final = cid_text(b"\x01\x55\x12\x20" + bytes(32))
 """A block that nobody has. As the last argument of ``refs``, its error marks the end of the answer."""
+_RAW_PREFIX: Final = b"\x01\x55"
+"""The start of a CID of version 1 with the codec raw."""
+_NOT_FOUND: Final = re.compile(r"could not find (\w+)")
 _V0_PREFIX: Final = b"\x12\x20"
 """The start of a CID of version 0, which is a bare SHA-256 multihash."""
 
@@ -134,14 +138,22 @@ class BlockCommands(Commands):
 
     async def absent_among(self, cids: Sequence[bytes]) -> set[bytes]:
         """Return those of ``cids`` whose block the daemon does not find. Another error is no proof."""
-        absent: set[bytes] = set()
-        for start in range(0, len(cids), _QUESTIONS_AT_ONCE):
-            page = cids[start : start + _QUESTIONS_AT_ONCE]
-            queries = [{"arg": text, "offline": "true"} for text in cid_texts(page)]
-            timeout_s = self._request_timeout_s
-            errors = await self._http.post_each("block/stat", queries, timeout_s=timeout_s)
-            absent.update(c for c, e in zip(page, errors, strict=False) if "could not find" in e)
-        return absent
+        if len(cids) <= _QUESTIONS_AT_ONCE:
+            with suppress_unless_outage():
+                return await self._absent_at_once(cids) if cids else set()
+        if (half := len(cids) // 2) == 0:
+            return set()
+        # A denylist that names one CID fails the whole call.
+        return await self.absent_among(cids[:half]) | await self.absent_among(cids[half:])
+
+    async def _absent_at_once(self, cids: Sequence[bytes]) -> set[bytes]:
+        # A raw block has no links, so ``refs`` reads only that block. It goes on after an error.
+        texts = cid_texts([_RAW_PREFIX + codec_and_multihash(cid)[1] for cid in cids])
+        query, absent = {"arg": texts, "offline": "true"}, set[str]()
+        async with self._http.post("refs", query, timeout_s=self._request_timeout_s) as answers:
+            while page := await answers.next_page():
+                absent.update(_NOT_FOUND.findall(" ".join(str(each.get("Err")) for each in page)))
+        return {cid for cid, text in zip(cids, texts, strict=True) if text in absent}
 
     async def some_blocks(self, max_count: int) -> list[bytes]:
         """Return the first blocks in the daemon's list of its repository. Their CIDs are all raw."""

@@ -737,6 +737,16 @@ async def test_refs_reads_each_block_that_it_lists(
     assert "failed to fetch all nodes" == last["Err"]
 
 
+@pytest.mark.parametrize("kind", ["missing", "altered", "unreadable", "bad sector"])
+async def test_only_missing_blocks_are_absent(kubo: API, file: File, kind: str) -> None:
+    kubo.damage(file.leaf, kind)
+    unknown = [*(raw_sha256_cid(b"%d" % n) for n in range(300)), b"\x12\x20" + bytes(range(32))]
+
+    absent = await kubo.daemon.absent_among([unknown[0], *file.blocks, *unknown[1:]])
+
+    assert {*unknown, *[file.leaf] * (kind == "missing")} == absent
+
+
 @pytest.mark.parametrize("kind", ["missing", "unreadable", "bad sector"])
 async def test_local_export_silently_leaves_out_a_block(kubo: API, file: File, kind: str) -> None:
     *leaves, root = (Block(*item) for item in file.blocks.items() if item[0] != file.leaf)

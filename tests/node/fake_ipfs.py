@@ -169,8 +169,14 @@ class FakeIPFS:
             self.data[raw_sha256_cid(data)] = data
             yield {"Key": cid_text(raw_sha256_cid(data)), "Size": len(data)}
 
-    async def _refs(self, _query: Query, _body: bytes) -> AsyncGenerator[Answer]:
-        yield {"Ref": "", "Err": "the fake daemon does not know the links of this block"}
+    async def _refs(self, query: Query, _body: bytes) -> AsyncGenerator[Answer]:
+        if "recursive" in query:
+            yield {"Ref": "", "Err": "the fake daemon does not know the links of this block"}
+            return
+        absent = {cid[-32:] for cid in self.missing - self.incomplete}
+        for text in query["arg"]:
+            if parse_cid(text)[-32:] in absent:
+                yield {"Ref": "", "Err": f"block was not found locally: could not find {text}"}
 
     async def _add(self, _query: Query, body: bytes) -> AsyncGenerator[Answer]:
         for name, data in _files_in(body):
