@@ -172,7 +172,7 @@ FAULTS = (
     _fault(
         "a listing skips parked operations",
         "tracker.pinning.operation_queue:Operations.after",
-        "parked + [",
+        "[*parked, ",
         "[",
         "status is true",
         first_seed=1,

@@ -11,10 +11,10 @@ Invariants:
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right, insort
 from collections import Counter, OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
-from heapq import nsmallest
-from itertools import count
+from itertools import count, islice
 from pathlib import Path
 from time import time_ns
 from typing import Any, Final
@@ -54,6 +54,10 @@ class Operations:
 
     def __init__(self, scratch: Path, on_loss: Callable[[StorageError], None]) -> None:
         self._in_memory: dict[bytes, Operation] = {}
+        self._sorted: list[bytes] = []
+        """The keys of ``_in_memory``."""
+        self._errors: dict[bytes, Operation] = {}
+        """The operations in memory that have an error status."""
         self._scratch = Scratch(scratch, _SCHEMA, self._lose)
         self._on_loss = on_loss
         self._turns = count()
@@ -77,7 +81,7 @@ class Operations:
     # -- reading
 
     def get(self, cid: bytes) -> Operation | None:
-        """Return the operation on ``cid``. After a change of a parked one, call :meth:`save`."""
+        """Return the operation on ``cid``. After a change, call :meth:`save`."""
         return self._in_memory.get(cid) or next(iter(self._select("WHERE cid = ?", cid)), None)
 
     def among(self, cids: Sequence[bytes]) -> dict[bytes, Operation]:
@@ -90,20 +94,24 @@ class Operations:
     def after(self, cid: bytes, *, with_queued: bool) -> list[bytes]:
         """Return the page of CIDs with an operation that follows ``cid``, in order.
 
-        Without ``with_queued``, this leaves out the parked operations that have no error.
+        Without ``with_queued``, this leaves out the queued pins and parked operations that have no error.
         """
         where = "WHERE" if with_queued else "INDEXED BY errors WHERE is_error AND"
         query = f"SELECT cid FROM parked {where} cid > ? ORDER BY cid LIMIT {limits.PAGE_PINS}"
         parked = [row[0] for row in self._scratch.run(query, (cid,))] if self._parked else []
-        return nsmallest(limits.PAGE_PINS, parked + [c for c in self._in_memory if c > cid])
+        cids, is_full = self._sorted, len(parked) == limits.PAGE_PINS
+        end = bisect_right(cids, parked[-1]) if is_full else len(cids)
+        later = (cids[place] for place in range(bisect_right(cids, cid), end))
+        listed = (c for c in later if with_queued or not self._in_memory[c].is_queued_pin)
+        return sorted([*parked, *islice(listed, limits.PAGE_PINS)])[: limits.PAGE_PINS]
 
     @property
     def failures(self) -> tuple[int, str]:
         """The number of operations with an error status, and the error of the latest one."""
-        failed = [operation for operation in self._in_memory.values() if operation.is_error]
-        parked = self._select("WHERE is_error ORDER BY since DESC LIMIT 1")
-        latest = max(failed + parked, key=lambda operation: operation.since, default=None)
-        return len(failed) + self._parked_errors, latest.error if latest else ""
+        last = [*islice(reversed(self._errors.values()), 1)]
+        last += self._select("WHERE is_error ORDER BY since DESC LIMIT 1")
+        latest = max(last, key=lambda operation: operation.since, default=None)
+        return len(self._errors) + self._parked_errors, latest.error if latest else ""
 
     def running(self) -> list[Operation]:
         """Return the operations that a worker or a batch has taken."""
@@ -122,6 +130,8 @@ class Operations:
     def add(self, operation: Operation) -> None:
         """Keep ``operation`` in memory. Its CID must have no other one."""
         self._in_memory[operation.cid] = operation
+        insort(self._sorted, operation.cid)
+        self.save(operation)
 
     def remove(self, operation: Operation) -> None:
         """Forget ``operation``."""
@@ -129,16 +139,23 @@ class Operations:
             self._delete(operation)
         else:
             del self._in_memory[operation.cid]
+            del self._sorted[bisect_left(self._sorted, operation.cid)]
+            self._errors.pop(operation.cid, None)
 
     def save(self, operation: Operation) -> None:
-        """Store the changes of ``operation`` if it is parked. It keeps its place."""
-        if (lane := operation.lane) and (turn := self._delete(operation)) is not None:
-            self._insert([(operation, turn)], lane)
+        """Store the changes of ``operation``, such as its error. It keeps its place."""
+        if lane := operation.lane:
+            if (turn := self._delete(operation)) is not None:
+                self._insert([(operation, turn)], lane)
+        elif operation.is_error:
+            self._errors[operation.cid] = operation
+        else:
+            self._errors.pop(operation.cid, None)
 
     def park(self, operations: Sequence[Operation], lane: str) -> None:
         """Move up to ``PARKED_AT_ONCE`` operations from memory to the end of ``lane``."""
         for operation in operations:
-            del self._in_memory[operation.cid]
+            self.remove(operation)
         self._insert(list(zip(operations, self._turns, strict=False)), lane)
 
     def park_new(self, cids: Sequence[bytes], lane: str) -> None:

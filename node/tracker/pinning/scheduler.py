@@ -318,6 +318,7 @@ class Scheduler:
             operation.daemon_stops = 0
             if not self.pulls.is_arriving(pin.cid):
                 operation.error = await self._ipfs.why_stalled()
+                self._operations.save(operation)
                 if operation.blocks:
                     operation.is_slow = operation.is_incomplete = True
                     raise NoProviderError(operation.error) from None
@@ -331,6 +332,7 @@ class Scheduler:
         has_resumed = blocks < operation.blocks and not operation.error
         if blocks > operation.blocks or has_resumed or operation.progress_time is None:
             operation.blocks, operation.progress_time, operation.error = blocks, now, ""
+            self._operations.save(operation)
             return
         had_removal = self._ipfs.gate.open_for_s < now - operation.progress_time
         if blocks < operation.blocks and (had_removal or not blocks):
