@@ -66,6 +66,10 @@ class PinState:
         value = None if key is None else self._value(key)
         return None if key is None or value is None else decode_pin(value, key)
 
+    def encoded(self, cid: bytes) -> bytes | None:
+        """Return the protobuf form of the pin of ``cid``, or None. This is much faster than :meth:`get`."""
+        return self._value(cid)
+
     # A subclass that keeps its pins elsewhere overrides these two, pages, __len__, apply and merge.
 
     def _value(self, cid: bytes) -> bytes | None:

@@ -51,6 +51,8 @@ class IPFSSpace:
         self._trackers = trackers
         self._full_disks: set[PeerID] = set()
         self._checked: set[PeerID] = set()
+        self._harmless_failures: tuple[int, str] | None = None
+        """This peer's ``failures`` when its errors were last read, if none of them showed a full disk."""
         self._measured: dict[PeerID, tuple[float, RepoStat]] = {}
         worker = Worker(
             "ipfs-space",
@@ -119,10 +121,18 @@ class IPFSSpace:
             self._measured[peer] = trio.current_time(), stat
 
     async def _is_disk_full(self, peer: PeerID) -> bool:
-        if peer == self._own:
-            failed, latest = self._trackers.own_tracker.failures
-            if not failed or _lacks_space(latest):
-                return bool(failed)
+        if peer != self._own:
+            return await self._has_space_error(peer)
+        failed, latest = failures = self._trackers.own_tracker.failures
+        if not failed or _lacks_space(latest):
+            return bool(failed)
+        if failures == self._harmless_failures:
+            return False
+        is_full = await self._has_space_error(peer)
+        self._harmless_failures = None if is_full else failures
+        return is_full
+
+    async def _has_space_error(self, peer: PeerID) -> bool:
         async with self._trackers.statuses(
             peer, TrackerStatus.PIN_ERROR, timeout_s=CHECK_S
         ) as infos:

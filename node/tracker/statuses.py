@@ -11,7 +11,7 @@ from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import KW_ONLY, dataclass, replace
 from operator import itemgetter
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 import trio
 
@@ -30,6 +30,7 @@ from node.tracker.pinning.daemon_comparison import DaemonComparisons
 from node.tracker.pinning.operation import Operation
 from node.tracker.pinning.operation_queue import Operations
 from node.tracker.share import Share
+from node.work.pace import Pace
 from pinstate.pin import Pin, PinMode, PinType
 from pinstate.pin_protobuf import decode_pin
 from pinstate.state import PinState
@@ -38,11 +39,14 @@ from raft_over_libp2p.errors import NotReady, StorageError
 _OF_MISSING_PINS: Final = TrackerStatus.UNEXPECTEDLY_UNPINNED | TrackerStatus.PIN_QUEUED
 _KNOWN_BY_DAEMON: Final = TrackerStatus.PINNED | _OF_MISSING_PINS
 _LISTED: Final = ~TrackerStatus.UNPINNED
+_NO_PIN: Final = Pin()
 _SCAN_PINS: Final = 64
 """Statuses that are created at once, in a millisecond or two."""
 _AT_ONCE_S: Final = 2.0
 """The timeout for the IPFS daemon to report on a page of CIDs.
 A caller on another member waits 5 s or more."""
+
+_Page: TypeAlias = tuple[list[PinInfo], bytes]
 
 
 class _Asked(NamedTuple):
@@ -244,19 +248,22 @@ class Statuses:
         return modes | await self._ipfs.pinned_among([a.cid for a in page if a.cid not in modes])
 
     async def pages(
-        self, wanted: TrackerStatus | None, *, is_fresh: bool
+        self, wanted: TrackerStatus | None, *, is_fresh: bool, with_pins: bool = True
     ) -> AsyncGenerator[list[PinInfo]]:
         """Yield the ``wanted`` statuses, and an empty page now and then.
 
         The pinset is read only for a usual status, and during an outage. With ``is_fresh``, the daemon
-        lists its pins first, if a ``wanted`` status depends on that. Raises ``NotReady`` while loading.
+        lists its pins first, if a ``wanted`` status depends on that. Without ``with_pins``, the status
+        of a queued or failed pin may lack its ``pin``. Raises ``NotReady`` while loading.
         """
         await until_loaded(self._consensus)
         wanted = _LISTED if wanted is None else wanted & _LISTED
         needs_list = self._ipfs.is_configured and bool(wanted & _KNOWN_BY_DAEMON)
         scan, after, failure = None, b"", ""
+        pace, reads_pins = Pace(self._consensus.raft), with_pins
         while after != AFTER_ALL_CIDS:
-            await self._read_ahead(wanted, after, scan)
+            if reads_pins or scan:
+                await self._read_ahead(wanted, after, scan)
             self._share.catch_up()
             outage = (self.outage or failure) if self._ipfs.is_configured else ""
             if needs_list and not outage and (is_fresh or not self._comparisons.is_known):
@@ -268,13 +275,18 @@ class Statuses:
             if scan is None and wanted & (USUAL | (TrackerStatus.CLUSTER_ERROR if outage else 0)):
                 scan = _Scan(self._share.state)
                 continue
-            infos, last = self._page(wanted, after, scan, outage)
+            if reads_pins or scan:
+                page = self._page(wanted, after, scan, outage)
+            elif not (page := self._backlog_page(wanted, after)):
+                reads_pins = True
+                continue
+            (infos, last), reads_pins = page, with_pins
             if self.outage and not outage and self._ipfs.is_configured:
                 scan = None  # A table was lost during this page, so it is read again.
             else:
                 after = last
                 yield infos
-            await trio.lowlevel.checkpoint()
+            await pace.rest()
 
     async def _read_ahead(self, wanted: TrackerStatus, after: bytes, scan: _Scan | None) -> None:
         """Read the pins that the next call of :meth:`_page` will probably need."""
@@ -300,9 +312,18 @@ class Statuses:
                 yield str(comparison.error or "")
         yield str(comparison.error or "")
 
-    def _page(
-        self, wanted: TrackerStatus, after: bytes, scan: _Scan | None, outage: str
-    ) -> tuple[list[PinInfo], bytes]:
+    def _backlog_page(self, wanted: TrackerStatus, after: bytes) -> _Page | None:
+        """Do as :meth:`_page` without reading a pin. Return None if a status depends on its pin."""
+        cids = self._others(wanted, after)[: limits.PAGE_PINS]
+        operations = self._operations.among(cids)
+        backlog = [each for each in operations.values() if each.is_pin and not each.is_held]
+        if len(backlog) < len(cids) or self._owned_pins.damage.among(cids):
+            return None
+        infos, mask = (self.info(each.cid, None, each) for each in backlog), int(wanted)
+        last = cids[-1] if len(cids) == limits.PAGE_PINS else AFTER_ALL_CIDS
+        return [info for info in infos if mask & int(info.status)], last
+
+    def _page(self, wanted: TrackerStatus, after: bytes, scan: _Scan | None, outage: str) -> _Page:
         """Return statuses of CIDs that follow ``after``, and the CID up to which that is all."""
         lost, damage = self._comparisons.lost, self._owned_pins.damage
         others = self._others(wanted, after)
@@ -344,7 +365,7 @@ class Statuses:
             status, since = self._status_during(operation, pin), operation.since
             if status != TrackerStatus.REMOTE:
                 attempts = operation.attempts
-                error = operation.error or (self.outage if status & QUEUED else "")
+                error = operation.error or (self.outage if self.outage and status & QUEUED else "")
         elif pin is None:
             status = TrackerStatus.UNPINNED
         elif pin.type == PinType.META:
@@ -372,7 +393,7 @@ class Statuses:
             attempts=attempts,
             is_priority=operation.is_priority if operation else False,
             blocks=operation.blocks if operation else 0,
-            pin=pin or Pin(),
+            pin=pin or _NO_PIN,
         )
 
     def _status_during(self, operation: Operation, pin: Pin | None) -> TrackerStatus:

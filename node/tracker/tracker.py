@@ -33,6 +33,7 @@ from node.tracker.pinning.unpin_evidence import TakesBack, Witnesses
 from node.tracker.share import Share
 from node.tracker.statuses import Statuses
 from node.tracker.verification import DAMAGED, Finding, Verification
+from node.work.pace import Pace
 from node.work.task import TaskFailed, run_all
 from node.work.worker import Worker
 from pinstate.log_op import LogOp, LogOpType
@@ -90,7 +91,7 @@ class IPFSTracker:
             clock=clock,
         )
         self._comparisons = comparisons = DaemonComparisons(
-            histories, ipfs, share, operations, scheduler, scratch, self._report_loss
+            consensus, histories, ipfs, share, operations, scheduler, scratch, self._report_loss
         )
         self._statuses = statuses = Statuses(
             consensus, ipfs, owned_pins, share, operations, comparisons, clock, peername=peername
@@ -105,6 +106,7 @@ class IPFSTracker:
             running=lambda: list(scheduler.running),
             outage=lambda: statuses.outage,
             clock=clock,
+            pace=lambda: Pace(consensus.raft),
         )
         verifier = Verifier(ipfs, share, self.damage)
         self.guard = verifier.guard
@@ -250,10 +252,12 @@ class IPFSTracker:
         After a start, an outage or a snapshot, no list counts until the daemon has given a new one. A
         call waits for that list only if a ``wanted`` status depends on it.
 
-        A pin that the daemon has lost is reported as lost, and is queued at once.
+        A pin that the daemon has lost is reported as lost, and is queued at once. A status may lack its
+        ``pin``.
         """
         unusual = ~USUAL if wanted is None else wanted & ~USUAL
-        async with aclosing(self._statuses.pages(unusual, is_fresh=is_fresh)) as pages:
+        pages = self._statuses.pages(unusual, is_fresh=is_fresh, with_pins=False)
+        async with aclosing(pages):
             async for page in pages:
                 await self._restore_lost(page)
                 yield page

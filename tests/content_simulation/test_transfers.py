@@ -11,6 +11,7 @@ import trio
 from node.blocks import dag_repair
 from node.consensus import Consensus
 from node.content.members.member_trackers import MemberTrackers
+from node.content.transfer.block_pushes import BlockPushes
 from node.content.transfer.delivery import Delivery
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
@@ -60,6 +61,20 @@ async def test_many_pins_share_one_stall_beside_a_cid_that_nobody_has(cluster: C
     await trio.sleep(30)  # A whole stall for each pin would take 45 s on the 10 workers.
 
     assert all(has(new, file) for file in files)
+
+
+@scenario(has_transfers=True)
+async def test_holder_with_a_backlog_is_asked_for_it_less_often(cluster: Cluster) -> None:
+    asking, holder = cluster.machines
+    await pin(asking, File("nowhere").cid, holder)
+
+    with (
+        patch("node.content.transfer.block_pushes._PYTHON_BACKLOG_PIN_S", 100),
+        patch.object(BlockPushes, "_lacks", autospec=True, side_effect=BlockPushes._lacks) as lists,
+    ):
+        await trio.sleep(100)
+
+    assert 1 == [call.args[1] for call in lists.call_args_list].count(holder.peer)
 
 
 @scenario(has_transfers=True)

@@ -47,11 +47,15 @@ from node.rpc.client import RpcClient
 from node.rpc.errors import MethodMissing, RpcError
 from node.rpc.remote_method import Method
 from node.work.backoff import Backoff
+from node.work.pace import Pace
 from node.work.worker import Worker
 from raft_over_libp2p.errors import NotReady, ProposalRefused, RaftError
 
 PAUSE_FACTOR: Final = 20
 """The pause after a count is this many times its cost."""
+LACKING_PIN_PAUSE_S: Final = 0.004
+"""The least pause for each pin that a member lacks. A backlog can last for weeks, so it must cost little."""
+MAX_BACKLOG_PAUSE_S: Final = 300.0
 IDLE_PAUSE_S: Final = 5.0
 """The least pause while no pin is new and the pinset does not change."""
 LIST_PAUSE_S: Final = 30.0
@@ -237,21 +241,23 @@ class CopyCounter:
             if self.repair_queue:
                 self.repair_queue.begin(started)
             later = self._versions.now()
-            counting = Tally(missing, self.repair_queue, self.candidates())
+            pace, tallied_at = Pace(consensus.raft), trio.current_time()
+            counting = Tally(missing, self.repair_queue, self.candidates(), pace)
             counts = await counting.tally(self._placements, asked, later, self.clock())
+            cost_s = missing.cost_s + pace.work_s(trio.current_time() - tallied_at)
         # One slow count does not lengthen the pause. The first one reads the whole pinset.
         expected_s = max(
             self._last_cost_s, min(len(asked.state), ALWAYS_FRESH_PINS) * SILENCE_PER_PIN_S
         )
-        cost_s = min(counting.cost_s, expected_s)
-        self._last_cost_s = counting.cost_s
+        self._last_cost_s, cost_s = cost_s, min(cost_s, expected_s)
+        backlog_pause_s = min(LACKING_PIN_PAUSE_S * counting.lacking_pins, MAX_BACKLOG_PAUSE_S)
         took_s = trio.current_time() - started
         counts = replace(
             counts,
             index=index,
             age_s=took_s,
             took_s=took_s,
-            pause_s=PAUSE_FACTOR * cost_s,
+            pause_s=max(PAUSE_FACTOR * cost_s, backlog_pause_s),
             repair_after_s=self._repair_after_s,
         )
         if self.repair_queue:

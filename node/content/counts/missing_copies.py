@@ -20,6 +20,10 @@ from node.work.batches import batched
 
 _BATCH_PINS: Final = 64
 _LACKING: Final = FAILED | FETCHING
+# A count reads millions of statuses, and operations on flags are slow.
+_CLUSTER_ERROR: Final = int(TrackerStatus.CLUSTER_ERROR)
+_PINNED: Final = int(TrackerStatus.PINNED)
+_FETCHING: Final = int(FETCHING)
 
 
 def plan_of_count(latest: Reversible[bytes], *, is_fresh: bool) -> Plan:
@@ -73,11 +77,12 @@ class MissingCopies:
 
     def _lack(self, cid: bytes, reports: Reports) -> Lack:
         members = fetching = 0
+        is_unhealable = False
         for number, report in reports.items():
-            info = self.members[number].info(*report)
-            if info.status is not TrackerStatus.PINNED and not is_outage(info):
-                bit = self.bits[info.peer.multihash]
-                members |= bit
-                fetching |= bit if info.status & FETCHING and not info.error else 0
-        errors = (error for _, _, _, error, _, _ in reports.values())
-        return Lack(cid, members, fetching, any(error.startswith(UNHEALABLE) for error in errors))
+            _, status, _, error, _, _ = report
+            is_unknown = status == _CLUSTER_ERROR and is_outage(self.members[number].info(*report))
+            if status != _PINNED and not is_unknown:
+                members |= 1 << number
+                fetching |= 1 << number if status & _FETCHING and not error else 0
+            is_unhealable |= error.startswith(UNHEALABLE)
+        return Lack(cid, members, fetching, is_unhealable)

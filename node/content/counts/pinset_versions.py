@@ -15,11 +15,10 @@ from weakref import WeakSet
 
 from node.consensus import Consensus
 from node.consensus.interface import pinset_of
-from node.content.placement.pin_placement import Placement, placement_in, placement_of
+from node.content.placement.pin_placement import Placement, placement_in
 from node.work.batches import batched
 from pinstate.limits import PAGE_PINS
 from pinstate.log_op import LogOp, LogOpType
-from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.changes import Change, Changes
 
@@ -94,12 +93,12 @@ def changed_pins(old: Version, new: Version) -> Iterator[list[Changed]]:
 
 def _looked_up(old: Version, new: Version, cids: list[bytes]) -> Iterator[list[Changed]]:
     for batch in batched(cids, _LOOKUP_PINS):
-        pairs = ((old.state.get(c), new.state.get(c)) for c in batch)
+        pairs = ((old.state.encoded(c), new.state.encoded(c)) for c in batch)
         yield [(_placement(a), _placement(b)) for a, b in pairs if a != b]
 
 
-def _placement(pin: Pin | None) -> Placement | None:
-    return None if pin is None else placement_of(pin)
+def _placement(value: bytes | None) -> Placement | None:
+    return None if value is None else placement_in(value)
 
 
 def _merged(old: PinState, new: PinState) -> Iterator[list[Changed]]:

@@ -24,9 +24,9 @@ from keys.peer_id import PeerID
 from node import limits
 from node.consensus import Consensus
 from node.content.counts.copy_counts import CopyCounts
-from node.content.placement.pin_placement import PAGE_PAUSE_S
 from node.pinset.scratch_tables import ScratchFailed, ScratchTables
 from node.pinset.search import PinSearch
+from node.work.pace import Pace
 from pinstate.pin import Pin
 
 SEARCH_PAUSE_FACTOR: Final = 20
@@ -206,6 +206,7 @@ class RepairQueue:
             is_replaceable = bool(able.difference(staying)) and absent in {*staying, _NO_HOLDER}
             return is_replaceable or absent not in {*members, _NO_HOLDER}
 
+        pace = Pace(self._consensus.raft)
         for absent in sorted(overdue):
             search = PinSearch(allocated_to=absent) if absent else PinSearch(lacks_holders=True)
             async with aclosing(self._consensus.index.find(search)) as pages:
@@ -215,7 +216,7 @@ class RepairQueue:
                         p.cid: self._answering.intersection(p.allocations or ()) for p in pins
                     }
                     self._enqueue([(cid, len(each), True) for cid, each in copies.items() if each])
-                    await trio.sleep(PAGE_PAUSE_S)
+                    await pace.rest()
         now = trio.current_time()
         self._searched, self._searched_able = overdue, able
         self._search_at = now + max(self._retry_s, SEARCH_PAUSE_FACTOR * (now - started))

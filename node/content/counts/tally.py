@@ -10,16 +10,16 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final, Literal, NamedTuple
 
-import trio
-
 from node.content.counts.copy_counts import CopyCounts, GroupCounts
 from node.content.counts.missing_copies import MissingCopies
 from node.content.counts.pinset_versions import Version, changed_pins
 from node.content.counts.placement_counts import MAX_PLACEMENTS, PlacementCounts
 from node.content.counts.repair_queue import RepairQueue, Shortage
-from node.content.placement.pin_placement import PAGE_PAUSE_S, Placement, has_surplus, placement_of
+from node.content.placement.pin_placement import Placement, has_surplus, placement_of
 from node.content.placement.planner import Candidates
 from node.pinset.stored_state import look_up, reading
+from node.work.pace import Pace
+from pinstate import pin_pb2
 from pinstate.pin import NANOSECONDS_PER_S
 from pinstate.state import PinState
 
@@ -42,18 +42,22 @@ class Tally:
     """One count. A set of members is an integer with one bit for each."""
 
     def __init__(
-        self, missing: MissingCopies, repair_queue: RepairQueue | None, candidates: Candidates
+        self,
+        missing: MissingCopies,
+        repair_queue: RepairQueue | None,
+        candidates: Candidates,
+        pace: Pace,
     ) -> None:
         """The members have told what is ``missing``. ``repair_queue`` gets those pins."""
-        self.cost_s = missing.cost_s
-        """The time that the work took, without pauses and the waits for silent members."""
+        self.lacking_pins = 0
+        """The number of pins that a member has listed."""
+        self._pace = pace
         self._missing = missing
         self._repair_queue = repair_queue
         self._candidates = candidates
         self._groups = _groups_of(missing, candidates)
-        self._spreads: dict[Placement, bool] = {}
+        self._conditions: dict[tuple[Placement, int, int], _Condition] = {}
         self._lacking = 0
-        self._working_since = trio.current_time()
 
     async def tally(
         self, placements: PlacementCounts, asked: Version, later: Version, now_ns: int
@@ -68,12 +72,12 @@ class Tally:
                 if old and not old.is_meta:
                     found[self._condition(old)] -= 1
                     found[_Condition("new", 0)] += new is not None
-            await self._rest()
+            await self._pace.rest()
         await self._correct_lacks(found, asked.state, later.state, now_ns)
         async for counts in reading(asked.state, placements.count(asked)):
             for placement, count in counts:
                 found[self._condition(placement)] += count
-            await self._rest()
+            await self._pace.rest()
         totals = Counter[str]()
         for condition, count in found.items():
             totals[condition.name] += count
@@ -104,27 +108,25 @@ class Tally:
     ) -> None:
         """Move the unchanged pins that a member lacks to their conditions, and pass them on."""
         for lacks in self._missing.lacks():
-            short = []
+            short, cids = [], [lack.cid for lack in lacks]
+            self.lacking_pins += len(lacks)
             for state in (asked, later):
-                await look_up(state, [cid for cid, *_ in lacks])
+                await look_up(state, cids)
             for cid, lacking, fetching, is_unhealable in lacks:
                 self._lacking |= lacking
-                pin = asked.get(cid)
-                if pin and (later is asked or later.get(cid) == pin):
-                    placement, age_ns = placement_of(pin), abs(now_ns - (pin.timestamp or 0))
-                    excused = fetching if age_ns < NEW_PIN_S * NANOSECONDS_PER_S else 0
+                value = asked.encoded(cid)
+                if value is not None and (later is asked or later.encoded(cid) == value):
+                    placement = placement_of(pin := pin_pb2.Pin.FromString(value))
+                    age_s = abs(now_ns / NANOSECONDS_PER_S - pin.timestamp)
+                    excused = fetching if age_s < NEW_PIN_S else 0
                     found[self._condition(placement)] -= 1
                     found[condition := self._condition(placement, lacking, excused)] += 1
                     is_short = condition.copies > 0 and condition.name in {"too_few", "unknown"}
-                    short.append(Shortage(cid, condition.copies, is_short, is_unhealable))
+                    if is_short or is_unhealable:
+                        short.append(Shortage(cid, condition.copies, is_short, is_unhealable))
             if self._repair_queue:
                 self._repair_queue.note(short)
-            await self._rest()
-
-    async def _rest(self) -> None:
-        self.cost_s += trio.current_time() - self._working_since
-        await trio.sleep(PAGE_PAUSE_S)
-        self._working_since = trio.current_time()
+            await self._pace.rest()
 
     def _copies(self, members: int) -> int:
         """Count the IPFS daemons of ``members``."""
@@ -135,6 +137,13 @@ class Tally:
 
     def _condition(self, placement: Placement, lacking: int = 0, fetching: int = 0) -> _Condition:
         """``fetching`` are those of the ``lacking`` members that fetch a recent pin."""
+        if (key := (placement, lacking, fetching)) not in self._conditions:
+            if len(self._conditions) >= MAX_PLACEMENTS:
+                self._conditions.clear()
+            self._conditions[key] = self._new_condition(*key)
+        return self._conditions[key]
+
+    def _new_condition(self, placement: Placement, lacking: int, fetching: int) -> _Condition:
         missing = self._missing
         if placement.is_meta:
             return _Condition("meta", 0)
@@ -165,11 +174,7 @@ class Tally:
     def _can_spread(self, placement: Placement) -> bool:
         if len(self._groups) <= 1 or placement.is_everywhere or has_surplus(placement):
             return False
-        if placement not in self._spreads:
-            if len(self._spreads) >= MAX_PLACEMENTS:
-                self._spreads.clear()
-            self._spreads[placement] = self._candidates.can_spread(placement.allocations)
-        return self._spreads[placement]
+        return self._candidates.can_spread(placement.allocations)
 
 
 def _groups_of(missing: MissingCopies, candidates: Candidates) -> list[int]:

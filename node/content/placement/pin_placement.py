@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from pinstate import pin_pb2
-from pinstate.pin import Pin, PinType
-
-PAGE_PAUSE_S: Final = 0.004
-"""Between two pages. A page takes less than a millisecond, so requests get most of the processor."""
+from pinstate.pin import Pin
 
 
 class Placement(NamedTuple):
@@ -30,19 +27,13 @@ def has_surplus(pin: Pin | Placement) -> bool:
     return 0 < pin.replication_factor_max < len(pin.allocations or ())
 
 
-def placement_of(pin: Pin) -> Placement:
-    """Return the placement of a stored ``pin``."""
-    return Placement(
-        tuple(sorted(pin.allocations or ())),
-        pin.replication_factor_min,
-        pin.replication_factor_max,
-        pin.type == PinType.META,
-    )
-
-
 def placement_in(value: bytes) -> Placement:
     """Return the placement in the protobuf form of a stored pin, without decoding its other fields."""
-    message = pin_pb2.Pin.FromString(value)
+    return placement_of(pin_pb2.Pin.FromString(value))
+
+
+def placement_of(message: pin_pb2.Pin) -> Placement:
+    """Return the placement of a parsed pin."""
     options = message.options
     return Placement(
         tuple(sorted(message.allocations)),

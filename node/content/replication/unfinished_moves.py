@@ -21,11 +21,12 @@ from node.consensus.interface import pinset_of
 from node.content.cluster_pins import ClusterPins
 from node.content.moves import rest
 from node.content.placement.allocation import nearest_peers
-from node.content.placement.pin_placement import PAGE_PAUSE_S, has_surplus, placement_in
+from node.content.placement.pin_placement import has_surplus, placement_in
 from node.content.placement.replaced_pins import may_be_marked, successor_of
 from node.content.replication.reconciler import Reconciler
 from node.pinset.stored_state import look_up, pages_of
 from node.work.backoff import Backoff
+from node.work.pace import Pace
 from node.work.queue import WorkQueue
 from node.work.worker import Worker
 from pinstate.log_op import LogOpType
@@ -119,7 +120,7 @@ class UnfinishedMoves:
 
     async def _search(self) -> None:
         """Watch all moves. Try once those that do not fit, because the watched ones may be stuck."""
-        unwatched: list[bytes] = []
+        unwatched, pace = list[bytes](), Pace(self._consensus.raft)
         async for page in pages_of(pinset_of(self._consensus)):
             for cid, value in page:
                 may_be_open = has_surplus(placement_in(value)) or may_be_marked(value)
@@ -129,7 +130,7 @@ class UnfinishedMoves:
                 if len(unwatched) == limits.BACKGROUND_BATCH_PINS:
                     await self._finish(unwatched)
                     unwatched = []
-            await trio.sleep(PAGE_PAUSE_S)
+            await pace.rest()
         if unwatched:
             await self._finish(unwatched)
 

@@ -34,6 +34,7 @@ MAX_RECHECKED_PINS: Final = 256
 """Unexpectedly unpinned pins that a member is asked about again. A Go member gives that status to a pin
 that it finishes during the listing."""
 _PAUSE_S: Final = 0.2
+_REVIEWED: Final = int(TrackerStatus.CLUSTER_ERROR | TrackerStatus.UNEXPECTEDLY_UNPINNED)
 _NO_STATUS: Final = "it could not tell a status"
 
 
@@ -92,6 +93,8 @@ class Probe:
     def review(self, reports: Iterable[Report]) -> None:
         """Note the lost pins among ``reports``. An outage makes the whole list unreliable."""
         for report in reports:
+            if not report[1] & _REVIEWED:
+                continue
             info = self._member.info(*report)
             is_lost = info.status is TrackerStatus.UNEXPECTEDLY_UNPINNED
             if is_outage(info):

@@ -69,7 +69,7 @@ class Surveyed:
     is_probed: bool = False
     """Whether it knew the latest pins before it listed all that it lacks. Later changes are not covered."""
     cost_s: float = 0.0
-    """The time that its answers took after the probe."""
+    """The time that its answers took after the probe, without its rests."""
 
     def info(
         self,

@@ -52,6 +52,7 @@ from node.rpc.asking import ask_all
 from node.rpc.errors import CALL_FAILED, MethodMissing, reason_of
 from node.rpc.unusual import Answer, Batch, Closing, Opening, Question, Report
 from node.tracker.interface import USUAL, PinInfo, TrackerStatus
+from node.work.pace import Pace
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.state import PinState
 from raft_over_libp2p.changes import Change, Changes
@@ -106,6 +107,7 @@ class SurveyRound:
         if self._plan.probes_with is not None:
             index = self._consensus.raft.applied_index
             self._question = replace(self._question, index=index, wait_s=_SHORT_LAG_S)
+        self._pace = Pace(self._consensus.raft)
         self._probes: dict[int, Probe] = {}
         self._ends: dict[int, int] = {}
         """The last index of each member that has passed check 1 and has ended its list."""
@@ -180,9 +182,10 @@ class SurveyRound:
         if not (own := await newest_pins(self._consensus.index, member.peer)):
             return  # A member that is to hold no pin stays unknown, without a failure.
         probe = self._probes[number] = Probe(self._consensus, self._trackers, member)
+        is_paced = False
         try:
             with probe.timeout:
-                if not await self._ask_unusual(number):
+                if not (is_paced := await self._ask_unusual(number)):
                     await probe.ask(latest, own)
                     lists = member.has_ipfs and not member.failure
                     # A list that began before the member caught up may omit pins, so it begins anew.
@@ -192,7 +195,8 @@ class SurveyRound:
                     await self._recheck(number, [probe.lost], overrides=True)
                 member.is_probed = not member.failure
         finally:
-            member.cost_s = max(0, trio.current_time() - probe.passed_at)
+            took_s = max(0, trio.current_time() - probe.passed_at)
+            member.cost_s = self._pace.work_s(took_s) if is_paced else took_s
 
     def _add(self, number: int, reports: Sequence[Report]) -> None:
         self._table.add(number, reports)
@@ -275,7 +279,7 @@ class SurveyRound:
             self._add(number, reply.reports)
             if self._plan.most is not None and count >= self._plan.most:
                 return None
-            await trio.lowlevel.checkpoint()
+            await self._pace.rest()
         raise MalformedMessage("its list of statuses is incomplete")
 
     # -- members that list what a filter admits
@@ -317,7 +321,7 @@ class SurveyRound:
                 if count % limits.MAX_STREAM_CHUNK_PINS == 0:
                     self._add(number, reports)
                     reports.clear()
-                    await trio.lowlevel.checkpoint()
+                    await self._pace.rest()
         finally:
             self._add(number, reports)  # They are true also if the stream broke.
 
@@ -349,4 +353,4 @@ class SurveyRound:
                     shown = (as_holder_of(held[i.cid], with_failure_shown(i)) for i in infos)
                     reports = [report_of(i) for i in shown if keeps_all or i.status & wanted]
                     self._table.add(number, reports)
-            await trio.lowlevel.checkpoint()
+            await self._pace.rest()

@@ -65,6 +65,9 @@ _PYTHON_LOOK_S: Final = 30.0
 """The same pause for a Python member. That member pulls its blocks, unless it runs an earlier release."""
 _LISTED_PIN_S: Final = 0.001
 """Each pin in the pinset adds this to the pause between listings, because Go reads all pins for each."""
+_GO_BACKLOG_PIN_S: Final = 0.005
+_PYTHON_BACKLOG_PIN_S: Final = 0.1
+"""Each pin that a member has listed adds this to the pause, because this peer asks its daemon about it."""
 _LACKING_LOOK_S: Final = 30.0
 """The longest pause between two listings while a holder lacks pins that this peer has."""
 _CUT_OFF_S: Final = 10.0
@@ -84,6 +87,8 @@ class _Lack:
 class _Holder:
     looked_at: float
     lacks: dict[bytes, _Lack] = field(default_factory=dict)
+    backlog_pins: int = 0
+    """The length of its latest list."""
     size_bytes: float = math.inf
     grew_at: float = -math.inf
     pushes: int = 0
@@ -154,6 +159,7 @@ class BlockPushes:
     def _pause_s(self, peer: PeerID, holder: _Holder) -> float:
         is_python = self._directory.latest(peer).version == VERSION
         pause_s = is_python * _PYTHON_LOOK_S + len(pinset_of(self._consensus)) * _LISTED_PIN_S
+        pause_s += holder.backlog_pins * (_PYTHON_BACKLOG_PIN_S if is_python else _GO_BACKLOG_PIN_S)
         return min(pause_s, _LACKING_LOOK_S) if holder.lacks else pause_s
 
     def _may_lack(self, peer: PeerID) -> bool:
@@ -189,6 +195,7 @@ class BlockPushes:
         [peer] = peers
         if (holder := self._holders.get(peer)) is None:
             return
+        holder.backlog_pins = 0
         try:
             is_watched = self._may_lack(peer) and await self._is_apart(peer)
             lacks = await self._lacks(peer, holder) if is_watched else {}
@@ -218,6 +225,7 @@ class BlockPushes:
         async with self._trackers.statuses(peer, _UNSTORED, timeout_s=timeout_s) as infos:
             async for info in infos:
                 if info.status & _UNSTORED:
+                    holder.backlog_pins += 1
                     page[info.cid] = info.status is TrackerStatus.PIN_ERROR
                 if len(page) == PAGE_PINS:
                     await keep_own()

@@ -40,6 +40,7 @@ from node.tracker.share import Share
 from node.tracker.verification import DAEMON_DIED, NO_PIN, Finding, Verifies
 from node.work.backoff import Backoff
 from node.work.batches import batched
+from node.work.pace import Pace
 from node.work.task import TaskFailed, run_all
 from node.work.worker import Worker
 from pinstate.cid import cid_text
@@ -54,8 +55,8 @@ ROUND_FRACTION: Final = 0.9
 REST_FACTOR: Final = 19
 UNRESTED_S: Final = 2.0
 """This much work on the suspects of a stop needs no rest."""
-BATCH_S: Final = 1.0
-"""The size of the batches adapts, so that one takes about this time."""
+BATCH_S: Final = 0.25
+"""The size of the batches adapts, so that one takes about this time. A batch slows the writes of users."""
 ANSWER_S: Final = 2.0
 """The walk is saved after this time, even if a batch has not ended."""
 MAX_RUNNING_BATCHES: Final = 4
@@ -119,6 +120,7 @@ class Scrub:
     """Returns the workers' operations."""
     outage: Callable[[], str]
     clock: Callable[[], int]
+    pace: Callable[[], Pace]
 
     def __post_init__(self) -> None:
         self._round_s = ROUND_FRACTION * (self.interval_s or _RECHECK_INTERVAL_S)
@@ -209,14 +211,14 @@ class Scrub:
             await record.age_stored([each.cid for each in self.running()][:PAGE_PINS])
 
     async def _search_unrecorded(self, record: ScrubRecord) -> None:
-        since_s = self._suspect_since_s
+        since_s, pace = self._suspect_since_s, self.pace()
         async for page in pages_of(self._share.catch_up()):
             unrecorded = record.unrecorded([cid for cid, _ in page])
             ours = self._share.of_page([row for row in page if row[0] in unrecorded])
             if found := {c: pin.timestamp for c, pin in ours.items() if pin.timestamp >= since_s}:
                 await record.suspect(found)
                 self._checker.unpark()
-            await trio.lowlevel.checkpoint()
+            await pace.rest()
         # A worker may have pinned damaged blocks again, and made the entry, before the search came by.
         await record.suspect_stored(only_new=True)
         self._checker.unpark()

@@ -27,6 +27,7 @@ from typing import TypeAlias
 
 import trio
 
+from node.consensus import Consensus
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
 from node.pinset.scratch_tables import ScratchFailed
@@ -39,6 +40,7 @@ from node.tracker.pinning.scheduler import Scheduler
 from node.tracker.scratch import CidTable
 from node.tracker.share import Share
 from node.work.backoff import Backoff
+from node.work.pace import Pace
 from node.work.task import TaskFailed
 from node.work.worker import Worker
 from pinstate.pin import NANOSECONDS_PER_S, PinMode
@@ -76,6 +78,7 @@ class Comparison:
 class DaemonComparisons:
     """Runs comparisons on request, and keeps the result of the latest one."""
 
+    _consensus: Consensus
     _histories: PinsetHistories
     _ipfs: IPFSDaemon
     _share: Share
@@ -190,23 +193,24 @@ class DaemonComparisons:
 
     async def _compare(self, comparison: Comparison) -> None:
         state, first, after = self._share.state, self._histories.first_pinset, b""
-        await self._list_daemon(comparison)
+        pace = Pace(self._consensus.raft)
+        await self._list_daemon(comparison, pace)
         async for page, modes, last in reading(state, _side_by_side(state, comparison.listed)):
             wanted = self._compare_page(comparison, page, modes)
-            await trio.lowlevel.checkpoint()
+            await pace.rest()
             if comparison.repairs:
                 held = partial(comparison.maybe_held, modes)
                 await self._histories.sort(after, last, first, wanted=wanted, held=held)
             after = last
         if comparison.repairs:
-            await self._drop_outdated_errors()
+            await self._drop_outdated_errors(pace)
         await trio.lowlevel.checkpoint()  # A table may have been lost.
         if comparison.repairs:
             self._histories.end_sorting(first)
             if comparison.missing:
                 logger.info("the IPFS daemon lacks %d pins; pinning them", comparison.missing)
 
-    async def _list_daemon(self, comparison: Comparison) -> None:
+    async def _list_daemon(self, comparison: Comparison, pace: Pace) -> None:
         searches = comparison.repairs and self._histories.must_search
         for mode in PinMode:
             async with aclosing(self._ipfs.pin_pages(mode, with_names=searches)) as pages:
@@ -217,6 +221,7 @@ class DaemonComparisons:
                         await self._histories.search(page)
                     elif comparison.repairs and self._ipfs.tells_names:
                         await self._histories.search_forgotten(cids)
+                    await pace.rest()
         if searches:
             await self._histories.record.end_search()
 
@@ -258,7 +263,7 @@ class DaemonComparisons:
             operation.is_held = is_held
             self._operations.save(operation)
 
-    async def _drop_outdated_errors(self) -> None:
+    async def _drop_outdated_errors(self, pace: Pace) -> None:
         """Plan anew for failed pins that a snapshot has removed from the pinset."""
         after = b""
         while cids := self._operations.after(after, with_queued=False):
@@ -267,7 +272,7 @@ class DaemonComparisons:
                 if operation and operation.is_error and cid not in self._share.state:
                     self._scheduler.plan(cid, None)
             after = cids[-1]
-            await trio.lowlevel.checkpoint()
+            await pace.rest()
 
 
 def _side_by_side(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -154,6 +155,21 @@ async def test_own_full_ipfs_daemon_is_shown(
     assert f"\nipfscluster_ipfs_is_full {bool(problem):d}.0" in await _metrics(
         tmp_path, space=space
     )
+
+
+async def test_own_errors_are_read_again_only_after_a_change(autojump_clock, nursery) -> None:
+    tracker = ListingTracker(failures=(1, "timeout"), infos=[_failed("timeout")])
+    ipfs = FakeContent(stat=RepoStat(size_bytes=1, max_bytes=10))
+    ipfs.is_configured = True
+    space = IPFSSpace(OWN, MemberTrackers(FakeConsensus(peer_id=OWN), tracker, None, ipfs), ipfs)
+    with patch.object(tracker, "status_all", side_effect=tracker.status_all) as status_all:
+        nursery.start_soon(space.tasks[0].run)
+        await trio.sleep(60)
+        assert (1, "") == (status_all.call_count, space.why_full(OWN))
+
+        tracker.failures, tracker.infos = (3, "timeout"), [_failed("no space left on device")]
+        await trio.sleep(6)
+        assert DISK_FULL == space.why_full(OWN)
 
 
 @pytest.mark.parametrize(("size_bytes", "error", "problem"), SPACES)

@@ -255,6 +255,24 @@ async def test_pause_between_counts_grows_with_their_cost(autojump_clock) -> Non
 
 
 @pytest.mark.slow
+async def test_pause_between_counts_grows_with_the_backlog(autojump_clock, monkeypatch) -> None:
+    monkeypatch.setattr("node.content.counts.counter.LACKING_PIN_PAUSE_S", 10)
+    async with counting() as cluster:
+        failing = cluster.trackers[1]
+        failing.held = TrackerStatus.PIN_ERROR
+        for name in "123":
+            await cluster.pin("b", 1, name)
+        await trio.sleep(10)
+        before = failing.listings
+        for _ in range(60):
+            await trio.sleep(1)
+            assert not any(each.counts.is_stale for each in cluster.counters)
+
+        assert 2 == failing.listings - before
+        assert {"none": 3} == _found(cluster.counters[0].counts)
+
+
+@pytest.mark.slow
 async def test_counts_are_rare_but_not_stale_during_many_writes(
     autojump_clock, monkeypatch
 ) -> None:

@@ -10,9 +10,10 @@ import trio
 
 from node.content.counts.pinset_versions import Versions, changed_pins
 from node.content.counts.placement_counts import PlacementCounts
-from node.content.placement.pin_placement import Placement, placement_of
+from node.content.placement.pin_placement import Placement, placement_in
 from pinstate.log_op import LogOp
 from pinstate.pin import PinType
+from pinstate.pin_protobuf import encode_pin
 from tests.node.cluster_fakes import OTHER, OWN, THIRD, Consensus
 from tests.node.watched_pins import numbered_pins
 
@@ -55,7 +56,7 @@ async def test_counts_follow_random_writes(
                 if rng.random() < 0.01:
                     break  # The count is cancelled.
             else:
-                assert Counter(map(placement_of, version.state.list())) == found
+                assert Counter(map(placement_in, map(encode_pin, version.state.list()))) == found
             for _ in range(rng.randrange(12)):
                 _write(consensus, rng)
             later = versions.now()

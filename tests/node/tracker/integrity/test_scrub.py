@@ -22,6 +22,7 @@ from node.tracker.pinning.operation import Operation
 from node.tracker.pinning.operation_queue import Operations
 from node.tracker.share import Share
 from node.tracker.verification import Finding, Verification
+from node.work.pace import Pace
 from pinstate.log_op import LogOp
 from pinstate.pin import Pin, PinMode
 from pinstate.state import PinState
@@ -101,6 +102,7 @@ class Machine:
                 running=lambda: self.fetching,
                 outage=lambda: self.outage,
                 clock=self.clock,
+                pace=lambda: Pace(SimpleNamespace(applied_index=0)),
             )
             with closing(self.operations):
                 async with trio.open_nursery() as nursery:
