@@ -110,7 +110,7 @@ class _Stream:
         self._near, self._far = near, far
         self.peer = str(far.peer)
         self.close, self.close_write, self.reset = stream.close, stream.close_write, stream.reset
-        self.write = stream.write
+        self.write, self.enlarge_window = stream.write, stream.enlarge_window
 
     async def read(self) -> bytes:
         data = await self._stream.read()
