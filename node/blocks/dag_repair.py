@@ -7,18 +7,21 @@ Invariants:
    only the read of a missing block corrects that cache. So the put of an unreadable block may do nothing.
 3. Nothing is removed here. The good data of an altered block is handed to ``on_altered``.
 4. The list of the blocks is on disk, so the memory does not grow with the DAG.
+5. A walk makes one call at a time, until blocks have come fast. It then splits each page among several calls.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from contextlib import aclosing, nullcontext, suppress
 from dataclasses import KW_ONLY, dataclass
+from functools import partial
 from typing import Final
 
 import trio
 
-from node.blocks.sources import BlockSearch
+from node.blocks.sources import MAX_CALLS, BlockSearch
 from node.errors import IPFSError
 from node.ipfs.block_list import BlockList
 from node.ipfs.blocks import codec_and_multihash
@@ -26,8 +29,14 @@ from node.ipfs.car import Block
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.integrity import Fault, Flaw
 from node.ipfs.links import RAW
-from node.rpc.asking import ask_all
+from node.rpc.asking import ask_all, call_each
+from node.rpc.blocks import MAX_READ_BLOCKS
+from node.work.batches import batched
 
+_MIN_SHARE_BLOCKS: Final = 8
+"""Fewer blocks are not worth a task of their own."""
+_FETCHED_BLOCKS: Final = 64
+"""The daemon looks for so many blocks at the same time."""
 _FETCH_S: Final = 5.0
 """For the daemon to find the next of a page of blocks by itself."""
 _VAIN_FETCHES: Final = 3
@@ -75,18 +84,33 @@ class DagRepair:
 
     async def run(self) -> None:
         """Visit the blocks of the list that were not visited yet."""
-        while page := self._blocks.take():
+        while page := self._blocks.take(MAX_READ_BLOCKS):
             flaws = await self._read(page)
-            async with aclosing(self._search.find(list(flaws))) as found:
-                async for blocks in found:
-                    await self._store(blocks, flaws)
-            missing = [cid for cid, flaw in flaws.items() if flaw is Flaw.MISSING]
-            if missing and self._vain_fetches < _VAIN_FETCHES:
-                await self._fetch(missing)
-                count, flaws = len(flaws), await self._read(list(flaws))
-                self._vain_fetches = self._vain_fetches + 1 if len(flaws) == count else 0
-            if flaws and self.lost is None:
-                self.lost = Fault(*next(iter(flaws.items())))
+            if self._search.is_fast or not await self._find(flaws, list(flaws), until_fast=True):
+                count = max(_MIN_SHARE_BLOCKS, math.ceil(len(flaws) / MAX_CALLS))
+                await call_each(partial(self._find, flaws), list(batched(flaws, count)))
+            for rest in batched(flaws.items(), _FETCHED_BLOCKS):
+                await self._leave_to_daemon(dict(rest))
+
+    async def _find(
+        self, flaws: dict[bytes, Flaw], cids: Sequence[bytes], *, until_fast: bool = False
+    ) -> bool:
+        """Store the members' blocks, and remove them from ``flaws``. Tell whether the search is complete."""
+        async with aclosing(self._search.find(cids)) as found:
+            async for blocks in found:
+                await self._store(blocks, flaws)
+                if until_fast and self._search.is_fast:
+                    return False
+        return True
+
+    async def _leave_to_daemon(self, flaws: dict[bytes, Flaw]) -> None:
+        missing = [cid for cid, flaw in flaws.items() if flaw is Flaw.MISSING]
+        if missing and self._vain_fetches < _VAIN_FETCHES:
+            await self._fetch(missing)
+            count, flaws = len(flaws), await self._read(list(flaws))
+            self._vain_fetches = self._vain_fetches + 1 if len(flaws) == count else 0
+        if flaws and self.lost is None:
+            self.lost = Fault(*next(iter(flaws.items())))
 
     async def _read(self, cids: Sequence[bytes]) -> dict[bytes, Flaw]:
         flaws = {}

@@ -79,7 +79,7 @@ class ReadSearch:
         wanted = dict.fromkeys(self._members, cids)
         replies = self._sources.replies(wanted, Purpose.READ, self._ipfs, self._misses)
         async with aclosing(replies):
-            async for member, answers, error in replies:
+            async for member, answers, error, _ in replies:
                 if isinstance(miss := answers[0], bytes):
                     first = takewhile(lambda answer: isinstance(answer, bytes), answers)
                     return cast("list[bytes]", list(first))

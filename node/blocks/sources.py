@@ -26,7 +26,7 @@ from node.errors import IPFSError
 from node.ipfs.car import Block
 from node.ipfs.daemon import IPFSDaemon
 from node.pinset.holders import is_holder
-from node.rpc.blocks import MAX_READ_BLOCKS, READ_BLOCKS, BlocksRequest
+from node.rpc.blocks import FULL_REPLY_BYTES, MAX_READ_BLOCKS, READ_BLOCKS, BlocksRequest
 from node.rpc.client import RpcClient
 from node.rpc.errors import MethodMissing, RpcError
 from pinstate.pin import Pin
@@ -38,7 +38,7 @@ _FIRST_TRY_S: Final = 3.0
 _LAST_TRY_S: Final = 15.0
 _DOUBTED_S: Final = 30.0
 """How long a failure moves a member back in the order."""
-_MAX_CALLS: Final = 6
+MAX_CALLS: Final = 6
 """The most concurrent calls to one member for each ``Purpose``."""
 _PROMPT_S: Final = 0.5
 """A slower reply halves the calls to its member. A member of 0.4 queues Raft's messages behind the blocks."""
@@ -68,6 +68,7 @@ class Reply(NamedTuple):
     member: PeerID
     answers: list[bytes | Miss]
     error: str = ""
+    bytes_per_s: float = 0
 
 
 class _Source:
@@ -84,7 +85,7 @@ class _Source:
         self.slow_at = trio.current_time() if took_s > _FIRST_TRY_S else -math.inf
         for calls in self.calls.values():
             count, is_prompt = int(calls.total_tokens), took_s < _PROMPT_S
-            calls.total_tokens = min(count + 1, _MAX_CALLS) if is_prompt else max(1, count // 2)
+            calls.total_tokens = min(count + 1, MAX_CALLS) if is_prompt else max(1, count // 2)
 
 
 class BlockSources:
@@ -168,7 +169,8 @@ class BlockSources:
             logger.debug("%s has sent no blocks: %r", member, error)
             source.pace(math.inf)
             return Reply(member, [Miss.SILENT], str(error)[:200])
-        source.pace(trio.current_time() - asked_at)
+        took_s = trio.current_time() - asked_at
+        source.pace(took_s)
         source.hands_out, source.failed_at = True, {}
         # The sender checks hashes unless it streams. So only streamed bad data shows damage on its disk.
         wrong = Miss.LACKS if request.is_streamed else Miss.UNREADABLE
@@ -178,7 +180,8 @@ class BlockSources:
                 answers.append(data if await ipfs.is_intact(cid, data) else wrong)
             else:
                 answers.append(Miss.UNREADABLE if data else Miss.LACKS)
-        return Reply(member, answers)
+        size_bytes = sum(len(answer) for answer in answers if isinstance(answer, bytes))
+        return Reply(member, answers, bytes_per_s=size_bytes / max(took_s, 0.001))
 
 
 class BlockSearch:
@@ -189,6 +192,8 @@ class BlockSearch:
         """The members that did not answer, or could not read a block."""
         self.unable: set[PeerID] = set()
         """The members that hand out no blocks: Go peers, releases before 0.4, and stores."""
+        self.is_fast = False
+        """Whether the latest blocks came so fast that further calls would not hold up Raft's messages."""
         self._sources = sources
         self._ipfs = ipfs
         self._misses: Counter[PeerID] = Counter()
@@ -199,13 +204,13 @@ class BlockSearch:
         self.holders = {member for member, holds in self._members.items() if holds}
 
     async def find(self, cids: Sequence[bytes]) -> AsyncGenerator[list[Block]]:
-        """Yield those of ``cids`` that a member has, a few at a time."""
+        """Yield those of ``cids`` that a member has, a few at a time. Several tasks may do so at once."""
         if self._sources is None:
             return
         wanted = dict.fromkeys(self._members, cids)
         replies = self._sources.replies(wanted, Purpose.REPAIR, self._ipfs, self._misses)
         async with aclosing(replies):
-            async for member, answers, _ in replies:
+            async for member, answers, _, bytes_per_s in replies:
                 found = {}
                 for cid, answer in zip(wanted[member], answers, strict=False):
                     if isinstance(answer, bytes):
@@ -213,8 +218,11 @@ class BlockSearch:
                     elif answer is not Miss.LACKS:
                         (self.unable if answer is Miss.UNABLE else self.unsure).add(member)
                 if answers[0] in (Miss.SILENT, Miss.UNABLE):
-                    del wanted[member], self._members[member]
+                    del wanted[member]
+                    self._members.pop(member, None)
                     continue
+                if found:
+                    self.is_fast = bytes_per_s * _PROMPT_S >= FULL_REPLY_BYTES
                 wanted[member] = wanted[member][len(answers) :]
                 for each, rest in wanted.items():
                     wanted[each] = [cid for cid in rest if cid not in found]
