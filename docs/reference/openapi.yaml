@@ -968,6 +968,7 @@ paths:
           headers: &contentHeaders
             ETag: {schema: {type: string}, description: The CID of the item and the format.}
             X-Ipfs-Kind: {schema: {type: string}, description: "`file`, `folder`, `symlink`, or `other` if the block is not UnixFS."}
+            X-Ipfs-Stated-Size: {schema: {type: string}, description: "The bytes that the DAG claims to have. The tar archive of a large tree has this header instead of `Content-Length`."}
             Content-Disposition: {schema: {type: string}, description: "`attachment` with a name, except for JSON."}
             Accept-Ranges: {schema: {type: string}, description: "`bytes` for a file."}
             Content-Range: {schema: {type: string}, description: The range that a response with the status 206 has.}

@@ -77,3 +77,5 @@ class ContentHead:
     """What the path names: ``file``, ``folder`` or ``symlink``. It may be empty for a CAR."""
     body_bytes: int | None
     """The number of bytes that follow, if it is known."""
+    stated_bytes: int = 0
+    """For a tar archive of unknown length, the size that its DAG states."""

@@ -70,8 +70,9 @@ class Target:
             is_filled = self._check_kind()
             parent = self._final if is_filled else self._final.parent
             space = shutil.disk_usage(parent)
-            if space.total and (head.body_bytes or 0) > space.total - space.used:
-                raise OSError(errno.ENOSPC, f"it needs {head.body_bytes} bytes; the disk has fewer")
+            needed_bytes = head.body_bytes or head.stated_bytes
+            if space.total and needed_bytes > space.total - space.used:
+                raise OSError(errno.ENOSPC, f"it needs {needed_bytes} bytes; the disk has fewer")
             stage = tempfile.mkdtemp(prefix=STAGE_PREFIX, dir=parent)
             self._opened.callback(shutil.rmtree, stage, ignore_errors=True)
             self._stage = self._opened.enter_context(_folder(stage))

@@ -154,8 +154,11 @@ class _Transfer:
         ``answer`` may resume a broken response. It must then continue the same content.
         """
         headers, span = answer.response.headers, self._wanted()
-        kind, length = headers.get("X-Ipfs-Kind", ""), headers.get("Content-Length", "")
-        head = ContentHead(kind, int(length) if re.fullmatch("[0-9]{1,20}", length) else None)
+        kind, stated_bytes = (
+            headers.get("X-Ipfs-Kind", ""),
+            _size(headers.get("X-Ipfs-Stated-Size")),
+        )
+        head = ContentHead(kind, _size(headers.get("Content-Length")), stated_bytes or 0)
         is_car = self._request.format == "car" and _CAR_TYPE in headers.get("Content-Type", "")
         if kind not in {FILE, FOLDER, SYMLINK} and not is_car:
             raise answer.broken(f"{answer.url} is not the HTTP API of a cluster peer")
@@ -168,7 +171,14 @@ class _Transfer:
             head = ContentHead(kind, self.done_bytes + len(span))
             sent = headers.get("Content-Range", "").partition("/")[0]
             is_fit = self._is_file(head) and sent == f"bytes {span.start}-{span.stop - 1}"
-        is_same = self._head is None or (self._head, self._etag) == (head, headers.get("ETag"))
+        # A daemon of 0.4 states the length of each tar archive, and a later one only that of a small tree.
+        first = self._head or head
+        is_same = self._head is None or (first.kind, self._etag) == (kind, headers.get("ETag"))
+        is_same &= len({first.body_bytes, head.body_bytes} - {None}) <= 1
         if not (is_fit and is_same):
             raise answer.broken(f"{answer.url} does not send the bytes that were asked for")
         return head
+
+
+def _size(header: str | None) -> int | None:
+    return int(header) if header and re.fullmatch("[0-9]{1,30}", header) else None

@@ -56,7 +56,9 @@ class LocalContent(ContentCalls):
         with as_cluster_error(), trio.move_on_after(wait_s) as scope:
             async with opening as content:
                 item: ContentHead | bytes | None = ContentHead(
-                    content.kind, len(span) if span else content.length_bytes
+                    content.kind,
+                    len(span) if span else content.length_bytes,
+                    content.stated_bytes if content.form == "tar" else 0,
                 )
                 chunks = content.chunks(span.start, span.stop) if span else content.chunks()
                 async with aclosing(chunks):

@@ -2,21 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Protocol
+
+from node.ipfs.dag_pb import Link
+
+
+class Walk(Protocol):
+    """Tells which blocks a reader will probably take. A wrong forecast costs only time."""
+
+    def upcoming(self) -> Iterable[Link]:
+        """Return the links that the reader has yet to follow, in their order."""
+        ...
+
+    async def links_below(self, cid: bytes, data: bytes) -> Sequence[Link]:
+        """Return the links of a block that the reader will follow before it goes on to the next block."""
+        ...
 
 
 class Blocks(Protocol):
-    """Gives one read its blocks.
+    """Gives one read its blocks."""
 
-    Both methods return only data that matches the hash in its CID, and handle identity CIDs. Otherwise they
-    raise an error that says why. A caller may use ``get`` or another ``each`` while an ``each`` is suspended.
-    """
+    async def get(self, cid: bytes, walk: Walk | None = None) -> bytes:
+        """Return data that matches the hash in ``cid``, or raise an error that says why there is none.
 
-    async def get(self, cid: bytes) -> bytes:
-        """Return the data of one block. It may come from a cache."""
-        ...
-
-    def each(self, cids: Sequence[bytes]) -> AsyncGenerator[bytes]:
-        """Yield the data of all ``cids`` in order, and read ahead within a bound. The caller closes it."""
+        Identity CIDs work, too. The further blocks of ``walk`` may be read ahead, within a bound.
+        """
         ...

@@ -1,7 +1,7 @@
 """Opens a path below a root in one of its forms: as it is, as JSON, as a CAR or as a tar archive.
 
 Invariant: the last chunk is yielded only after every check has passed. So a read that fails is always
-shorter than its stated length.
+shorter than its stated length, and a tar archive that fails has no end mark.
 """
 
 from __future__ import annotations
@@ -35,9 +35,10 @@ class Content:
     name: bytes
     """The last name of the path, or else the CID. The first entry of a tar archive has it."""
     length_bytes: int | None
-    """The length of the whole form. None for JSON and CAR."""
-    _dag: Dag
+    """The length of the whole form. None for JSON and CAR, and for the tar archive of a large tree."""
+    _blocks: Blocks
     _item: Item
+    _archive: tar.Archive
 
     @property
     def cid(self) -> bytes:
@@ -47,19 +48,25 @@ class Content:
     def kind(self) -> ItemKind:
         return self._item.kind
 
+    @property
+    def stated_bytes(self) -> int:
+        """The size of all blocks below the item, as its links state it. Nothing checks that."""
+        return sum(link.size_bytes for link in self._item.node.links)
+
     def chunks(self, start: int = 0, stop: int | None = None) -> AsyncGenerator[bytes]:
-        """Yield the content in chunks that are not empty. The caller closes the generator.
+        """Yield the content in chunks that are not empty. Call this once, and close the generator.
 
         The offsets apply only to the form ``bytes``. Raises ``BadDag``, and the errors of ``Blocks``.
         """
-        dag, item, length_bytes = self._dag, self._item, self.length_bytes or 0
+        item, length_bytes = self._item, self.length_bytes or 0
         if self.form == "json":
-            return _joined(listing(dag, item))
+            return _joined(listing(Dag(self._blocks), item))
         if self.form == "car":
-            return _joined(export(dag, item.cid))
+            return _joined(export(Dag(self._blocks), item.cid))
         if self.form == "tar":
-            return _joined(tar.archive(dag, item, self.name, length_bytes))
+            return _joined(self._archive.pieces())
         stop = length_bytes if stop is None else min(stop, length_bytes)
+        dag = Dag(self._blocks, ["file"] if stop - start == length_bytes else [])
         return _joined(FileReader(dag, stop - start).read(item, start, stop))
 
 
@@ -69,25 +76,25 @@ async def open_content(
 ) -> AsyncIterator[Content]:
     """Open what ``names`` lead to from ``root``. A folder has no ``bytes``, and is opened as JSON instead.
 
-    A tar archive is measured first, which reads the first block of each entry.
+    A tar archive is measured first, as far as ``tar.Archive`` looks ahead.
 
     Raises:
         NoSuchPath: a name does not exist.
         BadDag: the DAG is malformed, exceeds a limit, or is no UnixFS although the form needs that.
 
     """
-    async with aclosing(Dag(blocks)) as dag:
-        item = await resolve(dag, root, names)
-        name = names[-1] if names and tar.is_plain_name(names[-1]) else cid_text(item.cid).encode()
+    item = await resolve(Dag(blocks), root, names)
+    name = names[-1] if names and tar.is_plain_name(names[-1]) else cid_text(item.cid).encode()
+    async with aclosing(tar.Archive(blocks, item, name)) as archive:
         length_bytes = None
         if form != "car":
             item.check_is_unixfs()
         if form == "tar":
-            length_bytes = await tar.measure(dag, item, name)
+            length_bytes = await archive.measure()
         elif form == "bytes":
             length_bytes = item.size_bytes
             form = "json" if item.kind == "folder" else form
-        yield Content(form, name, length_bytes, dag, item)
+        yield Content(form, name, length_bytes, blocks, item, archive)
 
 
 async def _joined(pieces: AsyncGenerator[bytes]) -> AsyncGenerator[bytes]:

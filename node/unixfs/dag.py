@@ -4,7 +4,7 @@ Anybody who may pin can choose every byte of a DAG. Invariants:
 
 1. Other tasks run after each block, and after every ``_STEPS_AT_ONCE`` fields of a block.
 2. The links that a read has yet to follow take about ``MAX_HELD_BYTES`` at most, however deep the DAG is.
-3. At most ``MAX_READING_CURSORS`` lists of blocks are read ahead, however deep the DAG is.
+3. The open cursors form a stack, and a walk reads only from the newest. So they tell what to read ahead.
 4. The walks in this package keep their own stacks, so the depth of a DAG costs no recursion.
 5. Recent small blocks are kept, within ``_KEPT_BYTES``. A DAG that expands without end repeats a few of
    them, so it reaches its limit without thousands of requests.
@@ -12,7 +12,8 @@ Anybody who may pin can choose every byte of a DAG. Invariants:
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Sequence
+from collections import deque
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from hashlib import blake2b
 from typing import Final, Literal, TypeAlias
@@ -20,8 +21,8 @@ from typing import Final, Literal, TypeAlias
 import trio
 
 from node.ipfs.blocks import codec_and_multihash
-from node.ipfs.dag_pb import DAG_PB, Kind, Node, UnixFS, decode_in_steps
-from node.ipfs.links import RAW
+from node.ipfs.dag_pb import DAG_PB, Kind, Link, Node, UnixFS, decode_in_steps
+from node.ipfs.links import RAW, is_plain_leaf
 from node.unixfs.blocks import Blocks
 from node.unixfs.errors import BadDag
 from pinstate.cid import check_cid_bytes
@@ -30,7 +31,6 @@ ItemKind: TypeAlias = Literal["file", "folder", "symlink", "other"]
 """``other`` is any block that is not UnixFS, such as DAG-CBOR."""
 
 MAX_HELD_BYTES: Final = 48 * 1024 * 1024
-MAX_READING_CURSORS: Final = 3
 MAX_LINKS: Final = 100_000
 """Maximum links of one block. The largest block that IPFS daemons exchange has room for fewer."""
 _LINK_BYTES: Final = 300
@@ -73,21 +73,31 @@ class Item:
 
 
 class Dag:
-    """The blocks of one read. Only one task may use it, and must close it."""
+    """The blocks of one walk, and its ``Walk``. Only one task may read from it."""
 
-    def __init__(self, blocks: Blocks) -> None:
+    def __init__(self, blocks: Blocks, follows: Collection[ItemKind] = ()) -> None:
+        """``follows`` has the kinds of blocks below which the walk takes every link."""
+        self.later: deque[Sequence[Link]] = deque()
+        """The links that the walk will follow after those of its open cursors."""
         self._blocks = blocks
-        self._reading: dict[Cursor, AsyncGenerator[bytes]] = {}
-        """The cursors that read ahead. The one that began first is first."""
+        self._follows = follows
+        self._cursors: dict[Cursor, None] = {}
         self._held_bytes = 0
         self._steps = 0
         self._kept: dict[bytes, bytes] = {}
         self._kept_bytes = 0
 
-    async def aclose(self) -> None:
-        """Stop reading ahead."""
-        while self._reading:
-            await self._reading.popitem()[1].aclose()
+    def upcoming(self) -> Iterator[Link]:
+        for cursor in reversed(self._cursors):
+            yield from map(cursor.links.__getitem__, range(cursor.position, len(cursor.links)))
+        for links in self.later:
+            yield from links
+
+    async def links_below(self, cid: bytes, data: bytes) -> Sequence[Link]:
+        if not self._follows or is_plain_leaf(cid, data):
+            return ()
+        item = await self.decode(cid, data)
+        return item.node.links if item.kind in self._follows else ()
 
     async def item(self, cid: bytes) -> Item:
         """Get and decode one block."""
@@ -124,38 +134,31 @@ class Dag:
         if self._steps % _STEPS_AT_ONCE == 0:
             await trio.lowlevel.checkpoint()
 
-    def cursor(self, parent: bytes, cids: Sequence[bytes], other_bytes: int = 0) -> Cursor:
-        """Begin to read ``cids``, which are links of the block ``parent``. Release the cursor at its end.
+    def cursor(self, parent: bytes, links: Sequence[Link], other_bytes: int = 0) -> Cursor:
+        """Begin to read ``links`` of the block ``parent``. Release the cursor at its end.
 
         ``other_bytes`` is what else the caller holds until then.
         """
-        held_bytes = other_bytes + (len(cids) + 1) * _LINK_BYTES + sum(map(len, cids))
-        self._held_bytes += held_bytes
+        cursor = Cursor(links, other_bytes + _LINK_BYTES + memory_of(links))
+        self._held_bytes += cursor.held_bytes
         if self._held_bytes > MAX_HELD_BYTES:
             raise BadDag(parent, "lies too deep: the blocks above it have too many links")
-        return Cursor(cids, held_bytes)
+        self._cursors[cursor] = None
+        return cursor
 
     async def next_block(self, cursor: Cursor) -> bytes:
-        """Return the data of the next CID of ``cursor``, which must have one."""
+        """Return the data of the next link of ``cursor``, which must have one."""
         await trio.lowlevel.checkpoint()
-        cid = cursor.cids[cursor.position]
-        if cursor not in self._reading:
-            if cid in self._kept:
-                cursor.position += 1
-                return self._kept[cid]
-            if len(self._reading) == MAX_READING_CURSORS:
-                await self._reading.pop(next(iter(self._reading))).aclose()
-            self._reading[cursor] = self._blocks.each(cursor.cids[cursor.position :])
-        data = await anext(self._reading[cursor])
+        cid = cursor.links[cursor.position].cid
+        if (data := self._kept.get(cid)) is None:
+            data = await self._blocks.get(cid, self)
+            self._keep(cid, data)
         cursor.position += 1
-        if cursor.is_at_end:
-            await self._reading.pop(cursor).aclose()
-        self._keep(cid, data)
         return data
 
     def _keep(self, cid: bytes, data: bytes) -> None:
         size_bytes = len(cid) + len(data) + _LINK_BYTES
-        if size_bytes <= _SMALL_BLOCK_BYTES and cid not in self._kept:
+        if size_bytes <= _SMALL_BLOCK_BYTES:
             if self._kept_bytes + size_bytes > _KEPT_BYTES:
                 self._kept, self._kept_bytes = {}, 0
             self._kept[cid] = data
@@ -163,25 +166,31 @@ class Dag:
 
     async def next_item(self, cursor: Cursor) -> Item:
         """Return the next block of ``cursor``, decoded."""
-        cid = cursor.cids[cursor.position]
+        cid = cursor.links[cursor.position].cid
         return await self.decode(cid, await self.next_block(cursor))
 
     def release(self, cursor: Cursor) -> None:
         """Note that the caller no longer holds ``cursor``, which is at its end."""
         self._held_bytes -= cursor.held_bytes
+        del self._cursors[cursor]
 
 
 @dataclass(slots=True, eq=False)
 class Cursor:
-    """A position in a list of blocks."""
+    """A position in a list of links."""
 
-    cids: Sequence[bytes]
+    links: Sequence[Link]
     held_bytes: int
     position: int = 0
 
     @property
     def is_at_end(self) -> bool:
-        return self.position == len(self.cids)
+        return self.position == len(self.links)
+
+
+def memory_of(links: Sequence[Link]) -> int:
+    """Return the bytes that decoded links take."""
+    return sum(_LINK_BYTES + len(link.name) + len(link.cid) for link in links)
 
 
 def fingerprint(cid: bytes) -> bytes:

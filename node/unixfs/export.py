@@ -15,6 +15,7 @@ from collections.abc import AsyncGenerator
 from typing import Final
 
 from node.ipfs.car import encode_header
+from node.ipfs.dag_pb import Link
 from node.ipfs.links import links_in_steps
 from node.unixfs.dag import Dag, fingerprint
 from node.unixfs.errors import BadDag
@@ -29,11 +30,11 @@ async def export(dag: Dag, root: bytes) -> AsyncGenerator[bytes]:
     """Yield the CAR of ``root`` and all blocks below it, depth first. Raises ``BadDag``."""
     followed: set[bytes] = set()
     recent: set[bytes] = set()
-    cursors = [dag.cursor(root, [root])]
+    cursors = [dag.cursor(root, [Link(b"", root, 0)])]
     unsent = [encode_header(root)]
     while cursors:
         cursor = cursors[-1]
-        cid = cursor.cids[cursor.position]
+        cid = cursor.links[cursor.position].cid
         data = await dag.next_block(cursor)
         if cursor.is_at_end:  # So a long chain of blocks needs no long stack.
             dag.release(cursors.pop())
@@ -53,14 +54,14 @@ async def export(dag: Dag, root: bytes) -> AsyncGenerator[bytes]:
 
 async def _new_links(
     dag: Dag, cid: bytes, data: bytes, recent: set[bytes], followed: set[bytes]
-) -> list[bytes]:
+) -> list[Link]:
     """Return the links of a block that are in neither set, and add them to ``recent``."""
     links = []
     try:
         for link in links_in_steps(cid, data):
             if link and (key := fingerprint(link)) not in recent and key not in followed:
                 recent.add(key)
-                links.append(link)
+                links.append(Link(b"", link, 0))
             await dag.step()
     except ValueError as error:
         raise BadDag(cid, f"cannot be exported, because its links are unknown: {error}") from error

@@ -33,7 +33,7 @@ _SAMPLE_BLOCKS: Final = 2048
 class _Level(NamedTuple):
     cursor: Cursor
     spans: list[tuple[int, int]]
-    """For each CID of the cursor, the offsets in the file at which its bytes begin and end."""
+    """For each link of the cursor, the offsets in the file at which its bytes begin and end."""
 
 
 def check_length(cid: bytes, length_bytes: int) -> None:
@@ -47,7 +47,8 @@ class FileReader:
 
     def __init__(self, dag: Dag, total_bytes: int) -> None:
         self._dag = dag
-        self._total_bytes = total_bytes
+        self.total_bytes = total_bytes
+        """It grows if further files become known."""
         self._read_bytes = self._blocks = self._empty_blocks = 0
 
     async def read(self, file: Item, start: int, stop: int) -> AsyncGenerator[bytes]:
@@ -74,20 +75,20 @@ class FileReader:
             _check_part(item, end - offset)
 
     def _level(self, item: Item, offset: int, start: int, stop: int) -> _Level:
-        cids, spans = [], []
+        links, spans = [], []
         ends = accumulate(item.node.block_bytes, initial=offset + len(item.data))
         for link, (begin, end) in zip(item.node.links, pairwise(ends), strict=True):
             if (begin < stop and end > start) or start <= begin == end <= stop:
-                cids.append(link.cid)
+                links.append(link)
                 spans.append((begin, end))
-        return _Level(self._dag.cursor(item.cid, cids), spans)
+        return _Level(self._dag.cursor(item.cid, links), spans)
 
     def _count(self, file: Item, size_bytes: int) -> None:
         self._blocks += 1
         self._empty_blocks += not size_bytes
         if self._empty_blocks > MAX_EMPTY_BLOCKS:
             raise BadDag(file.cid, f"expands to more than {MAX_EMPTY_BLOCKS} empty blocks")
-        is_endless = self._blocks * self._total_bytes > MAX_READ_BLOCKS * self._read_bytes
+        is_endless = self._blocks * self.total_bytes > MAX_READ_BLOCKS * self._read_bytes
         if is_endless and self._blocks > _SAMPLE_BLOCKS:
             raise BadDag(file.cid, f"expands to more than {MAX_READ_BLOCKS:,} small blocks")
 

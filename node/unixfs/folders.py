@@ -36,7 +36,7 @@ class _Contents(NamedTuple):
     """The links of one block of a folder."""
 
     entries: list[Link]
-    shards: list[tuple[_Place, bytes]]
+    shards: list[tuple[_Place, Link]]
 
 
 async def resolve(dag: Dag, root: bytes, names: Sequence[bytes]) -> Item:
@@ -65,7 +65,7 @@ async def _look_up(dag: Dag, folder: Item, name: bytes) -> bytes | None:
         below = next((shard for shard in shards if shard[0].holds(name)), None)
         if below is None:
             return None
-        place, folder = below[0], await dag.item(below[1])
+        place, folder = below[0], await dag.item(below[1].cid)
 
 
 async def entries_by_block(dag: Dag, folder: Item) -> AsyncGenerator[list[Link]]:
@@ -76,7 +76,7 @@ async def entries_by_block(dag: Dag, folder: Item) -> AsyncGenerator[list[Link]]
     place, levels = _Place(), []
     while True:
         entries, shards = await _contents(dag, folder, place)
-        levels.append((dag.cursor(folder.cid, [cid for _, cid in shards]), shards))
+        levels.append((dag.cursor(folder.cid, [link for _, link in shards]), shards))
         yield entries
         while levels and levels[-1][0].is_at_end:
             dag.release(levels.pop()[0])
@@ -109,7 +109,7 @@ async def _contents(dag: Dag, block: Item, place: _Place) -> _Contents:
         if name:
             contents.entries.append(Link(name, link.cid, link.size_bytes))
         else:
-            contents.shards.append((below, link.cid))
+            contents.shards.append((below, link))
         await dag.step()
     return contents
 

@@ -27,7 +27,7 @@ async def listing(dag: Dag, item: Item) -> AsyncGenerator[bytes]:
     if item.kind == "folder":
         async with aclosing(entries_by_block(dag, item)) as lists:
             async for links in lists:
-                cursor = dag.cursor(item.cid, [link.cid for link in links if not _tells_size(link)])
+                cursor = dag.cursor(item.cid, [link for link in links if not _tells_size(link)])
                 for link in links:
                     fields: dict[str, object]
                     if _tells_size(link):

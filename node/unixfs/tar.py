@@ -6,19 +6,25 @@ Invariants:
    of its first entry, so it has no owners, times or permissions of the DAG.
 2. No name is empty, ``.`` or ``..``, contains ``/`` or NUL, or occurs twice in a folder. So no entry lies
    outside of the first one, or behind a symbolic link.
-3. :func:`measure` finds the exact length, and refuses a tree that breaks rule 2 or a limit. It remembers
-   what it has measured, so a few blocks that expand to countless entries are refused at once.
+3. A *scout* walks ahead of the output. It takes the first block of each entry, adds up the length, and
+   refuses a tree that breaks rule 2 or a limit. It skips each subtree that it has measured before, so a few
+   blocks that expand to countless entries are refused at once, before any of these is written.
+4. The scout hands its blocks to the output, so only the start of a probed file is fetched twice. It pauses
+   when they take ``_SCOUTED_BYTES``. Such a tree has no known length, and may be refused midway.
+5. The end mark follows only after the scout has accepted the whole tree.
 """
 
 from __future__ import annotations
 
 import struct
-from collections.abc import AsyncGenerator, Callable
+from collections import deque
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
-from typing import Final, NamedTuple, TypeAlias, TypeVar
+from typing import Final, NamedTuple, TypeAlias, TypeVar, cast
 
-from node.ipfs.dag_pb import Link
-from node.unixfs.dag import Dag, Item, fingerprint
+from node.ipfs.dag_pb import Link, Node
+from node.unixfs.blocks import Blocks
+from node.unixfs.dag import Dag, Item, fingerprint, memory_of
 from node.unixfs.errors import BadDag, shown
 from node.unixfs.files import FileReader, check_length
 from node.unixfs.folders import entries_by_block
@@ -36,6 +42,9 @@ ENTRIES_PER_LINK: Final = 100
 """Equal folders are stored once. A tree may expand to ``FREE_ENTRIES``, plus this many a stored link."""
 MAX_MEASURED_ENTRIES: Final = 20_000_000
 _REMEMBERED: Final = 50_000
+_SCOUTED_BYTES: Final = 16 * 1024 * 1024
+_ENTRY_BYTES: Final = 700
+"""The memory of a scouted entry, without its path, data and links."""
 _RECORD_BYTES: Final = 512
 _USTAR_NAME_BYTES: Final = 100
 _USTAR_SIZE_LIMIT: Final = 8**11
@@ -50,36 +59,80 @@ _PROBE_BYTES: Final = 64 * 1024
 _LARGE_FILE_BYTES: Final = 256 * 1024 * 1024
 
 
-async def archive(dag: Dag, top: Item, name: bytes, length_bytes: int) -> AsyncGenerator[bytes]:
-    """Yield the archive of ``top``, whose length :func:`measure` returned. Raises ``BadDag``."""
-    files = FileReader(dag, length_bytes)
-    async with aclosing(_walk(dag, top, name, lambda *_: False)) as entries:
-        async for path, item, _ in entries:
-            yield _header(path, item)
-            if item.kind == "file":
-                size_bytes = item.size_bytes or 0
-                async with aclosing(files.read(item, 0, size_bytes)) as pieces:
-                    async for piece in pieces:
-                        yield piece
-                yield bytes(-size_bytes % _RECORD_BYTES)
-    yield _END
+class Archive:
+    """The archive of ``top``, whose first entry is ``name``. Close it. Its methods raise ``BadDag``."""
+
+    def __init__(self, blocks: Blocks, top: Item, name: bytes) -> None:
+        self._scout, self._dag = Dag(blocks, ["folder"]), Dag(blocks, ["folder", "file"])
+        self._files = FileReader(self._dag, 0)
+        self._tally = _Tally(top.cid)
+        self._unscouted = _walk(self._scout, _Entry(name, top, 0), self._tally.add_if_known)
+        self._scouted: deque[_Entry | _Repeat] = deque()
+        self._scouted_bytes = 0
+
+    async def aclose(self) -> None:
+        """End the scout's walk."""
+        await self._unscouted.aclose()
+
+    async def measure(self) -> int | None:
+        """Walk ahead as far as memory allows. Return the archive's length if that was the whole tree."""
+        while self._scouted_bytes < _SCOUTED_BYTES:
+            if (entry := await anext(self._unscouted, None)) is None:
+                return self._tally.length_bytes + len(_END)
+            if isinstance(entry, _Entry):
+                self._tally.add(entry)
+                entry = entry._replace(item=_stripped(entry.item))
+                if entry.links:
+                    await _probe(self._scout, entry.item)
+            self._scouted.append(entry)
+            self._scouted_bytes += entry.memory_bytes
+            if entry.links:
+                self._dag.later.append(entry.links)
+            self._files.total_bytes = self._tally.length_bytes
+        return None
+
+    async def pieces(self) -> AsyncGenerator[bytes]:
+        """Yield the archive."""
+        async with aclosing(self._entries()) as entries:
+            async for path, item, _ in entries:
+                yield _header(path, item)
+                if item.kind == "file":
+                    size_bytes = item.size_bytes or 0
+                    async with aclosing(self._files.read(item, 0, size_bytes)) as pieces:
+                        async for piece in pieces:
+                            yield piece
+                    yield bytes(-size_bytes % _RECORD_BYTES)
+        yield _END
+
+    async def _entries(self) -> AsyncGenerator[_Entry]:
+        while await self.measure() is None or self._scouted:
+            entry = self._scouted.popleft()
+            self._scouted_bytes -= entry.memory_bytes
+            if entry.links:
+                self._dag.later.popleft()
+            if isinstance(entry, _Entry):
+                yield entry
+                continue
+            cursor = self._dag.cursor(entry.link.cid, entry.links)
+            top = _Entry(entry.path, await self._dag.next_item(cursor), entry.depth)
+            self._dag.release(cursor)
+            async with aclosing(_walk(self._dag, top, lambda *_: False)) as below:
+                async for each in below:
+                    yield cast("_Entry", each)
 
 
-async def measure(dag: Dag, top: Item, name: bytes) -> int:
-    """Return the length of the archive of ``top``, whose first entry is ``name``. Raises ``BadDag``."""
-    tally = _Tally(top.cid)
-    async with aclosing(_walk(dag, top, name, tally.add_if_known)) as entries:
-        async for entry in entries:
-            tally.add(entry)
-            if entry.item.kind == "file" and entry.item.node.links:
-                await _probe(dag, entry.item)
-    return tally.length_bytes + len(_END)
+def _stripped(item: Item) -> Item:
+    """Return what the output needs of ``item``: no unknown fields, and no links of a folder."""
+    if item.kind == "folder":
+        return Item(item.cid, item.kind, Node([], {}))
+    return Item(item.cid, item.kind, Node(item.node.links, {}, item.node.block_bytes), item.data)
 
 
 async def _probe(dag: Dag, file: Item) -> None:
-    """Read the start of a file for which that costs little, because an endless file shows there."""
-    size_bytes = file.size_bytes or 0
-    if _PROBE_BYTES < size_bytes < _LARGE_FILE_BYTES:
+    """Read the start of a large or an odd file, because an endless file shows there."""
+    size_bytes, parts = file.size_bytes or 0, file.node.block_bytes
+    is_odd = size_bytes <= _PROBE_BYTES and (0 in parts or size_bytes in parts)
+    if size_bytes < _LARGE_FILE_BYTES and not is_odd:
         return
     reader = FileReader(dag, size_bytes)
     async with aclosing(reader.read(file, 0, min(size_bytes, _PROBE_BYTES))) as pieces:
@@ -92,6 +145,30 @@ class _Entry(NamedTuple):
     item: Item
     depth: int
     """The number of folders above the entry."""
+
+    @property
+    def links(self) -> Sequence[Link]:
+        return self.item.node.links
+
+    @property
+    def memory_bytes(self) -> int:
+        return _ENTRY_BYTES + len(self.path) + len(self.item.data) + memory_of(self.links)
+
+
+class _Repeat(NamedTuple):
+    """An entry that the scout has skipped, with all below it."""
+
+    path: bytes
+    link: Link
+    depth: int
+
+    @property
+    def links(self) -> Sequence[Link]:
+        return [self.link]
+
+    @property
+    def memory_bytes(self) -> int:
+        return _ENTRY_BYTES + len(self.path) + memory_of(self.links)
 
 
 class _Subtree(NamedTuple):
@@ -159,14 +236,14 @@ def _remember(memory: dict[K, V], key: K, value: V) -> None:
 
 
 async def _walk(
-    dag: Dag, top: Item, name: bytes, skips: Callable[[bytes, bytes, int], bool]
-) -> AsyncGenerator[_Entry]:
+    dag: Dag, top: _Entry, skips: Callable[[bytes, bytes, int], bool]
+) -> AsyncGenerator[_Entry | _Repeat]:
     """Yield the entries in the order of the archive.
 
     ``skips`` gets the CID, the path and the depth of each entry below ``top``, and may leave out its subtree.
     """
     folders: list[tuple[bytes, AsyncGenerator[tuple[Link, bytes]]]] = []
-    entry: _Entry | None = _Entry(name, top, 0)
+    entry: _Entry | None = top
     try:
         while entry is not None:
             _check(entry)
@@ -180,9 +257,11 @@ async def _walk(
                     folders.pop()
                     continue
                 link, data = child
-                path = b"%b/%b" % (parent, link.name)
-                if not skips(link.cid, path, len(folders)):
-                    entry = _Entry(path, await dag.decode(link.cid, data), len(folders))
+                path, depth = b"%b/%b" % (parent, link.name), top.depth + len(folders)
+                if skips(link.cid, path, depth):
+                    yield _Repeat(path, link, depth)
+                else:
+                    entry = _Entry(path, await dag.decode(link.cid, data), depth)
     finally:
         for _, children in folders:
             await children.aclose()
@@ -192,8 +271,7 @@ async def _children(dag: Dag, folder: Item) -> AsyncGenerator[tuple[Link, bytes]
     async with aclosing(entries_by_block(dag, folder)) as lists:
         async for links in lists:
             await _check_names(dag, folder, [link.name for link in links])
-            held_bytes = len(folder.data) + sum(len(link.name) for link in links)
-            cursor = dag.cursor(folder.cid, [link.cid for link in links], held_bytes)
+            cursor = dag.cursor(folder.cid, links, len(folder.data))
             for link in links:
                 yield link, await dag.next_block(cursor)
             dag.release(cursor)

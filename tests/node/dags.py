@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import AsyncGenerator, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import aclosing
 
 from node.errors import IPFSError
@@ -18,16 +18,14 @@ class MemoryBlocks:
     def __init__(self) -> None:
         self.data: dict[bytes, bytes] = {}
         self.fetched: list[bytes] = []
+        self.stated: dict[bytes, int] = defaultdict(int)
+        """The size that links state, if a test sets it."""
 
-    async def get(self, cid: bytes) -> bytes:
+    async def get(self, cid: bytes, _walk: object = None) -> bytes:
         if cid not in self.data:
             raise IPFSError("no holder has the block")
         self.fetched.append(cid)
         return self.data[cid]
-
-    async def each(self, cids: Sequence[bytes]) -> AsyncGenerator[bytes]:
-        for cid in cids:
-            yield await self.get(cid)
 
     def put(self, data: bytes, codec: int = RAW) -> bytes:
         cid = block(data, codec).cid
@@ -36,7 +34,7 @@ class MemoryBlocks:
 
     def file(self, parts: Sequence[tuple[bytes, int]], data: bytes = b"") -> bytes:
         """Add a file's block, with the CID and the stated size of each part."""
-        links = [Link(b"", cid, 0) for cid, _ in parts]
+        links = [Link(b"", cid, self.stated[cid]) for cid, _ in parts]
         node = Node(links, {UnixFS.KIND: Kind.FILE, UnixFS.DATA: data}, [size for _, size in parts])
         return self.put(encode_node(node), DAG_PB)
 
@@ -45,7 +43,7 @@ class MemoryBlocks:
         return self.put(encode_node(node), DAG_PB)
 
     def folder(self, entries: Iterable[tuple[bytes, bytes]]) -> bytes:
-        links = [Link(name, cid, 0) for name, cid in entries]
+        links = [Link(name, cid, self.stated[cid]) for name, cid in entries]
         return self.put(encode_node(Node(links, {UnixFS.KIND: Kind.FOLDER})), DAG_PB)
 
     def shard(self, slots: dict[int, tuple[bytes, bytes]]) -> bytes:

@@ -11,8 +11,7 @@ links state it. Invariants:
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Sequence
-from contextlib import aclosing, suppress
+from contextlib import suppress
 from typing import Final
 
 import trio
@@ -31,6 +30,7 @@ from node.rpc.client import RpcClient
 from node.rpc.errors import CALL_FAILED
 from node.rpc.pin_size import PIN_SIZE, SIZE_S, PinSize
 from node.rpc.remote_method import Method
+from node.unixfs.blocks import Walk
 from node.unixfs.dag import Dag, Item
 from pinstate.cid import parse_cid, raw_sha256_cid
 from pinstate.pin import Pin, PinMode, PinType
@@ -98,9 +98,9 @@ class PinSizes:
     async def _read(self, cid: bytes) -> PinSize:
         if not self._ipfs.has_daemon:
             return PinSize()
-        async with self._reads, aclosing(Dag(_Stored(self._ipfs))) as dag:
+        async with self._reads:
             data = await _Stored(self._ipfs).get(cid)
-            root = await dag.decode(cid, data)
+            root = await Dag(_Stored(self._ipfs)).decode(cid, data)
         size_bytes = _stated_bytes(root, len(data))
         if size_bytes is not None and size_bytes > MAX_BLOCK_BYTES:
             repo = await self._ipfs.repo_stat()
@@ -115,15 +115,11 @@ class _Stored:
     def __init__(self, ipfs: IPFSDaemon) -> None:
         self._ipfs = ipfs
 
-    async def get(self, cid: bytes) -> bytes:
+    async def get(self, cid: bytes, walk: Walk | None = None) -> bytes:  # noqa: ARG002
         data = await self._ipfs.read_checked(cid)
         if not isinstance(data, bytes):
             raise IPFSError(f"the block {data}")
         return data
-
-    async def each(self, cids: Sequence[bytes]) -> AsyncGenerator[bytes]:
-        for cid in cids:
-            yield await self.get(cid)
 
 
 def _stated_bytes(root: Item, block_bytes: int) -> int | None:

@@ -208,6 +208,8 @@ def _head(request: Request, content: Content) -> _Head:
         name = content.name.decode(errors="replace")[-_MAX_NAME_CHARS:] + suffix
         headers["content-disposition"] = _attachment(request.query_params.get("filename") or name)
     if (length_bytes := content.length_bytes) is None:
+        if content.form == "tar":
+            headers["x-ipfs-stated-size"] = str(content.stated_bytes)
         return _Head(200, headers)
     headers["content-length"] = str(length_bytes)
     if content.form != "bytes":

@@ -39,7 +39,10 @@ def serve_file(daemon: FakeDaemon, data: bytes, *, ends_at: int | None = None) -
 
 
 def serve_tree(
-    daemon: FakeDaemon, *entries: tuple[str, bytes | str | None], ends_at: int | None = None
+    daemon: FakeDaemon,
+    *entries: tuple[str, bytes | str | None],
+    ends_at: int | None = None,
+    has_length: bool = True,
 ) -> None:
     """Serve a folder. An entry has a path, and a file's bytes, a link's text, or None for a folder."""
     archive, listed = io.BytesIO(), []
@@ -55,6 +58,8 @@ def serve_tree(
             tar.addfile(info, io.BytesIO(content) if info.size else None)
 
     def answer(request: Request) -> Answer:
+        if request.query.get("format") == "tar" and not has_length:
+            return Answer(iter([archive.getvalue()]), 200, (("X-Ipfs-Kind", "folder"),))
         if request.query.get("format") == "tar":
             return _answer(archive.getvalue(), "folder", cut=ends_at)
         fields = {"cid": CID, "kind": "folder", "entries": listed}

@@ -163,9 +163,12 @@ def test_open_file_refuses_to_block_its_loop_and_to_outlive_it(daemon, backend) 
         anyio.run(anyio.to_thread.run_sync, file.read)
 
 
-def test_download_restores_a_tree_across_two_daemons(connect, daemon, other, tmp_path) -> None:
+@pytest.mark.parametrize("has_length", [True, False])
+def test_download_restores_a_tree_across_two_daemons(
+    connect, daemon, other, tmp_path, has_length
+) -> None:
     serve_tree(daemon, *TREE, ends_at=100_000)
-    serve_tree(other, *TREE)
+    serve_tree(other, *TREE, has_length=has_length)
     calls = []
 
     connect(daemon.url, other.url).download(

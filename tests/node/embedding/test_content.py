@@ -28,7 +28,7 @@ class _Held(MemoryBlocks):
         entries = [(b"a %?#\xff", self.put(b"odd")), (b"large", large)]
         self.root = cid_text(self.folder([*entries, (b"link", self.symlink(b"../up"))]))
 
-    async def get(self, cid: bytes) -> bytes:
+    async def get(self, cid: bytes, _walk: object = None) -> bytes:
         if self.stalls:
             await trio.sleep_forever()
         return await super().get(cid)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from dataclasses import replace
 from types import SimpleNamespace
@@ -21,12 +21,15 @@ from node.content.transfer.reads import HeldBlocks
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs import hashes
 from node.ipfs.daemon import IPFSDaemon
+from node.ipfs.dag_pb import Link
 from node.ipfs.hashes import is_intact
 from node.rpc.blocks import READ_BLOCKS, BlocksReply
 from node.rpc.errors import CallNotSent, RemoteError
 from node.rpc.wire import ErrorType
 from node.tracker.interface import TrackerStatus
 from node.tracker.verification import Finding, Verification
+from node.unixfs.blocks import Blocks
+from node.unixfs.dag import Dag
 from pinstate.cid import parse_cid, raw_sha256_cid
 from pinstate.pin import Pin, PinMode, PinType
 from pinstate.state import PinState
@@ -107,8 +110,15 @@ class World:
         assert ALL_READS_BYTES == held.budget.free_bytes
 
 
+async def each_of(blocks: Blocks, cids: list[bytes]) -> AsyncGenerator[bytes]:
+    dag = Dag(blocks)
+    cursor = dag.cursor(ROOT, [Link(b"", cid, 0) for cid in cids])
+    while not cursor.is_at_end:
+        yield await dag.next_block(cursor)
+
+
 async def read(held: HeldBlocks, cids: list[bytes] = CIDS, root: bytes = ROOT) -> list[bytes]:
-    async with held.below(root) as blocks, aclosing(blocks.each(cids)) as each:
+    async with held.below(root) as blocks, aclosing(each_of(blocks, cids)) as each:
         return [data async for data in each]
 
 
@@ -123,7 +133,7 @@ async def simulate(seed: int) -> bool:
 
     async def reader(held: HeldBlocks) -> None:
         cids, found = chance.choices(CIDS, k=30), []
-        async with held.below(ROOT) as blocks, aclosing(blocks.each(cids)) as each:
+        async with held.below(ROOT) as blocks, aclosing(each_of(blocks, cids)) as each:
             async for data in each:
                 found.append(data)
                 if chance.random() < 0.05:
@@ -257,13 +267,14 @@ async def test_only_roots_in_the_pinset_are_read(autojump_clock) -> None:
 
 
 async def test_stalled_readers_do_not_stop_another_read(autojump_clock) -> None:
-    world, large = World(), bytes(2**20)
-    cid = raw_sha256_cid(large)
-    world.copies[OTHERS[0]][cid] = large
+    world = World()
+    large = {raw_sha256_cid(data): data for data in (bytes([n]) * 2**20 for n in range(4))}
+    world.copies[OTHERS[0]] |= large
     async with world.running() as held, AsyncExitStack() as stack:
         for _ in range(14):
             blocks = await stack.enter_async_context(held.below(ROOT))
-            await anext(await stack.enter_async_context(aclosing(blocks.each([cid] * 4))))
+            await anext(await stack.enter_async_context(aclosing(each_of(blocks, list(large)))))
+        assert held.budget.free_bytes <= 0
         assert list(BLOCKS.values()) == await read(held)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 import shutil
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 from typing import cast
@@ -15,14 +15,14 @@ import pytest
 import trio
 import trio.testing
 
-from node import AsyncClusterClient, NotDone
+from node import AsyncClusterClient, ClusterError, NotDone
 from node.http import read_places
 from node.http.application import build_application
 from node.http.backend import Backend
 from node.http.errors import APIError
 from node.http.rest.content import ContentHandlers
 from node.http.server.server import APIServer
-from node.unixfs import files
+from node.unixfs import files, tar
 from pinstate.cid import cid_text
 from tests.node.dags import MemoryBlocks
 from tests.node.fakes import api_config
@@ -121,6 +121,29 @@ async def test_client_that_resumes_an_endless_file_gets_the_refusal(
             with trio.fail_after(20), pytest.raises(NotDone, match="expands to more than"):
                 await reader.read(cid_text(site.root), max_bytes=2**46)
         assert (await client.get("", headers={"range": "bytes=0-9"})).content == bytes(10)
+
+
+@pytest.mark.parametrize("fault", ["", "lost block", "unsafe name", "too large"])
+async def test_tree_without_a_length_is_saved_only_if_it_is_whole(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: str
+) -> None:
+    monkeypatch.setattr(tar, "_SCOUTED_BYTES", 1)
+    site, target = _Site(tmp_path), tmp_path / "out"
+    last = site.folder([(b".." if fault == "unsafe name" else b"end", end := site.put(b"end"))])
+    site.stated[site.big] = 2**60 * (fault == "too large")
+    site.root = site.folder([(b"big", site.big), (b"last", last)])
+    if fault == "lost block":
+        del site.data[end]
+    async with site.client() as client:
+        assert "content-length" not in (await client.head("?format=tar")).headers
+        if fault in {"lost block", "unsafe name"}:
+            with pytest.raises(httpx.RemoteProtocolError, match="incomplete chunked read"):
+                await client.get("?format=tar")
+        async with AsyncClusterClient(str(client.base_url.join("/"))) as reader:
+            with pytest.raises(ClusterError) if fault else nullcontext():
+                await reader.download(cid_text(site.root), target, timeout_s=0.2 if fault else None)
+    assert (not fault) == target.exists()
+    assert fault or (_DATA, b"end") == tuple((target / n).read_bytes() for n in ("big", "last/end"))
 
 
 @pytest.mark.skipif(not shutil.which("curl"), reason="needs curl")
