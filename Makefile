@@ -125,7 +125,7 @@ fuzz: $(VENV)/.dev
 	@[ "$(TARGET)" != all ] || $(BIN)/python -m tests.fuzz.against_go --seconds $(SECONDS)
 
 # Ours, Go and PySyncObj side by side; updates the pages with figures. QUICK=1: small sizes, and no update.
-# Needs go, and root for wide networks. ARGS=--help lists the parts.
+# Needs go, and root for the parts with a router. ARGS=--help lists the parts.
 bench: $(VENV)/.bench
 	@$(BIN)/python -m benchmarks $(if $(QUICK),--quick) $(ARGS)
 

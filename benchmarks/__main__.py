@@ -5,17 +5,18 @@ from __future__ import annotations
 import sys
 
 from benchmarks.parts import (
+    background,
+    backlog,
     catch_up,
     commands,
     failover,
-    growth,
+    far,
     http,
-    idle,
     large_pinset,
+    many,
     raft,
     read,
     relay,
-    scrub,
     until_held,
     verify,
     wide,
@@ -23,10 +24,10 @@ from benchmarks.parts import (
 from benchmarks.runner import run
 
 _MODULES = (
-    *(until_held, idle, commands, large_pinset, verify, scrub, read, relay),
-    *(raft, http, failover, catch_up, growth, wide),
+    *(until_held, backlog, far, many, background, commands, large_pinset, verify, read, relay),
+    *(raft, http, failover, catch_up, wide),
 )
-_OPTIONAL = (until_held.STALLS, until_held.TENFOLD, large_pinset.TENFOLD)
+_OPTIONAL = (until_held.TENFOLD, backlog.TENFOLD, large_pinset.TENFOLD)
 PARTS = [*(module.PART for module in _MODULES), *_OPTIONAL]
 
 if __name__ == "__main__":

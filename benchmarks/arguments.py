@@ -52,7 +52,7 @@ def parse_arguments(parts: Sequence[Part], argv: Sequence[str] | None) -> Argume
     if min(plan.rounds, plan.seconds, plan.pins, plan.content_percent, *plan.in_flight) <= 0:
         parser.error("--rounds, --seconds, the sizes and --in-flight must be greater than 0")
     if "update_docs" in given and not _is_complete(plan):
-        parser.error("--update-docs refuses --only, and fewer rounds or other sizes")
+        parser.error("--update-docs refuses --only, a single round, and other sizes")
     return Arguments(
         parts=[by_name[name] for name in given["parts"]] or [p for p in parts if not p.is_optional],
         plan=plan,
@@ -61,7 +61,7 @@ def parse_arguments(parts: Sequence[Part], argv: Sequence[str] | None) -> Argume
 
 
 def _is_complete(plan: Plan) -> bool:
-    """Return whether ``plan`` has the sizes, the rounds and the contenders of a full run."""
-    rounds, seconds = max(plan.rounds, Plan().rounds), max(plan.seconds, Plan().seconds)
+    """Return whether ``plan`` has the sizes and contenders of a full run, and gives a range."""
+    rounds, seconds = max(plan.rounds, 2), max(plan.seconds, Plan().seconds)
     full = Plan(rounds=rounds, seconds=seconds, limits=plan.limits, steps=plan.steps)
     return plan in (full, replace(full, only="python", reuse_go=True))

@@ -1,4 +1,4 @@
-"""A cluster in which each peer has a real Kubo."""
+"""A cluster in which each peer has a real Kubo, or a stand-in for it."""
 
 from __future__ import annotations
 
@@ -12,10 +12,14 @@ from pathlib import Path
 from typing import Final
 
 from benchmarks.daemon_cluster import CLUSTERS, DaemonCluster
+from benchmarks.fake_ipfs import fake_ipfs
 from benchmarks.holders import Holder
 from benchmarks.http_calls import call, port_of
 from benchmarks.kubos import running_kubos
-from benchmarks.plan import LeftOut, scratch_folder
+from benchmarks.plan import CACHE, LeftOut, scratch_folder
+from benchmarks.prepared_pinset import PreparedPinset
+from benchmarks.results import OURS
+from tests.interop.kubo import Kubo
 from tests.system.daemons import Daemon, made_peers
 
 CALLS: Final = "calls to Kubo"
@@ -25,15 +29,22 @@ RAFT_NODE: Final = str(Path(sys.executable).with_name("raft-node"))
 
 @dataclass(frozen=True, slots=True)
 class ContentCluster:
-    """The running peers and their Kubo daemons. Both lists have the same order, with the leader first."""
+    """The running peers and their Kubo daemons. All lists have the same order, with the leader first."""
 
     daemons: DaemonCluster
     peers: Sequence[Daemon]
     holders: Sequence[Holder]
+    kubos: Sequence[Kubo]
+    """Is empty if the peers have stand-ins."""
 
     def calls_to_kubo(self) -> int:
         """Return how many calls the peers have made so far."""
         return sum(holder.calls_of_others() for holder in self.holders)
+
+    def wait_for_metrics(self) -> None:
+        """Wait until the leader can allocate pins to all members."""
+        for metric in ("ping", "freespace", "tag:group"):
+            self.daemons.wait_until(self.peers[0], partial(_has_metrics, metric, len(self.peers)))
 
 
 @contextmanager
@@ -44,25 +55,43 @@ def content_cluster(
     are_apart: bool = False,
     has_default_intervals: bool = False,
     repins: bool = False,
+    held_pins: int = 0,
+    has_stand_ins: bool = False,
+    address: str = "127.0.0.1",
 ) -> Iterator[ContentCluster]:
-    """Yield a cluster of the contender ``name`` when its leader can allocate pins to all members.
+    """Yield a cluster of the contender ``name`` when it is ready for a load.
 
     Args:
         name: a key of ``CLUSTERS``.
         members: the number of voters.
         are_apart: whether the Kubo daemons cannot reach each other.
         has_default_intervals: whether to keep the intervals of the metrics. With these, a Go
-            cluster needs up to 30 s until it can allocate a pin.
+            cluster needs up to 30 s for its metrics, and is yielded without them.
         repins: whether the removal of a peer moves its pins.
+        held_pins: the number of pins that the pinset and each Kubo have at the start.
+        has_stand_ins: whether each Kubo is a stand-in that makes each pin at once.
+        address: where peers and Kubo daemons listen for each other. The APIs stay on loopback.
 
     """
     if sys.platform != "linux":
         raise LeftOut("measuring the daemons needs Linux")
     with ExitStack() as stack:
         folder = stack.enter_context(scratch_folder())
-        kubos = stack.enter_context(running_kubos(folder, members, are_apart=are_apart))
-        ipfs = tuple(kubo.api_multiaddr for kubo in kubos)
-        cluster = CLUSTERS[name](stack.enter_context(made_peers(folder, members, ipfs=ipfs)))
+        held = PreparedPinset.cached(held_pins, CACHE) if held_pins else None
+        if has_stand_ins:
+            kubos, one_pin = [], PreparedPinset.cached(1, CACHE)
+            stand_ins = (fake_ipfs(one_pin, n, daemons=members) for n in range(members))
+            ipfs = tuple(map(stack.enter_context, stand_ins))
+        else:
+            kubos = stack.enter_context(
+                running_kubos(folder, members, are_apart=are_apart, address=address, holding=held)
+            )
+            ipfs = tuple(kubo.api_multiaddr for kubo in kubos)
+        daemons = stack.enter_context(made_peers(folder, members, address=address, ipfs=ipfs))
+        cluster = CLUSTERS[name](daemons)
+        if held:
+            held.store(daemons, is_go=name != OURS)
+            cluster.pins = held_pins
         for daemon in cluster.daemons:
             with daemon.settings() as service:
                 if repins:
@@ -74,11 +103,21 @@ def content_cluster(
                         service["informer"][informer]["metric_ttl"] = "8s"
         cluster.start()
         leader = cluster.wait_for_leader()
-        for metric in ("ping", "freespace", "tag:group"):
-            cluster.wait_until(leader, partial(_has_metrics, metric, members))
         order = sorted(range(members), key=lambda number: cluster.daemons[number] is not leader)
         peers = [cluster.daemons[number] for number in order]
-        yield ContentCluster(cluster, peers, [Holder(port_of(ipfs[number])) for number in order])
+        holders = [Holder(port_of(ipfs[number])) for number in order]
+        started = ContentCluster(
+            cluster, peers, holders, [kubos[n] for n in order] if kubos else []
+        )
+        for daemon in daemons if held else ():
+            cluster.wait_until(daemon, partial(_holds, held_pins))
+        if name == OURS or not has_default_intervals:
+            started.wait_for_metrics()
+        yield started
+
+
+def _holds(count: int, daemon: Daemon) -> bool:
+    return call(port_of(daemon.url), "GET /pins?local=true").count(b'"status":"pinned"') == count
 
 
 def _has_metrics(name: str, count: int, daemon: Daemon) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import multiprocessing
 from collections.abc import Iterator, Mapping, Sequence
@@ -22,17 +23,23 @@ class _Server(ThreadingHTTPServer):
     request_queue_size = 256
 
     def __init__(
-        self, prepared: PreparedPinset | None, number: int, dags: Sequence[GeneratedDag]
+        self,
+        prepared: PreparedPinset | None,
+        number: int,
+        dags: Sequence[GeneratedDag],
+        daemons: int,
     ) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
         self.answers = {
-            "id": {"ID": str(Identity(number.to_bytes(32)).peer_id), "Addresses": []},
+            "id": {"ID": _peer_id(number), "Addresses": []},
+            "swarm/peers": {"Peers": [{"Peer": _peer_id(n)} for n in range(daemons)]},
             "repo/stat": {"RepoSize": 0, "StorageMax": 10**12},
         }
         self.prepared = prepared
         self.added: dict[str, str] = {}
         """The name of each pin that was made since the start."""
         self.dags = dags
+        self.commands = itertools.count()
         self.reads: list[None] = []
         """One item for each block that was read. Threads may append to a list at once."""
 
@@ -46,10 +53,14 @@ class _Handler(BaseHTTPRequestHandler):
         command, _, text = self.path.removeprefix("/api/v0/").partition("?")
         query, prepared = parse_qs(text), self.server.prepared
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        counts = {
+            "diag/cmds": [{"ID": next(self.server.commands)}],
+            "stand-in/reads": len(self.server.reads),
+        }
         if command in {"block/get", "dag/export"}:  # No client parses an export.
             self._read(_cids(query)[0])
-        elif command == "stand-in/reads":
-            self._send(_lines(len(self.server.reads)))
+        elif command in counts:
+            self._send(_lines(counts[command]))
         elif not command.startswith("pin/"):
             self._send(_lines(self.server.answers.get(command, {})))
         elif prepared is None and "arg" in query:
@@ -126,6 +137,10 @@ class _Handler(BaseHTTPRequestHandler):
             super().handle()
 
 
+def _peer_id(number: int) -> str:
+    return str(Identity(number.to_bytes(32)).peer_id)
+
+
 def _chunk(data: bytes) -> bytes:
     return b"%x\r\n%b\r\n" % (len(data), data) if data else b""
 
@@ -149,15 +164,19 @@ def count_reads(multiaddr: str) -> int:
 
 @contextmanager
 def fake_ipfs(
-    holding: PreparedPinset | None = None, number: int = 0, dags: Sequence[GeneratedDag] = ()
+    holding: PreparedPinset | None = None,
+    number: int = 0,
+    dags: Sequence[GeneratedDag] = (),
+    daemons: int = 0,
 ) -> Iterator[str]:
     """Serve the API on loopback from a process of its own, and yield its multiaddr.
 
     The daemon has the pins of ``holding``, and makes each further recursive pin at once. Without
     ``holding`` it never finishes a pin, so every peer queues its pins and spends no time on IPFS.
-    ``number`` determines its peer ID. It has the blocks of ``holding`` and of ``dags``.
+    ``number`` determines its peer ID. It has the blocks of ``holding`` and of ``dags``. It claims
+    connections to the stand-ins whose numbers are below ``daemons``.
     """
-    with _Server(holding, number, dags) as server:
+    with _Server(holding, number, dags, daemons) as server:
         process = multiprocessing.get_context("fork").Process(
             target=server.serve_forever, daemon=True
         )

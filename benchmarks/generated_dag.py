@@ -22,7 +22,8 @@ class GeneratedDag:
         self._zeros = bytes(leaf_bytes - _NUMBER_BYTES)
         self._hash_of_zeros = hashlib.sha256(self._zeros)
         self._numbers = {self._cid(number): number for number in range(leaves)}
-        pages = batched(self._numbers, _LINKS)
+        self.leaves = self._numbers.keys()
+        pages = batched(self.leaves, _LINKS)
         nodes = [list_of(*(Block(cid, b"") for cid in page)) for page in pages]
         self.root = list_of(*nodes)
         self._nodes = dict([*nodes, self.root])

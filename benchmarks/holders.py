@@ -14,7 +14,7 @@ from typing import Final, TypeVar
 from urllib.parse import urlencode
 
 from benchmarks.http_calls import FORM, call, form_of
-from benchmarks.validity import InvalidRun
+from benchmarks.validity import InvalidRun, Stuck
 from pinstate.cid import parse_cid
 
 _LIMIT_S: Final = 600.0
@@ -47,7 +47,8 @@ class Holder:
         return {added["Hash"]: files[int(added["Name"])] for added in map(json.loads, lines)}
 
     def pins(self) -> set[str]:
-        return set(json.loads(self._ask("pin/ls?type=recursive")).get("Keys") or ())
+        lines = self._ask("pin/ls?type=recursive&stream=true").splitlines()
+        return {json.loads(line)["Cid"] for line in lines}
 
     def has_pin(self, cid: str) -> bool:
         try:
@@ -56,6 +57,10 @@ class Holder:
             if "is not pinned" not in str(error):
                 raise
             return False
+
+    def fetch(self, cid: str) -> None:
+        """Get all missing blocks below ``cid`` from other Kubo daemons."""
+        self._ask(f"refs?recursive=true&arg={cid}")
 
     def is_connected(self) -> bool:
         return bool(json.loads(self._ask("swarm/peers")).get("Peers"))
@@ -113,7 +118,8 @@ def wait_for_pins(
                             set(cids) - holder.pins() if pinned else holder.pins() & set(cids)
                         )
                         verb = "lacks" if pinned else "still has"
-                        raise InvalidRun(f"a Kubo {verb} {count} pins after {limit_s:g} s")
+                        kind = Stuck if count == len(cids) else InvalidRun
+                        raise kind(f"a Kubo {verb} {count} pins after {limit_s:g} s")
                     time.sleep(max(_MIN_PAUSE_S, _PAUSE_SHARE * took_s))
         took_s = time.perf_counter() - began
         lists = zip(waiting, on_each(list(waiting), lambda each: each.pins()), strict=True)

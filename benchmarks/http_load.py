@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import selectors
 import socket
+from collections.abc import Iterable, Iterator
 from contextlib import ExitStack
 from time import perf_counter
 from typing import Final
@@ -16,7 +17,7 @@ from tests.interop.python_peer.load_meter import Figures, LoadMeter
 
 _TIMEOUT_S: Final = 30.0
 _BASE32: Final = b"abcdefghijklmnopqrstuvwxyz234567" * 8
-_REQUEST: Final = b"POST /pins/%b HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 0\r\n\r\n"
+_REQUEST: Final = b"%b HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 0\r\n\r\n"
 
 
 def random_cid() -> bytes:
@@ -33,10 +34,10 @@ class PinClient:
         self._parser = HttpResponseParser(self)
         self._is_complete = False
 
-    def send(self) -> None:
+    def send(self, request: bytes) -> None:
         self._is_complete = False
         self.sent_at = perf_counter()
-        self._connection.sendall(_REQUEST % random_cid())
+        self._connection.sendall(_REQUEST % request)
 
     def receive(self) -> bool:
         """Read once, and return whether the response is complete.
@@ -58,24 +59,41 @@ class PinClient:
         self._is_complete = True
 
 
-def send_pins(port: int, connections: int, meter: LoadMeter) -> Figures:
-    """Pin new CIDs until ``meter.end``, which another thread may change."""
+def send_each(
+    port: int, connections: int, requests: Iterable[bytes]
+) -> Iterator[tuple[float, float]]:
+    """Send ``requests``, such as ``POST /pins/CID``. Yield when each was sent and answered."""
+    unsent = iter(requests)
+
+    def send_next(key: selectors.SelectorKey) -> None:
+        if request := next(unsent, None):
+            key.data.send(request)
+        else:
+            selector.unregister(key.fileobj)
+
     with selectors.DefaultSelector() as selector, ExitStack() as stack:
         for _ in range(connections):
             connection = stack.enter_context(socket.create_connection(("127.0.0.1", port)))
             selector.register(connection, selectors.EVENT_READ, PinClient(connection))
-        for key in selector.get_map().values():
-            key.data.send()
+        for key in list(selector.get_map().values()):
+            send_next(key)
         while selector.get_map():
             ready = selector.select(_TIMEOUT_S)
             if not ready:
                 raise InvalidRun(f"a pin failed: no response for {_TIMEOUT_S:g} s")
             for key, _ in ready:
-                client: PinClient = key.data
-                if client.receive():
-                    meter.record(client.sent_at, now := perf_counter())
-                    if now < meter.end:
-                        client.send()
-                    else:
-                        selector.unregister(key.fileobj)
+                if key.data.receive():
+                    yield key.data.sent_at, perf_counter()
+                    send_next(key)
+
+
+def send_pins(port: int, connections: int, meter: LoadMeter) -> Figures:
+    """Pin new CIDs until ``meter.end``."""
+
+    def requests() -> Iterator[bytes]:
+        while perf_counter() < meter.end:
+            yield b"POST /pins/%b" % random_cid()
+
+    for times in send_each(port, connections, requests()):
+        meter.record(*times)
     return meter.figures()

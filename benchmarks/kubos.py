@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
 import selectors
+import shutil
 import socket
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
@@ -11,7 +13,11 @@ from pathlib import Path
 from typing import Final
 
 from benchmarks.daemon_cluster import LAUNCHER
+from benchmarks.http_calls import FORM, call, form_of, port_of
+from benchmarks.plan import scratch_folder
+from benchmarks.prepared_pinset import PreparedPinset
 from benchmarks.validity import InvalidRun
+from node.work.batches import batched
 from tests.interop.go_build import build_ipfs
 from tests.interop.kubo import Kubo
 
@@ -24,20 +30,31 @@ _ERROR: Final = re.compile(rb"^HTTP/1.1 [^2]|\r\n0\r\nX-Stream-Error")
 _EDGE_BYTES: Final = 1024
 _READ_BYTES: Final = 1 << 20
 _TIMEOUT_S: Final = 60.0
+_PINS_PER_CALL: Final = 500
 
 
 @contextmanager
-def running_kubos(folder: Path, count: int, *, are_apart: bool = False) -> Iterator[list[Kubo]]:
-    """Yield daemons that are connected to each other, or else listen for no other daemon.
+def running_kubos(
+    folder: Path,
+    count: int,
+    *,
+    are_apart: bool = False,
+    address: str = "127.0.0.1",
+    holding: PreparedPinset | None = None,
+) -> Iterator[list[Kubo]]:
+    """Yield daemons that are connected to each other at ``address``, or else listen for no other.
 
-    As usual, they have no swarm key.
+    Each has the pins of ``holding``. As usual, they have no swarm key.
     """
     with ExitStack() as stack:
         kubos: list[Kubo] = []
         for number in range(count):
-            kubo = Kubo(
-                build_ipfs(), folder / f"kubo-{number}", launcher=LAUNCHER, has_swarm_key=False
-            )
+            path = folder / f"kubo-{number}"
+            kubo = Kubo(build_ipfs(), path, address=address, launcher=LAUNCHER, has_swarm_key=False)
+            # Kubo never changes the file of a block, so all repositories can share these files.
+            for name, copy in (("blocks", os.link), ("datastore", shutil.copy)) if holding else ():
+                shutil.rmtree(path / name)
+                shutil.copytree(_repository(holding) / name, path / name, copy_function=copy)
             if are_apart:
                 kubo.run("config", "--json", "Addresses.Swarm", "[]")
             stack.callback(kubo.kill)
@@ -46,6 +63,20 @@ def running_kubos(folder: Path, count: int, *, are_apart: bool = False) -> Itera
                 kubo.connect(other)
             kubos.append(kubo)
         yield kubos
+
+
+def _repository(pinset: PreparedPinset) -> Path:
+    """Return the repository of a Kubo that holds ``pinset``, and create it first if it is missing."""
+    if not (repository := pinset.folder / "kubo").exists():
+        with scratch_folder() as folder, running_kubos(folder, 1) as [kubo]:
+            port, put = port_of(kubo.api_multiaddr), "POST /api/v0/block/put?cid-codec=raw"
+            for blocks in batched(pinset.blocks(), _PINS_PER_CALL):
+                call(port, put, form_of(blocks), FORM)
+            for cids in batched(map(pinset.cid, range(pinset.pins)), _PINS_PER_CALL):
+                call(port, f"POST /api/v0/pin/add?arg={'&arg='.join(cids)}")
+            kubo.stop()
+            kubo.folder.rename(repository)
+    return repository
 
 
 def export_all(port: int, cids: Sequence[str], at_once: int) -> int:

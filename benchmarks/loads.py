@@ -1,27 +1,41 @@
-"""The loads of a pin's whole life: uploading, pinning, fetching, moving and removing."""
+"""The loads of a pin's whole life: uploading, pinning, fetching, reading, healing, moving and removing."""
 
 from __future__ import annotations
 
 import json
 import os
 import subprocess
+import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 from functools import partial
 from time import perf_counter
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeAlias, TypeVar
 
-from benchmarks.content_cluster import RAFT_NODE, ContentCluster
+from benchmarks.content_cluster import CALLS, RAFT_NODE, ContentCluster
 from benchmarks.holders import Holder, on_each, wait_for_pins
 from benchmarks.http_calls import FORM, call, form_of_tree, port_of
-from benchmarks.results import OURS
-from benchmarks.steps import Steps
+from benchmarks.http_load import random_cid, send_each
+from benchmarks.plan import Plan
+from benchmarks.results import OURS, Goal, Metric, Results
+from benchmarks.steps import Steps, wait_until_idle
 from benchmarks.validity import InvalidRun
+from tests.interop.go_build import build_ipfs
+from tests.system.daemons import Daemon
 
 _CLIENTS: Final = 32
-_FILES_PER_FOLDER: Final = 100
 _FILE_BYTES: Final = 4000
 _PIN_BYTES: Final = 200
+_CHUNK_BYTES: Final = 256 * 1024
+_LIVE_PER_DEAD: Final = 4
+_LIMIT_S: Final = 300.0
+"""For a load of the usual size. A stalled pin begins again after two minutes, and must be timed."""
+IDLE_LOADS: Final = 7.5
+"""In multiples of ``Plan.seconds``. That is 15 s, the interval of the metrics."""
+
+_Tree: TypeAlias = Mapping[str, bytes | None]
+"""Files by their paths. None is a folder."""
 
 T = TypeVar("T")
 U = TypeVar("U")
@@ -32,25 +46,121 @@ class Prepared(NamedTuple):
 
     run: Callable[[], float]
     """Returns the seconds from the first request until the content is held, or gone."""
-    check: Callable[[], None]
+    check: Callable[[], None] = lambda: None
+
+
+@dataclass(frozen=True, slots=True)
+class Load:
+    """A row of a table."""
+
+    title: str
+    """Has a field for the size."""
+    size: int
+    goal: Goal | None
+    prepare: Callable[[Loads, int], Prepared]
+
+    def metric(self, plan: Plan) -> Metric:
+        goals = (self.goal,) if self.goal else ()
+        return Metric(self.title.format(plan.size(self.size)), "s", goals)
 
 
 class Loads:
-    """Prepares loads for one cluster. All requests go to the leader."""
+    """Prepares and measures loads on one cluster. Requests go to the leader, unless stated."""
 
-    def __init__(self, cluster: ContentCluster, steps: Steps, limit_s: float) -> None:
+    def __init__(
+        self, cluster: ContentCluster, plan: Plan, results: Results, series: str = ""
+    ) -> None:
+        """``series`` replaces the name of the contender in ``results``."""
         self._cluster = cluster
+        self._plan = plan
+        self._results = results
+        self._series = series or cluster.daemons.name
         self._holders = cluster.holders
         self._port = port_of(cluster.peers[0].url)
         self._is_ours = cluster.daemons.name == OURS
-        self._steps = steps
-        self._limit_s = limit_s
+        self.steps = Steps(cluster.daemons, results, self._series, {CALLS: cluster.calls_to_kubo})
+        self._limit_s = _LIMIT_S * max(1, plan.content_percent / 100)
         self._removable: list[str] = []
-        """The pins of earlier loads. A removal takes these first, which shortens its preparation."""
+        """The pins of earlier loads. A later load takes these first, which shortens its preparation."""
+
+    def measure(self, load: Load, stuck_after_s: float = 0) -> float | None:
+        """Run ``load``, and return its time. None if it failed, or made no pin in ``stuck_after_s``."""
+        metric, usual_limit_s = load.metric(self._plan), self._limit_s
+        try:
+            run, check = load.prepare(self, self._plan.size(load.size))
+        except InvalidRun as error:
+            self._results.fail(metric, self._series, str(error))
+            print(f"  {self._series}, {metric.name}: FAILED in the preparation: {error}")
+            return None
+        wait_until_idle(self._cluster.daemons)
+        self._limit_s = stuck_after_s or usual_limit_s
+        took_s = self.steps.run(
+            metric, run, with_writes=False, check=check, may_stick=bool(stuck_after_s)
+        )
+        self._limit_s = usual_limit_s
+        return took_s
+
+    def measure_idle(self, seconds: float, time_goal: Goal | None, calls_goal: Goal | None) -> None:
+        """Record what all peers together cost while no client sends a request."""
+        counters = {
+            ("processor time", "s per minute", time_goal): self._cluster.daemons.processor_s,
+            (CALLS, "per second", calls_goal): self._cluster.calls_to_kubo,
+        }
+        before = [count() for count in counters.values()]
+        time.sleep(seconds)
+        for ((name, unit, goal), count), old, period_s in zip(
+            counters.items(), before, (60, 1), strict=True
+        ):
+            metric = Metric(f"idle: {name}", unit, (goal,) if goal else ())
+            self._results.add(metric, self._series, (count() - old) * period_s / seconds)
+
+    def dead_pins(self, count: int, clients: int, peer: int = 0) -> Prepared:
+        """Pin CIDs that nobody provides. The load ends with the last answer."""
+        cids, port = _unknown_cids(count), port_of(self._cluster.peers[peer].url)
+
+        def pin() -> float:
+            began = perf_counter()
+            self._change("POST", cids, clients=clients, port=port)
+            return perf_counter() - began
+
+        return Prepared(pin, lambda: self._write(f"GET /allocations/{cids[0]}"))
+
+    def among_dead(self, count: int) -> Prepared:
+        """Pin blocks that each Kubo has already, with a dead pin before every fourth."""
+        files, mixed = _store(count, self._holders), list[str]()
+        for number, cid in enumerate(files):
+            mixed += [*_unknown_cids(number % _LIVE_PER_DEAD == 0), cid]
+
+        def pin() -> Iterable[str]:
+            self._change("POST", mixed)
+            return files
+
+        return self._until_held(pin, files, self._holders)
+
+    def statuses(self, count: int) -> Prepared:
+        """Ask for the statuses of pins, one after another. Each member must report its copy."""
+        if (lacking := count - len(self._removable)) > 0:
+            self.pins(lacking).run()
+        answers: list[bytes] = []
+
+        def ask() -> float:
+            began = perf_counter()
+            answers.extend(call(self._port, f"GET /pins/{cid}") for cid in self._removable[:count])
+            return perf_counter() - began
+
+        def check() -> None:
+            for answer in answers:
+                if answer.count(b'"status":"pinned"') != len(self._holders):
+                    raise InvalidRun(f"a status lacks a copy: {answer[:400]!r}")
+
+        return Prepared(ask, check)
 
     def pins(self, count: int, clients: int = _CLIENTS) -> Prepared:
         """Pin blocks that each Kubo has already."""
-        files = _store(count, self._holders)
+        if self._cluster.kubos:
+            files = _store(count, self._holders)
+        else:
+            files = dict.fromkeys(_unknown_cids(count), b"")
 
         def pin() -> Iterable[str]:
             self._change("POST", files, clients=clients)
@@ -63,6 +173,11 @@ class Loads:
         """Pin blocks that only the leader's Kubo has, for the two other peers."""
         files = _store(count, self._holders[:1])
         return self._until_held(partial(self._pin_on_followers, files), files, self._holders[1:])
+
+    def fetch_for_all(self, count: int) -> Prepared:
+        """Pin blocks that only the leader's Kubo has, for all peers."""
+        files = _store(count, self._holders[:1])
+        return self._until_held(partial(self._change, "POST", files), files, self._holders)
 
     def removal(self, count: int) -> Prepared:
         """Remove pins that each Kubo holds. Go has no request for a list, so it gets many clients."""
@@ -98,9 +213,12 @@ class Loads:
 
         return self._until_held(move, files, self._holders[:-1])
 
-    def uploads(self, count: int, size_bytes: int, clients: int = 1) -> Prepared:
+    def uploads(self, count: int, size_bytes: int = 10_000, clients: int = 1) -> Prepared:
         """Upload each file in a request of its own."""
         return self._upload([{str(n): os.urandom(size_bytes)} for n in range(count)], clients)
+
+    def large_upload(self, size_mb: int) -> Prepared:
+        return self._upload([file_of(size_mb)])
 
     def files(self, count: int) -> Prepared:
         """Upload files without a folder. Go pins one root for each request, so it gets one for each."""
@@ -110,24 +228,74 @@ class Loads:
 
     def folder(self, count: int) -> Prepared:
         """Upload one folder, which has ``count`` files in its subfolders."""
-        entries: dict[str, bytes | None] = {"site": None}
-        for number in range(count):
-            subfolder = f"site/{number // _FILES_PER_FOLDER}"
-            entries |= {subfolder: None, f"{subfolder}/{number}": os.urandom(_FILE_BYTES)}
-        return self._upload([entries])
+        return self._upload([folder_of(count, 100)])
 
     def folder_apart(self, count: int) -> Prepared:
         """Upload a folder, and check that no Kubo could fetch it from another."""
-        folder = self.folder(count)
+        return self._apart(self.folder(count))
 
+    def fetch_apart(self, count: int) -> Prepared:
+        return self._apart(self.fetch_for_all(count))
+
+    def _apart(self, load: Prepared) -> Prepared:
         def check() -> None:
             if any(on_each(self._holders, Holder.is_connected)):
                 raise InvalidRun("the Kubo daemons are connected to each other")
-            folder.check()
+            load.check()
 
-        return Prepared(folder.run, check)
+        return Prepared(load.run, check)
 
-    def _upload(self, trees: Sequence[Mapping[str, bytes | None]], clients: int = 1) -> Prepared:
+    def get(self, tree: _Tree) -> Prepared:
+        """Save content at the member that does not hold it. A user of Go asks that member's Kubo."""
+        root, kubo = self._upload_for_two(tree), self._cluster.kubos[-1]
+        target = kubo.folder.with_name(root)
+        if self._is_ours:
+            program = [RAFT_NODE, "--host", self._cluster.peers[-1].url]
+        else:
+            program = [str(build_ipfs()), "--api", kubo.api_multiaddr]
+
+        def check() -> None:
+            saved = {
+                path: path.read_bytes() for path in [target, *target.rglob("*")] if path.is_file()
+            }
+            if saved != {target.parent / path: file for path, file in _files(root, tree).items()}:
+                raise InvalidRun(f"`get` saved other content for {root}")
+
+        return Prepared(partial(self._run, *program, "get", root, "-o", str(target)), check)
+
+    def healing(self, size_mb: int) -> Prepared:
+        """Restore the chunks that a holder's disk has lost. Go does not heal, so its Kubo is asked."""
+        blocks = partial(self._cluster.kubos[1].folder.glob, "blocks/*/*.data")
+        before, tree = set(blocks()), file_of(size_mb)
+        root = self._upload_for_two(tree)
+        lost = [path for path in set(blocks()) - before if path.stat().st_size >= _CHUNK_BYTES]
+        if len(lost) != size_mb * 10**6 // _CHUNK_BYTES:
+            raise InvalidRun(f"the file of {size_mb} MB has {len(lost)} whole chunks")
+        for path in lost:
+            path.unlink()
+
+        def heal() -> float:
+            began = perf_counter()
+            if self._is_ours:
+                self._command("pin", "verify", root)
+            else:
+                self._holders[1].fetch(root)
+            while not all(path.exists() for path in lost):
+                if perf_counter() - began > self._limit_s:
+                    raise InvalidRun(f"chunks of {root} are still lost after {self._limit_s:g} s")
+                time.sleep(0.01)
+            return perf_counter() - began
+
+        return Prepared(heal, lambda: self._holders[1].check_held(_files(root, tree)))
+
+    def _upload_for_two(self, tree: _Tree) -> str:
+        """Return the root of ``tree`` when the leader and the first follower hold it."""
+        request = f"POST /add?stream-channels=false&{_allocation(self._cluster.peers[:2])}"
+        root = str(json.loads(self._write(request, form_of_tree(tree)))[-1]["cid"])
+        self._time(lambda: [root], self._holders[:2])
+        return root
+
+    def _upload(self, trees: Sequence[_Tree], clients: int = 1) -> Prepared:
         """Send a request for each tree. The names at the top of all trees must differ."""
         forms, files = [form_of_tree(tree) for tree in trees], dict[str, bytes]()
 
@@ -155,7 +323,8 @@ class Loads:
         holders: Sequence[Holder],
     ) -> Prepared:
         def check() -> None:
-            on_each(holders, lambda holder: holder.check_held(files))
+            if self._cluster.kubos:  # A stand-in has no content.
+                on_each(holders, lambda holder: holder.check_held(files))
 
         return Prepared(partial(self._time, send, holders), check)
 
@@ -168,22 +337,31 @@ class Loads:
         return wait_for_pins(holders, cids, pinned=pinned, began=began, limit_s=self._limit_s)
 
     def _pin_on_followers(self, cids: Iterable[str]) -> Iterable[str]:
-        followers = ",".join(peer.peer_id for peer in self._cluster.peers[1:])
-        return self._change("POST", cids, f"?replication=2&user-allocations={followers}")
+        return self._change("POST", cids, f"?{_allocation(self._cluster.peers[1:])}")
 
     def _change(
-        self, method: str, cids: Iterable[str], query: str = "", clients: int = _CLIENTS
+        self,
+        method: str,
+        cids: Iterable[str],
+        query: str = "",
+        clients: int = _CLIENTS,
+        port: int = 0,
     ) -> Iterable[str]:
-        _each(lambda cid: self._write(f"{method} /pins/{cid}{query}"), cids, clients)
+        requests = (f"{method} /pins/{cid}{query}".encode() for cid in cids)
+        times = send_each(port or self._port, clients, requests)
+        self.steps.writes.took_s += [answered - sent for sent, answered in times]
         return cids
 
     def _write(self, request: str, form: bytes | None = None) -> bytes:
         headers = FORM if form else None
         send = partial(call, self._port, request, form, headers, limit_s=self._limit_s)
-        return self._steps.writes.timed(send)
+        return self.steps.writes.timed(send)
 
     def _command(self, *arguments: str, stdin: str = "") -> None:
-        command = [RAFT_NODE, "--host", self._cluster.peers[0].url, *arguments]
+        self._run(RAFT_NODE, "--host", self._cluster.peers[0].url, *arguments, stdin=stdin)
+
+    def _run(self, *command: str, stdin: str = "") -> float:
+        began = perf_counter()
         try:
             subprocess.run(
                 command,
@@ -195,6 +373,33 @@ class Loads:
             )
         except (subprocess.CalledProcessError, subprocess.TimeoutExpired) as error:
             raise InvalidRun(f"{error} {(error.stderr or '')[-400:]!r}") from error
+        return perf_counter() - began
+
+
+def file_of(size_mb: int) -> _Tree:
+    return {"file": os.urandom(size_mb * 10**6)}
+
+
+def folder_of(files: int, per_subfolder: int, size_bytes: int = _FILE_BYTES) -> _Tree:
+    entries: dict[str, bytes | None] = {"site": None}
+    for number in range(files):
+        subfolder = f"site/{number // per_subfolder}"
+        entries |= {subfolder: None, f"{subfolder}/{number}": os.urandom(size_bytes)}
+    return entries
+
+
+def _files(root: str, tree: _Tree) -> dict[str, bytes]:
+    """Return the files of ``tree`` by their paths in IPFS. ``root`` is the CID of its only top."""
+    top = next(iter(tree))
+    return {root + path.removeprefix(top): file for path, file in tree.items() if file is not None}
+
+
+def _allocation(peers: Sequence[Daemon]) -> str:
+    return f"replication={len(peers)}&user-allocations={','.join(peer.peer_id for peer in peers)}"
+
+
+def _unknown_cids(count: int) -> list[str]:
+    return [random_cid().decode() for _ in range(count)]
 
 
 def _store(count: int, holders: Sequence[Holder]) -> dict[str, bytes]:

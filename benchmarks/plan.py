@@ -50,6 +50,13 @@ class Plan:
     def warm_up_s(self) -> float:
         return self.seconds / 4
 
+    def size(self, usual: int) -> int:
+        """Return the size of a load at ``content_percent``."""
+        return max(1, usual * self.content_percent // 100)
+
+    def has_step(self, step: str) -> bool:
+        return not self.steps or step in self.steps
+
     def selected(self, *contenders: T) -> list[T]:
         """Return the contenders that ``only`` selects."""
         return [each for each in contenders if str(each).lower().startswith(self.only.lower())]
@@ -87,6 +94,8 @@ class Part:
     measure: Callable[[Plan, Results], None]
     beside: str = ""
     """If set, the table has a column for this series and one for ours, and there is no chart."""
+    baseline: str = ""
+    """A further series that has a column. Needs ``beside``."""
     steps: Sequence[str] = ()
     """The names of the steps that can be selected."""
     is_optional: bool = False

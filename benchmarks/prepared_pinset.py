@@ -69,6 +69,9 @@ class PreparedPinset:
     def cid(number: int) -> str:
         return cid_text(_cid(number))
 
+    def blocks(self) -> Iterator[bytes]:
+        return map(_block, range(self.pins))
+
     @staticmethod
     def name(number: int) -> str:
         return f"photo-{number:08}.jpg"

@@ -24,14 +24,14 @@ def number(value: float) -> str:
     return f"{value:#.3g}" if abs(value) >= 0.1 else f"{value:.{3 if abs(value) >= 0.01 else 5}f}"
 
 
-def text_tables(results: Results, beside: str = "") -> str:
-    """Format ``results`` for a terminal. ``beside`` is that of ``Part``."""
-    return "\n\n".join(map(_text, _tables(results, beside)))
+def text_tables(results: Results, beside: str = "", baseline: str = "") -> str:
+    """Format ``results`` for a terminal. ``beside`` and ``baseline`` are those of ``Part``."""
+    return "\n\n".join(map(_text, _tables(results, beside, baseline)))
 
 
-def markdown_tables(results: Results, beside: str = "") -> list[str]:
+def markdown_tables(results: Results, beside: str = "", baseline: str = "") -> list[str]:
     """Return the table of the results. With ``beside``, the details of steps may follow."""
-    return [_markdown(table) for table in _tables(results, beside)]
+    return [_markdown(table) for table in _tables(results, beside, baseline)]
 
 
 def headline_table(results: Results, beside: str, names: Sequence[str]) -> str:
@@ -39,7 +39,7 @@ def headline_table(results: Results, beside: str, names: Sequence[str]) -> str:
     lines = [["Measurement", "This project", beside, "Ratio"]]
     for metric, rows in results.summary().items():
         if metric.name in names and not metric.is_detail:
-            title, theirs, ours, ratio, *_ = _side_by_side(metric, rows, beside, results)
+            title, theirs, ours, ratio, *_ = _side_by_side(metric, rows, [beside], results)
             lines.append([title, ours, theirs, ratio])
     return _markdown(_Table("<>>>", lines))
 
@@ -66,22 +66,32 @@ def _markdown(table: _Table) -> str:
     return "\n".join(f"| {' | '.join(line)} |" for line in [header, rule, *lines])
 
 
-def _tables(results: Results, beside: str) -> list[_Table]:
+def _tables(results: Results, beside: str, baseline: str) -> list[_Table]:
     if not beside:
         header = ("Measurement", "Of", "Median", "Min-max", "Ratio", "Goal", "Met")
         return [_Table("<<>>><<", [header, *_cells(results)])]
+    others = [beside, baseline] if baseline else [beside]
     lines = [
-        _side_by_side(metric, rows, beside, results)
+        _side_by_side(metric, rows, others, results)
         for metric, rows in results.summary().items()
         if not metric.is_detail
     ]
-    titles = ("Measurement", beside, OURS, "Ratio", "Goal", "Met")
+    titles = ("Measurement", *others, OURS, "Ratio", "Goal", "Met")
     details = [_details(results)] if any(metric.is_detail for metric in results.values) else []
-    return [_Table("<>>><<", [titles, *lines]), *details]
+    return [_Table(f"<{'>' * len(others)}>><<", [titles, *lines]), *details]
 
 
-def _side_by_side(metric: Metric, rows: list[Row], beside: str, results: Results) -> list[str]:
-    medians = {row.series: number(row.median) for row in rows}
+def _range(row: Row) -> str:
+    return f"{number(min(row.values))}-{number(max(row.values))}" if len(row.values) > 1 else ""
+
+
+def _side_by_side(
+    metric: Metric, rows: list[Row], others: Sequence[str], results: Results
+) -> list[str]:
+    """Return a line with a cell for each of ``others``. A ratio without a goal is to the first."""
+    beside = others[0]
+    medians = {r.series: f"{number(r.median)} ({_range(r)})".removesuffix(" ()") for r in rows}
+    medians |= {series: "stuck" for stuck, series in results.stuck if stuck == metric}
     medians |= {series: "failed" for failed, series in results.failures if failed == metric}
     goal = next(iter(metric.goals), None)
     against = (goal and goal.against) or beside
@@ -91,8 +101,7 @@ def _side_by_side(metric: Metric, rows: list[Row], beside: str, results: Results
         ratio, is_met = None, False
     return [
         str(metric),
-        medians.get(beside, ""),
-        medians.get(OURS, ""),
+        *(medians.get(series, "") for series in (*others, OURS)),
         "" if ratio is None else f"{number(ratio)}x",
         str(goal or "") + ("" if against == beside else f" {against}"),
         _VERDICTS[is_met],
@@ -118,12 +127,11 @@ def _details(results: Results) -> _Table:
 def _cells(results: Results) -> Iterator[tuple[str, ...]]:
     for metric, rows in results.summary().items():
         for row in rows:
-            spread = f"{number(min(row.values))}-{number(max(row.values))}"
             yield (
                 str(metric) if row is rows[0] else "",
                 row.series,
                 number(row.median),
-                spread if len(row.values) > 1 else "",
+                _range(row),
                 "" if row.ratio is None else f"{number(row.ratio)}x",
                 str(row.goal or ""),
                 _VERDICTS[row.is_met],

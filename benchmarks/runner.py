@@ -34,11 +34,7 @@ def run(parts: Sequence[Part], argv: Sequence[str] | None = None, project: Path 
         machine = describe_machine(folder)
     about = {"commit": describe_commit(), "date": time.strftime("%Y-%m-%d"), "machine": machine}
     print("Commit {commit}, {date}. {machine}.".format(**about))
-    if (
-        plan.rounds < Plan().rounds
-        or plan.pins < Plan().pins
-        or plan.content_percent < Plan().content_percent
-    ):
+    if plan.rounds == 1 or plan.pins < Plan().pins or plan.content_percent < Plan().content_percent:
         print("This run has fewer rounds or smaller sizes than the goals assume.")
 
     failed = []
@@ -53,7 +49,7 @@ def run(parts: Sequence[Part], argv: Sequence[str] | None = None, project: Path 
         if plan.reuse_go and part.beside == GoDaemons.name:
             _add_earlier_figures(part, plan, results)
         took_s = time.monotonic() - began
-        print(text_tables(results, part.beside), *results.notes, sep="\n")
+        print(text_tables(results, part.beside, part.baseline), *results.notes, sep="\n")
         print(f"(rounds: {results.rounds()}; {took_s:.0f} s)", flush=True)
         has_chart = not part.beside and _draw_chart(part, plan, results)
         if arguments.updates_docs and (part.beside or has_chart):
@@ -110,7 +106,7 @@ def _draw_chart(part: Part, plan: Plan, results: Results) -> bool:
 def _update_docs(
     part: Part, plan: Plan, results: Results, about: dict[str, str], project: Path
 ) -> None:
-    tables, load = markdown_tables(results, part.beside), ""
+    tables, load = markdown_tables(results, part.beside, part.baseline), ""
     if not part.beside:
         chart = f"bench-{part.name}.svg"
         shutil.copyfile(plan.output / chart, project / RESULTS_PAGE.parent / "images" / chart)

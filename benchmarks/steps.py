@@ -15,14 +15,14 @@ from benchmarks.http_load import random_cid
 from benchmarks.report import number
 from benchmarks.results import Metric, Results
 from benchmarks.usage import disk_bytes, peak_bytes, reset_peak
-from benchmarks.validity import InvalidRun
+from benchmarks.validity import InvalidRun, Stuck
 
 SLOWEST_WRITE: Final = "slowest write, s"
 FAILED_WRITES: Final = "failed writes"
 ELECTIONS: Final = "elections"
 MEMORY: Final = "peak memory, MB"
 _WRITE_PAUSE_S: Final = 0.05
-_IDLE_WINDOW_S: Final = 0.5
+_IDLE_WINDOW_S: Final = 0.25
 _IDLE_CORES: Final = 0.6
 """The concurrent writer alone keeps Python peers busy for about a third of a core."""
 
@@ -83,11 +83,12 @@ class Steps:
         *,
         with_writes: bool = True,
         check: Callable[[], None] = lambda: None,
+        may_stick: bool = False,
     ) -> float | None:
         """Record and print the figure that ``action`` returns, or else its time. None if it failed.
 
         The details include the work that the action leaves behind, until the peers are idle.
-        ``check`` runs after that, and is not measured.
+        ``check`` runs after that, and is not measured. With ``may_stick``, ``Stuck`` is no failure.
         """
         cluster, value, failure = self._cluster, None, ""
         self._earlier_writes, self.writes = self.sent_pins, Writes()
@@ -98,6 +99,11 @@ class Steps:
                 try:
                     value = action() or time.perf_counter() - began
                 except InvalidRun as error:
+                    if may_stick and isinstance(error, Stuck):
+                        self._results.stuck.add((metric, self._series))
+                        self._results.values.setdefault(metric, {})
+                        print(f"  {self._series}, {metric.name}: stuck ({error})", flush=True)
+                        return None
                     failure = str(error)
                 wait_until_idle(cluster)
             check()

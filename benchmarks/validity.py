@@ -13,6 +13,10 @@ class InvalidRun(Exception):
     """An operation failed, or the states of the peers differ. The figures do not count."""
 
 
+class Stuck(InvalidRun):
+    """A Kubo has not got a single pin of a load in time."""
+
+
 class State(NamedTuple):
     """The number of writes that a peer has applied, and a digest of the result."""
 

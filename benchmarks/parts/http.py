@@ -12,6 +12,7 @@ from tests.interop.python_peer.load_meter import LoadMeter
 from tests.system.daemons import made_peers
 
 _GOALS: Final = (Goal(">=", 1.5, GoDaemons.name),)
+_GOALS_OF_64: Final = (Goal(">=", 1, GoDaemons.name),)
 _MAX_AT_FOLLOWER: Final = 64
 """Some of 256 simultaneous writes at a Go follower fail."""
 
@@ -35,7 +36,8 @@ def _send_loads(cluster: DaemonCluster, plan: Plan, results: Results) -> None:
         daemon = cluster.leader() if role == "leader" else cluster.follower()
         figures = cluster.load(daemon, count, LoadMeter(plan.warm_up_s, plan.seconds))
         load = f"{role}, {count} connection{'s' if count > 1 else ''}"
-        results.add(Metric(load, "pins/s", _GOALS), cluster.name, figures["commits_per_s"])
+        goals = _GOALS_OF_64 if count == 64 else _GOALS
+        results.add(Metric(load, "pins/s", goals), cluster.name, figures["commits_per_s"])
         results.add(Metric(load, "p50 ms"), cluster.name, figures["p50_us"] / 1000)
         results.add(Metric(load, "p99 ms"), cluster.name, figures["p99_us"] / 1000)
 

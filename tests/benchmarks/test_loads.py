@@ -8,12 +8,13 @@ from time import perf_counter
 
 import pytest
 
-from benchmarks import holders
+from benchmarks import holders, plan
 from benchmarks.holders import Holder, wait_for_pins
 from benchmarks.http_calls import call, port_of
 from benchmarks.kubos import running_kubos
-from benchmarks.parts.idle import sent_bytes
-from benchmarks.validity import InvalidRun
+from benchmarks.parts.background import lowest_rate
+from benchmarks.prepared_pinset import PreparedPinset
+from benchmarks.validity import InvalidRun, Stuck
 
 CIDS = [f"cid-{number}" for number in range(100)]
 
@@ -46,20 +47,34 @@ def test_load_ends_with_its_last_pin_and_needs_few_lists(monkeypatch, pinned) ->
     assert max(kubo.lists for kubo in kubos) <= 2
 
 
-def test_load_fails_if_one_pin_never_arrives() -> None:
-    with pytest.raises(InvalidRun, match="lacks 1 pins"):
-        wait_for_pins([SlowHolder(CIDS[1:], [])], CIDS, pinned=True, began=0, limit_s=0)
+@pytest.mark.parametrize(("lacking", "kind"), [(1, InvalidRun), (100, Stuck)])
+def test_load_fails_if_one_pin_never_arrives_and_is_stuck_if_none_does(lacking, kind) -> None:
+    with pytest.raises(InvalidRun, match=f"lacks {lacking} pins") as caught:
+        wait_for_pins([SlowHolder(CIDS[lacking:], [])], CIDS, pinned=True, began=0, limit_s=0)
+
+    assert kind is caught.type
 
 
-def test_idle_bytes_are_those_of_both_ends_of_connections_between_peers() -> None:
-    sockets = (
-        "0 0 127.0.0.1:9096 127.0.0.1:40000\n\t cubic bytes_sent:7 bytes_acked:8\n"
-        "0 0 127.0.0.1:40001 127.0.0.1:9096\n\t cubic segs_out:1\n"
-        "0 0 127.0.0.1:40002 127.0.0.1:5001\n\t cubic bytes_sent:100\n"
-        "0 0 127.0.0.1:40000 127.0.0.1:9096 \n\t cubic bytes_sent:5\n"
-    )
+@pytest.mark.parametrize(("pause", "rate"), [(range(0), 8), (range(13, 19), 2), (range(12, 21), 0)])
+def test_lowest_rate_finds_a_pause_that_spans_two_whole_seconds(pause, rate) -> None:
+    assert rate == lowest_rate([tick / 8 for tick in range(33) if tick not in pause])
 
-    assert {(9096, 40000): 7, (40000, 9096): 5} == sent_bytes(sockets, {9096})
+
+@pytest.mark.go
+def test_kubos_start_with_the_prepared_pins_and_leave_the_cache_whole(
+    tmp_path, monkeypatch
+) -> None:
+    monkeypatch.setattr(plan, "CACHE", tmp_path)
+    pinset = PreparedPinset.cached(3, tmp_path)
+    files = {pinset.cid(number): block for number, block in enumerate(pinset.blocks())}
+    for folder in ("first", "second"):
+        (tmp_path / folder).mkdir()
+        with running_kubos(tmp_path / folder, 1, holding=pinset) as [kubo]:
+            holder = Holder(port_of(kubo.api_multiaddr))
+            assert set(files) <= holder.pins()
+            holder.check_held(files)
+            kubo.post("pin/rm", arg=pinset.cid(0))
+            holder.check_gone([pinset.cid(0)])
 
 
 @pytest.fixture

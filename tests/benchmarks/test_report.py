@@ -47,6 +47,19 @@ def test_steps_are_shown_beside_go_with_their_failures_and_worst_details() -> No
     ] == text_tables(results, beside="Go").splitlines()
 
 
+def test_steps_show_their_ranges_a_baseline_and_where_go_is_stuck() -> None:
+    metric, results = Metric("pin", "s", (Goal("<=", 2, "Empty"),)), Results()
+    for value in (1, 2, 6):
+        results.add(metric, "Empty", value)
+        results.add(metric, "Python", 2 * value)
+    results.stuck.add((metric, "Go"))
+
+    assert [
+        "Measurement     Go    Empty    Python  Ratio  Goal         Met",
+        "pin, s       stuck  2 (1-6)  4 (2-12)     2x  <= 2x Empty  yes",
+    ] == text_tables(results, beside="Go", baseline="Empty").splitlines()
+
+
 def test_numbers_in_tables_have_no_exponent() -> None:
     values = (0, 0.0123, 0.5, 12.34, 99.99, 1234567.8)
 

@@ -82,14 +82,15 @@ def test_partial_benchmark_run_leaves_the_documentation_alone(folder, flags) -> 
     assert (0, DOCUMENT) == run(folder, flags)
 
 
-def test_update_docs_replaces_only_the_selected_parts(folder) -> None:
-    _, document = run(folder, "a --update-docs --rounds 5")
+@pytest.mark.parametrize("rounds", [2, 5])
+def test_update_docs_replaces_only_the_selected_parts(folder, rounds) -> None:
+    _, document = run(folder, f"a --update-docs --rounds {rounds}")
 
     assert "old a" not in document
     assert SECTION_B in document
 
 
-@pytest.mark.parametrize("flags", ["--quick", "--only go", "--rounds 2", "--seconds 1"])
+@pytest.mark.parametrize("flags", ["--quick", "--only go", "--rounds 1", "--seconds 1"])
 def test_update_docs_is_refused_for_a_reduced_run(folder, flags) -> None:
     with pytest.raises(SystemExit):
         run(folder, f"--update-docs {flags}")

@@ -66,8 +66,10 @@ async def test_programs_of_the_readme_store_their_pins_on_ipfs(
 
 def test_figures_of_the_readme_are_medians_of_the_benchmarks() -> None:
     """The README's tables have our figure and then Go's, at the end of a row or before the ratio."""
-    figures = re.findall(r"(?m)\| ([\d.]+) \| ([\d.]+) \|(?: [\d.]+x \|)?$", README.read_text())
-    document = (PROJECT / "docs/performance.md").read_text()
+    ranges = re.compile(r" \([\d.]+-[\d.]+\)")
+    readme = ranges.sub("", README.read_text())
+    figures = re.findall(r"(?m)\| ([\d.]+) \| ([\d.]+) \|(?: [\d.]+x \|)?$", readme)
+    document = ranges.sub("", (PROJECT / "docs/performance.md").read_text())
     medians = re.findall(r"\| Python \| ([\d.]+) \|.*\n\|  \| Go \| ([\d.]+) \|", document)
     beside_go = re.findall(r"(?m)^\| [^|]+ \| ([\d.]+) \| ([\d.]+) \| ", document)
     medians += [(ours, go) for go, ours in beside_go]

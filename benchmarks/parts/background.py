@@ -1,0 +1,174 @@
+"""The slowest second of single writes during a comparison, a scrub and a count of the copies."""
+
+from __future__ import annotations
+
+import json
+import sys
+from bisect import bisect
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from itertools import cycle, takewhile
+from threading import Event
+from time import perf_counter, sleep
+from typing import Final
+
+from benchmarks.daemon_cluster import PythonDaemons
+from benchmarks.fake_ipfs import count_reads, fake_ipfs
+from benchmarks.generated_dag import GeneratedDag
+from benchmarks.http_calls import call, port_of
+from benchmarks.http_load import random_cid, send_each
+from benchmarks.plan import CACHE, LeftOut, Part, Plan, scratch_folder
+from benchmarks.prepared_pinset import PreparedPinset
+from benchmarks.results import OURS, Goal, Metric, Results
+from benchmarks.steps import wait_until_idle
+from benchmarks.validity import InvalidRun
+from pinstate.cid import cid_text
+from tests.system.daemons import Daemon, made_peers
+
+_USUAL: Final = "Undisturbed mean"
+_HELD_PINS: Final = 50_000
+"""With these, the first round of a scrub outlasts the writes."""
+_QUEUED_PINS: Final = 15_000
+_WARM_UP_PINS: Final = 256
+"""A scrub begins with small batches."""
+_LOADS: Final = 2
+"""The writes last for at least so many multiples of ``Plan.seconds``."""
+_MIN_WRITES_S: Final = 2.0
+_POLL_S: Final = 1.0
+_SCRUB_BATCH_S: Final = 2.0
+_NEW_BLOCKS: Final = 50_000
+"""The stand-ins have the blocks of the new pins, because a scrub also reads these."""
+_SCRUB_INTERVAL: Final = "CLUSTER_RAFTNODE_SCRUBINTERVAL"
+
+
+def lowest_rate(times: Sequence[float]) -> int:
+    """Return the fewest of the sorted ``times`` in any second between the first and the last."""
+    starts = times[: bisect(times, times[-1] - 1)]
+    return min(bisect(times, start + 1) - number for number, start in enumerate(starts, 1))
+
+
+class _Writer:
+    """Sends pins to a follower, one after another. That follower also counts the copies."""
+
+    def __init__(
+        self, cluster: PythonDaemons, new: GeneratedDag, plan: Plan, results: Results
+    ) -> None:
+        self._requests = (f"POST /pins/{cid_text(cid)}".encode() for cid in cycle(new.leaves))
+        self._cluster = cluster
+        self._results = results
+        self._least_s = max(_MIN_WRITES_S, _LOADS * plan.seconds)
+        times = self._write_during(lambda: None)
+        self._usual = (len(times) - 1) / (times[-1] - times[0])
+
+    def measure(self, title: str, work: Callable[[], object]) -> None:
+        goals = (Goal(">=", 0.5, _USUAL),)
+        metric, times = Metric(f"slowest second {title}", "pins/s", goals), self._write_during(work)
+        self._results.add(metric, _USUAL, self._usual)
+        self._results.add(metric, OURS, lowest := lowest_rate(times))
+        took_s = times[-1] - times[0]
+        print(f"  {metric.name}: {lowest} of {self._usual:.0f} pins/s ({took_s:.0f} s)", flush=True)
+
+    def _write_during(self, work: Callable[[], object]) -> list[float]:
+        """Return the time of the start, and those of the answers."""
+        self._cluster.wait_for_leader()
+        wait_until_idle(self._cluster)
+        port, is_over, began = port_of(self._cluster.follower().url), Event(), perf_counter()
+        with ThreadPoolExecutor(1) as thread:
+            requests = takewhile(lambda _: not is_over.is_set(), self._requests)
+            writes = thread.submit(list, send_each(port, 1, requests))
+            try:
+                work()
+                sleep(max(0, began + self._least_s - perf_counter()))
+            finally:
+                is_over.set()
+            return [began, *(answered for _, answered in writes.result())]
+
+
+@contextmanager
+def _cluster(
+    pinset: PreparedPinset | None, *dags: GeneratedDag
+) -> Iterator[tuple[PythonDaemons, Sequence[str]]]:
+    """Yield peers without a scrub, and their stand-ins. Without ``pinset``, these finish no pin."""
+    with ExitStack() as stack:
+        ipfs = tuple(stack.enter_context(fake_ipfs(pinset, n, dags, daemons=3)) for n in range(3))
+        folder = stack.enter_context(scratch_folder())
+        cluster = PythonDaemons(stack.enter_context(made_peers(folder, 3, ipfs=ipfs)))
+        if pinset:
+            pinset.store(cluster.daemons, is_go=False)
+            cluster.pins = pinset.pins
+        for daemon in cluster.daemons:
+            daemon.environment[_SCRUB_INTERVAL] = "0s"
+        cluster.start()
+        _wait_for_count(cluster)
+        yield cluster, ipfs
+
+
+def _wait_for_count(cluster: PythonDaemons) -> None:
+    """Wait until a count has begun and ended."""
+    began = perf_counter()
+
+    def has_counted(daemon: Daemon) -> bool:
+        waited_s = perf_counter() - began
+        copies = json.loads(call(port_of(daemon.url), "GET /raft/overview"))["copies"]
+        return bool(copies) and copies["age_s"] is not None and copies["age_s"] < waited_s
+
+    cluster.wait_until(cluster.wait_for_leader(), has_counted, _POLL_S)
+
+
+def _measure_held(new: GeneratedDag, plan: Plan, results: Results) -> None:
+    def compare() -> None:
+        # Each member does the same every ``pin_recover_interval``.
+        call(port_of(cluster.known_leader.url), "POST /pins/recover", limit_s=cluster.patience_s)
+
+    def wait_for_scrubs(pins: int = 1) -> None:
+        goals = [count_reads(address) + pins for address in ipfs]
+        cluster.wait_until(
+            cluster.known_leader,
+            lambda _: all(count_reads(a) >= goal for a, goal in zip(ipfs, goals, strict=True)),
+            _POLL_S,
+        )
+        sleep(_SCRUB_BATCH_S)
+
+    with _cluster(PreparedPinset.cached(plan.size(_HELD_PINS), CACHE), new) as (cluster, ipfs):
+        writer = _Writer(cluster, new, plan, results)
+        if plan.has_step("comparison"):
+            writer.measure("of a comparison", compare)
+        if plan.has_step("scrub"):
+            if any(map(count_reads, ipfs)):
+                raise InvalidRun("a peer has verified pins without a scrub")
+            for daemon in list(cluster.daemons):
+                cluster.remove(daemon)
+                del daemon.environment[_SCRUB_INTERVAL]
+                cluster.add(daemon)
+            cluster.wait_until_ready()
+            wait_for_scrubs(_WARM_UP_PINS)
+            writer.measure("of a scrub", wait_for_scrubs)
+
+
+def _measure_queued(new: GeneratedDag, plan: Plan, results: Results) -> None:
+    with _cluster(None) as (cluster, _):
+        writer = _Writer(cluster, new, plan, results)
+        pins = (b"POST /pins/%b" % random_cid() for _ in range(plan.size(_QUEUED_PINS)))
+        list(send_each(port_of(cluster.known_leader.url), 64, pins))
+        writer.measure("of a count", lambda: _wait_for_count(cluster))
+
+
+def _measure(plan: Plan, results: Results) -> None:
+    if sys.platform != "linux":
+        raise LeftOut("measuring the daemons needs Linux")
+    new = GeneratedDag(_NEW_BLOCKS, leaf_bytes=100)
+    for _ in plan.turns(plan.selected(OURS)):
+        if plan.has_step("comparison") or plan.has_step("scrub"):
+            _measure_held(new, plan, results)
+        if plan.has_step("count"):
+            _measure_queued(new, plan, results)
+
+
+PART: Final = Part(
+    "background",
+    "Single writes during background work, with {plan.content_percent} % of the pins",
+    _measure,
+    beside=_USUAL,
+    steps=("comparison", "scrub", "count"),
+)

@@ -1,0 +1,40 @@
+"""Pins, statuses and the idle cost of twelve members, each with a stand-in for Kubo."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from benchmarks.content_cluster import content_cluster
+from benchmarks.daemon_cluster import CLUSTERS, GoDaemons
+from benchmarks.loads import IDLE_LOADS, Load, Loads
+from benchmarks.plan import Part, Plan
+from benchmarks.results import Goal, Results
+
+_MEMBERS: Final = 12
+_of_go: Final = partial(Goal, "<=", against=GoDaemons.name)
+_LOADS: Final = {
+    "serial": Load("{} pins, 1 client", 200, _of_go(2), partial(Loads.pins, clients=1)),
+    "status": Load("{} statuses, 1 client", 100, _of_go(2.5), Loads.statuses),
+}
+
+
+def _measure(plan: Plan, results: Results) -> None:
+    for name in plan.turns(plan.selected(*CLUSTERS)):
+        with content_cluster(
+            name, _MEMBERS, has_default_intervals=True, has_stand_ins=True
+        ) as cluster:
+            loads = Loads(cluster, plan, results)
+            for key in filter(plan.has_step, _LOADS):
+                loads.measure(_LOADS[key])
+            if plan.has_step("idle"):
+                loads.measure_idle(IDLE_LOADS * plan.seconds, None, None)
+
+
+PART: Final = Part(
+    "many",
+    "Twelve members, with {plan.content_percent} % of the loads",
+    _measure,
+    beside=GoDaemons.name,
+    steps=(*_LOADS, "idle"),
+)
