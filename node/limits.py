@@ -197,8 +197,8 @@ IPFS_CHECK_INTERVAL_S: Final = 2.0
 IPFS_ANSWER_S: Final = 10.0
 """For the IPFS daemon to answer a short question. After this time the pin tracker reports an outage."""
 SLOW_PINS: Final = 16
-"""Retries and pins without progress that wait at the IPFS daemon together, each on a connection. They
-cost the daemon little, and new pins do not wait for them."""
+"""The number of workers for retries and pins without progress. As many others wait for root blocks. Each
+has a connection to the IPFS daemon. They cost the daemon little, and new pins do not wait for them."""
 STALLED_PIN_S: Final = 3.0
 """A pin that received no block for this time makes room if others wait."""
 TRACKER_CHUNK_PINS: Final = 64

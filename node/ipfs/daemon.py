@@ -172,21 +172,25 @@ class IPFSDaemon(IntegrityCommands):
                     await self._add_pin(cid, query | {"progress": "true"}, progress)
                 self._pin_counts[mode] += 1
 
-        failure: IPFSError | None = (
-            None  # Raised outside the nursery, so never in an exception group.
-        )
+        async with self.connecting(origins):
+            with self.gate.pinning([cid]):
+                while not await self.gate.attempt(attempt):
+                    # The cancelled call or the operator may have made the pin. Another ``pin/add``
+                    # would first remove it.
+                    if await self.pin_mode(cid) in {mode, PinMode.RECURSIVE}:
+                        break
+
+    @asynccontextmanager
+    async def connecting(self, origins: Sequence[bytes]) -> AsyncIterator[None]:
+        """Have the daemon connect to the ``origins`` of a pin while the block runs."""
+        failure: IPFSError | None = None
         async with trio.open_nursery() as nursery:
             for origin in origins[:_MAX_ORIGINS]:
                 nursery.start_soon(self._try_to_connect, origin)
             try:
-                with self.gate.pinning([cid]):
-                    while not await self.gate.attempt(attempt):
-                        # The cancelled call or the operator may have made the pin. Another ``pin/add``
-                        # would first remove it.
-                        if await self.pin_mode(cid) in {mode, PinMode.RECURSIVE}:
-                            break
+                yield
             except IPFSError as error:
-                failure = error
+                failure = error  # Raised outside the nursery, so never in an exception group.
             nursery.cancel_scope.cancel()
         if failure is not None:
             raise failure

@@ -27,10 +27,8 @@ USUAL_BATCH_S: Final = 0.5
 """Batches get smaller if they take longer, for example because the IPFS daemon has a slow disk."""
 BATCH_S: Final = 2.0
 """After this time a batch is given up, and its pins go to the workers that make one pin at a time."""
-FETCHED_TOGETHER_PINS: Final = 4
-"""The minimum number of pins in a shared fetch. With fewer pins, sharing would save no call."""
-CONCURRENT_FETCHES: Final = 2
-"""The number of batches that fetch concurrently. While one waits for a missing block, the other continues."""
+CONCURRENT_FETCHES: Final = 8
+"""The number of batches that fetch concurrently. While some wait for missing blocks, the others continue."""
 FETCH_S: Final = 1.0
 """The timeout for a batch to fetch its content. The pins that it has not fetched go to the workers."""
 BURST_S: Final = 0.1

@@ -280,6 +280,7 @@ class IPFSTracker:
 
     def recover_all(self) -> AsyncIterator[PinInfo]:
         self._healer.retry_all()
+        self._scheduler.roots.hurry()
         return self.retry_failed()
 
     async def retry_failed(self) -> AsyncIterator[PinInfo]:

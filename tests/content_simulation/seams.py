@@ -31,6 +31,7 @@ CURRENT: ContextVar[Process | None] = ContextVar("process", default=None)
 _SEGMENT_BYTES = 8192
 _THREAD_S = 0.02
 _TINY_LIMITS = {
+    "node.limits.SLOW_PINS": 1,
     "node.tracker.limits.QUEUE_MEMORY_PINS": 1,
     "node.tracker.limits.PAGE_PINS": 2,
     "node.tracker.limits.SORTED_RUN_PINS": 3,

@@ -103,6 +103,7 @@ def scenario(
                 tempfile.TemporaryDirectory() as folder,
                 patch.dict(BLOCKS),
                 nullcontext() if has_transfers else patch.object(BlockPulls, "note_wait"),
+                nullcontext() if has_transfers else patch.object(BlockPulls, "pull_roots"),
                 nullcontext() if has_transfers else patch.object(BlockPushes, "_request"),
                 seams.replaced(rng, journal, has_tiny_limits=False),
             ):

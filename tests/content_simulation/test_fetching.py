@@ -58,7 +58,7 @@ async def test_small_files_share_their_calls_and_leave_no_other_pin(cluster: Clu
         await trio.sleep(2)
 
     assert set(cids) == holder.kubo.pins.keys()
-    assert 1 <= calls["refs"] <= calls["pin/add"] <= 8
+    assert 1 <= calls["block/put"] <= calls["pin/add"] <= 8
     assert calls.total() < len(cids)
 
 
@@ -92,6 +92,8 @@ async def test_pin_that_the_operator_makes_during_a_shared_fetch_stays(cluster: 
     refs, own = holder.kubo._do_refs, {}
 
     def pin_meanwhile(request):
+        if not request.flag("recursive"):
+            return refs(request)
         [parent] = request.cids
         own.update(dict.fromkeys(links_of(parent, holder.kubo.blocks[parent])[:1], _OWN))
         holder.kubo.pins.update(own)

@@ -251,6 +251,7 @@ async def test_failing_pushes_to_one_holder_leave_room_for_another(cluster: Clus
 
     with (
         patch.object(BlockPulls, "note_wait"),
+        patch.object(BlockPulls, "pull_roots"),
         patch.object(full.backend.ipfs, "put_blocks", side_effect=IPFSError("no space")),
     ):
         for each in refused:

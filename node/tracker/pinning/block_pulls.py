@@ -2,17 +2,18 @@
 
 Invariants:
 
-1. The IPFS daemon tries first. A pull begins only when the daemon's pin gets no blocks.
+1. The IPFS daemon tries first. A pull begins only when the daemon gets no blocks.
 2. A pull only adds blocks, whose hashes it has checked. The daemon's pin alone makes them a copy.
 3. The pin starts again after a pull, because a waiting pin may not notice blocks that were put.
 4. If a walk finds a block nowhere, later pulls ask only for that block. The whole DAG is read again when
    that block has arrived, or when the pin is retried.
+5. Missing root blocks are pulled together, and so is what arrives below them within ``_SHARED_WALK_S``.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,17 +22,20 @@ from typing import Final
 import trio
 
 from node import limits
-from node.blocks.dag_repair import DagRepair
+from node.blocks.dag_repair import DagRepair, may_have_links
 from node.blocks.sources import BlockSearch, BlockSources
 from node.ipfs.block_list import BlockList
+from node.ipfs.car import Block
+from node.ipfs.commands import suppress_unless_outage
 from node.ipfs.daemon import IPFSDaemon
 from node.tracker.share import Share
 from node.work.backoff import Backoff
 from node.work.queue import LongJobs, WorkQueue
 
 _MAX_PULLS: Final = 4096
+_SHARED_WALK_S: Final = 2.0
 _CUT_OFF_S: Final = 10.0
-"""For this long after a pull has brought blocks, a pin without any block counts as stalled at once."""
+"""For this long after a pull has brought blocks, a pin whose root came late counts as stalled at once."""
 
 
 @dataclass(eq=False, repr=False)
@@ -64,9 +68,14 @@ class BlockPulls:
         """For each pin, the first block that its latest walk found nowhere."""
         self._helped_at = -math.inf
 
-    def note_wait(self, cid: bytes, *, blocks: int, waited_s: float) -> None:
-        """Note that the pin of ``cid`` has ``blocks``, and has got no other for ``waited_s``."""
-        is_cut_off = not blocks and trio.current_time() - self._helped_at < _CUT_OFF_S
+    @property
+    def member_count(self) -> int:
+        """The number of members, including this peer."""
+        return len(self.sources.in_order([])) if self.sources else 1
+
+    def note_wait(self, cid: bytes, *, has_late_root: bool, waited_s: float) -> None:
+        """Note that the pin of ``cid`` has got no block for ``waited_s``."""
+        is_cut_off = has_late_root and trio.current_time() - self._helped_at < _CUT_OFF_S
         is_possible = self.sources and not self._ipfs.is_store and cid not in self._whole
         is_stalled = is_cut_off or waited_s >= limits.STALLED_PIN_S
         if is_possible and is_stalled and cid not in self._queue:  # A running pull is enough.
@@ -91,6 +100,39 @@ class BlockPulls:
         self.forget_findings(cid)
         self._queue.discard(cid)
 
+    async def pull_roots(self, roots: Sequence[bytes], on_arrival: Callable[[bytes], None]) -> None:
+        """Store those of the absent ``roots`` that a member has, and call ``on_arrival`` for each."""
+        if not roots:
+            return
+        search = BlockSearch(self.sources, self._ipfs, self._share.wanted(roots[0]))
+        async with aclosing(search.find(roots)) as found:
+            async for blocks in found:
+                pins = {block: pin for block in blocks if (pin := self._share.wanted(block.cid))}
+                await self._ipfs.put_blocks(list(pins))
+                nodes = [b for b, pin in pins.items() if pin.max_depth and may_have_links(b.cid)]
+                if nodes:
+                    await self._pull_below(nodes, search)
+                for block in pins:
+                    on_arrival(block.cid)
+
+    async def _pull_below(self, nodes: Sequence[Block], search: BlockSearch) -> None:
+        async with aclosing(BlockList(self._scratch)) as blocks:
+            # The pins that follow report the errors.
+            with suppress_unless_outage(), trio.move_on_after(_SHARED_WALK_S):
+                for node in nodes:
+                    await blocks.add(await self._ipfs.links_in(*node))
+                await self._walk(search, blocks, is_recursive=True).run()
+
+    def _walk(self, search: BlockSearch, blocks: BlockList, *, is_recursive: bool) -> DagRepair:
+        return DagRepair(
+            self._ipfs,
+            search,
+            blocks,
+            is_recursive=is_recursive,
+            on_altered=lambda _block: None,  # The healer replaces it.
+            may_fetch=False,
+        )
+
     async def _pull(self, cids: list[bytes]) -> None:
         [cid] = cids
         if (pin := self._share.wanted(cid)) is None:
@@ -98,14 +140,9 @@ class BlockPulls:
         lost = self._lost.get(cid)
         try:
             async with aclosing(BlockList(self._scratch)) as blocks:
-                walk = self._walks[cid] = DagRepair(
-                    self._ipfs,
-                    BlockSearch(self.sources, self._ipfs, pin),
-                    blocks,
-                    is_recursive=bool(pin.max_depth),
-                    on_altered=lambda _block: None,  # The healer replaces it.
-                    may_fetch=False,
-                )
+                search = BlockSearch(self.sources, self._ipfs, pin)
+                walk = self._walk(search, blocks, is_recursive=bool(pin.max_depth))
+                self._walks[cid] = walk
                 await blocks.add([lost or cid])
                 await walk.run()
                 if lost and (walk.lost is None or walk.lost.cid != lost):

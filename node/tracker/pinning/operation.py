@@ -34,6 +34,10 @@ class Operation:
     """Why the last attempt failed."""
     is_incomplete: bool = False
     """Whether it has failed because a block below its root did not arrive."""
+    lacks_root: bool = False
+    """Whether it waits for its root block, or has failed during that wait."""
+    has_late_root: bool = False
+    """Whether its root block has ended such a wait. The blocks below it are probably missing."""
     daemon_stops: int = 0
     """The number of attempts in a row during which the IPFS daemon has stopped."""
     most_blocks: int = 0
@@ -110,10 +114,17 @@ class Operation:
 
     def renew(self) -> None:
         """Forget that this pin has stalled or failed."""
-        self.is_slow = self.is_incomplete = False
+        self.is_slow = self.is_incomplete = self.lacks_root = False
         self.error, self.progress_time = "", None
         if self.has_failed:
             self._set_status(TrackerStatus.PIN_QUEUED, TrackerStatus.UNPIN_QUEUED)
+
+    def await_root(self) -> None:
+        """Mark this pin as one that is queued for its root block."""
+        self.lacks_root, self.is_slow, self.blocks = True, False, 0
+        self._set_status(TrackerStatus.PIN_QUEUED, TrackerStatus.UNPIN_QUEUED)
+        if self.progress_time is None:
+            self.progress_time = trio.current_time()
 
     def fail(self, error: str) -> None:
         """Mark the operation as failed."""

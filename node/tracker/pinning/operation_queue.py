@@ -43,6 +43,7 @@ _SELECT: Final = "SELECT cid, lane, since, details FROM parked"
 _DETAILS: Final = (
     "is_priority", "is_slow", "attempts", "error", "confirmed_time", "blocks", "progress_time",
     "is_held", "moved_time", "is_incomplete", "daemon_stops", "most_blocks",
+    "lacks_root", "has_late_root",
 )  # fmt: skip
 """The fields of ``Operation`` that are parked as they are."""
 _PRIORITY: Final = "!"
@@ -120,6 +121,12 @@ class Operations:
     def parked_in(self, lane: str) -> int:
         """Return the number of operations in ``lane``."""
         return self._parked.get(lane, 0)
+
+    def page_of(self, lane: str, after_turn: int, most: int) -> tuple[list[bytes], int]:
+        """Return the CIDs that follow a turn in ``lane``, and the turn of the last one."""
+        query = "SELECT cid, turn FROM parked WHERE lane = ? AND turn > ? ORDER BY turn LIMIT ?"
+        rows = self._scratch.run(query, (lane, after_turn, most)) if self.parked_in(lane) else []
+        return [cid for cid, _ in rows], rows[-1][1] if rows else after_turn
 
     def _select(self, condition: str, *parameters: object) -> list[Operation]:
         rows = self._scratch.run(f"{_SELECT} {condition}", parameters) if self._parked else []
@@ -240,6 +247,11 @@ class OperationQueue:
 
     def __len__(self) -> int:
         return sum(len(ops) + self._operations.parked_in(lane) for lane, ops in self._lanes.items())
+
+    @property
+    def has_idle_worker(self) -> bool:
+        """Whether a worker would take a further operation at once."""
+        return bool(self._workers) and not self.is_paused
 
     def worker(self, name: str, step: Callable[[], Awaitable[None]], at_once: int = 1) -> Worker:
         """Return a task that repeats ``step``, which waits for operations. Their statuses show errors."""

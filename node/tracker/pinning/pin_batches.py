@@ -1,12 +1,14 @@
 """Pins small content and content that is on the IPFS daemon already, many CIDs in one call.
 
-Each new pin passes through here. What no batch confirms goes on to the workers, which make one pin each.
+Each new pin passes through here. One call first tells which root blocks the daemon lacks.
 
-- A batch that pins fetches no root. It fails at once if one is missing, and is given up after ``BATCH_S``.
-- The pins that it leaves get one batch that fetches, and pins nothing. That batch ends early at a large DAG
-  or a missing block. The content that has arrived by then gets a second batch that pins.
-- A pin that arrives alone skips the batches. In a burst, pins wait up to ``GATHER_S`` for each other, but
-  not while somebody polls a status, as each upload does.
+- The pins with a root share a batch that pins. It is given up after ``BATCH_S``.
+- The others share a batch that fetches, and pins nothing. That batch ends early at a large DAG or a missing
+  block. The content that has arrived by then gets a batch that pins.
+- A pin that is still without its root goes to ``missing_roots``. Any other pin that no batch confirms goes
+  on to the workers, which make one pin each. So pins that nobody provides occupy no worker.
+- A pin that arrives alone skips the batches if a worker is idle. In a burst, pins wait up to ``GATHER_S``
+  for each other, but not while somebody polls a status, as each upload does.
 - The backlog on disk moves on only when no pin waits for a fetch. So new pins do not queue behind it.
 """
 
@@ -14,7 +16,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TypeAlias
@@ -49,6 +51,7 @@ class PinBatches:
     _to_fetch: OperationQueue
     _end: Callable[[Operation], None]
     """Called with each operation that is done or was interrupted."""
+    _await_roots: Callable[[list[Operation]], None]
     _report_outage: Callable[[Exception], None]
 
     def __post_init__(self) -> None:
@@ -59,9 +62,8 @@ class PinBatches:
         self._running_pins = 0
         self._size = BatchSize(limits.BATCH_PINS, limits.USUAL_BATCH_S)
         self._hurries_until = self._ended_at = -math.inf
-        self._lacked_content = False
-        self._poor_fetches = 0
-        """The number of batches in a row that fetched less than half of their pins."""
+        self._unbatched_pins = 0
+        """So many of the next pins get no batch that pins, because the latest one has stalled."""
         self._to_fetch.on_empty = self._absent.on_empty = self._offer_backlog
         self.tasks = (
             self.queue.worker("pin-batches", self._run_next),
@@ -105,25 +107,35 @@ class PinBatches:
             await trio.sleep(limits.GATHER_PAUSE_S)
 
     async def _run(self, operations: list[Operation]) -> None:
-        if not (batch := self._begin(operations)):
-            return
-        # A batch with a missing root fails only after the costly question which CIDs are pinned.
-        if not (self._lacked_content and await self._lacks_root(batch)):
-            batch = await self._pin(batch)
-        self._lacked_content = len(batch) >= limits.FETCHED_TOGETHER_PINS
-        self._pass_on(batch, self._absent if self._lacked_content else self._to_fetch)
+        is_alone = len(operations) == 1 and self._to_fetch.has_idle_worker
+        batch = self._begin(operations, is_skipped=is_alone or self._ipfs.is_store)
+        absent = await self._absent_in(batch)
+        is_stalled = self._unbatched_pins > 0
+        self._unbatched_pins -= len(operations)
+        to_pin: _Batch = {}
+        rootless, to_fetch, single = [], [], []
+        for operation, pin in batch.items():
+            is_absent = pin.cid in absent
+            if not self._owned_pins.may_batch(pin):
+                (rootless if is_absent else single).append(operation)
+            elif is_absent or (operation.has_late_root and may_have_links(pin.cid)):
+                to_fetch.append(operation)
+            elif is_stalled:
+                single.append(operation)
+            else:
+                to_pin[operation] = pin
+        self._await_roots(self._release(rootless))
+        self._pass_on(to_fetch, self._absent)
+        self._pass_on(single, self._to_fetch)
+        await self._pin(to_pin)
 
-    async def _lacks_root(self, batch: _Batch) -> bool:
-        with suppress(IPFSError), trio.move_on_after(limits.USUAL_BATCH_S):
-            return bool(await self._ipfs.absent_among([next(iter(batch)).cid]))
-        return False
-
-    def _begin(self, operations: list[Operation]) -> _Batch:
+    def _begin(self, operations: list[Operation], *, is_skipped: bool = False) -> _Batch:
         """Return the operations that can share calls, and give the others to the workers."""
         batch = {}
         for operation in operations:
-            pin = self._share.wanted(operation.cid) if len(operations) > 1 else None
-            if pin is not None and self._owned_pins.may_batch(pin):
+            # Only a worker can tell whether a pin ends the daemon.
+            is_single = is_skipped or operation.daemon_stops
+            if pin := None if is_single else self._share.wanted(operation.cid):
                 operation.pin, operation.is_running = pin, True
                 batch[operation] = pin
             else:
@@ -131,50 +143,72 @@ class PinBatches:
         self._running_pins += len(batch)
         return batch
 
-    def _pass_on(self, operations: Iterable[Operation], queue: OperationQueue | None) -> None:
-        """Put ``operations`` into ``queue``, but end the interrupted ones. If ``queue`` is None, end all."""
+    async def _absent_in(self, batch: Collection[Operation]) -> set[bytes]:
+        """Return the roots that the daemon is known to lack."""
+        with trio.move_on_after(limits.BATCH_S):
+            try:
+                return await self._ipfs.absent_among([operation.cid for operation in batch])
+            except IPFSUnavailable as error:
+                self._report_outage(error)
+        return set()
+
+    def _release(
+        self, operations: Iterable[Operation], *, are_done: bool = False
+    ) -> list[Operation]:
+        """Take ``operations`` out of their batch. End done and interrupted ones, and return the rest."""
+        rest = []
         for operation in operations:
             operation.is_running = False
             self._running_pins -= 1
-            if queue is None or operation.must_repeat:
+            if are_done or operation.must_repeat:
                 self._end(operation)
             else:
-                queue.put(operation)
-
-    async def _pin(self, batch: _Batch) -> _Batch:
-        """Pin the content that the daemon has, and return the operations that may gain from a fetch."""
-        stored: set[bytes] = set()
-        with self._size.adapting(len(batch)), trio.move_on_after(limits.BATCH_S) as waiting:
-            try:
-                await self._owned_pins.pin_present(list(batch.values()), stored.add)
-            except IPFSUnavailable as error:
-                self._report_outage(error)
-            except (IPFSError, StorageError) as error:  # A worker finds the pin that it concerns.
-                logger.debug("a batch of %d pins failed: %s", len(batch), error)
-        rest = {operation: pin for operation, pin in batch.items() if pin.cid not in stored}
-        self._pass_on([operation for operation in batch if operation not in rest], None)
-        if waiting.cancelled_caught:  # The next batches may stall, too.
-            self._pass_on(rest, self._to_fetch)
-            self._empty(self.queue)
-            return {}
+                rest.append(operation)
         return rest
 
-    def _empty(self, queue: OperationQueue) -> None:
-        for operation in queue.take_oldest(len(queue)):
-            self._to_fetch.put(operation)
+    def _pass_on(self, operations: Iterable[Operation], queue: OperationQueue) -> None:
+        for operation in self._release(operations):
+            queue.put(operation)
+
+    async def _pin(self, batch: _Batch) -> None:
+        """Pin the content that the daemon has, and give the other operations to the workers."""
+        stored: set[bytes] = set()
+        if batch and not self.queue.is_paused:
+            with self._size.adapting(len(batch)), trio.move_on_after(limits.BATCH_S) as waiting:
+                try:
+                    await self._owned_pins.pin_present(list(batch.values()), stored.add)
+                except IPFSUnavailable as error:
+                    self._report_outage(error)
+                except (
+                    IPFSError,
+                    StorageError,
+                ) as error:  # A worker finds the pin that it concerns.
+                    logger.debug("a batch of %d pins failed: %s", len(batch), error)
+            if waiting.cancelled_caught:  # The next batches may stall, too.
+                self._unbatched_pins = min(len(self.queue), limits.QUEUE_MEMORY_PINS)
+        rest = {operation: pin for operation, pin in batch.items() if pin.cid not in stored}
+        self._release([operation for operation in batch if operation not in rest], are_done=True)
+        self._pass_on(rest, self._to_fetch)
 
     async def _fetch_next(self) -> None:
-        if not (batch := self._begin(await self._absent.take(self._size.pins))):
-            return
+        batch = self._begin(await self._absent.take(self._size.pins))
+        whole = await self._fetch(batch)
+        rest = [operation for operation in batch if operation.cid not in whole]
+        if absent := await self._absent_in(rest):
+            self._await_roots(self._release(o for o in rest if o.cid in absent))
+            rest = [operation for operation in rest if operation.cid not in absent]
+            whole |= await self._fetch(rest)  # These may have waited behind a missing root.
+        self._pass_on([o for o in rest if o.cid not in whole], self._to_fetch)
+        await self._pin({operation: pin for operation, pin in batch.items() if pin.cid in whole})
+
+    async def _fetch(self, batch: Collection[Operation]) -> set[bytes]:
+        """Have the daemon fetch small content, and return the roots of the DAGs that it has now."""
         whole: set[bytes] = set()
         # Content of one raw block comes first, so it never waits for a DAG.
-        roots = sorted((operation.cid for operation in batch), key=may_have_links)
-        with suppress(IPFSError), trio.move_on_after(limits.FETCH_S):  # A worker reports errors.
-            await self._ipfs.fetch_small(roots, whole.add)
-        fetched = {operation: pin for operation, pin in batch.items() if pin.cid in whole}
-        self._pass_on([o for o in batch if o not in fetched], self._to_fetch)
-        self._poor_fetches = self._poor_fetches + 1 if 2 * len(fetched) < len(batch) else 0
-        if self._poor_fetches > 1:  # The content is large or far away, so the workers are faster.
-            self._empty(self._absent)
-        if fetched:
-            self._pass_on(await self._pin(fetched), self._to_fetch)
+        if roots := sorted((operation.cid for operation in batch), key=may_have_links):
+            with (
+                suppress(IPFSError),
+                trio.move_on_after(limits.FETCH_S),
+            ):  # A worker reports errors.
+                await self._ipfs.fetch_small(roots, whole.add)
+        return whole

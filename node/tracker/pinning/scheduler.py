@@ -4,7 +4,7 @@ Each attempt of a pin reads all blocks that the IPFS daemon has of it. So after 
 
 1. A pin that has some blocks fails. It waits for the retry of all failed pins, for new blocks from a pull,
    or for :meth:`Scheduler.restart`.
-2. A pin without any block goes on waiting. That reads nothing, and holds no lock in the daemon.
+2. A pin without any block goes on waiting in ``missing_roots``.
 3. Both show their error until a further block arrives, or until they are restarted. A block that was
    removed and arrives again counts, too, because a garbage collection spares no pin that shows an error.
 """
@@ -28,6 +28,7 @@ from node.tracker.limits import PAGE_PINS
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.ownership.pinset_histories import mode_of
 from node.tracker.pinning.block_pulls import BlockPulls
+from node.tracker.pinning.missing_roots import MissingRoots
 from node.tracker.pinning.operation import Operation
 from node.tracker.pinning.operation_queue import OperationQueue, Operations
 from node.tracker.pinning.pin_batches import PinBatches
@@ -94,14 +95,29 @@ class Scheduler:
         released = self._unpin_queue if ipfs.is_store else self._unpin_batches.queue
         self.evidence = UnpinEvidence(owned_pins, operations, released.put)
         self.pin_batches = PinBatches(
-            owned_pins, ipfs, share, operations, self._queue, self._end, self.report_outage
+            owned_pins,
+            ipfs,
+            share,
+            operations,
+            self._queue,
+            self._end,
+            self._await_roots,
+            self.report_outage,
         )
-        self._pin_queues = (*self.pin_batches.queues, self._queue, self._slow_queue)
+        self.roots = MissingRoots(ipfs, operations, self.pulls, self._note_root, self.report_outage)
+        self._pin_queues = (
+            *self.pin_batches.queues,
+            self._queue,
+            self._slow_queue,
+            self.roots.queue,
+        )
         self._unpin_queues = (self._unpin_batches.queue, self._unpin_queue)
         self.tasks = (
             *self.pin_batches.tasks,
             self._worker("pins", self._queue, config.concurrent_pins),
             self._worker("slow-pins", self._slow_queue, limits.SLOW_PINS),
+            self._worker("root-waits", self.roots.queue, limits.SLOW_PINS),
+            *self.roots.tasks,
             self._stalled,
             *self.pulls.tasks,
             *self.evidence.tasks,
@@ -113,7 +129,7 @@ class Scheduler:
     @property
     def queue_length(self) -> int:
         """The number of pins that wait for a worker."""
-        return len(self.pin_batches) + len(self._queue) + len(self._slow_queue)
+        return sum(map(len, (self.pin_batches, self._queue, self._slow_queue, self.roots.queue)))
 
     def pause(self) -> None:
         """Begin no operation until :meth:`resume`."""
@@ -170,6 +186,7 @@ class Scheduler:
         new = Operation(cid, is_pin=True)
         if old is not None and old.is_pin:
             new.attempts, new.is_slow = old.attempts, old.is_slow or bool(old.error)
+            new.is_slow, new.has_late_root = new.is_slow and not old.lacks_root, old.has_late_root
             new.daemon_stops, new.most_blocks = old.daemon_stops, old.most_blocks
             if old.is_incomplete:
                 self.pulls.forget_findings(cid)
@@ -228,7 +245,8 @@ class Scheduler:
         if operation.has_failed and not operation.is_incomplete:
             return False
         self.pulls.allow(cid)
-        if not operation.is_slow or (operation.is_running and not operation.error):
+        is_stalled = operation.is_slow and (operation.error or not operation.is_running)
+        if not (is_stalled or operation.lacks_root):
             return False
         self._renew(operation)
         return True
@@ -242,17 +260,37 @@ class Scheduler:
             return  # Another attempt would only hide the error.
         if operation.has_failed and not operation.is_incomplete:
             self.plan(cid, self._share.wanted(cid))
-        elif operation.is_slow or operation.is_running:
+        elif operation.is_slow or operation.is_running or operation.lacks_root:
+            self._renew(operation)
+
+    def _await_roots(self, operations: list[Operation]) -> None:
+        """Let pins wait for their root blocks. They fail after ``pin_timeout``, and go on waiting."""
+        new = [operation for operation in operations if not operation.lacks_root]
+        tried = [operation for operation in operations if operation.lacks_root]
+        for operation in operations:
+            operation.await_root()
+            self.pulls.discard(operation.cid)
+            if not operation.error:
+                due_at = (operation.progress_time or 0) + self._ipfs.pin_timeout_s
+                self._stalled.discard(operation.cid)
+                self._stalled.add(operation.cid, after_s=due_at - trio.current_time())
+        self.roots.add(new)
+        self.roots.add(tried, are_new=False)
+
+    def _note_root(self, cid: bytes) -> None:
+        if (operation := self._operations.get(cid)) and operation.lacks_root:
+            operation.has_late_root = True
             self._renew(operation)
 
     def _renew(self, operation: Operation) -> None:
+        queue = self.pin_batches.queue if operation.lacks_root else self._queue
         self._forget(operation)
         operation.renew()
         self._operations.add(operation)
         if operation.is_running:
             operation.interrupt()
         else:
-            self._queue.put(operation)
+            queue.put(operation)
 
     # -- running
 
@@ -264,13 +302,17 @@ class Scheduler:
         cid = operation.cid
         pin = self._share.wanted(cid)
         self.running.add(operation)
+        has_root = True
         with operation.running(pin):
             try:
                 if operation.is_pin != (pin is not None):  # A snapshot replaced the pinset.
                     operation.interrupt()
                     await trio.lowlevel.checkpoint()
+                elif pin is not None and operation.lacks_root:
+                    if has_root := await self.roots.wait_for(pin):
+                        self._note_root(cid)
                 elif pin is not None:
-                    await self._pin(operation, pin)
+                    has_root = await self._pin(operation, pin)
                 elif not await self._unpin_batches.unpin([operation]):
                     operation.interrupt()
             except IPFSUnavailable as error:
@@ -281,7 +323,10 @@ class Scheduler:
                 if pin is not None:
                     self.on_failure(cid)
         self.running.remove(operation)
-        self._end(operation)
+        if has_root or operation.must_repeat:
+            self._end(operation)
+        else:
+            self._await_roots([operation])
 
     def _note_outage(self, operation: Operation) -> None:
         """Repeat ``operation`` after the outage, unless it may be the cause. Pebble exits at a bad block."""
@@ -307,11 +352,12 @@ class Scheduler:
             self.touch(operation.cid)
             self.on_success(operation.cid)
 
-    async def _pin(self, operation: Operation, pin: Pin) -> None:
-        if operation.progress_time is None or not operation.is_slow:
+    async def _pin(self, operation: Operation, pin: Pin) -> bool:
+        """Make one attempt. Return False if the daemon lacks the root block."""
+        if operation.progress_time is None or not (operation.is_slow or operation.error):
             operation.progress_time, operation.blocks = trio.current_time(), 0
         try:
-            await fetch_and_pin(
+            return await fetch_and_pin(
                 self._owned_pins, self._ipfs, pin, partial(self._report_progress, operation)
             )
         except NoProviderError:
@@ -323,6 +369,7 @@ class Scheduler:
                     operation.is_slow = operation.is_incomplete = True
                     raise NoProviderError(operation.error) from None
             operation.interrupt()
+            return True
 
     def _report_progress(self, operation: Operation, blocks: int) -> None:
         now = trio.current_time()
@@ -339,7 +386,9 @@ class Scheduler:
             # The blocks of earlier attempts may be gone, so the next block is progress.
             operation.blocks, operation.progress_time = blocks, now
         waited_s = min(now - operation.progress_time, self._ipfs.gate.open_for_s)
-        self.pulls.note_wait(operation.cid, blocks=blocks, waited_s=waited_s)
+        self.pulls.note_wait(
+            operation.cid, has_late_root=operation.has_late_root, waited_s=waited_s
+        )
         if self._queue and not operation.is_slow and waited_s > limits.STALLED_PIN_S:
             operation.is_slow = True
             operation.interrupt()
@@ -357,7 +406,7 @@ class Scheduler:
             elif (
                 operation
                 and operation.progress_time is not None
-                and operation.progress_time < too_old
+                and operation.progress_time <= too_old
                 and not self.pulls.is_arriving(cid)
             ):
                 if not operation.error:

@@ -23,7 +23,7 @@ async def test_full_disk_does_not_make_all_waiting_pins_pull_again_and_again(
         source.commands.clear()
         await trio.sleep(120)
         assert len(source.commands) < len(pins)
-        assert ["block-pulls"] == [task.name for task in peer.tracker.tasks if task.is_failing]
+        assert ["root-searches"] == [task.name for task in peer.tracker.tasks if task.is_failing]
 
 
 async def test_pull_is_not_retried_for_a_pin_that_has_failed(tmp_path, autojump_clock) -> None:

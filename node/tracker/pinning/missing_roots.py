@@ -1,0 +1,182 @@
+"""Keeps the pins whose root block has not arrived, and looks for those blocks at a bounded cost.
+
+Most of these pins are *dead*: nobody provides them. Invariants:
+
+1. They wait on disk. They hold no worker of other pins, and no lock in the IPFS daemon.
+2. The members are asked for a new one at once. After that, a *round* asks them and this peer's daemon for
+   one page of roots at a time. So the idle cost does not grow with the number of pins.
+3. ``SLOW_PINS`` *waiters* have the daemon search its network, each for one root. They take the newest pin
+   first, and the pins that were tried in turn.
+4. A waiter leaves its root only if other pins wait. Its patience follows the time in which roots arrive,
+   and grows to ``pin_timeout`` while none does. Each new pin displaces one waiter.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+import trio
+
+from node import limits
+from node.errors import IPFSUnavailable
+from node.ipfs.daemon import IPFSDaemon
+from node.tracker import limits as tracker_limits
+from node.tracker.pinning.block_pulls import BlockPulls
+from node.tracker.pinning.operation import Operation
+from node.tracker.pinning.operation_queue import OperationQueue, Operations
+from node.work.backoff import Backoff
+from node.work.batches import batched
+from node.work.queue import WorkQueue
+from node.work.worker import Worker
+from pinstate.pin import Pin
+
+_LANE: Final = "rootless"
+_MAX_SEARCHED_PINS: Final = 65_536
+"""The members are asked for a further new pin only in a round."""
+_PAGE_PAUSE_S: Final = 2.0
+"""Each member adds this to the pause between two pages of a round, because each answers all the others."""
+_IDLE_PAUSE_S: Final = 5.0
+_HURRIED_PAUSE_S: Final = 0.2
+_ROUND_PAUSES: Final = Backoff(2.0, 60.0)
+_FAILURE_PAUSES: Final = Backoff(2.0, 720.0, growth=4)
+"""On a full disk, each search downloads blocks in vain."""
+
+
+class _Queue(OperationQueue):
+    """Parks all its pins, and remembers the newest of those that no waiter has tried."""
+
+    def __init__(self, operations: Operations) -> None:
+        super().__init__(operations, _LANE)
+        self.untried: deque[bytes] = deque(maxlen=tracker_limits.QUEUE_MEMORY_PINS)
+
+    def _next(self) -> Operation | None:
+        while self.untried:
+            if (new := self._operations.get(self.untried.pop())) and new.lane == _LANE:
+                self._operations.remove(new)
+                self._operations.add(new)
+                return new
+        return super()._next()
+
+
+@dataclass(eq=False, repr=False)
+class MissingRoots:
+    """The pins without a root block, and the tasks that search for their roots."""
+
+    _ipfs: IPFSDaemon
+    _operations: Operations
+    _pulls: BlockPulls
+    _on_arrival: Callable[[bytes], None]
+    """Called with a CID whose root block the daemon has now."""
+    _report_outage: Callable[[Exception], None]
+
+    def __post_init__(self) -> None:
+        self.queue = _Queue(self._operations)
+        self._waiters: dict[bytes, tuple[float, trio.CancelScope]] = {}
+        """When the wait for each root began, and its scope. The oldest wait comes first."""
+        self._patience_s = limits.STALLED_PIN_S
+        self._unserved = 0
+        """The number of new pins that have yet to displace a waiter."""
+        self._turn = -1
+        """The place in the queue that the round has reached."""
+        self._round_pause_s = 0.0
+        self._is_hurried = False
+        self._searches = WorkQueue(
+            "root-searches",
+            self._search,
+            max_keys=_MAX_SEARCHED_PINS,
+            retry=_FAILURE_PAUSES,
+            retries_all=False,
+            batch_keys=tracker_limits.PAGE_PINS,
+            at_once=4,
+        )
+        self._rounds = Worker("root-rounds", self._queue_page)
+        self.tasks = (self._searches, self._rounds)
+
+    def add(self, operations: Sequence[Operation], *, are_new: bool = True) -> None:
+        """Park ``operations``, which are in memory. New ones are searched for at once."""
+        for page in batched(operations, tracker_limits.PARKED_AT_ONCE):
+            self._operations.park(page, _LANE)
+        for operation in operations:
+            self.queue.wake()
+            if are_new:
+                self._unserved = min(self._unserved + 1, limits.SLOW_PINS)
+                self.queue.untried.append(operation.cid)
+                self._searches.end_pause(operation.cid)
+                self._searches.add(operation.cid)
+        self._displace()
+
+    def hurry(self) -> None:
+        """Begin a round with short pauses, because a user has asked for it."""
+        self._turn, self._is_hurried = -1, True
+        self._searches.skip_pauses()
+        self._rounds.wake()
+
+    # -- the daemon's network
+
+    async def wait_for(self, pin: Pin) -> bool:
+        """Have the daemon fetch the root of ``pin``. Tell whether it has arrived. Raises ``IPFSError``."""
+        began_at = trio.current_time()
+        patience_s = self._patience_s if self.queue else math.inf
+        try:
+            with trio.move_on_after(min(patience_s, self._ipfs.pin_timeout_s)) as waiting:
+                self._waiters[pin.cid] = began_at, waiting
+                self._unserved = max(0, self._unserved - 1) if self.queue else 0
+                self._displace()
+                async with self._ipfs.connecting(pin.origins or ()):
+                    await self._ipfs.fetch_block(pin.cid)
+        finally:
+            del self._waiters[pin.cid]
+        took_s = trio.current_time() - began_at
+        if waiting.cancelled_caught:
+            self._patience_s = max(self._patience_s, 2 * took_s)
+            return False
+        self._patience_s = max(limits.STALLED_PIN_S, 2 * took_s)
+        if took_s >= limits.FIRST_BLOCK_S:
+            await trio.sleep(limits.OPERATOR_PIN_S)
+        return True
+
+    def _displace(self) -> None:
+        """Shorten the oldest waits, so that the newest pins get a waiter."""
+        count = self._unserved - (limits.SLOW_PINS - len(self._waiters))
+        for began_at, waiting in list(self._waiters.values())[: max(0, count)]:
+            waiting.deadline = min(waiting.deadline, began_at + limits.STALLED_PIN_S)
+
+    # -- the members
+
+    async def _queue_page(self) -> float:
+        """Queue the searches for the next page of the round, and return the pause after it."""
+        if not (self.queue or self._waiters):
+            self._turn, self._round_pause_s = -1, 0
+            return _IDLE_PAUSE_S
+        cids = [*self._waiters] if self._turn < 0 else []
+        page, turn = self._operations.page_of(_LANE, self._turn, tracker_limits.PAGE_PINS)
+        if not self.queue.is_paused:
+            for cid in cids + page:
+                self._searches.add(cid)
+        pause_s = _PAGE_PAUSE_S * self._pulls.member_count
+        if len(page) == tracker_limits.PAGE_PINS:
+            self._turn = turn
+            return _HURRIED_PAUSE_S if self._is_hurried else pause_s
+        self._turn, self._is_hurried = -1, False
+        self._round_pause_s = _ROUND_PAUSES.after(self._round_pause_s)
+        return max(pause_s, self._round_pause_s)
+
+    async def _search(self, cids: list[bytes]) -> None:
+        try:
+            absent = await self._ipfs.absent_among(cids)
+            await self._pulls.pull_roots([cid for cid in cids if cid in absent], self._on_arrival)
+        except (
+            IPFSUnavailable
+        ) as error:  # The read of one of these blocks may have ended the daemon.
+            self._report_outage(error)
+            for cid in cids:
+                self._searches.pause(cid)
+            return
+        if present := [cid for cid in cids if cid not in absent]:
+            await trio.sleep(limits.OPERATOR_PIN_S)
+            for cid in present:
+                self._on_arrival(cid)

@@ -1,0 +1,177 @@
+"""Pins that nobody provides delay no others, come to rest, and are stored when their content appears."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import pytest
+import trio
+from multiaddr import Multiaddr
+
+from node import limits
+from node.errors import IPFSError
+from node.tracker import limits as tracker_limits
+from node.tracker.interface import ANY_ERROR
+from tests.content_simulation.blocks import split
+from tests.node.fake_ipfs import PEER_IDS
+from tests.node.tracker.integrity.test_healer import Kubo, daemon_of, holder
+from tests.node.tracker_rig import cid, pin, running
+
+pytestmark = pytest.mark.slow
+
+DEAD = [pin(f"dead {number}") for number in range(300)]
+
+
+def blocks_of(names: Iterable[object]) -> dict[bytes, bytes]:
+    return {cid(name): str(name).encode() for name in names}
+
+
+def kubos(count: int) -> list[Kubo]:
+    made = [Kubo(number, {}) for number in range(count)]
+    for kubo in made:
+        kubo.step_s = 0.0001
+    return made
+
+
+async def stored_within(timeout_s: float, kubo: Kubo, cids: Iterable[bytes]) -> None:
+    with trio.fail_after(timeout_s):
+        while not set(cids) <= kubo.pins.keys():  # noqa: ASYNC110 - the model has no events
+            await trio.sleep(timeout_s / 50)
+
+
+@pytest.mark.parametrize("count", [1, 40])
+@pytest.mark.parametrize(("place", "within_s"), [("own", 0.3), ("connected", 0.8), ("apart", 1.5)])
+async def test_live_pins_do_not_wait_while_dead_ones_arrive(
+    tmp_path, autojump_clock, place, within_s, count
+) -> None:
+    (kubo, member), live = kubos(2), blocks_of(range(count))
+    (kubo if place == "own" else member).add_blocks(live)
+    kubo.peers = [member] if place == "connected" else []
+    async with holder(tmp_path, daemon_of(kubo, 120), daemon_of(member), pins=DEAD[20:]) as peer:
+        for each in DEAD[:19]:
+            peer.consensus.pin(each)
+            await trio.sleep(0.11)
+
+        peer.consensus.pin(DEAD[19], *map(pin, range(count)))
+
+        await stored_within(within_s, kubo, live)
+
+
+async def test_idle_work_does_not_grow_with_the_dead_pins(tmp_path, autojump_clock, monkeypatch):
+    monkeypatch.setattr(tracker_limits, "PAGE_PINS", 8)
+    kubo, member = kubos(2)
+    async with holder(tmp_path, daemon_of(kubo, 120), daemon_of(member), pins=DEAD) as peer:
+        await trio.sleep(200)
+        kubo.commands.clear()
+        member.commands.clear()
+        await trio.sleep(120)
+
+        assert len(DEAD) == peer.tracker.failures[0]
+        assert len(DEAD) == len([info async for info in peer.tracker.status_all(ANY_ERROR)])
+        assert limits.SLOW_PINS == kubo.commands.count("block/get")
+        assert 120 / 3 >= kubo.commands.count("refs")  # Two members allow a page every 4 s.
+        assert 120 >= len(member.commands)
+        assert "pin/add" not in kubo.commands
+
+
+@pytest.mark.parametrize(("is_recovered", "within_s"), [(False, 70), (True, 2)])
+@pytest.mark.parametrize("place", ["own", "member"])
+async def test_dead_pins_are_stored_when_their_content_appears(
+    tmp_path, autojump_clock, place, is_recovered, within_s
+) -> None:
+    (kubo, member), found = kubos(2), blocks_of(each.name for each in DEAD[::10])
+    async with holder(tmp_path, daemon_of(kubo, 120), daemon_of(member), pins=DEAD) as peer:
+        await trio.sleep(200)
+
+        (kubo if place == "own" else member).add_blocks(found)
+        if is_recovered:
+            assert [info async for info in peer.tracker.recover_all()]
+
+        await stored_within(within_s, kubo, found)
+        await trio.sleep(1)
+        assert len(DEAD) - len(found) == peer.tracker.failures[0]
+
+
+async def test_each_dead_pin_gets_its_turn_at_the_network(tmp_path, autojump_clock) -> None:
+    (kubo, stranger), pins = kubos(2), DEAD[:40]
+    kubo.peers = [stranger]
+    async with holder(tmp_path, daemon_of(kubo, 20), pins=pins):
+        await trio.sleep(60)
+
+        stranger.add_blocks(found := blocks_of(each.name for each in pins[::4]))
+
+        await stored_within(70, kubo, found)
+
+
+async def test_new_pins_with_slow_providers_do_not_wait_for_old_dead_ones(tmp_path, autojump_clock):
+    (kubo, stranger), live = kubos(2), blocks_of(range(32))
+    stranger.add_blocks(live)
+    get = kubo._do_block_get
+
+    async def find_provider(request):
+        [root] = request.cids
+        if root in live and not request.flag("offline"):
+            await trio.sleep(8)
+            kubo.add_blocks({root: live[root]})
+        async for block in get(request):
+            yield block
+
+    kubo._do_block_get = find_provider
+    async with holder(tmp_path, daemon_of(kubo, 120), pins=DEAD) as peer:
+        await trio.sleep(200)
+
+        peer.consensus.pin(*map(pin, range(32)))
+
+        await stored_within(25, kubo, live)
+
+
+async def test_small_dags_of_a_member_that_is_apart_arrive_together(tmp_path, autojump_clock):
+    (kubo, member), files = kubos(2), dict(split(b"file %3d " % n * 3) for n in range(100))
+    for blocks in files.values():
+        member.add_blocks(blocks)
+    async with holder(tmp_path, daemon_of(kubo, 120), daemon_of(member), pins=()) as peer:
+        peer.consensus.pin(*(pin("file").replace(cid=root) for root in files))
+
+        await stored_within(2, kubo, files)
+        assert member.blocks.items() <= kubo.blocks.items()
+
+
+async def test_direct_pin_pulls_only_its_root(tmp_path, autojump_clock) -> None:
+    (kubo, member), (root, blocks) = kubos(2), split(bytes(range(80)))
+    member.add_blocks(blocks)
+    pins = [pin("direct", max_depth=0).replace(cid=root)]
+    async with holder(tmp_path, daemon_of(kubo), daemon_of(member), pins=pins):
+        await stored_within(3, kubo, [root])
+
+        assert [root] == list(kubo.blocks)
+
+
+async def test_origins_are_dialled_while_a_pin_waits_for_its_root(tmp_path, autojump_clock):
+    origin = Multiaddr(f"/ip4/10.0.0.2/tcp/4001/p2p/{PEER_IDS[1]}").to_bytes()
+    async with running(tmp_path) as peer:
+        await peer.until_idle()
+
+        async def connect_slowly(_query, _body):
+            await trio.sleep(2)
+            peer.ipfs.missing.clear()
+            yield {}
+
+        peer.ipfs.missing, peer.ipfs._swarm_connect = {cid("a")}, connect_slowly
+        peer.consensus.pin(pin("a", origins=(origin,)))
+
+        with trio.fail_after(5):
+            await peer.until_pinned("a")
+
+
+async def test_denied_cid_does_not_hide_the_absent_ones(autojump_clock) -> None:
+    [kubo], denied = kubos(1), DEAD[3].cid
+    refs = kubo._do_refs
+
+    def refuse(request):
+        if denied in request.cids:
+            raise IPFSError("it is blocked and cannot be provided")
+        return refs(request)
+
+    kubo._do_refs, cids = refuse, {each.cid for each in DEAD}
+
+    assert cids - {denied} == await daemon_of(kubo).absent_among(sorted(cids))
