@@ -37,7 +37,6 @@ _TINY_LIMITS = {
     "node.tracker.limits.SORTED_RUN_PINS": 3,
     "node.tracker.limits.SORTED_BLOCK_PINS": 2,
     "node.tracker.limits.BATCH_PINS": 2,
-    "node.tracker.limits.FETCHED_TOGETHER_PINS": 2,
     "node.limits.RECORD_PAGE_PINS": 2,
     "node.ipfs.daemon._LISTED_PER_QUESTION": 1,
 }
