@@ -15,12 +15,15 @@ from node.ipfs.blocks import hash_of
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.integrity import ALTERED_ADVICE, Flaw
 from node.ipfs.repo_info import encode_block
+from node.work.batches import batched
 from pinstate.cid import cid_text
 
 BATCH_BYTES: Final = 2 * 1024 * 1024
 BATCH_BLOCKS: Final = 256
 """A batch of blocks ends when it reaches one of these sizes. A holder acknowledges each batch, and at most
-three for each holder are in memory. Content that does not fill a batch is small."""
+five for each holder are in memory."""
+SMALL_BLOCKS: Final = 1024
+"""Content below this size and ``BATCH_BYTES`` is small. It is read only once, and stays in memory."""
 LARGE_BLOCK_BYTES: Final = 32 * 1024
 """From this mean size on, a holder's IPFS daemon fetches blocks faster than this peer sends them."""
 TINY_BLOCKS: Final = 16
@@ -97,16 +100,19 @@ class UploadContent:
         Even with ``offline``, a pin of Kubo searches for missing blocks until it is cancelled.
         """
         self.altered, count, read_bytes = None, 0, 0
+        small: list[Block] = []
         try:
             async with aclosing(self.batches()) as batches:
                 async for batch in batches:
                     self.has_large_blocks |= not count and _has_large_blocks(batch)
                     count += len(batch)
                     read_bytes += sum(len(block.encoded) for block in batch)
-                    if not _is_full(count, read_bytes):
-                        self.small, self.small_bytes = batch, read_bytes
-                    if not (verifies or self.small):
+                    is_small = count < SMALL_BLOCKS and read_bytes < BATCH_BYTES
+                    small = small + batch if is_small and not self.has_large_blocks else []
+                    if not (verifies or small):
                         break
+            if small:
+                self.small, self.small_bytes = small, read_bytes
             if not (verifies or self.small):
                 count = await self._source.check_complete(self.cid)
         except (IPFSUnavailable, AlteredBlock):
@@ -153,7 +159,8 @@ class UploadContent:
     async def batches(self) -> AsyncGenerator[list[Block]]:
         """Yield all blocks."""
         if self.small:
-            yield self.small
+            for part in batched(self.small, BATCH_BLOCKS):
+                yield part
             return
         batch: list[Block] = []
         size_bytes = 0

@@ -41,6 +41,8 @@ SPARE_HOLDER_S: Final = 5.0
 """The timeout of a holder's first batch when enough other holders have the content."""
 FAILED_SPARE_HOLDER_S: Final = 0.25
 """How long to wait for a spare holder's first response if it or its IPFS daemon was last seen down."""
+BATCHES_AT_ONCE: Final = 2
+"""The unacknowledged batches of one holder. One travels while the holder stores the other."""
 _HASH: Final = attrgetter("hash")
 _STREAM_PAUSES: Final = Backoff(0.1, limits.MAX_STATUS_PAUSE_S)
 """After a stream to a working holder broke. A peer resets streams while it serves too many."""
@@ -239,18 +241,32 @@ class Delivery:
 
     async def _send_blocks(self, holder: Recipient, batches: Batches) -> None:
         began = holder.active_at = trio.current_time()
+        places, failures = trio.Semaphore(BATCHES_AT_ONCE), list[Exception]()
+
+        async def send(batch: list[Block]) -> None:
+            try:
+                # A Go holder uses the hash function of a stream's first block for all of its blocks.
+                for _, alike in groupby(sorted(batch, key=_HASH), key=_HASH):
+                    await self._send_batch(holder, list(alike))
+                    holder.patience_s, holder.active_at = BLOCK_S, trio.current_time()
+            except (GaveUp, *CALL_FAILED) as error:
+                failures.append(error)
+                nursery.cancel_scope.cancel()
+            places.release()
+
         try:
             if holder.seems_down:
                 await self.probe(holder)
-            async with aclosing(batches):
-                async for batch in batches:
-                    holder.active_at = trio.current_time()
-                    # A Go holder uses the hash function of a stream's first block for all of its blocks.
-                    for _, alike in groupby(sorted(batch, key=_HASH), key=_HASH):
-                        await self._send_batch(holder, list(alike))
-                        holder.patience_s = BLOCK_S
+            with single_error():
+                async with aclosing(batches), trio.open_nursery() as nursery:
+                    async for batch in batches:
+                        holder.active_at = trio.current_time()
+                        await places.acquire()
+                        nursery.start_soon(send, batch)
         finally:
             holder.active_at = None
+        if failures:
+            raise failures[0]
         holder.has_blocks = True
         holder.transfer_s = max(holder.transfer_s, trio.current_time() - began)
 

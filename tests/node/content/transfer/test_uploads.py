@@ -302,6 +302,31 @@ async def test_many_small_blocks_are_sent_also_to_a_connected_daemon(
     assert ({OTHER}, True) == (cluster.copies(), trio.current_time() < 100)
 
 
+@pytest.mark.parametrize(
+    ("block_count", "read_again"),
+    [(upload_content.SMALL_BLOCKS - 1, 0), (upload_content.SMALL_BLOCKS, 1)],
+)
+async def test_small_content_of_several_batches_is_read_once(
+    autojump_clock: object, block_count: int, read_again: int
+) -> None:
+    cluster = Cluster(block_count=block_count)
+
+    await store(cluster, 2, OTHER, THIRD)
+
+    assert {OTHER, THIRD} == cluster.copies()
+    assert (1 + read_again) * block_count == cluster.blocks_read
+    assert upload_content.BATCH_BLOCKS == cluster.largest_batch
+
+
+async def test_holder_gets_two_batches_at_once(cluster: Cluster, autojump_clock: object) -> None:
+    cluster.block_count = 6 * upload_content.BATCH_BLOCKS
+    cluster.holders[OTHER].block_s = 1 / upload_content.BATCH_BLOCKS
+
+    await store(cluster, 1, OTHER)
+
+    assert ({OTHER}, pytest.approx(3, abs=0.1)) == (cluster.copies(), trio.current_time())
+
+
 @pytest.mark.parametrize("is_connected", [True, False])
 async def test_slow_holder_that_is_not_needed_gets_the_blocks(
     cluster: Cluster, autojump_clock: object, *, is_connected: bool
