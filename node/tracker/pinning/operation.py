@@ -121,7 +121,8 @@ class Operation:
 
     def await_root(self) -> None:
         """Mark this pin as one that is queued for its root block."""
-        self.lacks_root, self.is_slow, self.blocks = True, False, 0
+        self.lacks_root, self.is_slow = True, False
+        self.blocks = self.daemon_stops = 0
         self._set_status(TrackerStatus.PIN_QUEUED, TrackerStatus.UNPIN_QUEUED)
         if self.progress_time is None:
             self.progress_time = trio.current_time()

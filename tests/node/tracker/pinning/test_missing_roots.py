@@ -163,6 +163,21 @@ async def test_origins_are_dialled_while_a_pin_waits_for_its_root(tmp_path, auto
             await peer.until_pinned("a")
 
 
+async def test_restarts_of_the_daemon_are_not_blamed_on_a_dead_pin(tmp_path, autojump_clock):
+    async with running(tmp_path, pin("a")) as peer:
+        peer.ipfs.missing.add(cid("a"))
+        for _ in range(4):
+            await trio.sleep(10)
+            peer.ipfs.stop()
+            await trio.sleep(3)
+            peer.ipfs.start()
+
+        peer.ipfs.missing.clear()
+
+        with trio.fail_after(10):
+            await peer.until_pinned("a")
+
+
 async def test_denied_cid_does_not_hide_the_absent_ones(autojump_clock) -> None:
     [kubo], denied = kubos(1), DEAD[3].cid
     refs = kubo._do_refs
