@@ -112,7 +112,8 @@ class ContentCalls(Calls):
             force: Replace an existing file. An existing folder gets the entries of the content, and keeps
                 its others. No folder is replaced by a file.
             car: Save the DAG as one CAR file. This also works for content that is no file or folder.
-            progress: Is called with the bytes received so far, and with their total, or None.
+            progress: Is called with the bytes received so far, and with their total, or None. The last
+                call has the total.
             timeout_s: The longest time without progress. A daemon may take 600 s by default to measure
                 a folder.
 
@@ -188,6 +189,8 @@ class ContentCalls(Calls):
                 await self._run_blocking(partial(saved.write, pieces))
                 pieces, written_bytes = [], done_bytes
             progress(done_bytes, head.body_bytes)
+        if head.body_bytes is None:
+            progress(done_bytes, done_bytes)
         await self._run_blocking(partial(saved.write, pieces))
 
     async def _discard(self, saved: Target, *, is_cancelled: bool) -> None:

@@ -79,10 +79,11 @@ def test_cat_gives_a_pipe_all_that_its_reader_wants(run, daemon, monkeypatch, ro
 @pytest.mark.parametrize(
     ("step", "code", "content"), [("begin", 1, b"old"), ("_replace", 0, b"new")]
 )
+@pytest.mark.parametrize("has_length", [True, False])
 def test_sigterm_leaves_a_folder_all_old_or_all_new(
-    run, daemon, tmp_path, monkeypatch, *, step, code, content
+    run, daemon, tmp_path, monkeypatch, *, step, code, content, has_length
 ) -> None:
-    serve_tree(daemon, ("a", b"new"), ("b", b"new"))
+    serve_tree(daemon, ("a", b"new"), ("b", b"new"), has_length=has_length)
     (out := tmp_path / "out").mkdir()
     for name in "ab":
         (out / name).write_bytes(b"old")
