@@ -6,6 +6,7 @@ Only spinners and progress bars use rich, because its import would take a tenth 
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
@@ -103,11 +104,14 @@ def print_table(
 
 
 @contextmanager
-def progress_bar(total: int, *, is_bytes: bool = False) -> Iterator[Callable[[int], None]]:
+def progress_bar(total: int | None, *, is_bytes: bool = False) -> Iterator[Callable[[int], None]]:
     """Show a bar with the rate and the remaining time on a terminal.
 
     The yielded function adds a number of items, or of bytes, to those that are done.
     """
+    if not (os.environ.get("FORCE_COLOR") or (sys.stderr and sys.stderr.isatty())):
+        yield lambda _count: None
+        return
     from rich.progress import (
         BarColumn,
         DownloadColumn,

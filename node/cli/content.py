@@ -177,14 +177,14 @@ class _Output:
 
 @contextmanager
 def _progress(*, is_shown: bool = True) -> Iterator[Callable[[int, int | None], None]]:
-    """Yield a callback that opens the progress bar once the total is known."""
+    """Yield a callback that opens the progress bar at its first call. The total may be unknown."""
     with ExitStack() as stack:
         advance: Callable[[int], None] | None = None
         shown_bytes = 0
 
         def show(done_bytes: int, total_bytes: int | None) -> None:
             nonlocal advance, shown_bytes
-            if is_shown and total_bytes:
+            if is_shown and total_bytes != 0:
                 advance = advance or stack.enter_context(progress_bar(total_bytes, is_bytes=True))
                 advance(done_bytes - shown_bytes)
                 shown_bytes = done_bytes

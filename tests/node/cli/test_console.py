@@ -1,11 +1,12 @@
 """Colours of the commands, on a terminal and in a pipe."""
 
 import sys
+from unittest.mock import patch
 
 import click
 import pytest
 
-from node.cli.console import print_table
+from node.cli.console import new_console, print_table, progress_bar
 
 PLAIN = "NAME  ROLE    LAG\nx     leader   10\nyy    voter     2\n"
 
@@ -44,3 +45,18 @@ def test_no_color_leaves_only_the_bold_heading(table):
     heading, rows = PLAIN.split("\n", 1)
 
     assert table(is_terminal=True, NO_COLOR="1") == f"{click.style(heading, bold=True)}\n{rows}"
+
+
+@pytest.mark.parametrize("total", [10, None])
+@pytest.mark.parametrize("is_terminal", [True, False])
+def test_only_a_terminal_pays_for_a_progress_bar(monkeypatch, total, is_terminal):
+    monkeypatch.delenv("FORCE_COLOR", raising=False)
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: is_terminal)
+
+    with (
+        patch("node.cli.console.new_console", wraps=new_console) as console,
+        progress_bar(total, is_bytes=True) as advance,
+    ):
+        advance(3)
+
+    assert is_terminal == console.called
