@@ -47,6 +47,8 @@ MAX_WINDOWS_BYTES: Final = 64 * MIB
 """All windows of one connection together. At this limit no window is enlarged."""
 MAX_DATA_FRAME_BYTES: Final = 64 * KIB
 """The most data in one sent frame. A class of waiting writes also sends at most this much in one turn."""
+HOLD_S: Final = 0.1
+"""For a frame that nobody waits for to find another one, with which it shares a packet."""
 BATCH_S: Final = 0.015
 """A connection sizes each batch of frames so that the link sends it in this time. At most three batches are
 ahead of a heartbeat: one in the socket, one that is being written, and one in the queue."""

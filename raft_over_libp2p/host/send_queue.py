@@ -11,6 +11,7 @@ Invariants:
 3. No write starves. Writes wait in three lines: high priority, short, and long. The lines take turns, and so
    do the writes in a line.
 4. The room at most doubles with each batch, and only after the link has taken a full batch in time.
+5. A *held* frame leaves with the next frame, or after ``HOLD_S``. It keeps its place in the order.
 """
 
 from __future__ import annotations
@@ -51,6 +52,8 @@ class SendQueue:
         )
         self._waiting_count = 0
         self._has_work = trio.lowlevel.ParkingLot()
+        self._idle = trio.CancelScope()
+        """Ends the wait of the writer task when held frames are due."""
 
     @property
     def is_writer_idle(self) -> bool:
@@ -62,6 +65,21 @@ class SendQueue:
         self._frames += frames
         self.queued_bytes += sum(map(len, frames))
         self._has_work.unpark()
+
+    def hold(self, frame: bytes) -> None:
+        """Queue a short frame that nobody waits for. A packet of its own would cost as much as a message."""
+        self._frames.append(frame)
+        self.queued_bytes += len(frame)
+        if self.is_writer_idle and len(self._frames) == 1:
+            self._idle.deadline = trio.current_time() + limits.HOLD_S
+
+    def take_held(self) -> bytes:
+        """Remove and return the held frames. Call this only while the writer task is idle."""
+        held = b"".join(self._frames)
+        if held:
+            self.clear()
+            self._idle.deadline = math.inf
+        return held
 
     def has_room(self, size_bytes: int, priority: Priority) -> bool:
         """Tell whether a write of this size may be queued now. If not, call :meth:`wait_in_line`."""
@@ -127,7 +145,8 @@ class SendQueue:
             if self._frames:
                 frames, self._frames, self.queued_bytes = self._frames, [], 0
                 return b"".join(frames)
-            await self._has_work.park()
+            with trio.CancelScope() as self._idle:
+                await self._has_work.park()
 
     def on_written(self, size_bytes: int, took_s: float) -> None:
         """Adapt the room to the time that the link needed for a batch."""

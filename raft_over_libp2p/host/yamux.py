@@ -198,6 +198,15 @@ class YamuxStream(IMuxedStream):
         self._send_window_bytes -= len(data)
         self._conn.send_data(self.stream_id, data)
 
+    def confirm(self, proposal: bytes) -> None:
+        """Accept the peer's protocol. A peer that has sent its request along does not wait for this."""
+        if self._chunks:
+            self._send_window_bytes -= len(proposal)
+            self._sends.hold(header(DATA, 0, self.stream_id, len(proposal)) + proposal)
+            self._sends.count(len(proposal))
+        else:
+            self.send_at_once(proposal)
+
     def write_nowait(self, data: bytes) -> bool:
         """Send all of ``data`` if that is possible without waiting; otherwise return False.
 
@@ -228,7 +237,7 @@ class YamuxStream(IMuxedStream):
             self._write_closed_at = trio.current_time()
             self._has_window.unpark_all()
             self._sends.withdraw(self.stream_id)
-            self._conn.send_fin(self.stream_id)
+            self._conn.send_fin(self.stream_id, is_last=self._is_read_closed)
             self._remove_if_closed()
 
     close_write = close
@@ -391,8 +400,7 @@ class BareProtocols:
         for proposal, handler in self._handlers.items():
             if data.startswith(proposal):
                 stream.unread(data[len(proposal) :])
-                # Answer at once, even if more data came along: the peer may wait for this.
-                stream.send_at_once(proposal)
+                stream.confirm(proposal)
                 return handler
         stream.unread(data)
         return None
@@ -553,7 +561,8 @@ class YamuxConnection(IMuxedConn):
             self.send_data(stream_id, data)
             return
         try:
-            if not self._direct.write_nowait(header(DATA, 0, stream_id, len(data)) + data):
+            frames = self.sends.take_held() + header(DATA, 0, stream_id, len(data)) + data
+            if not self._direct.write_nowait(frames):
                 self.queue(b"")  # The writer task sends the rest.
             self.sends.count(len(data))
         except OSError as error:  # of TLS
@@ -573,9 +582,12 @@ class YamuxConnection(IMuxedConn):
             increment += growth
         self._send_window_update(stream.stream_id, increment, 0)
 
-    def send_fin(self, stream_id: int) -> None:
-        """Tell the peer that this side of the stream is closed."""
-        self._send_window_update(stream_id, 0, FIN)
+    def send_fin(self, stream_id: int, *, is_last: bool) -> None:
+        """Tell the peer that this side of the stream is closed. ``is_last`` if its side is closed already."""
+        if is_last and self._is_own(stream_id):  # The call is answered, so the peer does not wait.
+            self._hold(header(WINDOW_UPDATE, FIN, stream_id, 0))
+        else:
+            self._send_window_update(stream_id, 0, FIN)
 
     def send_reset(self, stream_id: int) -> None:
         """Tell the peer that the stream is reset."""
@@ -591,6 +603,14 @@ class YamuxConnection(IMuxedConn):
         if not self.is_closed:
             self.sends.put(frame)
             self._check_queue()
+
+    def _hold(self, frame: bytes) -> None:
+        if not self.is_closed:
+            self.sends.hold(frame)
+            self._check_queue()
+
+    def _is_own(self, stream_id: int) -> bool:
+        return stream_id % 2 == self._next_stream_id % 2
 
     def _check_queue(self) -> None:
         if self.sends.queued_bytes > limits.MAX_QUEUED_BYTES:
@@ -717,13 +737,13 @@ class YamuxConnection(IMuxedConn):
             stream.receive_fin()
 
     def _accept(self, stream_id: int) -> YamuxStream | None:
-        if stream_id % 2 == self._next_stream_id % 2 or stream_id == 0:
+        if self._is_own(stream_id) or stream_id == 0:
             raise ProtocolViolation(f"the peer opened stream {stream_id}, an ID of this side")
         if len(self._streams) >= limits.MAX_STREAMS or not self._is_within_rate():
             self.send_reset(stream_id)
             return None
         stream = self._add_stream(stream_id)
-        self._send_window_update(stream_id, 0, ACK)
+        self._hold(header(WINDOW_UPDATE, ACK, stream_id, 0))
         if self._bare_protocols is None or self._nursery is None:
             self._offer(stream)
         else:

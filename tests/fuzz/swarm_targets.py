@@ -122,7 +122,7 @@ class _Bytes:
             raise MuxedStreamError("the end")
         return self.pieces.pop(0)
 
-    def send_at_once(self, data: bytes) -> None:
+    def confirm(self, data: bytes) -> None:
         self.written += data
 
     def unread(self, data: bytes) -> None:

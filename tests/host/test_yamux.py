@@ -18,7 +18,8 @@ from libp2p.stream_muxer.exceptions import (
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 from raft_over_libp2p.host import limits
-from raft_over_libp2p.host.yamux import YamuxConnection
+from raft_over_libp2p.host.yamux import BareProtocols, YamuxConnection, YamuxStream
+from raft_over_libp2p.transport.negotiation import preamble
 from tests.host.pipes import Pipe, PlainSession, peer_id, pipe_pair
 
 HEADER = struct.Struct("!BBHII")
@@ -33,11 +34,13 @@ class Pair:
 
 
 @asynccontextmanager
-async def muxed_pair() -> AsyncIterator[Pair]:
+async def muxed_pair(protocols: BareProtocols | None = None) -> AsyncIterator[Pair]:
     pipe_one, pipe_two = pipe_pair()
     id_one, id_two = peer_id(1), peer_id(2)
     one = YamuxConnection(PlainSession(pipe_one, id_one, id_two, is_initiator=True), id_two)
-    two = YamuxConnection(PlainSession(pipe_two, id_two, id_one, is_initiator=False), id_one)
+    two = YamuxConnection(
+        PlainSession(pipe_two, id_two, id_one, is_initiator=False), id_one, protocols
+    )
     async with trio.open_nursery() as nursery:
         nursery.start_soon(one.start)
         nursery.start_soon(two.start)
@@ -79,6 +82,40 @@ async def test_yamux_stream_transfers_data_and_ends_in_both_directions() -> None
             await ours.read()
         with pytest.raises(MuxedStreamClosed):
             await ours.write(b"late")
+
+
+async def test_call_takes_one_packet_in_each_direction(autojump_clock: MockClock) -> None:
+    async def answer(stream: YamuxStream) -> None:
+        question = await stream.read()
+        await trio.sleep(0.01)
+        await stream.write(question.upper())
+        await stream.close()
+
+    protocols, proposal = BareProtocols(), preamble("/test")
+    protocols.set("/test", answer)
+    async with muxed_pair(protocols) as pair:
+        for _ in range(5):
+            stream = await pair.one.open_stream()
+            await stream.write(proposal + b"ping")
+            assert proposal + b"PING" == await stream.read()
+            await stream.close()
+            await trio.sleep(0.01)
+        assert (5, 5) == (len(pair.pipe_one.written), len(pair.pipe_two.written))
+
+        await trio.sleep(limits.HOLD_S)
+        assert not (pair.one.has_stream_of([""]) or pair.two.has_stream_of([""]))
+
+
+async def test_slow_answer_does_not_hold_back_the_confirmation(autojump_clock: MockClock) -> None:
+    protocols, proposal = BareProtocols(), preamble("/test")
+    protocols.set("/test", lambda _: trio.sleep_forever())
+    async with muxed_pair(protocols) as pair:
+        for request, wait_s in ((b"", 0), (b"ping", limits.HOLD_S)):
+            stream, began = await pair.one.open_stream(), trio.current_time()
+            await stream.write(proposal + request)
+
+            assert proposal == await stream.read()
+            assert pytest.approx(wait_s) == trio.current_time() - began
 
 
 async def test_a_stream_carries_more_than_its_first_window() -> None:
