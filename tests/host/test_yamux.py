@@ -103,12 +103,15 @@ async def test_call_takes_one_packet_in_each_direction(autojump_clock: MockClock
         assert (5, 5) == (len(pair.pipe_one.written), len(pair.pipe_two.written))
 
         await trio.sleep(limits.HOLD_S)
-        assert not (pair.one.has_stream_of([""]) or pair.two.has_stream_of([""]))
+        assert not any(each.has_stream_of([""]) for each in (pair.one, pair.two))
 
 
 async def test_slow_answer_does_not_hold_back_the_confirmation(autojump_clock: MockClock) -> None:
+    async def hang(_stream: YamuxStream) -> None:
+        await trio.sleep_forever()
+
     protocols, proposal = BareProtocols(), preamble("/test")
-    protocols.set("/test", lambda _: trio.sleep_forever())
+    protocols.set("/test", hang)
     async with muxed_pair(protocols) as pair:
         for request, wait_s in ((b"", 0), (b"ping", limits.HOLD_S)):
             stream, began = await pair.one.open_stream(), trio.current_time()
