@@ -27,7 +27,7 @@ from pinstate.cid import cid_text
 from tests.system.daemons import Daemon, made_peers
 
 _USUAL: Final = "Undisturbed mean"
-_HELD_PINS: Final = 50_000
+_HELD_PINS: Final = 20_000
 """With these, the first round of a scrub outlasts the writes."""
 _QUEUED_PINS: Final = 15_000
 _WARM_UP_PINS: Final = 256

@@ -39,7 +39,7 @@ _GROWING: Final = tuple(key for key in _LOADS if key != "large")
 def _run_round(
     name: str, keys: Iterable[str], plan: Plan, results: Results, held_pins: int = 0
 ) -> None:
-    """Run loads on new clusters of the contender ``name``. Only two loads need their own cluster."""
+    """Run loads on new clusters of the contender ``name``. Two loads get an empty one each."""
     selected = filter(plan.has_step, keys)
     for kind, group in groupby(selected, lambda key: key if key in {"apart", "drain"} else ""):
         with content_cluster(
@@ -48,7 +48,7 @@ def _run_round(
             # Shorter intervals could shorten our drain. Go's removal waits for no metric.
             has_default_intervals=(kind, name) == ("drain", OURS),
             repins=(kind, name) == ("drain", _GO),
-            held_pins=held_pins,
+            held_pins=0 if kind else held_pins,
         ) as cluster:
             loads = Loads(cluster, plan, results)
             for key in group:
