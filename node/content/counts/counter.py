@@ -107,6 +107,7 @@ class CopyCounter:
         self._waiting = trio.lowlevel.ParkingLot()
         """The tasks that wait for the next count with new lists."""
         self._seen_index = 0
+        self._copied_at = -math.inf
         self._of_others: list[CopyCounts | None] = []
         self._others_asked_at = -math.inf
         # Longer pauses after a failure would let the counts go stale.
@@ -211,8 +212,10 @@ class CopyCounter:
         before, self._seen_index = self._seen_index, self._consensus.raft.applied_index
         counts, is_burst = self.counts, self._seen_index - before > BURST_ENTRIES
         waits = counts and counts.age_s < BURST_PAUSE_S and is_burst
-        # In an idle cluster, periodic counts are at least ``IDLE_PAUSE_S`` apart.
-        if is_wanted or not (counts and counts.age_s < IDLE_PAUSE_S and self._is_idle()):
+        # During a long pause, only a status request or a restart leads to newer counts.
+        asked_s = min(trio.current_time() - self._copied_at, counts.age_s if counts else 0)
+        if is_wanted or self._is_due() or asked_s >= IDLE_PAUSE_S:
+            self._copied_at = trio.current_time()
             self._is_counting = not await self._copy()
             if self._is_counting and (is_wanted or self._is_due()) and not waits:
                 await self.count(with_lists=is_wanted or self._are_lists_due(LIST_PAUSE_S))

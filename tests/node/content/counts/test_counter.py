@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -264,10 +265,14 @@ async def test_pause_between_counts_grows_with_the_backlog(autojump_clock, monke
             await cluster.pin("b", 1, name)
         await trio.sleep(10)
         before = failing.listings
-        for _ in range(60):
-            await trio.sleep(1)
-            assert not any(each.counts.is_stale for each in cluster.counters)
+        with patch.object(
+            CopyCounter, "_copy", autospec=True, side_effect=CopyCounter._copy
+        ) as copy:
+            for _ in range(60):
+                await trio.sleep(1)
+                assert not any(each.counts.is_stale for each in cluster.counters)
 
+        assert copy.call_count < 60
         assert 2 == failing.listings - before
         assert {"none": 3} == _found(cluster.counters[0].counts)
 
