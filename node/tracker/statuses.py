@@ -276,11 +276,13 @@ class Statuses:
                 scan = _Scan(self._share.state)
                 continue
             if reads_pins or scan:
-                page = self._page(wanted, after, scan, outage)
-            elif not (page := self._backlog_page(wanted, after)):
+                infos, last = self._page(wanted, after, scan, outage)
+            elif page := self._backlog_page(wanted, after):
+                infos, last = page
+            else:
                 reads_pins = True
                 continue
-            (infos, last), reads_pins = page, with_pins
+            reads_pins = with_pins
             if self.outage and not outage and self._ipfs.is_configured:
                 scan = None  # A table was lost during this page, so it is read again.
             else:
