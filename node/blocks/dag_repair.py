@@ -21,6 +21,7 @@ from typing import Final
 
 import trio
 
+from node.blocks.serving import MISSES_IN_A_ROW
 from node.blocks.sources import MAX_CALLS, BlockSearch
 from node.errors import IPFSError
 from node.ipfs.block_list import BlockList
@@ -113,9 +114,12 @@ class DagRepair:
             self.lost = Fault(*next(iter(flaws.items())))
 
     async def _read(self, cids: Sequence[bytes]) -> dict[bytes, Flaw]:
-        flaws = {}
-        for cid in cids:
-            if isinstance(data := await self._ipfs.read_checked(cid), Flaw):
+        flaws, absent = dict[bytes, Flaw](), set[bytes]()
+        for number, cid in enumerate(cids):
+            if number == len(flaws) == MISSES_IN_A_ROW:
+                absent = await self._ipfs.absent_among(cids[number:])
+            data = Flaw.MISSING if cid in absent else await self._ipfs.read_checked(cid)
+            if isinstance(data, Flaw):
                 flaws[cid] = data
             else:
                 await self._follow(Block(cid, data))

@@ -424,7 +424,7 @@ class Healer:
                 is_recursive=self._verifier.is_recursive(root),
                 on_altered=self._altered.hold,
             )
-            await blocks.add([fault.cid])
+            await blocks.add([fault.cid, root] if is_whole else [fault.cid])
             await repair.run()
             is_whole = is_whole or repair.lost is not None or fault.cid == root
             if is_whole:

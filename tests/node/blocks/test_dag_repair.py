@@ -50,6 +50,7 @@ async def test_walk_makes_concurrent_calls_only_over_a_fast_link(
 
     assert (BLOCKS, len(BLOCKS), lost) == (kubo.blocks, walk.stored_count, walk.lost.cid)
     assert most_calls == members.most_calls
+    assert kubo.commands.count("block/get") < 5
 
 
 async def test_member_finds_many_missing_blocks_with_few_exchanges(autojump_clock) -> None:
