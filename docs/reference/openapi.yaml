@@ -958,6 +958,7 @@ paths:
           in: query
           description: "`json` describes the item, `car` is its DAG, and `tar` is its tree. By default, a file is sent as it is, and a folder as JSON."
           schema: {enum: [json, car, tar]}
+        - {name: entries, in: query, schema: {type: boolean, default: true}, description: "With `false`, the JSON of a folder lists no entries, which saves a read of each."}
         - {name: filename, in: query, schema: {type: string}, description: The name under which a browser saves the content.}
       responses:
         "200":

@@ -59,7 +59,8 @@ class HTTPContent(ContentCalls):
         self, request: ContentRequest, head_s: float, pause_s: float
     ) -> AsyncGenerator[ContentHead | bytes, None]:
         transfer, breach = _Transfer(request), None
-        query = {"format": request.format} if request.format else {}
+        # Without a format, the caller wants a file. A folder's list would read a block of each entry.
+        query = {"format": request.format} if request.format else {"entries": "false"}
         left_s = head_s
         while True:
             call = Call(

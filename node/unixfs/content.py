@@ -39,6 +39,8 @@ class Content:
     _blocks: Blocks
     _item: Item
     _archive: tar.Archive
+    has_entries: bool = True
+    """Whether JSON lists the entries of a folder."""
 
     @property
     def cid(self) -> bytes:
@@ -60,7 +62,7 @@ class Content:
         """
         item, length_bytes = self._item, self.length_bytes or 0
         if self.form == "json":
-            return _joined(listing(Dag(self._blocks), item))
+            return _joined(listing(Dag(self._blocks), item, has_entries=self.has_entries))
         if self.form == "car":
             return _joined(export(Dag(self._blocks), item.cid))
         if self.form == "tar":

@@ -17,14 +17,14 @@ from pinstate.cid import cid_text
 _MAX_RAW_BYTES: Final = 4 * 1024 * 1024
 
 
-async def listing(dag: Dag, item: Item) -> AsyncGenerator[bytes]:
+async def listing(dag: Dag, item: Item, *, has_entries: bool) -> AsyncGenerator[bytes]:
     """Yield the JSON of ``item`` in pieces, with one entry on each line. Raises ``BadDag``.
 
     A byte of a name that is not UTF-8 becomes a lone surrogate, as with Python's ``os.fsdecode``.
     """
     yield b'%b,"entries":[' % _encode(_fields(item))[:-1]
     separator = b"\n"
-    if item.kind == "folder":
+    if item.kind == "folder" and has_entries:
         async with aclosing(entries_by_block(dag, item)) as lists:
             async for links in lists:
                 cursor = dag.cursor(item.cid, [link for link in links if not _tells_size(link)])

@@ -16,6 +16,7 @@ import math
 import re
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import aclosing, asynccontextmanager, contextmanager
+from dataclasses import replace
 from typing import Final, NamedTuple
 from urllib.parse import quote, unquote_to_bytes
 
@@ -111,7 +112,10 @@ class ContentHandlers:
         try:
             root, names = _parse_path(scope["raw_path"])
             form = _parse_format(request.query_params.get("format"))
-            async with self._places.place(max_connections), self.open(root, names, form) as content:
+            async with self._places.place(max_connections), self.open(root, names, form) as opened:
+                content = replace(
+                    opened, has_entries=request.query_params.get("entries") != "false"
+                )
                 head = _head(request, content)
                 with self._refusals.remembering(content, head):
                     await reply.send(content, head, has_body=request.method == "GET")
@@ -198,7 +202,8 @@ def _parse_format(text: str | None) -> Form:
 
 def _head(request: Request, content: Content) -> _Head:
     suffix = "" if content.form == "bytes" else f".{content.form}"
-    etag = f'"{cid_text(content.cid)}{suffix}"'
+    variant = ".bare" if content.form == "json" and not content.has_entries else ""
+    etag = f'"{cid_text(content.cid)}{variant}{suffix}"'
     headers = {"etag": etag, "x-ipfs-kind": content.kind}
     known = ",".join(request.headers.getlist("if-none-match")).split(",")
     if {etag, "*"} & {tag.strip().removeprefix("W/") for tag in known}:

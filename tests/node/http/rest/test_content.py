@@ -123,6 +123,16 @@ async def test_client_that_resumes_an_endless_file_gets_the_refusal(
         assert (await client.get("", headers={"range": "bytes=0-9"})).content == bytes(10)
 
 
+async def test_download_of_a_folder_takes_each_block_below_it_once(tmp_path: Path) -> None:
+    site = _Site(tmp_path)
+    async with (
+        site.client() as client,
+        AsyncClusterClient(str(client.base_url.join("/"))) as reader,
+    ):
+        await reader.download(cid_text(site.root), tmp_path / "out")
+    assert sorted([site.root, *site.data]) == sorted(site.fetched)
+
+
 @pytest.mark.parametrize("fault", ["", "lost block", "unsafe name", "too large"])
 async def test_tree_without_a_length_is_saved_only_if_it_is_whole(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: str
