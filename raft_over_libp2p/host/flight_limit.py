@@ -68,9 +68,11 @@ class FlightLimit:
         round_s = _HEADROOM * self._base_s + limits.ROUTER_QUEUE_S
         elapsed_s = now - self._round_began_at
         delivered_bytes = flight.acknowledged_bytes - self._acknowledged_before_round
+        # One round trip shows a far link's speed. A shorter time would mistake a burst for it.
+        sample_s = min(round_s, max(self._base_s, 2 * limits.ROUTER_QUEUE_S))
         self._limit_bytes = max(
             self._limit_bytes or limits.SLOW_LINK_BYTES_PER_S * round_s,
-            delivered_bytes * round_s / max(elapsed_s, round_s),
+            delivered_bytes * round_s / max(elapsed_s, sample_s),
         )
         if elapsed_s >= max(round_s, flight.round_trip_s):
             if flight.round_trip_s <= round_s:

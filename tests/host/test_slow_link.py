@@ -235,6 +235,15 @@ async def test_messages_with_pauses_cross_a_far_link_at_once(autojump_clock):
     assert took_s < 2 * link.delay_s
 
 
+async def test_new_connection_fills_a_far_link_in_few_round_trips(autojump_clock):
+    link = Link(6 * FAST, delay_s=0.025)
+    async with open_network() as network:
+        took_s = 3 * limits.MIB / await speed_of(network.connect(link), 3 * limits.MIB, count=3)
+
+    assert took_s < 8 * 2 * link.delay_s
+    assert link.longest_queue_s < limits.ROUTER_QUEUE_S
+
+
 async def test_writes_of_several_tasks_to_one_stream_arrive_whole(autojump_clock):
     messages = [bytes([number]) * 10_000 for number in range(5)]
     async with open_network() as network:
