@@ -21,7 +21,6 @@ from typing import Final
 
 import trio
 
-from node.blocks.serving import MISSES_IN_A_ROW
 from node.blocks.sources import MAX_CALLS, BlockSearch
 from node.errors import IPFSError
 from node.ipfs.block_list import BlockList
@@ -34,6 +33,8 @@ from node.rpc.asking import ask_all, call_each
 from node.rpc.blocks import MAX_READ_BLOCKS
 from node.work.batches import batched
 
+_SINGLE_FLAWS: Final = 3
+"""After so many flaws in a page, one call to the daemon finds the other missing blocks."""
 _MIN_SHARE_BLOCKS: Final = 8
 """Fewer blocks are not worth a task of their own."""
 _FETCHED_BLOCKS: Final = 64
@@ -115,12 +116,12 @@ class DagRepair:
 
     async def _read(self, cids: Sequence[bytes]) -> dict[bytes, Flaw]:
         flaws, absent = dict[bytes, Flaw](), set[bytes]()
-        for number, cid in enumerate(cids):
-            if number == len(flaws) == MISSES_IN_A_ROW:
-                absent = await self._ipfs.absent_among(cids[number:])
+        for number, cid in enumerate(cids, 1):
             data = Flaw.MISSING if cid in absent else await self._ipfs.read_checked(cid)
             if isinstance(data, Flaw):
                 flaws[cid] = data
+                if len(flaws) == _SINGLE_FLAWS:
+                    absent = await self._ipfs.absent_among(cids[number:])
             else:
                 await self._follow(Block(cid, data))
         return flaws

@@ -44,13 +44,14 @@ async def test_walk_makes_concurrent_calls_only_over_a_fast_link(
     search = BlockSearch(members.sources, ipfs, None)
     async with aclosing(BlockList(None)) as blocks:
         walk = DagRepair(ipfs, search, blocks, is_recursive=True, on_altered=print, may_fetch=False)
+        kubo.add_blocks({cids[1]: BLOCKS[cids[1]]})
         for page in (cids[:1], [*cids, lost := raw_sha256_cid(b"lost")]):  # as a healing does
             await blocks.add(page)
             await walk.run()
 
-    assert (BLOCKS, len(BLOCKS), lost) == (kubo.blocks, walk.stored_count, walk.lost.cid)
+    assert (BLOCKS, len(BLOCKS) - 1, lost) == (kubo.blocks, walk.stored_count, walk.lost.cid)
     assert most_calls == members.most_calls
-    assert kubo.commands.count("block/get") < 5
+    assert kubo.commands.count("block/get") < 8
 
 
 async def test_member_finds_many_missing_blocks_with_few_exchanges(autojump_clock) -> None:
