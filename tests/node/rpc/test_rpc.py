@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from functools import partial
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -59,6 +60,13 @@ async def client(swarm: MemorySwarm) -> RpcClient:
 
 async def test_a_call_returns_the_reply(client: RpcClient) -> None:
     assert b"\xa3abc" == await client.call(SERVER, ECHO, b"\xa3abc", timeout_s=1)
+
+
+async def test_only_a_call_with_a_long_reply_enlarges_its_window(client: RpcClient) -> None:
+    with patch.object(MemoryStream, "enlarge_window") as enlarge:
+        for max_bytes in (MAX_RPC_MESSAGE_BYTES, 2 * MAX_RPC_MESSAGE_BYTES):
+            await client.call(SERVER, ECHO, b"\x80", timeout_s=1, max_reply_bytes=max_bytes)
+            assert (max_bytes > MAX_RPC_MESSAGE_BYTES) == enlarge.called
 
 
 async def test_call_after_its_deadline_is_not_sent(client: RpcClient) -> None:
