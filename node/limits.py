@@ -164,8 +164,8 @@ BACKGROUND_BATCH_PINS: Final = 128
 """The number of pins that a background task removes or moves in one batch.
 One call asks a holder about the whole batch."""
 BACKGROUND_PAUSE_S: Final = 0.1
-"""The maximum pause between two batches of a background task, and the pause after a batch without
-progress."""
+"""The maximum pause between two batches of a background task, and the shortest pause after a batch
+without progress."""
 BACKGROUND_OPERATION_S: Final = 30.0
 """Timeout to remove or move one pin."""
 FIRST_SWARM_CONNECT_PAUSE_S: Final = 1.0

@@ -147,7 +147,7 @@ FAULTS = (
     _fault(
         "a batch pins what is pinned already",
         "tracker.ownership.owned_pins:OwnedPins.pin_present",
-        "await self._ipfs.pinned_among(free)",
+        "await self._pinned_among(free)",
         "{}",
         "an operator's pin stays",
         *_LOST,

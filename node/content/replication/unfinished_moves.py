@@ -36,6 +36,9 @@ from raft_over_libp2p.errors import ProposalRefused, RaftError
 
 MAX_WATCHED_MOVES: Final = 20_000
 """Unfinished moves that a member keeps in memory, at about 400 bytes each."""
+_WAITING_PIN_S: Final = 0.008
+"""If a batch has finished no move, each of its pins adds this to the pause. A holder asks its IPFS daemon
+about each queued pin, which slows down the fetches that the moves wait for."""
 _ERRORS: Final = (RaftError, ValueError)
 
 
@@ -151,7 +154,7 @@ class UnfinishedMoves:
         if await self._reconciler.finish(pins, state, began):
             await rest(started)
         else:
-            await trio.sleep(limits.BACKGROUND_PAUSE_S)
+            await trio.sleep(limits.BACKGROUND_PAUSE_S + len(pins) * _WAITING_PIN_S)
 
 
 def _is_open(pin: Pin) -> bool:

@@ -220,7 +220,7 @@ class OwnedPins:
         with ExitStack() as locks:
             wanted = {pin.cid: pin for pin in pins}
             free = self._lock_free(due(wanted), locks)
-            held = await self._ipfs.pinned_among(free)
+            held = await self._pinned_among(free)
             if not is_upload:  # The pin of an upload is not in the pinset yet.
                 recursive = [cid for cid, mode in held.items() if mode is PinMode.RECURSIVE]
                 await self.histories.join(*(wanted[cid] for cid in recursive))
@@ -234,6 +234,13 @@ class OwnedPins:
                 for cid in await self._ipfs.pin_present(new, name=self.histories.pin_name):
                     self._note_made(cid)
                     stored(cid)
+
+    async def _pinned_among(self, cids: Sequence[bytes]) -> dict[bytes, PinMode]:
+        """Ask the daemon which of ``cids`` it has pinned. One call usually confirms all recorded ones."""
+        held = dict.fromkeys(self._record.entries(cids), PinMode.RECURSIVE)
+        if len(held) <= 1 or not await self._ipfs.are_pinned(list(held)):
+            held = {}
+        return held | await self._ipfs.pinned_among([cid for cid in cids if cid not in held])
 
     async def _claim(self, cid: bytes, mode: PinMode, held: HeldPin | None) -> str:
         """Record a pin that is about to be made, and return its name.

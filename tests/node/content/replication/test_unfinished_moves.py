@@ -6,7 +6,10 @@ import pytest
 import trio
 
 from node.content.placement.replaced_pins import marked
+from node.rpc.methods import PIN_TRACKER_STATUSES
+from node.rpc.statuses import STATUSES_REQUEST
 from node.tracker.verification import Finding
+from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
 from tests.node.cluster_fakes import OTHER, Member
 from tests.node.content.upkeep_rig import (
@@ -50,6 +53,29 @@ async def test_stuck_moves_do_not_hold_up_those_that_are_not_watched(
         await trio.sleep(SYNC_S + 10)
 
     assert set(cids[2:]) == holders(member).keys()
+
+
+async def test_holder_with_a_backlog_of_moves_is_asked_about_few_pins_each_second(
+    autojump_clock,
+) -> None:
+    cids = [raw_sha256_cid(b"%d" % number) for number in range(400)]
+    member, asked = Member(lacking={(OTHER, cid) for cid in cids}), []
+    moving = [held_by(OTHER_ID, cid, allocations=(OTHER_ID, THIRD_ID)) for cid in cids]
+
+    async with upkeep(member):
+        call = member.client.call
+
+        async def count_and_call(peer, method, argument, **options) -> bytes:
+            if method == PIN_TRACKER_STATUSES:
+                asked.extend(STATUSES_REQUEST.decode(argument).cids)
+            return await call(peer, method, argument, **options)
+
+        member.client.call = count_and_call
+        for pin in moving:
+            await member.consensus.log_pin(pin)
+        await trio.sleep(3)
+
+    assert 0 < len(asked) <= 500
 
 
 async def test_replaced_pins_stay_until_the_last_successor_is_stored(autojump_clock) -> None:

@@ -65,6 +65,25 @@ async def test_batch_spares_what_the_operator_pinned_after_the_last_list(
         assert 8 == max(map(len, _added(peer)))
 
 
+@pytest.mark.parametrize("is_one_lost", [False, True])
+async def test_one_question_confirms_stored_pins_that_were_written_again(
+    tmp_path, autojump_clock, monkeypatch, is_one_lost
+) -> None:
+    """A move writes each pin twice, and its staying holders check it each time."""
+    monkeypatch.setattr(daemon, "_LISTED_PER_QUESTION", 0)
+    async with running(tmp_path, *PINS) as peer:
+        await peer.until_idle()
+        if is_one_lost:
+            del peer.ipfs.pinned[cid(3)]
+        peer.ipfs.commands.clear()
+
+        peer.consensus.pin(*(each.replace(name="new") for each in PINS))
+        await trio.sleep(1)
+
+        assert [[PINS[3].cid_text]] * is_one_lost == _added(peer)
+        assert is_one_lost or 1 == sum(c.startswith("pin/ls") for c in peer.ipfs.commands)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(("has_root", "within_s"), [(False, 0.5), (True, 3)])
 async def test_missing_content_in_a_batch_stops_no_other_pin(
