@@ -29,7 +29,8 @@ from tests.system.daemons import Daemon, made_peers
 _USUAL: Final = "Undisturbed mean"
 _HELD_PINS: Final = 20_000
 """With these, the first round of a scrub outlasts the writes."""
-_QUEUED_PINS: Final = 15_000
+_QUEUED_PINS: Final = 5000
+"""The pause between two counts grows with this number, and the writes must outlast that pause."""
 _WARM_UP_PINS: Final = 256
 """A scrub begins with small batches."""
 _LOADS: Final = 2
