@@ -3,12 +3,13 @@
 Most of these pins are *dead*: nobody provides them. Invariants:
 
 1. They wait on disk. They hold no worker of other pins, and no lock in the IPFS daemon.
-2. The members are asked for a new one at once. After that, a *round* asks them and this peer's daemon for
-   one page of roots at a time. So the idle cost does not grow with the number of pins.
+2. The members are asked for a new one at once. After that, they and this peer's daemon are asked at a fixed
+   pace: for a page of the newest roots, and for the next page of a *round* through all. So the idle cost
+   does not grow with the number of pins.
 3. ``SLOW_PINS`` *waiters* have the daemon search its network, each for one root. They take the newest pin
    first, and the pins that were tried in turn.
-4. A waiter leaves its root only if other pins wait. Its patience follows the time in which roots arrive,
-   and grows to ``pin_timeout`` while none does. Each new pin displaces one waiter.
+4. A waiter stays for ``pin_timeout``, or for ``_BRIEF_WAIT_S`` while untried pins wait. Each new pin
+   displaces one waiter.
 """
 
 from __future__ import annotations
@@ -39,9 +40,10 @@ _MAX_SEARCHED_PINS: Final = 65_536
 """The members are asked for a further new pin only in a round."""
 _PAGE_PAUSE_S: Final = 2.0
 """Each member adds this to the pause between two pages of a round, because each answers all the others."""
-_IDLE_PAUSE_S: Final = 5.0
 _HURRIED_PAUSE_S: Final = 0.2
-_ROUND_PAUSES: Final = Backoff(2.0, 60.0)
+_ROUND_S: Final = 60.0
+"""The least time between the starts of two rounds. A pin is one of the newest for as long."""
+_BRIEF_WAIT_S: Final = 20.0
 _FAILURE_PAUSES: Final = Backoff(2.0, 720.0, growth=4)
 """On a full disk, each search downloads blocks in vain."""
 
@@ -77,12 +79,13 @@ class MissingRoots:
         self.queue = _Queue(self._operations)
         self._waiters: dict[bytes, tuple[float, trio.CancelScope]] = {}
         """When the wait for each root began, and its scope. The oldest wait comes first."""
-        self._patience_s = limits.STALLED_PIN_S
+        self._newest: deque[tuple[float, bytes]] = deque(maxlen=tracker_limits.PAGE_PINS)
+        """The latest new pins, each with the time of its arrival."""
         self._unserved = 0
         """The number of new pins that have yet to displace a waiter."""
         self._turn = -1
-        """The place in the queue that the round has reached."""
-        self._round_pause_s = 0.0
+        """The place in the queue that the round has reached, or -1 between two rounds."""
+        self._next_round_at = -math.inf
         self._is_hurried = False
         self._searches = WorkQueue(
             "root-searches",
@@ -91,9 +94,9 @@ class MissingRoots:
             retry=_FAILURE_PAUSES,
             retries_all=False,
             batch_keys=tracker_limits.PAGE_PINS,
-            at_once=4,
+            at_once=32,  # Each search for a dead pin waits for the silent members.
         )
-        self._rounds = Worker("root-rounds", self._queue_page)
+        self._rounds = Worker("root-rounds", self._queue_pages)
         self.tasks = (self._searches, self._rounds)
 
     def add(self, operations: Sequence[Operation], *, are_new: bool = True) -> None:
@@ -105,13 +108,14 @@ class MissingRoots:
             if are_new:
                 self._unserved = min(self._unserved + 1, limits.SLOW_PINS)
                 self.queue.untried.append(operation.cid)
+                self._newest.append((trio.current_time(), operation.cid))
                 self._searches.end_pause(operation.cid)
                 self._searches.add(operation.cid)
         self._displace()
 
     def hurry(self) -> None:
         """Begin a round with short pauses, because a user has asked for it."""
-        self._turn, self._is_hurried = -1, True
+        self._turn, self._next_round_at, self._is_hurried = -1, -math.inf, True
         self._searches.skip_pauses()
         self._rounds.wake()
 
@@ -120,7 +124,7 @@ class MissingRoots:
     async def wait_for(self, pin: Pin) -> bool:
         """Have the daemon fetch the root of ``pin``. Tell whether it has arrived. Raises ``IPFSError``."""
         began_at = trio.current_time()
-        patience_s = self._patience_s if self.queue else math.inf
+        patience_s = _BRIEF_WAIT_S if self.queue.untried else math.inf
         try:
             with trio.move_on_after(min(patience_s, self._ipfs.pin_timeout_s)) as waiting:
                 self._waiters[pin.cid] = began_at, waiting
@@ -130,12 +134,9 @@ class MissingRoots:
                     await self._ipfs.fetch_block(pin.cid)
         finally:
             del self._waiters[pin.cid]
-        took_s = trio.current_time() - began_at
         if waiting.cancelled_caught:
-            self._patience_s = max(self._patience_s, 2 * took_s)
             return False
-        self._patience_s = max(limits.STALLED_PIN_S, 2 * took_s)
-        if took_s >= limits.FIRST_BLOCK_S:
+        if trio.current_time() - began_at >= limits.FIRST_BLOCK_S:
             await trio.sleep(limits.OPERATOR_PIN_S)
         return True
 
@@ -147,23 +148,28 @@ class MissingRoots:
 
     # -- the members
 
-    async def _queue_page(self) -> float:
-        """Queue the searches for the next page of the round, and return the pause after it."""
-        if not (self.queue or self._waiters):
-            self._turn, self._round_pause_s = -1, 0
-            return _IDLE_PAUSE_S
-        cids = [*self._waiters] if self._turn < 0 else []
-        page, turn = self._operations.page_of(_LANE, self._turn, tracker_limits.PAGE_PINS)
-        if not self.queue.is_paused:
-            for cid in cids + page:
-                self._searches.add(cid)
-        pause_s = _PAGE_PAUSE_S * self._pulls.member_count
-        if len(page) == tracker_limits.PAGE_PINS:
-            self._turn = turn
-            return _HURRIED_PAUSE_S if self._is_hurried else pause_s
-        self._turn, self._is_hurried = -1, False
-        self._round_pause_s = _ROUND_PAUSES.after(self._round_pause_s)
-        return max(pause_s, self._round_pause_s)
+    async def _queue_pages(self) -> float:
+        """Queue the searches that are due, and return the pause until the next ones."""
+        now, cids = trio.current_time(), list[bytes]()
+        if (self.queue or self._waiters) and not self.queue.is_paused:
+            newest = [cid for added_at, cid in self._newest if now - added_at < _ROUND_S]
+            cids = [cid for cid, each in self._operations.among(newest).items() if each.lacks_root]
+            if self._turn >= 0 or now >= self._next_round_at:
+                cids += self._next_page()
+        else:
+            self._is_hurried = False
+        for cid in cids:
+            self._searches.add(cid)
+        return _HURRIED_PAUSE_S if self._is_hurried else _PAGE_PAUSE_S * self._pulls.member_count
+
+    def _next_page(self) -> list[bytes]:
+        cids: list[bytes] = []
+        if self._turn < 0:
+            cids, self._next_round_at = [*self._waiters], trio.current_time() + _ROUND_S
+        page, self._turn = self._operations.page_of(_LANE, self._turn, tracker_limits.PAGE_PINS)
+        if len(page) < tracker_limits.PAGE_PINS:
+            self._turn, self._is_hurried = -1, False
+        return cids + page
 
     async def _search(self, cids: list[bytes]) -> None:
         try:

@@ -249,6 +249,11 @@ class OperationQueue:
         return sum(len(ops) + self._operations.parked_in(lane) for lane, ops in self._lanes.items())
 
     @property
+    def in_memory_count(self) -> int:
+        """The number of waiting operations that are not parked."""
+        return sum(map(len, self._lanes.values()))
+
+    @property
     def has_idle_worker(self) -> bool:
         """Whether a worker would take a further operation at once."""
         return bool(self._workers) and not self.is_paused

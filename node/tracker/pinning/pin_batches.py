@@ -63,7 +63,7 @@ class PinBatches:
         self._size = BatchSize(limits.BATCH_PINS, limits.USUAL_BATCH_S)
         self._hurries_until = self._ended_at = -math.inf
         self._unbatched_pins = 0
-        """So many of the next pins get no batch that pins, because the latest one has stalled."""
+        """So many of the next pins in memory get no batch that pins, because the latest one has stalled."""
         self._to_fetch.on_empty = self._absent.on_empty = self._offer_backlog
         self.tasks = (
             self.queue.worker("pin-batches", self._run_next),
@@ -91,7 +91,9 @@ class PinBatches:
             await self._run(old)
         if not self.queue.is_paused:
             new = self.queue.take_oldest(self._size.pins)
-            await self._run(new)
+            is_stalled = self._unbatched_pins > 0
+            self._unbatched_pins -= len(new)
+            await self._run(new, is_stalled=is_stalled)
         if old or new:
             self._ended_at = trio.current_time()
         else:
@@ -106,12 +108,10 @@ class PinBatches:
             count = len(self.queue)
             await trio.sleep(limits.GATHER_PAUSE_S)
 
-    async def _run(self, operations: list[Operation]) -> None:
+    async def _run(self, operations: list[Operation], *, is_stalled: bool = False) -> None:
         is_alone = len(operations) == 1 and self._to_fetch.has_idle_worker
         batch = self._begin(operations, is_skipped=is_alone or self._ipfs.is_store)
         absent = await self._absent_in(batch)
-        is_stalled = self._unbatched_pins > 0
-        self._unbatched_pins -= len(operations)
         to_pin: _Batch = {}
         rootless, to_fetch, single = [], [], []
         for operation, pin in batch.items():
@@ -185,7 +185,7 @@ class PinBatches:
                 ) as error:  # A worker finds the pin that it concerns.
                     logger.debug("a batch of %d pins failed: %s", len(batch), error)
             if waiting.cancelled_caught:  # The next batches may stall, too.
-                self._unbatched_pins = min(len(self.queue), limits.QUEUE_MEMORY_PINS)
+                self._unbatched_pins = self.queue.in_memory_count
         rest = {operation: pin for operation, pin in batch.items() if pin.cid not in stored}
         self._release([operation for operation in batch if operation not in rest], are_done=True)
         self._pass_on(rest, self._to_fetch)

@@ -61,7 +61,7 @@ async def test_idle_work_does_not_grow_with_the_dead_pins(tmp_path, autojump_clo
     monkeypatch.setattr(tracker_limits, "PAGE_PINS", 8)
     kubo, member = kubos(2)
     async with holder(tmp_path, daemon_of(kubo, 120), daemon_of(member), pins=DEAD) as peer:
-        await trio.sleep(200)
+        await trio.sleep(510)  # Each pin has had its first wait.
         kubo.commands.clear()
         member.commands.clear()
         await trio.sleep(120)
@@ -111,7 +111,7 @@ async def test_new_pins_with_slow_providers_do_not_wait_for_old_dead_ones(tmp_pa
     async def find_provider(request):
         [root] = request.cids
         if root in live and not request.flag("offline"):
-            await trio.sleep(8)
+            await trio.sleep(8 if root[-1] % 2 else 1)
             kubo.add_blocks({root: live[root]})
         async for block in get(request):
             yield block
@@ -123,6 +123,50 @@ async def test_new_pins_with_slow_providers_do_not_wait_for_old_dead_ones(tmp_pa
         peer.consensus.pin(*map(pin, range(32)))
 
         await stored_within(25, kubo, live)
+
+
+async def test_new_pin_is_asked_for_again_before_the_old_ones(
+    tmp_path, autojump_clock, monkeypatch
+):
+    monkeypatch.setattr(tracker_limits, "PAGE_PINS", 8)
+    (kubo, member), live = kubos(2), blocks_of(["late"])
+    async with holder(tmp_path, daemon_of(kubo, 120), daemon_of(member), pins=DEAD) as peer:
+        await trio.sleep(70)
+        peer.consensus.pin(pin("late"))
+        await trio.sleep(2)
+
+        member.add_blocks(live)
+
+        await stored_within(5, kubo, live)
+
+
+async def test_silent_member_and_dead_pins_do_not_hold_up_a_search(tmp_path, autojump_clock):
+    async def silent(*_):
+        await trio.sleep_forever()
+
+    (kubo, member), live = kubos(2), blocks_of(["live"])
+    member.add_blocks(live)
+    async with holder(tmp_path, daemon_of(kubo, 120), silent, daemon_of(member), pins=()) as peer:
+        for each in DEAD[:25]:
+            peer.consensus.pin(each)
+            await trio.sleep(1)
+
+        peer.consensus.pin(pin("live"))
+
+        await stored_within(2, kubo, live)
+
+
+async def test_old_pins_without_leaves_leave_new_pins_their_batches(tmp_path, autojump_clock):
+    [kubo], files = kubos(1), dict(split(b"file %3d " % n * 3) for n in range(200))
+    kubo.add_blocks({root: blocks[root] for root, blocks in files.items()})
+    kubo.add_blocks(live := blocks_of(range(20)))
+    old = [pin("file").replace(cid=root) for root in files]
+    async with holder(tmp_path, daemon_of(kubo, 120), pins=old) as peer:
+        await trio.sleep(4)
+
+        peer.consensus.pin(*map(pin, range(20)))
+
+        await stored_within(0.5, kubo, live)
 
 
 async def test_small_dags_of_a_member_that_is_apart_arrive_together(tmp_path, autojump_clock):
