@@ -22,6 +22,7 @@ from raft_over_libp2p.errors import InconsistentState
 from tests.content_simulation.cluster import Cluster
 from tests.content_simulation.machine import Machine
 from tests.content_simulation.stage import File, pin, scenario
+from tests.content_simulation.test_garbage import stored
 
 
 async def stored_on(holder: Machine, count: int) -> list[File]:
@@ -75,6 +76,20 @@ async def test_holder_with_a_backlog_is_asked_for_it_less_often(cluster: Cluster
         await trio.sleep(100)
 
     assert 1 == [call.args[1] for call in lists.call_args_list].count(holder.peer)
+
+
+@scenario(has_transfers=True, has_go_holder=True)
+async def test_backlog_of_a_go_holder_does_not_delay_a_new_push(cluster: Cluster) -> None:
+    source, go = cluster.machines
+    file = await stored(File("new"), source)
+
+    with patch.multiple("node.content.transfer.block_pushes", _GO_BACKLOG_PIN_S=1000, VERSION=""):
+        await pin(source, File("nowhere").cid, go)
+        await trio.sleep(40)
+        await pin(source, file.cid, source, go)
+        await trio.sleep(15)
+
+    assert file.blocks.keys() <= go.kubo.blocks.keys()
 
 
 @scenario(has_transfers=True)

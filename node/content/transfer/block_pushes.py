@@ -89,6 +89,8 @@ class _Holder:
     lacks: dict[bytes, _Lack] = field(default_factory=dict)
     backlog_pins: int = 0
     """The length of its latest list."""
+    index: int = 0
+    """This peer's applied index when that list began."""
     size_bytes: float = math.inf
     grew_at: float = -math.inf
     pushes: int = 0
@@ -159,7 +161,11 @@ class BlockPushes:
     def _pause_s(self, peer: PeerID, holder: _Holder) -> float:
         is_python = self._directory.latest(peer).version == VERSION
         pause_s = is_python * _PYTHON_LOOK_S + len(pinset_of(self._consensus)) * _LISTED_PIN_S
-        pause_s += holder.backlog_pins * (_PYTHON_BACKLOG_PIN_S if is_python else _GO_BACKLOG_PIN_S)
+        if is_python:
+            pause_s += holder.backlog_pins * _PYTHON_BACKLOG_PIN_S
+        elif not holder.lacks and holder.index == self._consensus.raft.applied_index:
+            # Otherwise a pin may need a push.
+            pause_s += holder.backlog_pins * _GO_BACKLOG_PIN_S
         return min(pause_s, _LACKING_LOOK_S) if holder.lacks else pause_s
 
     def _may_lack(self, peer: PeerID) -> bool:
@@ -195,7 +201,7 @@ class BlockPushes:
         [peer] = peers
         if (holder := self._holders.get(peer)) is None:
             return
-        holder.backlog_pins = 0
+        holder.backlog_pins, holder.index = 0, self._consensus.raft.applied_index
         try:
             is_watched = self._may_lack(peer) and await self._is_apart(peer)
             lacks = await self._lacks(peer, holder) if is_watched else {}
