@@ -170,7 +170,9 @@ class BlockSources:
             source.pace(math.inf)
             return Reply(member, [Miss.SILENT], str(error)[:200])
         took_s = trio.current_time() - asked_at
-        source.pace(took_s)
+        # A quick reply without a block says nothing about the speed of the link.
+        if took_s >= _PROMPT_S or any(isinstance(data, bytes) for data in sent.blocks):
+            source.pace(took_s)
         source.hands_out, source.failed_at = True, {}
         # The sender checks hashes unless it streams. So only streamed bad data shows damage on its disk.
         wrong = Miss.LACKS if request.is_streamed else Miss.UNREADABLE

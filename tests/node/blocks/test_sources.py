@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from unittest.mock import patch
 
 import trio
 
@@ -50,6 +51,21 @@ async def test_many_healings_finish_over_a_slow_link(autojump_clock) -> None:
     async with world.running(), trio.open_nursery() as nursery:
         for _ in range(16):
             nursery.start_soon(heal)
+
+
+async def test_replies_without_blocks_do_not_raise_the_calls_to_a_member(autojump_clock) -> None:
+    world = OneLink({})
+    async with world.running():
+        with patch.object(
+            world, "call", return_value=READ_BLOCKS.reply.encode(BlocksReply([False]))
+        ):
+            assert {} == await find(world, CIDS[:8])
+
+        async with trio.open_nursery() as nursery:
+            for _ in range(8):
+                nursery.start_soon(find, world, CIDS[:1])
+            await trio.sleep(0.1)
+            assert 2 == world.calls
 
 
 async def test_hanging_pulls_neither_delay_nor_fail_reads(autojump_clock) -> None:
