@@ -167,6 +167,7 @@ FAULTS = (
         "pin.cid not in stored",
         "False",
         "progress",
+        "status is true",
         world=_world("pin_many", faults_s=10, recovery_s=60, files=40, kubo_s=0.002),
     ),
     _fault(

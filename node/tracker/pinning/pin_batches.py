@@ -113,7 +113,7 @@ class PinBatches:
         batch = self._begin(operations, is_skipped=is_alone or self._ipfs.is_store)
         absent = await self._absent_in(batch)
         to_pin: _Batch = {}
-        rootless, to_fetch, single = [], [], []
+        rootless, to_fetch, single = list[Operation](), list[Operation](), list[Operation]()
         for operation, pin in batch.items():
             is_absent = pin.cid in absent
             if not self._owned_pins.may_batch(pin):

@@ -129,7 +129,9 @@ class Scheduler:
     @property
     def queue_length(self) -> int:
         """The number of pins that wait for a worker."""
-        return sum(map(len, (self.pin_batches, self._queue, self._slow_queue, self.roots.queue)))
+        return len(self.pin_batches) + sum(
+            map(len, (self._queue, self._slow_queue, self.roots.queue))
+        )
 
     def pause(self) -> None:
         """Begin no operation until :meth:`resume`."""
