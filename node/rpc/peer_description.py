@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import Final, NamedTuple, TypeAlias
 
 from multiaddr import Multiaddr
@@ -27,7 +27,7 @@ _CACHED_TEXTS: Final = 1024
 slow to convert."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, kw_only=True)
 class IPFSDescription:
     """The IPFS daemon of a peer."""
 
@@ -35,7 +35,7 @@ class IPFSDescription:
     addresses: tuple[str, ...] = ()
     error: str = ""
 
-    @property
+    @cached_property
     def remote_addresses(self) -> tuple[str, ...]:
         """The addresses at which other machines can connect to it."""
         return tuple(address for address in self.addresses if not is_loopback(address))

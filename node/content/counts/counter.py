@@ -53,7 +53,7 @@ from raft_over_libp2p.errors import NotReady, ProposalRefused, RaftError
 
 PAUSE_FACTOR: Final = 20
 """The pause after a count is this many times its cost."""
-LACKING_PIN_PAUSE_S: Final = 0.004
+LACKING_PIN_PAUSE_S: Final = 0.01
 """The least pause for each pin that a member lacks. A backlog can last for weeks, so it must cost little."""
 MAX_BACKLOG_PAUSE_S: Final = 300.0
 IDLE_PAUSE_S: Final = 5.0

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from time import time_ns
 from typing import Final
 
@@ -18,7 +18,10 @@ _MAX_DAEMON_STOPS: Final = 3
 
 @dataclass(slots=True, eq=False)
 class Operation:
-    """A pin or an unpin that is queued, is running or has failed."""
+    """A pin or an unpin that is queued, is running or has failed.
+
+    The positional fields are parked on disk as they are, so their types must suit msgpack.
+    """
 
     cid: bytes
     is_pin: bool
@@ -27,9 +30,6 @@ class Operation:
     is_slow: bool = False
     """Whether it failed before, or fetched nothing while others waited."""
     attempts: int = 0
-    status: TrackerStatus = TrackerStatus.PIN_QUEUED
-    since: int = field(default_factory=time_ns)
-    """When the status began, in nanoseconds since 1970."""
     error: str = ""
     """Why the last attempt failed."""
     is_incomplete: bool = False
@@ -42,14 +42,8 @@ class Operation:
     """The number of attempts in a row during which the IPFS daemon has stopped."""
     most_blocks: int = 0
     """The highest block count of all attempts. An attempt that passes it resets ``daemon_stops``."""
-    must_repeat: bool = False
-    """Whether it was interrupted."""
-    pin: Pin | None = None
-    """The pin that a worker makes."""
-    moved: Pin | None = None
-    """For an unpin: the version of the pin that is allocated to others, or None if it was removed."""
     moved_time: float = 0
-    """When this peer learned of that version, on trio's clock. Earlier verifications do not count."""
+    """When this peer learned of ``moved``, on trio's clock. Earlier verifications do not count."""
     confirmed_time: float = 0
     """When the holders of the moved pin confirmed it, on trio's clock."""
     blocks: int = 0
@@ -58,6 +52,16 @@ class Operation:
     """When the first attempt began or the last new block arrived, on trio's clock."""
     is_held: bool = False
     """Whether the IPFS daemon has listed the content since this pin was queued."""
+    _: KW_ONLY
+    status: TrackerStatus = TrackerStatus.PIN_QUEUED
+    since: int = field(default_factory=time_ns)
+    """When the status began, in nanoseconds since 1970."""
+    must_repeat: bool = False
+    """Whether it was interrupted."""
+    pin: Pin | None = None
+    """The pin that a worker makes."""
+    moved: Pin | None = None
+    """For an unpin: the version of the pin that is allocated to others, or None if it was removed."""
     is_running: bool = False
     """Whether a worker or a batch has taken it. In a batch, it keeps the status of a queued pin."""
     lane: str = ""

@@ -14,10 +14,12 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right, insort
 from collections import Counter, OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import fields
 from itertools import count, islice
+from operator import attrgetter
 from pathlib import Path
 from time import time_ns
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 import trio
@@ -40,12 +42,11 @@ _SCHEMA: Final = """
     CREATE INDEX latest_errors ON parked (since) WHERE is_error;
 """
 _SELECT: Final = "SELECT cid, lane, since, details FROM parked"
-_DETAILS: Final = (
-    "is_priority", "is_slow", "attempts", "error", "confirmed_time", "blocks", "progress_time",
-    "is_held", "moved_time", "is_incomplete", "daemon_stops", "most_blocks",
-    "lacks_root", "has_late_root",
-)  # fmt: skip
-"""The fields of ``Operation`` that are parked as they are."""
+_plain_fields: Final = attrgetter(
+    *(each.name for each in fields(Operation)[1:] if not each.kw_only)
+)
+"""Returns the fields that follow the CID, and are parked as they are."""
+_STATUSES: Final = {int(status): status for status in TrackerStatus}
 _PRIORITY: Final = "!"
 """Ends the name of a lane of pins with priority."""
 
@@ -212,18 +213,16 @@ class Operations:
 
 def _details(operation: Operation) -> bytes:
     moved = operation.moved and encode_pin(operation.moved)
-    plain = [getattr(operation, name) for name in _DETAILS]
-    return msgspec.msgpack.encode([operation.is_pin, int(operation.status), moved, *plain])
+    return msgspec.msgpack.encode([int(operation.status), moved, _plain_fields(operation)])
 
 
 def _operation_of(cid: bytes, lane: str, since: int, details: bytes | None) -> Operation:
     if details is None:
         operation = Operation(cid, is_pin=True, is_priority=lane.endswith(_PRIORITY))
     else:
-        is_pin, status, moved, *plain = msgspec.msgpack.decode(details)
-        fields: dict[str, Any] = dict(zip(_DETAILS, plain, strict=True))
-        operation = Operation(cid, is_pin, moved=moved and decode_pin(moved, cid), **fields)
-        operation.status = TrackerStatus(status)
+        status, moved, plain = msgspec.msgpack.decode(details)
+        operation = Operation(cid, *plain)
+        operation.status, operation.moved = _STATUSES[status], moved and decode_pin(moved, cid)
     operation.lane, operation.since = lane, since
     return operation
 
