@@ -19,8 +19,6 @@ from node.rpc.limits import SERVED_S
 from node.rpc.remote_method import Method
 
 _SERVED_AT_ONCE: Final = 8
-_MISSES_IN_A_ROW: Final = 2
-"""If a request begins with so many missing blocks, one exchange with the daemon finds the others."""
 _FULL_REPLY_S: Final = 2.0
 """A reply ends with the block that is read after this time."""
 
@@ -66,7 +64,7 @@ async def read_own(
     size_bytes, until = 0, trio.current_time() + _FULL_REPLY_S
     absent: set[bytes] = set()
     for cid in cids:
-        if reader is ipfs and blocks == [False] * _MISSES_IN_A_ROW:
+        if reader is ipfs and blocks == [False]:  # The other blocks are probably missing, too.
             with suppress(IPFSError), trio.move_on_at(until):
                 absent = await ipfs.absent_among(cids[len(blocks) :])
         try:

@@ -53,9 +53,10 @@ class _IPFS(FakeIPFS):
         async for answer in super()._add(query, body):
             yield answer
 
-    async def _refs(self, _query: Query, _body: bytes) -> AsyncGenerator[Answer]:
-        for link in ():
-            yield link
+    async def _refs(self, query: Query, body: bytes) -> AsyncGenerator[Answer]:
+        if "recursive" not in query:  # No block has links.
+            async for answer in super()._refs(query, body):
+                yield answer
 
     async def _resolve(self, query: Query, _body: bytes) -> AsyncGenerator[Answer]:
         if query["arg"] != ["/ipns/site"]:

@@ -73,6 +73,13 @@ class BlockPulls:
         """The number of members, including this peer."""
         return len(self.sources.in_order([])) if self.sources else 1
 
+    def reaches_all_members(self) -> bool:
+        """Tell whether each other member hands out its blocks. A Go member does not."""
+        sources = self.sources
+        return sources is not None and all(
+            member == sources.own or sources.hands_out(member) for member in sources.in_order([])
+        )
+
     def note_wait(self, cid: bytes, *, has_late_root: bool, waited_s: float) -> None:
         """Note that the pin of ``cid`` has got no block for ``waited_s``."""
         is_cut_off = has_late_root and trio.current_time() - self._helped_at < _CUT_OFF_S
@@ -100,10 +107,11 @@ class BlockPulls:
         self.forget_findings(cid)
         self._queue.discard(cid)
 
-    async def pull_roots(self, roots: Sequence[bytes], on_arrival: Callable[[bytes], None]) -> None:
-        """Store those of the absent ``roots`` that a member has, and call ``on_arrival`` for each."""
+    async def pull_roots(self, roots: Sequence[bytes], on_arrival: Callable[[bytes], None]) -> int:
+        """Store the absent ``roots`` that a member has. Call ``on_arrival`` for each, and count them."""
         if not roots:
-            return
+            return 0
+        count = 0
         search = BlockSearch(self.sources, self._ipfs, self._share.wanted(roots[0]))
         async with aclosing(search.find(roots)) as found:
             async for blocks in found:
@@ -114,6 +122,8 @@ class BlockPulls:
                     await self._pull_below(nodes, search)
                 for block in pins:
                     on_arrival(block.cid)
+                count += len(pins)
+        return count
 
     async def _pull_below(self, nodes: Sequence[Block], search: BlockSearch) -> None:
         async with aclosing(BlockList(self._scratch)) as blocks:

@@ -41,6 +41,7 @@ _MAX_SEARCHED_PINS: Final = 65_536
 _PAGE_PAUSE_S: Final = 2.0
 """Each member adds this to the pause between two pages of a round, because each answers all the others."""
 _HURRIED_PAUSE_S: Final = 0.2
+_GATHER_S: Final = 0.5
 _ROUND_S: Final = 60.0
 """The least time between the starts of two rounds. A pin is one of the newest for as long."""
 _BRIEF_WAIT_S: Final = 20.0
@@ -87,6 +88,8 @@ class MissingRoots:
         """The place in the queue that the round has reached, or -1 between two rounds."""
         self._next_round_at = -math.inf
         self._is_hurried = False
+        self._gathers_until = -math.inf
+        """A search waits until then, so that a stream of dead pins shares few calls."""
         self._searches = WorkQueue(
             "root-searches",
             self._search,
@@ -101,6 +104,7 @@ class MissingRoots:
 
     def add(self, operations: Sequence[Operation], *, are_new: bool = True) -> None:
         """Park ``operations``, which are in memory. New ones are searched for at once."""
+        now = trio.current_time()
         for page in batched(operations, tracker_limits.PARKED_AT_ONCE):
             self._operations.park(page, _LANE)
         for operation in operations:
@@ -108,9 +112,9 @@ class MissingRoots:
             if are_new:
                 self._unserved = min(self._unserved + 1, limits.SLOW_PINS)
                 self.queue.untried.append(operation.cid)
-                self._newest.append((trio.current_time(), operation.cid))
+                self._newest.append((now, operation.cid))
                 self._searches.end_pause(operation.cid)
-                self._searches.add(operation.cid)
+                self._searches.add(operation.cid, after_s=self._gathers_until - now)
         self._displace()
 
     def hurry(self) -> None:
@@ -174,7 +178,9 @@ class MissingRoots:
     async def _search(self, cids: list[bytes]) -> None:
         try:
             absent = await self._ipfs.absent_among(cids)
-            await self._pulls.pull_roots([cid for cid in cids if cid in absent], self._on_arrival)
+            roots = [cid for cid in cids if cid in absent]
+            if not await self._pulls.pull_roots(roots, self._on_arrival):
+                self._gathers_until = trio.current_time() + _GATHER_S
         except (
             IPFSUnavailable
         ) as error:  # The read of one of these blocks may have ended the daemon.

@@ -7,6 +7,8 @@ Each new pin passes through here. One call first tells which root blocks the dae
   block. The content that has arrived by then gets a batch that pins.
 - A pin that is still without its root goes to ``missing_roots``. Any other pin that no batch confirms goes
   on to the workers, which make one pin each. So pins that nobody provides occupy no worker.
+- After a batch has fetched no root, the next pins skip the fetch for ``VAIN_FETCH_S``, if all members can be
+  asked instead. So a long list of dead pins costs the daemons little.
 - A pin that arrives alone skips the batches if a worker is idle. In a burst, pins wait up to ``GATHER_S``
   for each other, but not while somebody polls a status, as each upload does.
 - The backlog on disk moves on only when no pin waits for a fetch. So new pins do not queue behind it.
@@ -52,6 +54,7 @@ class PinBatches:
     _end: Callable[[Operation], None]
     """Called with each operation that is done or was interrupted."""
     _await_roots: Callable[[list[Operation]], None]
+    _reaches_all_members: Callable[[], bool]
     _report_outage: Callable[[Exception], None]
 
     def __post_init__(self) -> None:
@@ -61,7 +64,7 @@ class PinBatches:
         self.queues = (self.queue, self._absent)
         self._running_pins = 0
         self._size = BatchSize(limits.BATCH_PINS, limits.USUAL_BATCH_S)
-        self._hurries_until = self._ended_at = -math.inf
+        self._hurries_until = self._ended_at = self._vain_until = -math.inf
         self._unbatched_pins = 0
         """So many of the next pins in memory get no batch that pins, because the latest one has stalled."""
         self._to_fetch.on_empty = self._absent.on_empty = self._offer_backlog
@@ -112,11 +115,12 @@ class PinBatches:
         is_alone = len(operations) == 1 and self._to_fetch.has_idle_worker
         batch = self._begin(operations, is_skipped=is_alone or self._ipfs.is_store)
         absent = await self._absent_in(batch)
+        skips_fetch = trio.current_time() < self._vain_until
         to_pin: _Batch = {}
         rootless, to_fetch, single = list[Operation](), list[Operation](), list[Operation]()
         for operation, pin in batch.items():
             is_absent = pin.cid in absent
-            if not self._owned_pins.may_batch(pin):
+            if not self._owned_pins.may_batch(pin) or (is_absent and skips_fetch):
                 (rootless if is_absent else single).append(operation)
             elif is_absent or (operation.has_late_root and may_have_links(pin.cid)):
                 to_fetch.append(operation)
@@ -195,6 +199,8 @@ class PinBatches:
         whole = await self._fetch(batch)
         rest = [operation for operation in batch if operation.cid not in whole]
         if absent := await self._absent_in(rest):
+            if len(absent) == len(batch) > 1 and self._reaches_all_members():
+                self._vain_until = trio.current_time() + limits.VAIN_FETCH_S
             self._await_roots(self._release(o for o in rest if o.cid in absent))
             rest = [operation for operation in rest if operation.cid not in absent]
             whole |= await self._fetch(rest)  # These may have waited behind a missing root.

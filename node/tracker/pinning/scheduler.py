@@ -102,6 +102,7 @@ class Scheduler:
             self._queue,
             self._end,
             self._await_roots,
+            self.pulls.reaches_all_members,
             self.report_outage,
         )
         self.roots = MissingRoots(ipfs, operations, self.pulls, self._note_root, self.report_outage)

@@ -61,4 +61,4 @@ async def test_member_finds_many_missing_blocks_with_few_exchanges(autojump_cloc
     with patch.object(ipfs, "read_checked", wraps=ipfs.read_checked) as read:
         reply = await serving.read_own(ipfs, BlocksRequest(cids))
 
-    assert ([False] * 99 + [b"99"] + [False] * 156, 3) == (reply.blocks, read.call_count)
+    assert ([False] * 99 + [b"99"] + [False] * 156, 2) == (reply.blocks, read.call_count)

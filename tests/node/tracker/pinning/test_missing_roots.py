@@ -57,6 +57,20 @@ async def test_live_pins_do_not_wait_while_dead_ones_arrive(
         await stored_within(within_s, kubo, live)
 
 
+@pytest.mark.parametrize("has_go_member", [False, True])
+async def test_stream_of_dead_pins_is_rarely_fetched_unless_a_go_member_may_have_them(
+    tmp_path, autojump_clock, has_go_member
+) -> None:
+    (kubo, member), go = kubos(2), [None] * has_go_member
+    async with holder(tmp_path, daemon_of(kubo, 120), daemon_of(member), *go, pins=()) as peer:
+        for start in range(0, len(DEAD), 5):
+            peer.consensus.pin(*DEAD[start : start + 5])
+            await trio.sleep(0.15)
+
+        assert has_go_member == (kubo.commands.count("block/put") > 20)
+        assert 60 / 2 >= member.commands.count("refs")  # The 60 batches share their searches.
+
+
 async def test_idle_work_does_not_grow_with_the_dead_pins(tmp_path, autojump_clock, monkeypatch):
     monkeypatch.setattr(tracker_limits, "PAGE_PINS", 8)
     kubo, member = kubos(2)
