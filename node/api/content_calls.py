@@ -112,8 +112,8 @@ class ContentCalls(Calls):
             force: Replace an existing file. An existing folder gets the entries of the content, and keeps
                 its others. No folder is replaced by a file.
             car: Save the DAG as one CAR file. This also works for content that is no file or folder.
-            progress: Is called with the bytes received so far, and with their total, or None. The last
-                call has the total.
+            progress: Is called with the bytes received so far, and with their total, or None. For a large
+                tree, the total is an estimate until the last call.
             timeout_s: The longest time without progress. A daemon may take 600 s by default to measure
                 a folder.
 
@@ -181,14 +181,20 @@ class ContentCalls(Calls):
         await self._run_blocking(partial(saved.begin, head, is_tar=is_tar))
         pieces: list[bytes] = []
         done_bytes = written_bytes = 0
-        progress(0, head.body_bytes)
+
+        def report() -> None:
+            # An estimate stays above the received bytes, so that it never looks like the end.
+            estimate = max(head.stated_bytes, done_bytes + 1) if head.stated_bytes else None
+            progress(done_bytes, estimate if head.body_bytes is None else head.body_bytes)
+
+        report()
         async for chunk in chunks:
             pieces.append(chunk)
             done_bytes += len(chunk)
             if done_bytes - written_bytes >= _WRITE_BYTES:
                 await self._run_blocking(partial(saved.write, pieces))
                 pieces, written_bytes = [], done_bytes
-            progress(done_bytes, head.body_bytes)
+            report()
         if head.body_bytes is None:
             progress(done_bytes, done_bytes)
         await self._run_blocking(partial(saved.write, pieces))

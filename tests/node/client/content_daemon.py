@@ -59,7 +59,11 @@ def serve_tree(
 
     def answer(request: Request) -> Answer:
         if request.query.get("format") == "tar" and not has_length:
-            return Answer(iter([archive.getvalue()]), 200, (("X-Ipfs-Kind", "folder"),))
+            return Answer(
+                iter([archive.getvalue()]),
+                200,
+                (("X-Ipfs-Kind", "folder"), ("X-Ipfs-Stated-Size", "9")),
+            )
         if request.query.get("format") == "tar":
             return _answer(archive.getvalue(), "folder", cut=ends_at)
         fields = {"cid": CID, "kind": "folder", "entries": listed}

@@ -183,6 +183,18 @@ def test_download_restores_a_tree_across_two_daemons(
     )
 
 
+def test_download_of_unknown_length_reports_an_estimate_until_its_end(daemon, tmp_path) -> None:
+    serve_tree(daemon, *TREE, has_length=False)
+    calls = []
+
+    with ClusterClient(daemon.url) as client:
+        client.download(CID, tmp_path / "out", progress=lambda *call: calls.append(call))
+
+    *running, (done, total) = calls
+    assert ((0, 9), total) == (running[0], done)
+    assert all(done < total for done, total in running)
+
+
 def test_download_does_not_join_two_different_trees(daemon, other, tmp_path) -> None:
     serve_tree(daemon, ("a", DATA), ends_at=100_000)
     serve_tree(other, ("a", DATA[::-1]))
