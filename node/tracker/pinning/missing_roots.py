@@ -3,7 +3,7 @@
 Most of these pins are *dead*: nobody provides them. Invariants:
 
 1. They wait on disk. They hold no worker of other pins, and no lock in the IPFS daemon.
-2. The members are asked for a new one at once. After that, they and this peer's daemon are asked at a fixed
+2. The members are asked for a new one promptly. After that, they and this peer's daemon are asked at a fixed
    pace: for a page of the newest roots, and for the next page of a *round* through all. So the idle cost
    does not grow with the number of pins.
 3. ``SLOW_PINS`` *waiters* have the daemon search its network, each for one root. They take the newest pin
@@ -103,7 +103,7 @@ class MissingRoots:
         self.tasks = (self._searches, self._rounds)
 
     def add(self, operations: Sequence[Operation], *, are_new: bool = True) -> None:
-        """Park ``operations``, which are in memory. New ones are searched for at once."""
+        """Park ``operations``, which are in memory. The members are asked for new ones soon."""
         now = trio.current_time()
         for page in batched(operations, tracker_limits.PARKED_AT_ONCE):
             self._operations.park(page, _LANE)
@@ -181,9 +181,8 @@ class MissingRoots:
             roots = [cid for cid in cids if cid in absent]
             if not await self._pulls.pull_roots(roots, self._on_arrival):
                 self._gathers_until = trio.current_time() + _GATHER_S
-        except (
-            IPFSUnavailable
-        ) as error:  # The read of one of these blocks may have ended the daemon.
+        except IPFSUnavailable as error:
+            # The read of one of these blocks may have ended the daemon, so they are not retried soon.
             self._report_outage(error)
             for cid in cids:
                 self._searches.pause(cid)
