@@ -100,7 +100,8 @@ class Operation:
     def running(self, pin: Pin | None) -> Iterator[None]:
         """Mark the operation as running until the block ends. :meth:`interrupt` cancels the block."""
         self.pin, self.is_running = pin, True
-        self.attempts += 1
+        # Until a pin fails, the wait for its root belongs to the attempt that has missed it.
+        self.attempts += not (self.lacks_root and self.attempts and not self.error)
         self._set_status(TrackerStatus.PINNING, TrackerStatus.UNPINNING)
         with trio.CancelScope() as self._scope:
             yield

@@ -23,6 +23,8 @@ async def fetch_and_pin(
     if ipfs.is_store:  # A store reports no blocks.
         await owned_pins.pin(pin, progress)
         return True
+    if pin.pin_update and await ipfs.absent_among([pin.cid]):
+        return False  # An update would read the old version in vain, and report no progress.
     started = trio.current_time()
 
     def report(blocks: int) -> None:

@@ -236,6 +236,21 @@ async def test_restarts_of_the_daemon_are_not_blamed_on_a_dead_pin(tmp_path, aut
             await peer.until_pinned("a")
 
 
+@pytest.mark.parametrize("update", [None, cid("old")])
+async def test_wait_for_a_root_is_one_attempt_that_reads_no_old_version(
+    tmp_path, autojump_clock, update
+) -> None:
+    async with running(tmp_path, pin("old")) as peer:
+        await peer.until_idle()
+        peer.ipfs.missing.add(cid("new"))
+
+        peer.consensus.pin(pin("new", pin_update=update))
+        await trio.sleep(30)
+
+        assert 1 == (await peer.tracker.status(cid("new"))).attempts
+        assert not any(command.startswith("pin/update") for command in peer.ipfs.commands)
+
+
 async def test_denied_cid_does_not_hide_the_absent_ones(autojump_clock) -> None:
     [kubo], denied = kubos(1), DEAD[3].cid
     refs = kubo._do_refs
