@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from tests.content_simulation import rest, test_lost_pins, verdict
+from tests.content_simulation import rest, test_fetching, test_lost_pins, verdict
 from tests.content_simulation.seeds import run_seed
 from tests.simulation.faults import Fault, fault_of
 
@@ -167,8 +167,6 @@ FAULTS = (
         "pin.cid not in stored",
         "False",
         "progress",
-        "status is true",
-        world=_world("pin_many", faults_s=10, recovery_s=60, files=40, kubo_s=0.002),
     ),
     _fault(
         "a listing skips parked operations",
@@ -473,6 +471,7 @@ FAULTS = (
     ),
 )
 _SCENARIOS = {
+    "a failed batch counts as pinned": test_fetching.test_pins_of_a_failed_batch_are_made_alone,
     "a lost pin counts again without a verification": partial(
         test_lost_pins.test_lost_pins_with_altered_blocks_are_healed,
         way="recover all",

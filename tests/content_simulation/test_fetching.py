@@ -10,6 +10,7 @@ from unittest.mock import patch
 import pytest
 import trio
 
+from node.errors import IPFSError
 from pinstate.cid import cid_text
 from tests.content_simulation.blocks import links_of, split
 from tests.content_simulation.cluster import Cluster
@@ -84,6 +85,23 @@ async def test_content_that_does_not_arrive_holds_up_no_other_pin(
     assert "pinning" in repr(await holder.request(status))
     await trio.sleep(130)
     assert "no block arrived" in repr(await holder.request(status))
+
+
+@scenario(kubo_s=0.0002)
+async def test_pins_of_a_failed_batch_are_made_alone(cluster: Cluster) -> None:
+    cids, holder, refused = provide(cluster, 10), cluster.machines[1], []
+
+    def refuse_batches(command, request):
+        if command == "pin/add" and len(request.cids) > 1:
+            refused.extend(request.cids)
+            raise IPFSError("seeded")
+
+    before_commands(holder, refuse_batches)
+    await pin_at_once(holder, cids)
+    await trio.sleep(2)
+
+    assert refused
+    cluster.journal.check(set(cids) == holder.kubo.pins.keys(), "progress", "pins are missing")
 
 
 @scenario(kubo_s=0.0002)

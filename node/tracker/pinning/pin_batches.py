@@ -113,7 +113,8 @@ class PinBatches:
 
     async def _run(self, operations: list[Operation], *, is_stalled: bool = False) -> None:
         is_alone = len(operations) == 1 and self._to_fetch.has_idle_worker
-        batch = self._begin(operations, is_skipped=is_alone or self._ipfs.is_store)
+        if not (batch := self._begin(operations, is_skipped=is_alone or self._ipfs.is_store)):
+            return
         absent = await self._absent_in(batch)
         skips_fetch = trio.current_time() < self._vain_until
         to_pin: _Batch = {}
