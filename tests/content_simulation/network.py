@@ -16,6 +16,8 @@ from tests.node.fake_floodsub import FakeFloodsub
 from tests.node.memory_streams import MemoryStream, StreamHandler, pair
 
 _DIAL_S = 3.0
+_KEEP_ALIVE_S = 300
+"""A crash closes no stream. A reader notices it after this time at the latest, as on a real connection."""
 
 
 class Network(MemoryNetwork):
@@ -113,7 +115,12 @@ class _Stream:
         self.write, self.enlarge_window = stream.write, stream.enlarge_window
 
     async def read(self) -> bytes:
-        data = await self._stream.read()
+        data = None
+        while data is None:
+            with trio.move_on_after(_KEEP_ALIVE_S):
+                data = await self._stream.read()
+            if data is None and not self._far.is_up:
+                raise StreamBroken("the other process has ended")
         await trio.sleep(self._near.network.one_way_s)
         if not self._far.reaches(self._near):
             await trio.sleep(_DIAL_S)
