@@ -35,7 +35,7 @@ IDLE_LOADS: Final = 7.5
 """In multiples of ``Plan.seconds``. That is 15 s, the interval of the metrics."""
 
 _Tree: TypeAlias = Mapping[str, bytes | None]
-"""Files by their paths. None is a folder."""
+"""The content of each file in an upload, by its path. A folder has the value None."""
 
 T = TypeVar("T")
 U = TypeVar("U")

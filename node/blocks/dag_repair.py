@@ -36,7 +36,7 @@ from node.work.batches import batched
 _SINGLE_FLAWS: Final = 3
 """After so many flaws in a page, one call to the daemon finds the other missing blocks."""
 _MIN_SHARE_BLOCKS: Final = 8
-"""Fewer blocks are not worth a task of their own."""
+"""When a repair splits a page among concurrent calls, each call gets at least this many blocks."""
 _FETCHED_BLOCKS: Final = 64
 """The daemon looks for so many blocks at the same time."""
 _FETCH_S: Final = 5.0

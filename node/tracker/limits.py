@@ -32,7 +32,7 @@ CONCURRENT_FETCHES: Final = 8
 FETCH_S: Final = 1.0
 """The timeout for a batch to fetch its content. The pins that it has not fetched go to the workers."""
 VAIN_FETCH_S: Final = 2.0
-"""How long no batch fetches after one that got no root block."""
+"""If a batch has fetched no root block at all, new pins skip the shared fetch for this time."""
 BURST_S: Final = 0.1
 """A pin that arrives within this time after a batch waits for more pins."""
 GATHER_PAUSE_S: Final = 0.04

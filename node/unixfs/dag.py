@@ -73,7 +73,7 @@ class Item:
 
 
 class Dag:
-    """The blocks of one walk, and its ``Walk``. Only one task may read from it."""
+    """Reads and decodes the blocks of one traversal, and implements ``Walk``. Only one task may use it."""
 
     def __init__(self, blocks: Blocks, follows: Collection[ItemKind] = ()) -> None:
         """``follows`` has the kinds of blocks below which the walk takes every link."""

@@ -48,7 +48,7 @@ MAX_WINDOWS_BYTES: Final = 64 * MIB
 MAX_DATA_FRAME_BYTES: Final = 64 * KIB
 """The most data in one sent frame. A class of waiting writes also sends at most this much in one turn."""
 HOLD_S: Final = 0.1
-"""For a frame that nobody waits for to find another one, with which it shares a packet."""
+"""The longest delay of an acknowledgement that waits to share a packet with the next frame."""
 BATCH_S: Final = 0.015
 """A connection sizes each batch of frames so that the link sends it in this time. At most three batches are
 ahead of a heartbeat: one in the socket, one that is being written, and one in the queue."""

@@ -22,7 +22,7 @@ from typing import Final
 _MAX_PACKET_BYTES: Final = 32 * 1024
 """Larger than the MTU of the devices, which a benchmark raises."""
 _MAX_WAITING_PACKETS: Final = 50_000
-"""About 70 MB with the usual MTU. Further packets are dropped."""
+"""The router drops packets while this many wait. They take about 70 MB at the usual MTU."""
 _MAX_PACKETS_A_TURN: Final = 64
 """Maximum that is read from one device before the next device is read."""
 _MAX_LINE_BYTES: Final = 64 * 1024

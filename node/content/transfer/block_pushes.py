@@ -164,7 +164,7 @@ class BlockPushes:
         if is_python:
             pause_s += holder.backlog_pins * _PYTHON_BACKLOG_PIN_S
         elif not holder.lacks and holder.index == self._consensus.raft.applied_index:
-            # Otherwise a pin may need a push.
+            # Only an idle holder gets the longer pause, because a new or lacking pin may need a push.
             pause_s += holder.backlog_pins * _GO_BACKLOG_PIN_S
         return min(pause_s, _LACKING_LOOK_S) if holder.lacks else pause_s
 

@@ -65,7 +65,7 @@ class _Held:
 
 @dataclass(slots=True)
 class _Lane:
-    """The blocks of one walk."""
+    """The requested and the buffered blocks of one traversal of a DAG."""
 
     walk: Walk | None
     held: dict[bytes, _Held] = field(default_factory=dict)

@@ -37,16 +37,16 @@ from pinstate.pin import Pin
 
 _LANE: Final = "rootless"
 _MAX_SEARCHED_PINS: Final = 65_536
-"""The members are asked for a further new pin only in a round."""
+"""The limit of queued searches. A new pin that does not fit is searched for in the next round."""
 _PAGE_PAUSE_S: Final = 2.0
 """Each member adds this to the pause between two pages of a round, because each answers all the others."""
 _HURRIED_PAUSE_S: Final = 0.2
 _GATHER_S: Final = 0.5
 _ROUND_S: Final = 60.0
-"""The least time between the starts of two rounds. A pin is one of the newest for as long."""
+"""The least time between the starts of two rounds. New pins get extra searches for this time."""
 _BRIEF_WAIT_S: Final = 20.0
 _FAILURE_PAUSES: Final = Backoff(2.0, 720.0, growth=4)
-"""On a full disk, each search downloads blocks in vain."""
+"""The pauses after a failed search. They grow fast, because a full disk wastes each download."""
 
 
 class _Queue(OperationQueue):

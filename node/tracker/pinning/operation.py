@@ -20,7 +20,7 @@ _MAX_DAEMON_STOPS: Final = 3
 class Operation:
     """A pin or an unpin that is queued, is running or has failed.
 
-    The positional fields are parked on disk as they are, so their types must suit msgpack.
+    ``operation_queue`` writes the fields before ``KW_ONLY`` to disk, so msgpack must be able to encode them.
     """
 
     cid: bytes
@@ -37,7 +37,7 @@ class Operation:
     lacks_root: bool = False
     """Whether it waits for its root block, or has failed during that wait."""
     has_late_root: bool = False
-    """Whether its root block has ended such a wait. The blocks below it are probably missing."""
+    """Whether this pin had to wait for its root block. If so, its other blocks are probably missing, too."""
     daemon_stops: int = 0
     """The number of attempts in a row during which the IPFS daemon has stopped."""
     most_blocks: int = 0

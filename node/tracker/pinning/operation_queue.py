@@ -45,7 +45,7 @@ _SELECT: Final = "SELECT cid, lane, since, details FROM parked"
 _plain_fields: Final = attrgetter(
     *(each.name for each in fields(Operation)[1:] if not each.kw_only)
 )
-"""Returns the fields that follow the CID, and are parked as they are."""
+"""Returns the positional fields of an ``Operation``, except its CID. They go to disk unchanged."""
 _STATUSES: Final = {int(status): status for status in TrackerStatus}
 _PRIORITY: Final = "!"
 """Ends the name of a lane of pins with priority."""

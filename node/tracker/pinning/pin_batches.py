@@ -66,7 +66,7 @@ class PinBatches:
         self._size = BatchSize(limits.BATCH_PINS, limits.USUAL_BATCH_S)
         self._hurries_until = self._ended_at = self._vain_until = -math.inf
         self._unbatched_pins = 0
-        """So many of the next pins in memory get no batch that pins, because the latest one has stalled."""
+        """The number of queued pins that will be pinned one by one, because a batch has stalled."""
         self._to_fetch.on_empty = self._absent.on_empty = self._offer_backlog
         self.tasks = (
             self.queue.worker("pin-batches", self._run_next),
@@ -184,10 +184,8 @@ class PinBatches:
                     await self._owned_pins.pin_present(list(batch.values()), stored.add)
                 except IPFSUnavailable as error:
                     self._report_outage(error)
-                except (
-                    IPFSError,
-                    StorageError,
-                ) as error:  # A worker finds the pin that it concerns.
+                except (IPFSError, StorageError) as error:
+                    # The workers repeat each pin alone, and show the error in that pin's status.
                     logger.debug("a batch of %d pins failed: %s", len(batch), error)
             if waiting.cancelled_caught:  # The next batches may stall, too.
                 self._unbatched_pins = self.queue.in_memory_count
@@ -213,9 +211,7 @@ class PinBatches:
         whole: set[bytes] = set()
         # Content of one raw block comes first, so it never waits for a DAG.
         if roots := sorted((operation.cid for operation in batch), key=may_have_links):
-            with (
-                suppress(IPFSError),
-                trio.move_on_after(limits.FETCH_S),
-            ):  # A worker reports errors.
+            # A later attempt at each single pin shows any error.
+            with suppress(IPFSError), trio.move_on_after(limits.FETCH_S):
                 await self._ipfs.fetch_small(roots, whole.add)
         return whole
