@@ -11,6 +11,7 @@ Each attempt of a pin reads all blocks that the IPFS daemon has of it. So after 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass
 from functools import partial
@@ -44,6 +45,9 @@ from raft_over_libp2p.errors import RaftError
 
 _MAX_STALLED_PINS: Final = 65_536
 """A further stalled pin gets its error only in its next attempt."""
+_TIMEOUT_STEPS: Final = 100
+"""A timeout is rounded up to this fraction of ``pin_timeout``, so a list of dead pins fails in few batches.
+Each batch asks the IPFS daemon for the size of its repository."""
 _FAILED: Final = "failed"
 """The lane of the operations that wait for ``recover``."""
 
@@ -270,11 +274,13 @@ class Scheduler:
         """Let pins wait for their root blocks. They fail after ``pin_timeout``, and go on waiting."""
         new = [operation for operation in operations if not operation.lacks_root]
         tried = [operation for operation in operations if operation.lacks_root]
+        timeout_s = self._ipfs.pin_timeout_s
+        step_s = max(timeout_s, 1.0) / _TIMEOUT_STEPS
         for operation in operations:
             operation.await_root()
             self.pulls.discard(operation.cid)
             if not operation.error:
-                due_at = (operation.progress_time or 0) + self._ipfs.pin_timeout_s
+                due_at = math.ceil((operation.progress_time or 0) / step_s) * step_s + timeout_s
                 self._stalled.discard(operation.cid)
                 self._stalled.add(operation.cid, after_s=due_at - trio.current_time())
         self.roots.add(new)
@@ -402,8 +408,9 @@ class Scheduler:
         reason = await self._ipfs.why_stalled()
         too_old = trio.current_time() - self._ipfs.pin_timeout_s
         left_s = self._ipfs.pin_timeout_s - self._ipfs.gate.open_for_s
+        operations = self._operations.among(cids)
         for cid in cids:
-            operation = self._operations.get(cid)
+            operation = operations.get(cid)
             if left_s > 0:  # The timeout begins anew after the gate has paused the pins.
                 self._stalled.add(cid, after_s=max(left_s, QUICK_RETRY.first_s))
             elif (

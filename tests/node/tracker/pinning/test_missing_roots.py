@@ -88,6 +88,22 @@ async def test_idle_work_does_not_grow_with_the_dead_pins(tmp_path, autojump_clo
         assert "pin/add" not in kubo.commands
 
 
+async def test_timeouts_of_a_stream_of_dead_pins_share_their_calls(tmp_path, autojump_clock):
+    [kubo] = kubos(1)
+    async with holder(tmp_path, daemon_of(kubo, 120), pins=()) as peer:
+        for start in range(0, len(DEAD), 5):
+            peer.consensus.pin(*DEAD[start : start + 5])
+            await trio.sleep(0.15)
+        await trio.sleep(110)
+        assert 0 == peer.tracker.failures[0]
+        kubo.commands.clear()
+
+        await trio.sleep(15)
+
+        assert len(DEAD) == peer.tracker.failures[0]
+        assert 10 >= kubo.commands.count("repo/stat")  # The pins arrived within 9 s.
+
+
 @pytest.mark.parametrize(("is_recovered", "within_s"), [(False, 70), (True, 2)])
 @pytest.mark.parametrize("place", ["own", "member"])
 async def test_dead_pins_are_stored_when_their_content_appears(
