@@ -3,7 +3,7 @@
 A write passes through the event loop dozens of times. A scan that only lets other tasks run between its
 pages adds one page to each of these passes, and so takes nearly all of the time. Invariants:
 
-1. While writes arrive, a scan works for at most a fifth of the time, plus the time of one write.
+1. While writes arrive, a scan works for at most an eighth of the time, plus the time of one write.
 2. A scan rests at most once for each write. So it runs at full speed in an idle cluster.
 """
 
@@ -13,8 +13,8 @@ from typing import Final, Protocol
 
 import trio
 
-REST_FACTOR: Final = 4
-MAX_REST_S: Final = 0.1
+REST_FACTOR: Final = 7
+MAX_REST_S: Final = 0.2
 """A page that took long has mostly waited, for example for a disk or for the reader of a list."""
 
 
