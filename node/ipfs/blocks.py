@@ -26,13 +26,13 @@ from node.rpc.iteration import closing
 from pinstate.cid import cid_text, cid_texts, parse_cid, read_varint
 
 _QUESTIONS_AT_ONCE: Final = 256
-_END_MARK: Final = cid_text(b"\x01\x55\x12\x20" + bytes(32))
-"""A block that nobody has. As the last argument of ``refs``, its error marks the end of the answer."""
 _RAW_PREFIX: Final = b"\x01\x55"
 """The start of a CID of version 1 with the codec raw."""
 _NOT_FOUND: Final = re.compile(r"could not find (\w+)")
 _V0_PREFIX: Final = b"\x12\x20"
 """The start of a CID of version 0, which is a bare SHA-256 multihash."""
+_END_MARK: Final = cid_text(_RAW_PREFIX + _V0_PREFIX + bytes(32))
+"""A block that nobody has. As the last argument of ``refs``, its error marks the end of the answer."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -50,7 +50,7 @@ class PinBatches:
     _ipfs: IPFSDaemon
     _share: Share
     _operations: Operations
-    _to_fetch: OperationQueue
+    _to_workers: OperationQueue
     _end: Callable[[Operation], None]
     """Called with each operation that is done or was interrupted."""
     _await_roots: Callable[[list[Operation]], None]
@@ -67,7 +67,7 @@ class PinBatches:
         self._hurries_until = self._ended_at = self._vain_until = -math.inf
         self._unbatched_pins = 0
         """The number of queued pins that will be pinned one by one, because a batch has stalled."""
-        self._to_fetch.on_empty = self._absent.on_empty = self._offer_backlog
+        self._to_workers.on_empty = self._absent.on_empty = self._offer_backlog
         self.tasks = (
             self.queue.worker("pin-batches", self._run_next),
             self._absent.worker("fetch-batches", self._fetch_next, limits.CONCURRENT_FETCHES),
@@ -89,7 +89,7 @@ class PinBatches:
         if trio.current_time() - self._ended_at < limits.BURST_S:
             await self._gather()
         old, new = [], []
-        if not (self.queue.is_paused or self._to_fetch or self._absent):
+        if not (self.queue.is_paused or self._to_workers or self._absent):
             old = self.queue.take_parked(self._size.pins)
             await self._run(old)
         if not self.queue.is_paused:
@@ -112,7 +112,7 @@ class PinBatches:
             await trio.sleep(limits.GATHER_PAUSE_S)
 
     async def _run(self, operations: list[Operation], *, is_stalled: bool = False) -> None:
-        is_alone = len(operations) == 1 and self._to_fetch.has_idle_worker
+        is_alone = len(operations) == 1 and self._to_workers.has_idle_worker
         if not (batch := self._begin(operations, is_skipped=is_alone or self._ipfs.is_store)):
             return
         absent = await self._absent_in(batch)
@@ -131,7 +131,7 @@ class PinBatches:
                 to_pin[operation] = pin
         self._await_roots(self._release(rootless))
         self._pass_on(to_fetch, self._absent)
-        self._pass_on(single, self._to_fetch)
+        self._pass_on(single, self._to_workers)
         await self._pin(to_pin)
 
     def _begin(self, operations: list[Operation], *, is_skipped: bool = False) -> _Batch:
@@ -144,7 +144,7 @@ class PinBatches:
                 operation.pin, operation.is_running = pin, True
                 batch[operation] = pin
             else:
-                self._to_fetch.put(operation)
+                self._to_workers.put(operation)
         self._running_pins += len(batch)
         return batch
 
@@ -191,7 +191,7 @@ class PinBatches:
                 self._unbatched_pins = self.queue.in_memory_count
         rest = {operation: pin for operation, pin in batch.items() if pin.cid not in stored}
         self._release([operation for operation in batch if operation not in rest], are_done=True)
-        self._pass_on(rest, self._to_fetch)
+        self._pass_on(rest, self._to_workers)
 
     async def _fetch_next(self) -> None:
         batch = self._begin(await self._absent.take(self._size.pins))
@@ -203,7 +203,7 @@ class PinBatches:
             self._await_roots(self._release(o for o in rest if o.cid in absent))
             rest = [operation for operation in rest if operation.cid not in absent]
             whole |= await self._fetch(rest)  # These may have waited behind a missing root.
-        self._pass_on([o for o in rest if o.cid not in whole], self._to_fetch)
+        self._pass_on([o for o in rest if o.cid not in whole], self._to_workers)
         await self._pin({operation: pin for operation, pin in batch.items() if pin.cid in whole})
 
     async def _fetch(self, batch: Collection[Operation]) -> set[bytes]:
