@@ -56,6 +56,7 @@ def content_cluster(
     has_default_intervals: bool = False,
     repins: bool = False,
     held_pins: int = 0,
+    pin_timeout_s: float = 120,
     has_stand_ins: bool = False,
     address: str = "127.0.0.1",
 ) -> Iterator[ContentCluster]:
@@ -69,6 +70,7 @@ def content_cluster(
             cluster needs up to 30 s for its metrics, and is yielded without them.
         repins: whether the removal of a peer moves its pins.
         held_pins: the number of pins that the pinset and each Kubo have at the start.
+        pin_timeout_s: the setting ``pin_timeout``.
         has_stand_ins: whether each Kubo is a stand-in that makes each pin at once.
         address: where peers and Kubo daemons listen for each other. The APIs stay on loopback.
 
@@ -94,6 +96,7 @@ def content_cluster(
             cluster.pins = held_pins
         for daemon in cluster.daemons:
             with daemon.settings() as service:
+                service["ipfs_connector"]["ipfshttp"]["pin_timeout"] = f"{pin_timeout_s:g}s"
                 if repins:
                     service["cluster"]["disable_repinning"] = False
                 if not has_default_intervals:

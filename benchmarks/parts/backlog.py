@@ -66,7 +66,10 @@ def _measure_tenfold(plan: Plan, results: Results) -> None:
     goal, seconds = Goal("<=", 2, _TENTH), _LONG_LOADS * plan.seconds
     # A round takes minutes, so this part has a third of the usual number.
     for name in replace(plan, rounds=max(1, plan.rounds // 3)).turns(plan.selected(OURS)):
-        with content_cluster(name, has_default_intervals=True) as cluster:
+        # Each pin fails once, after ``pin_timeout``. Only then is the backlog at rest.
+        with content_cluster(
+            name, has_default_intervals=True, pin_timeout_s=seconds * 2 / 3
+        ) as cluster:
             for series, more in ((_TENTH, _DEAD.size), (OURS, 9 * _DEAD.size)):
                 loads = Loads(cluster, plan, results, series)
                 _DEAD.prepare(loads, plan.size(more)).run()
