@@ -94,14 +94,16 @@ def test_a_leader_that_heals_no_stale_tail_is_found(monkeypatch: pytest.MonkeyPa
 
 
 @pytest.mark.slow
-def test_a_leader_that_sends_any_snapshot_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("seeds", [(293, 409), *(range(n, n + 15) for n in range(700, 760, 15))])
+def test_a_leader_that_sends_any_snapshot_is_found(monkeypatch: pytest.MonkeyPatch, seeds) -> None:
     """Mixed-cluster rule 4: a late snapshot resets the Go peer to an older state and configuration."""
     monkeypatch.setattr(Leader, "_may_have_applied", lambda *_: Index(0))
 
-    violations = (run_seed(seed).violation for seed in (724, *range(700, 760)))
+    # Seed 724 shows the fault. The other seeds must not break a different rule.
+    outcomes = [run_seed(seed) for seed in {724, *seeds}]
 
-    found = next((violation.checker for violation in violations if violation is not None), None)
-    assert found == "a late snapshot rolls nothing back"
+    found = {outcome.violation.checker for outcome in outcomes if outcome.violation is not None}
+    assert found == {"a late snapshot rolls nothing back"}
 
 
 def test_a_go_voter_does_not_stand_still_when_another_refuses_all_entries() -> None:
