@@ -66,7 +66,8 @@ def _measure_tenfold(plan: Plan, results: Results) -> None:
     goal, seconds = Goal("<=", 2, _TENTH), _LONG_LOADS * plan.seconds
     # A round takes minutes, so this part has a third of the usual number.
     for name in replace(plan, rounds=max(1, plan.rounds // 3)).turns(plan.selected(OURS)):
-        # Each pin fails once, after ``pin_timeout``. Only then is the backlog at rest.
+        # A peer records an error for each dead pin after ``pin_timeout``. The short timeout
+        # ends that work before the idle cost is measured.
         with content_cluster(
             name, has_default_intervals=True, pin_timeout_s=seconds * 2 / 3
         ) as cluster:

@@ -46,8 +46,8 @@ from raft_over_libp2p.errors import RaftError
 _MAX_STALLED_PINS: Final = 65_536
 """A further stalled pin gets its error only in its next attempt."""
 _TIMEOUT_STEPS: Final = 100
-"""A timeout is rounded up to this fraction of ``pin_timeout``, so a list of dead pins fails in few batches.
-Each batch asks the IPFS daemon for the size of its repository."""
+"""The deadline of a pin without a root block is rounded up to a multiple of ``pin_timeout`` divided by this.
+Many pins then time out together, and share one ``repo/stat`` call to the IPFS daemon."""
 _FAILED: Final = "failed"
 """The lane of the operations that wait for ``recover``."""
 
