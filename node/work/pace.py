@@ -43,5 +43,5 @@ class Pace:
 
     def work_s(self, took_s: float) -> float:
         """Estimate the work in a paced scan that took ``took_s``. It may have run on another member."""
-        had_writes = self._raft.applied_index != self._first_index
-        return took_s / (1 + REST_FACTOR) if had_writes else took_s
+        writes = self._raft.applied_index - self._first_index
+        return max(took_s / (1 + REST_FACTOR), took_s - writes * MAX_REST_S)

@@ -25,7 +25,7 @@ async def test_scan_rests_only_after_a_write(autojump_clock, written_pages, rest
         await pace.rest()
 
     assert pytest.approx(1 + rested_s) == trio.current_time()
-    assert pace.work_s(trio.current_time()) <= 1 + 1e-9
+    assert 1 - MAX_REST_S <= pace.work_s(trio.current_time()) <= 1 + 1e-9
 
 
 async def test_tasks_of_one_scan_rest_together(autojump_clock) -> None:
