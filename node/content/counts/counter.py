@@ -56,6 +56,8 @@ PAUSE_FACTOR: Final = 20
 LACKING_PIN_PAUSE_S: Final = 0.01
 """The least pause for each pin that a member lacks. A backlog can last for weeks, so it must cost little."""
 MAX_BACKLOG_PAUSE_S: Final = 300.0
+MAX_QUEUE_PAUSE_S: Final = 60.0
+"""The limit of that pause for pins that are only queued, because they may be stored soon."""
 IDLE_PAUSE_S: Final = 5.0
 """The least pause while no pin is new and the pinset does not change."""
 LIST_PAUSE_S: Final = 30.0
@@ -253,7 +255,10 @@ class CopyCounter:
             self._last_cost_s, min(len(asked.state), ALWAYS_FRESH_PINS) * SILENCE_PER_PIN_S
         )
         self._last_cost_s, cost_s = cost_s, min(cost_s, expected_s)
-        backlog_pause_s = min(LACKING_PIN_PAUSE_S * counting.lacking_pins, MAX_BACKLOG_PAUSE_S)
+        backlog_pause_s = max(
+            min(LACKING_PIN_PAUSE_S * counting.lacking_pins, MAX_QUEUE_PAUSE_S),
+            min(LACKING_PIN_PAUSE_S * counting.failed_pins, MAX_BACKLOG_PAUSE_S),
+        )
         took_s = trio.current_time() - started
         counts = replace(
             counts,

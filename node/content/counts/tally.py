@@ -49,8 +49,8 @@ class Tally:
         pace: Pace,
     ) -> None:
         """The members have told what is ``missing``. ``repair_queue`` gets those pins."""
-        self.lacking_pins = 0
-        """The number of pins that a member has listed."""
+        self.lacking_pins = self.failed_pins = 0
+        """The pins that a member lacks, and those of them that it is not fetching."""
         self._pace = pace
         self._missing = missing
         self._repair_queue = repair_queue
@@ -114,6 +114,7 @@ class Tally:
                 await look_up(state, cids)
             for cid, lacking, fetching, is_unhealable in lacks:
                 self._lacking |= lacking
+                self.failed_pins += bool(lacking & ~fetching)
                 value = asked.encoded(cid)
                 if value is not None and (later is asked or later.encoded(cid) == value):
                     placement = placement_of(pin := pin_pb2.Pin.FromString(value))

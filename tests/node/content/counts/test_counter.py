@@ -278,6 +278,22 @@ async def test_pause_between_counts_grows_with_the_backlog(autojump_clock, monke
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    ("status", "pause_s"), [(TrackerStatus.PIN_QUEUED, 60), (TrackerStatus.PIN_ERROR, 300)]
+)
+async def test_only_failed_pins_pause_the_counts_for_minutes(
+    autojump_clock, monkeypatch, status, pause_s
+) -> None:
+    monkeypatch.setattr("node.content.counts.counter.LACKING_PIN_PAUSE_S", 1000)
+    async with counting() as cluster:
+        cluster.trackers[1].held = status
+        await cluster.pin("b", 1, "1")
+        await trio.sleep(10)
+
+        assert pause_s == cluster.counters[0].counts.pause_s
+
+
+@pytest.mark.slow
 async def test_counts_are_rare_but_not_stale_during_many_writes(
     autojump_clock, monkeypatch
 ) -> None:
