@@ -9,12 +9,13 @@ Most of these pins are *dead*: nobody provides them. Invariants:
 3. ``SLOW_PINS`` *waiters* have the daemon search its network, each for one root. They take the newest pin
    first, and the pins that were tried in turn.
 4. A waiter stays for ``pin_timeout``, or for ``_BRIEF_WAIT_S`` while untried pins wait. Each new pin
-   displaces one waiter.
+   displaces one waiter. A displaced pin counts as untried, so it does not wait behind the old ones.
 """
 
 from __future__ import annotations
 
 import math
+from bisect import insort
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -23,7 +24,7 @@ from typing import Final
 import trio
 
 from node import limits
-from node.errors import IPFSUnavailable
+from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.tracker import limits as tracker_limits
 from node.tracker.pinning.block_pulls import BlockPulls
@@ -54,11 +55,17 @@ class _Queue(OperationQueue):
 
     def __init__(self, operations: Operations) -> None:
         super().__init__(operations, _LANE)
-        self.untried: deque[bytes] = deque(maxlen=tracker_limits.QUEUE_MEMORY_PINS)
+        self.untried: list[tuple[float, bytes]] = []
+        """Each pin has the time at which it first missed its root. The newest comes last."""
+
+    def note_untried(self, operation: Operation) -> None:
+        """Let ``operation`` have a waiter before all older pins."""
+        insort(self.untried, (operation.progress_time or 0, operation.cid))
+        del self.untried[: -tracker_limits.QUEUE_MEMORY_PINS]
 
     def _next(self) -> Operation | None:
         while self.untried:
-            if (new := self._operations.get(self.untried.pop())) and new.lane == _LANE:
+            if (new := self._operations.get(self.untried.pop()[1])) and new.lane == _LANE:
                 self._operations.remove(new)
                 self._operations.add(new)
                 return new
@@ -111,7 +118,7 @@ class MissingRoots:
             self.queue.wake()
             if are_new:
                 self._unserved = min(self._unserved + 1, limits.SLOW_PINS)
-                self.queue.untried.append(operation.cid)
+                self.queue.note_untried(operation)
                 self._newest.append((now, operation.cid))
                 self._searches.end_pause(operation.cid)
                 self._searches.add(operation.cid, after_s=self._gathers_until - now)
@@ -125,20 +132,27 @@ class MissingRoots:
 
     # -- the daemon's network
 
-    async def wait_for(self, pin: Pin) -> bool:
+    async def wait_for(self, operation: Operation, pin: Pin) -> bool:
         """Have the daemon fetch the root of ``pin``. Tell whether it has arrived. Raises ``IPFSError``."""
         began_at = trio.current_time()
-        patience_s = _BRIEF_WAIT_S if self.queue.untried else math.inf
+        brief_s = min(_BRIEF_WAIT_S, self._ipfs.pin_timeout_s)
+        patience_s = brief_s if self.queue.untried else self._ipfs.pin_timeout_s
         try:
-            with trio.move_on_after(min(patience_s, self._ipfs.pin_timeout_s)) as waiting:
+            with trio.move_on_at(began_at + patience_s) as waiting:
                 self._waiters[pin.cid] = began_at, waiting
                 self._unserved = max(0, self._unserved - 1) if self.queue else 0
                 self._displace()
                 async with self._ipfs.connecting(pin.origins or ()):
                     await self._ipfs.fetch_block(pin.cid)
+        except IPFSError:
+            if trio.current_time() < began_at + brief_s:
+                raise
+            return False  # A proxy in front of the daemon ends a request that stays silent.
         finally:
             del self._waiters[pin.cid]
         if waiting.cancelled_caught:
+            if trio.current_time() < began_at + brief_s:
+                self.queue.note_untried(operation)
             return False
         if trio.current_time() - began_at >= limits.FIRST_BLOCK_S:
             await trio.sleep(limits.OPERATOR_PIN_S)
@@ -176,6 +190,7 @@ class MissingRoots:
         return cids + page
 
     async def _search(self, cids: list[bytes]) -> None:
+        absent = set(cids)
         try:
             absent = await self._ipfs.absent_among(cids)
             roots = [cid for cid in cids if cid in absent]
@@ -187,6 +202,12 @@ class MissingRoots:
             for cid in cids:
                 self._searches.pause(cid)
             return
+        except IPFSError:  # The daemon has refused one root. It can still pin those that it has.
+            await self._report_present(cids, absent)
+            raise
+        await self._report_present(cids, absent)
+
+    async def _report_present(self, cids: list[bytes], absent: set[bytes]) -> None:
         if present := [cid for cid in cids if cid not in absent]:
             await trio.sleep(limits.OPERATOR_PIN_S)
             for cid in present:

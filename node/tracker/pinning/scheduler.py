@@ -48,6 +48,7 @@ _MAX_STALLED_PINS: Final = 65_536
 _TIMEOUT_STEPS: Final = 100
 """The deadline of a pin without a root block is rounded up to a multiple of ``pin_timeout`` divided by this.
 Many pins then time out together, and share one ``repo/stat`` call to the IPFS daemon."""
+_UNSEARCHED: Final = ", or the daemon has not searched for it yet; `pin recover CID` starts that"
 _FAILED: Final = "failed"
 """The lane of the operations that wait for ``recover``."""
 
@@ -318,7 +319,7 @@ class Scheduler:
                     operation.interrupt()
                     await trio.lowlevel.checkpoint()
                 elif pin is not None and operation.lacks_root:
-                    if has_root := await self.roots.wait_for(pin):
+                    if has_root := await self.roots.wait_for(operation, pin):
                         self._note_root(cid)
                 elif pin is not None:
                     has_root = await self._pin(operation, pin)
@@ -420,7 +421,7 @@ class Scheduler:
                 and not self.pulls.is_arriving(cid)
             ):
                 if not operation.error:
-                    operation.error = reason
+                    operation.error = reason if operation.attempts else reason + _UNSEARCHED
                     self._ipfs.activity.pin_failed()
                 self._operations.save(operation)
 

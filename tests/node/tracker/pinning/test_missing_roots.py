@@ -9,7 +9,7 @@ import trio
 from multiaddr import Multiaddr
 
 from node import limits
-from node.errors import IPFSError
+from node.errors import IPFSError, IPFSUnavailable
 from node.tracker import limits as tracker_limits
 from node.tracker.interface import ANY_ERROR
 from tests.content_simulation.blocks import split
@@ -133,8 +133,11 @@ async def test_each_dead_pin_gets_its_turn_at_the_network(tmp_path, autojump_clo
         await stored_within(70, kubo, found)
 
 
-async def test_new_pins_with_slow_providers_do_not_wait_for_old_dead_ones(tmp_path, autojump_clock):
-    (kubo, stranger), live = kubos(2), blocks_of(range(32))
+@pytest.mark.parametrize(("count", "pause_s", "within_s"), [(32, 0, 25), (60, 0.3, 40)])
+async def test_new_pins_with_slow_providers_do_not_wait_for_old_dead_ones(
+    tmp_path, autojump_clock, count, pause_s, within_s
+) -> None:
+    (kubo, stranger), live = kubos(2), blocks_of(range(count))
     stranger.add_blocks(live)
     get = kubo._do_block_get
 
@@ -150,9 +153,69 @@ async def test_new_pins_with_slow_providers_do_not_wait_for_old_dead_ones(tmp_pa
     async with holder(tmp_path, daemon_of(kubo, 120), pins=DEAD) as peer:
         await trio.sleep(200)
 
-        peer.consensus.pin(*map(pin, range(32)))
+        for number in range(count):
+            peer.consensus.pin(pin(number))
+            if pause_s:
+                await trio.sleep(pause_s)
 
-        await stored_within(25, kubo, live)
+        await stored_within(within_s, kubo, live)
+
+
+@pytest.mark.parametrize("error", [IPFSError, IPFSUnavailable])
+async def test_proxy_that_ends_a_silent_wait_causes_no_outage(tmp_path, autojump_clock, error):
+    (kubo, stranger), found = kubos(2), blocks_of([DEAD[0].name])
+    kubo.peers, get = [stranger], kubo._do_block_get
+
+    async def end_after_a_minute(request):
+        with trio.move_on_after(60) as silence:
+            blocks = [block async for block in get(request)]
+        if silence.cancelled_caught:
+            raise error("the proxy has ended the request")
+        for block in blocks:
+            yield block
+
+    kubo._do_block_get = end_after_a_minute
+    async with holder(tmp_path, daemon_of(kubo, 120), pins=DEAD[:1]) as peer:
+        await trio.sleep(10)
+        kubo.commands.clear()
+        await trio.sleep(200)
+        assert "pin/ls" not in kubo.commands  # A comparison follows each outage.
+        assert (await peer.tracker.status(DEAD[0].cid)).error.startswith("no block arrived")
+
+        stranger.add_blocks(found)
+
+        await stored_within(5, kubo, found)
+
+
+async def test_error_admits_that_a_pin_has_had_no_search(tmp_path, autojump_clock) -> None:
+    [kubo] = kubos(1)
+    async with holder(tmp_path, daemon_of(kubo, 120), pins=DEAD) as peer:
+        await trio.sleep(130)
+
+        infos = [info async for info in peer.tracker.status_all(ANY_ERROR)]
+
+        admits = [info for info in infos if "has not searched" in info.error]
+        assert 0 < len(admits) < len(infos)
+        assert all(info.attempts for info in infos if info not in admits)
+
+
+async def test_refused_root_does_not_hold_up_those_that_are_present(tmp_path, autojump_clock):
+    (kubo, member), found = kubos(2), blocks_of(each.name for each in DEAD[:100:9])
+    refused, store = blocks_of([DEAD[50].name]), kubo._store
+
+    def refuse(block_cid, data):
+        if block_cid in refused:
+            raise IPFSError("the block is too large")
+        store(block_cid, data)
+
+    kubo._store = refuse
+    async with holder(tmp_path, daemon_of(kubo, 120), daemon_of(member), pins=DEAD[:100]):
+        await trio.sleep(150)
+
+        member.add_blocks(refused)
+        kubo.add_blocks(found)
+
+        await stored_within(70, kubo, found)
 
 
 async def test_new_pin_is_asked_for_again_before_the_old_ones(
