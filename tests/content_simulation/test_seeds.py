@@ -107,14 +107,15 @@ def test_seeds_pass_and_reach_every_kind_of_event() -> None:
 
 @pytest.mark.slow
 def test_seed_gives_the_same_content_run_in_another_process() -> None:
+    seed = 16  # A short run that has tiny limits, damaged blocks, groups and difficult content.
     with subprocess.Popen(
-        [sys.executable, "-m", "tests.content_simulation", "--seed", "1"],
+        [sys.executable, "-m", "tests.content_simulation", "--seed", str(seed)],
         cwd=Path(__file__).parents[2],
         env=os.environ | {"PYTHONHASHSEED": "1"},
         stdout=subprocess.PIPE,
         text=True,
     ) as replay:
-        lines = run_seed(1).lines
+        lines = run_seed(seed).lines
         output, _ = replay.communicate()
 
     assert 0 == replay.returncode
