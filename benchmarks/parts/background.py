@@ -62,7 +62,8 @@ class _Writer:
         times = self._write_during(lambda: None)
         self._usual = (len(times) - 1) / (times[-1] - times[0])
 
-    def measure(self, title: str, work: Callable[[], object]) -> None:
+    def measure(self, title: str, work: Callable[[], float | None]) -> None:
+        """Write during ``work``. If that first waits for its turn, it returns the time of its start."""
         goals = (Goal(">=", 0.5, _USUAL),)
         metric, times = Metric(f"slowest second {title}", "pins/s", goals), self._write_during(work)
         self._results.add(metric, _USUAL, self._usual)
@@ -70,7 +71,7 @@ class _Writer:
         took_s = times[-1] - times[0]
         print(f"  {metric.name}: {lowest} of {self._usual:.0f} pins/s ({took_s:.0f} s)", flush=True)
 
-    def _write_during(self, work: Callable[[], object]) -> list[float]:
+    def _write_during(self, work: Callable[[], float | None]) -> list[float]:
         """Return the time of the start, and those of the answers."""
         self._cluster.wait_for_leader()
         wait_until_idle(self._cluster)
@@ -79,11 +80,11 @@ class _Writer:
             requests = takewhile(lambda _: not is_over.is_set(), self._requests)
             writes = thread.submit(list, send_each(port, 1, requests))
             try:
-                work()
+                began = max(began, work() or began)
                 sleep(max(0, began + self._least_s - perf_counter()))
             finally:
                 is_over.set()
-            return [began, *(answered for _, answered in writes.result())]
+            return [began, *(answered for _, answered in writes.result() if answered > began)]
 
 
 @contextmanager
@@ -105,16 +106,19 @@ def _cluster(
         yield cluster, ipfs
 
 
-def _wait_for_count(cluster: PythonDaemons) -> None:
-    """Wait until a count has begun and ended."""
-    began = perf_counter()
+def _wait_for_count(cluster: PythonDaemons) -> float:
+    """Wait until a count has begun and ended. Return the time at which it began."""
+    began, starts = perf_counter(), list[float]()
 
     def has_counted(daemon: Daemon) -> bool:
-        waited_s = perf_counter() - began
+        asked_at = perf_counter()
         copies = json.loads(call(port_of(daemon.url), "GET /raft/overview"))["copies"]
-        return bool(copies) and copies["age_s"] is not None and copies["age_s"] < waited_s
+        if copies and copies["age_s"] is not None and copies["age_s"] < asked_at - began:
+            starts.append(asked_at - copies["age_s"])
+        return bool(starts)
 
     cluster.wait_until(cluster.wait_for_leader(), has_counted, _POLL_S)
+    return starts[0]
 
 
 def _measure_held(new: GeneratedDag, plan: Plan, results: Results) -> None:
