@@ -121,6 +121,8 @@ def snapshot_overtaken() -> Directed:
     for _ in range(3):
         stage.write(s1)
     stage.run_for(0.2)
+    # An append that is still on its way would wait for the held disk, and block all responses of s2.
+    stage.wait_for(lambda: bool(s1.status().peers[0].last_error), "the append to s2 to fail")
     stage.compact(s1)
     stage.restart(s2)
     stage.hold_disk(s2)
