@@ -226,9 +226,7 @@ class Replication:
 
     def on_success(self, call: AppendCall) -> bool:
         """Process an acknowledgement. Return whether ``match_index`` increased."""
-        if call.commit_index > self.commit_told:
-            # While entries carry the commit index, the peer needs no empty AppendEntries.
-            self.commit_told, self.commit_at = call.commit_index, math.inf
+        self.commit_told = max(self.commit_told, call.commit_index)
         if call.epoch == self.epoch:
             self.inflight -= 1
             self.inflight_bytes -= call.size

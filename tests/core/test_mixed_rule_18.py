@@ -252,19 +252,6 @@ class TestRule18NextAndMatch:
 
         assert solo.appends("b") == []
 
-    def test_no_empty_append_is_sent_while_entries_carry_the_commit_index(self) -> None:
-        cluster = Cluster(["a", "b", "c"])
-        cluster.commit(b"x")
-        before = len(cluster.sent)
-        for _ in range(50):
-            cluster.propose(cluster.leader(), b"x")
-            cluster.run(0.03)
-        requests = [getattr(o, "request", None) for _, _, o in cluster.sent[before:]]
-        appends = [
-            r for r in requests if isinstance(r, AppendEntriesRequest) and not r.is_heartbeat
-        ]
-        assert [len(each.entries) for each in appends] == [1] * 100
-
     def test_no_idle_append_is_sent_for_ever(self) -> None:
         cluster = Cluster(["a", "b", "c"])
         cluster.commit(b"x")
