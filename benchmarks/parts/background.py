@@ -63,7 +63,7 @@ class _Writer:
         self._usual = (len(times) - 1) / (times[-1] - times[0])
 
     def measure(self, title: str, work: Callable[[], float | None]) -> None:
-        """Write during ``work``. If that first waits for its turn, it returns the time of its start."""
+        """Record the slowest second of writes during ``work``, from the time that it returns, if any."""
         goals = (Goal(">=", 0.5, _USUAL),)
         metric, times = Metric(f"slowest second {title}", "pins/s", goals), self._write_during(work)
         self._results.add(metric, _USUAL, self._usual)

@@ -57,7 +57,7 @@ LACKING_PIN_PAUSE_S: Final = 0.01
 """The least pause for each pin that a member lacks. A backlog can last for weeks, so it must cost little."""
 MAX_BACKLOG_PAUSE_S: Final = 300.0
 MAX_QUEUE_PAUSE_S: Final = 60.0
-"""The limit of that pause for pins that are only queued, because they may be stored soon."""
+"""The longest pause between counts that queued pins can cause. They may be stored soon."""
 IDLE_PAUSE_S: Final = 5.0
 """The least pause while no pin is new and the pinset does not change."""
 LIST_PAUSE_S: Final = 30.0

@@ -56,10 +56,10 @@ class _Queue(OperationQueue):
     def __init__(self, operations: Operations) -> None:
         super().__init__(operations, _LANE)
         self.untried: list[tuple[float, bytes]] = []
-        """Each pin has the time at which it first missed its root. The newest comes last."""
+        """(time of the pin's first attempt, CID) for each root that awaits a search, oldest first."""
 
     def note_untried(self, operation: Operation) -> None:
-        """Let ``operation`` have a waiter before all older pins."""
+        """Have the daemon search for the root of ``operation`` before the roots of older pins."""
         insort(self.untried, (operation.progress_time or 0, operation.cid))
         del self.untried[: -tracker_limits.QUEUE_MEMORY_PINS]
 

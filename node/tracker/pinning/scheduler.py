@@ -46,8 +46,8 @@ from raft_over_libp2p.errors import RaftError
 _MAX_STALLED_PINS: Final = 65_536
 """A further stalled pin gets its error only in its next attempt."""
 _TIMEOUT_STEPS: Final = 100
-"""The deadline of a pin without a root block is rounded up to a multiple of ``pin_timeout`` divided by this.
-Many pins then time out together, and share one ``repo/stat`` call to the IPFS daemon."""
+"""The number of steps in ``pin_timeout``. Pins without a root block time out at the end of a step, so that
+many of them share one ``repo/stat`` call to the IPFS daemon."""
 _UNSEARCHED: Final = ", or the daemon has not searched for it yet; `pin recover CID` starts that"
 _FAILED: Final = "failed"
 """The lane of the operations that wait for ``recover``."""
