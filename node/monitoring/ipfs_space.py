@@ -18,6 +18,7 @@ import trio
 from keys.peer_id import PeerID
 from node.content.members.member_trackers import MemberTrackers
 from node.ipfs.blocks import RepoStat
+from node.ipfs.refusals import lacks_space
 from node.rpc.errors import CALL_FAILED
 from node.rpc.peer_report import MAX_BYTES, SpaceReport
 from node.tracker.interface import TrackerStatus
@@ -39,7 +40,6 @@ REFRESH_S: Final = 0.25
 """The timeout for this peer's IPFS daemon to report its size during a status request."""
 MAX_CHECKED_ERRORS: Final = 100
 """Failed pins of a member whose reasons are read."""
-_NO_SPACE: Final = ("no space left on device", "quota exceeded", "not enough space on the disk")
 
 
 class IPFSSpace:
@@ -124,7 +124,7 @@ class IPFSSpace:
         if peer != self._own:
             return await self._has_space_error(peer)
         failed, latest = failures = self._trackers.own_tracker.failures
-        if not failed or _lacks_space(latest):
+        if not failed or lacks_space(latest):
             return bool(failed)
         if failures == self._harmless_failures:
             return False
@@ -138,7 +138,7 @@ class IPFSSpace:
         ) as infos:
             for _ in range(MAX_CHECKED_ERRORS):
                 info = await anext(infos, None)
-                if info is None or _lacks_space(info.error):
+                if info is None or lacks_space(info.error):
                     return info is not None
         return False
 
@@ -146,7 +146,3 @@ class IPFSSpace:
 def _in_range(size_bytes: int) -> int:
     """Return a size that a report can carry. Kubo without a limit tells a maximum of 2**64 - 1."""
     return min(max(size_bytes, 0), MAX_BYTES)
-
-
-def _lacks_space(error: str) -> bool:
-    return any(text in error for text in _NO_SPACE)

@@ -14,6 +14,7 @@ Most of these pins are *dead*: nobody provides them. Invariants:
 
 from __future__ import annotations
 
+import logging
 import math
 from bisect import insort
 from collections import deque
@@ -26,6 +27,7 @@ import trio
 from node import limits
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
+from node.ipfs.refusals import lacks_space
 from node.tracker import limits as tracker_limits
 from node.tracker.pinning.block_pulls import BlockPulls
 from node.tracker.pinning.operation import Operation
@@ -34,7 +36,10 @@ from node.work.backoff import Backoff
 from node.work.batches import batched
 from node.work.queue import WorkQueue
 from node.work.worker import Worker
+from pinstate.cid import cid_text
 from pinstate.pin import Pin
+
+logger = logging.getLogger(__name__)
 
 _LANE: Final = "rootless"
 _MAX_SEARCHED_PINS: Final = 65_536
@@ -144,10 +149,12 @@ class MissingRoots:
                 self._displace()
                 async with self._ipfs.connecting(pin.origins or ()):
                     await self._ipfs.fetch_block(pin.cid)
-        except IPFSError:
-            if trio.current_time() < began_at + brief_s:
+        except IPFSError as error:
+            if trio.current_time() < began_at + brief_s or lacks_space(str(error)):
                 raise
-            return False  # A proxy in front of the daemon ends a request that stays silent.
+            # A proxy in front of the daemon ends a request that stays silent.
+            logger.debug("the search for %s has ended early: %s", cid_text(pin.cid), error)
+            return False
         finally:
             del self._waiters[pin.cid]
         if waiting.cancelled_caught:

@@ -198,6 +198,27 @@ async def test_error_admits_that_a_pin_has_had_no_search(tmp_path, autojump_cloc
         assert 0 < len(admits) < len(infos)
         assert all(info.attempts for info in infos if info not in admits)
 
+        await trio.sleep(400)  # Each pin has had its first wait.
+
+        errors = [info.error async for info in peer.tracker.status_all(ANY_ERROR)]
+        assert len(DEAD) == len(errors)
+        assert not [error for error in errors if "has not searched" in error]
+
+
+async def test_full_disk_after_a_slow_search_is_named(tmp_path, autojump_clock) -> None:
+    [kubo] = kubos(1)
+
+    async def fail_after_a_minute(_request):
+        await trio.sleep(60)
+        raise IPFSError("write blocks/.temp: no space left on device")
+        yield
+
+    kubo._do_block_get = fail_after_a_minute
+    async with holder(tmp_path, daemon_of(kubo, 120), pins=DEAD[:1]) as peer:
+        await trio.sleep(70)
+
+        assert "no space left" in (await peer.tracker.status(DEAD[0].cid)).error
+
 
 async def test_refused_root_does_not_hold_up_those_that_are_present(tmp_path, autojump_clock):
     (kubo, member), found = kubos(2), blocks_of(each.name for each in DEAD[:100:9])
