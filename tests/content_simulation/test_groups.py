@@ -13,8 +13,10 @@ import trio
 from node.consensus import Consensus
 from node.content.counts.repair_queue import RepairQueue
 from node.tracker.integrity.healer import Healer
+from node.tracker.ownership.borrowed_pins import BorrowedPins
 from node.tracker.verification import UNHEALABLE
 from tests.content_simulation.cluster import Cluster
+from tests.content_simulation.kubo import KuboPin
 from tests.content_simulation.machine import Machine
 from tests.content_simulation.stage import File, pin, scenario
 
@@ -323,3 +325,86 @@ async def test_damaged_copy_is_taken_back_only_if_it_heals(
 
     last = offsite if is_healable else second
     await until(lambda: is_only_on(cluster, file, first, last) and file.is_on(last))
+
+
+async def stored_by_operator(cluster: Cluster, mode: str, count: int) -> list[File]:
+    """Pin files on the first and the last member. The operator of the last one has pinned them before."""
+    first, _, offsite = cluster.machines
+    files = [File(str(n)) for n in range(count)]
+    cluster.connect_kubos(cluster.machines)
+    async with trio.open_nursery() as nursery:
+        for file in files:
+            offsite.kubo.add_blocks(file.blocks)
+            offsite.kubo.set_pin(file.cid, KuboPin(mode, "mine"))
+            nursery.start_soon(pin, first, file.cid, first, offsite)
+    await until(lambda: all(is_only_on(cluster, file, first, offsite) for file in files))
+    await trio.sleep(3)
+    return files
+
+
+def pins_of(machine: Machine) -> dict[bytes, tuple[str, str]]:
+    return {cid: (held.type, held.name) for cid, held in machine.kubo.pins.items()}
+
+
+def borrowed(machine: Machine) -> list[tuple[bytes]]:
+    return machine.backend.owned_pins.histories.record.read("SELECT cid FROM borrowed")
+
+
+@pytest.mark.parametrize(
+    ("way", "mode", "count"),
+    [("stop", "recursive", 1), ("partition", "recursive", 6), ("kubo", "direct", 1)],
+)
+@scenario(**_SITES)
+async def test_operators_pin_is_taken_back_and_stays_the_operators(
+    cluster: Cluster, way: str, mode: str, count: int
+) -> None:
+    first, _, offsite = cluster.machines
+    files = await stored_by_operator(cluster, mode, count)
+    take_away(offsite, way)
+    await until(lambda: not any(offsite in holders(cluster, file) for file in files))
+    await trio.sleep(5)
+
+    bring_back(offsite)
+
+    await until(lambda: all(is_only_on(cluster, file, first, offsite) for file in files))
+    for file in files:
+        assert (await first.request(f"DELETE /pins/{file.text}")).is_success
+    await until(lambda: not borrowed(offsite))
+    assert pins_of(offsite) == {file.cid: ("recursive", "mine") for file in files}
+
+
+@scenario(**_SITES)
+async def test_start_finds_the_operators_pins_that_an_earlier_release_did_not_list(
+    cluster: Cluster,
+) -> None:
+    first, _, offsite = cluster.machines
+    with patch.object(BorrowedPins, "add"):
+        [file] = await stored_by_operator(cluster, "recursive", 1)
+    assert not borrowed(offsite)
+
+    offsite.crash(1)
+    await trio.sleep(15)
+
+    assert [(file.cid,)] == borrowed(offsite)
+    assert is_only_on(cluster, file, first, offsite)
+
+
+@scenario(**_SITES)
+async def test_operators_pin_gives_no_right_to_undo_a_choice_of_holders(cluster: Cluster) -> None:
+    first, second, offsite = cluster.machines
+    [moved], never_held = await stored_by_operator(cluster, "recursive", 1), File("other")
+    offsite.kubo.add_blocks(never_held.blocks)
+    offsite.kubo.set_pin(never_held.cid, KuboPin("recursive", "mine"))
+    cluster.connect_kubos([])
+    for file in (moved, never_held):
+        await pin(offsite, file.cid, first, second)
+    await trio.sleep(3)
+
+    offsite.crash(20)
+    cluster.connect_kubos(cluster.machines)
+    await trio.sleep(90)
+
+    assert not borrowed(offsite)
+    for file in (moved, never_held):
+        assert {first, second} == set(holders(cluster, file))
+        assert ("recursive", "mine") == pins_of(offsite)[file.cid]

@@ -281,7 +281,7 @@ class Healer:
         if mark is None or cid in self._attempts or self._verifier.is_busy(cid):
             return
         is_wanted = self._share.wanted(cid) is not None
-        if not (is_wanted or self._owned_pins.may_release(cid, is_moved=cid in self._share.state)):
+        if not (is_wanted or self._owned_pins.must_release(cid, is_moved=cid in self._share.state)):
             if mark.error:
                 self.note_change(cid)
                 await self._damage.give_up(cid)

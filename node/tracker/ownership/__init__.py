@@ -6,6 +6,7 @@
 - ``record_schema`` has the tables of that file, and ``record_file`` replaces it if it is damaged.
   ``lost_marks`` then has all copies verified.
 - ``adoption`` finds an operator's copy, which becomes the cluster's after the commit of its pin.
+- ``borrowed_pins`` lists the operator's pins that serve as this peer's copies, and stay the operator's.
 - ``temporary_pins`` keeps content until the members that it is allocated to have it.
 
 Invariants:

@@ -68,7 +68,7 @@ class OwnedPins:
     _scratch: Path
 
     def __post_init__(self) -> None:
-        self._holds = self.histories.holds
+        self._holds, self._borrowed = self.histories.holds, self.histories.borrowed
         self.on_change: Callable[[bytes], None] = lambda _cid: None
         """Called with a CID whose pin on the daemon was made or removed."""
         self.made: OrderedDict[bytes, None] = OrderedDict()
@@ -93,10 +93,13 @@ class OwnedPins:
 
     def is_recorded(self, cid: bytes) -> bool:
         """Tell whether the cluster may have a pin of ``cid`` on the daemon."""
-        return self.may_release(cid, is_moved=True)
+        return self._has_entry(cid, is_moved=True)
 
-    def may_release(self, cid: bytes, *, is_moved: bool) -> bool:
-        """Tell whether ``cid`` is recorded, and no leftover."""
+    def must_release(self, cid: bytes, *, is_moved: bool) -> bool:
+        """Tell whether ``cid`` needs an unpin operation, if this peer is no holder. No leftover does."""
+        return self._has_entry(cid, is_moved=is_moved) or cid in self._borrowed
+
+    def _has_entry(self, cid: bytes, *, is_moved: bool) -> bool:
         try:
             entry = self._record.get(cid)
         except StorageError:
@@ -141,6 +144,7 @@ class OwnedPins:
                     await self._record.set_upload(pin.cid, is_upload=True)
                 else:
                     await self.histories.join(pin)
+                    await self._borrowed.add([pin.cid])
                 return
             if held is None:
                 await self._note_absent([pin.cid])
@@ -161,6 +165,8 @@ class OwnedPins:
                 is_offline=is_offline,
             )
             self._note_made(pin.cid, held)
+            if held:
+                await self._borrowed.add([pin.cid])
 
     async def pin_again(self, cid: bytes) -> None:
         """Have a store fetch content once more, if it still has it. An IPFS daemon must not pin twice."""
@@ -224,6 +230,7 @@ class OwnedPins:
             if not is_upload:  # The pin of an upload is not in the pinset yet.
                 recursive = [cid for cid, mode in held.items() if mode is PinMode.RECURSIVE]
                 await self.histories.join(*(wanted[cid] for cid in recursive))
+                await self._borrowed.add(recursive)
                 for cid in recursive:
                     self._unmade.discard(cid)
                     stored(cid)
@@ -303,6 +310,7 @@ class OwnedPins:
                     leftovers.append(cid)
             await self._remove(removed)
             await self._record.leave(*leftovers)
+            await self._borrowed.remove([cid for cid in cids if cid not in entries])
             return done
 
     async def _remove(self, pins: Sequence[tuple[Entry, HeldPin | None]]) -> None:

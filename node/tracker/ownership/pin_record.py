@@ -190,6 +190,11 @@ class PinRecord:
         rows = self.read(f"{_SELECT} WHERE cid IN ({marks(len(cids))})", *cids) if cids else []
         return {row[0]: Entry(*row) for row in rows}
 
+    def copies_among(self, cids: Sequence[bytes]) -> set[bytes]:
+        """Return those of a page of CIDs that have an entry, or are borrowed (``borrowed_pins``)."""
+        query = f"SELECT cid FROM copies WHERE cid IN ({marks(len(cids))})"
+        return {cid for (cid,) in self.read(query, *cids)} if cids else set()
+
     def outlines(self, after: bytes, last: bytes) -> list[tuple[bytes, bool]]:
         """Return a page of the CIDs up to ``last``, and whether each is an ordinary current entry."""
         return self.read(

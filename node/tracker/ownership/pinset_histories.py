@@ -7,7 +7,7 @@ Only in the same history is the absence of a pin evidence that the cluster remov
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import AsyncIterator, Callable, Container, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Container, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -21,8 +21,10 @@ from node.consensus import Consensus
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.pinlist.owner_mark import NAME_PREFIX
+from node.pinset.holders import is_holder
 from node.pinset.scratch_tables import marks
 from node.pinset.stored_state import look_up
+from node.tracker.ownership.borrowed_pins import BorrowedPins
 from node.tracker.ownership.pin_record import Entry, PinRecord
 from pinstate.pin import Pin, PinMode
 from pinstate.state import PinState
@@ -60,6 +62,7 @@ class PinsetHistories:
         """The name of this peer's pins on the IPFS daemon."""
         self.has_entered = trio.Event()
         self.holds = UploadHolds()
+        self.borrowed = BorrowedPins(lambda: self.record, self._is_holder, self._review)
         self._open_record: PinRecord | None = None
         self._is_entering = trio.Lock()
         self.first_pinset: PinState | None = None
@@ -86,6 +89,10 @@ class PinsetHistories:
         if self._open_record is None:
             raise StorageError("the pin tracker does not run")
         return self._open_record
+
+    def _is_holder(self, cid: bytes) -> bool:
+        pin = self._pinset().get(cid)
+        return pin is not None and is_holder(self._consensus.peer_id.multihash, pin)
 
     async def sync(self) -> None:
         """Apply all acknowledged writes, and notice a new history. Raises ``RaftError``."""
@@ -150,16 +157,20 @@ class PinsetHistories:
         last: bytes,
         first: PinState | None,
         *,
-        wanted: Container[bytes],
+        wanted: Collection[bytes],
         held: Callable[[Sequence[bytes]], Container[bytes]],
     ) -> None:
         """Let the recorded pins in a range of CIDs join this history if they are in the pinset.
 
         Those that are not ``wanted`` are reviewed. ``held`` tells which CIDs the daemon may have pinned.
-        ``first`` is ``first_pinset`` at the start of the comparison.
+        Wanted pins without an entry are borrowed. ``first`` is ``first_pinset`` at the start of the
+        comparison.
         """
+        await self.borrowed.review(after, last, wanted)
+        unrecorded = set(wanted)
         while page := self.record.outlines(after, last):
             after = page[-1][0]
+            unrecorded.difference_update(cid for cid, _ in page)
             if cids := [cid for cid, is_plain in page if not (is_plain and cid in wanted)]:
                 await look_up(self._pinset(), cids)
                 on_daemon = held(cids)
@@ -174,8 +185,11 @@ class PinsetHistories:
                 for cid in cids:
                     self._review(cid)
             if after == last:
-                return
+                break
             await trio.lowlevel.checkpoint()
+        if cids := sorted(unrecorded):
+            on_daemon = held(cids)
+            await self.borrowed.add([cid for cid in cids if cid in on_daemon])
 
     async def release_first_pinset(self) -> None:
         """Let the recorded pins of the first pinset join now, because the daemon cannot be compared.

@@ -48,7 +48,7 @@ _CHECK_S: Final = 1.0
 _GAP_S: Final = 3.0
 """A longer time between two successful checks is an absence."""
 _MAX_UNSAVED_PINS: Final = 65_536
-_CEDE: Final = "INSERT OR IGNORE INTO ceded SELECT cid FROM pins WHERE cid IN ({})"
+_CEDE: Final = "INSERT OR IGNORE INTO ceded SELECT cid FROM copies WHERE cid IN ({})"
 _UNCEDE: Final = "DELETE FROM ceded WHERE cid IN ({})"
 
 
@@ -112,9 +112,9 @@ class Absences:
         latest: dict[bytes, Pin] = {}
         try:
             for page in batched((op.subject for op in ops if op.type == LogOpType.PIN), PAGE_PINS):
-                recorded = self._histories.record.entries([pin.cid for pin in page])
-                ceded = self._ceded_among(list(recorded))
-                for pin in (pin for pin in page if pin.cid in recorded):
+                copies = self._histories.record.copies_among([pin.cid for pin in page])
+                ceded = self._ceded_among(list(copies))
+                for pin in (pin for pin in page if pin.cid in copies):
                     if self._stays(pin):
                         if self._unsaved.get(pin.cid, pin.cid in ceded):
                             self._set(pin.cid, is_ceded=False)

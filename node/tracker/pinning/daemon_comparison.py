@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import logging
 from bisect import bisect_right
-from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
 from contextlib import aclosing, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -227,7 +227,7 @@ class DaemonComparisons:
 
     def _compare_page(
         self, comparison: Comparison, page: _Page, modes: Mapping[bytes, int]
-    ) -> Container[bytes]:
+    ) -> Collection[bytes]:
         """Compare a page of the pinset. For a repair, return its CIDs that this peer must store."""
         operations = self._operations.among([cid for cid, _ in page])
         recursive, direct = int(PinMode.RECURSIVE), int(PinMode.DIRECT)

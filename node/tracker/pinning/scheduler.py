@@ -179,7 +179,9 @@ class Scheduler:
             self._forget(old)
         if pin is None:
             moved = self._share.state.get(cid)
-            if self._ipfs.is_configured and self._owned_pins.may_release(cid, is_moved=bool(moved)):
+            if self._ipfs.is_configured and self._owned_pins.must_release(
+                cid, is_moved=bool(moved)
+            ):
                 new = Operation(cid, is_pin=False, moved=moved)
                 new.moved_time = (
                     old.moved_time if old and old.moved == moved else trio.current_time()
@@ -319,6 +321,7 @@ class Scheduler:
                     operation.interrupt()
                     await trio.lowlevel.checkpoint()
                 elif pin is not None and operation.lacks_root:
+                    operation.error = operation.error.removesuffix(_UNSEARCHED)
                     if has_root := await self.roots.wait_for(operation, pin):
                         self._note_root(cid)
                 elif pin is not None:

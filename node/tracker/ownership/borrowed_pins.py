@@ -1,0 +1,67 @@
+"""Lists the operator's pins that serve as this peer's copies.
+
+A holder makes no pin of content that its operator has pinned. It *borrows* the operator's pin. With this
+list, it can take such a pin back after an absence (``node.tracker.pinning.absences``). Invariants:
+
+1. The list is no part of the table ``pins``, so it never allows an unpin.
+2. A CID enters the list only while this peer is a holder.
+3. A CID leaves the list at the end of an unpin operation, which leaves the operator's pin alone.
+4. The list is a hint. So a failed write fails no operation, and the next comparison corrects the list.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+import trio
+
+from node import limits
+from node.tracker.ownership.pin_record import PinRecord, for_each
+from raft_over_libp2p.errors import StorageError
+
+_ADD: Final = "INSERT OR IGNORE INTO borrowed SELECT column1 FROM ({cids})"
+_REMOVE: Final = "DELETE FROM borrowed WHERE cid IN ({cids})"
+_PAGE: Final = "SELECT cid FROM borrowed WHERE cid > ? AND cid <= ? ORDER BY cid LIMIT ?"
+
+
+@dataclass(eq=False, repr=False)
+class BorrowedPins:
+    """The table ``borrowed`` in the record of pins."""
+
+    _record: Callable[[], PinRecord]
+    _is_holder: Callable[[bytes], bool]
+    _review: Callable[[bytes], None]
+    """Called with a CID of which this peer may be no holder any more."""
+
+    def __contains__(self, cid: bytes) -> bool:
+        with suppress(StorageError):
+            return bool(self._record().read("SELECT 1 FROM borrowed WHERE cid = ?", cid))
+        return False
+
+    async def add(self, cids: Sequence[bytes]) -> None:
+        """Borrow those of a page of the daemon's pins that this peer needs, and has not recorded."""
+        with suppress(StorageError):
+            known = self._record().copies_among(cids)
+            if new := [cid for cid in cids if cid not in known and self._is_holder(cid)]:
+                await self._record().write(*for_each(_ADD, (), new))
+                # A pin that moved during that write has moved in this peer's presence.
+                with trio.CancelScope(shield=True):
+                    await self.remove([cid for cid in new if not self._is_holder(cid)])
+
+    async def remove(self, cids: Sequence[bytes]) -> None:
+        """Take a page of ``cids`` off the list."""
+        if cids:
+            with suppress(StorageError):
+                await self._record().write(*for_each(_REMOVE, (), cids))
+
+    async def review(self, after: bytes, last: bytes, wanted: Container[bytes]) -> None:
+        """Review the borrowed pins in a range of CIDs that are not ``wanted``. Raises ``StorageError``."""
+        while page := self._record().read(_PAGE, after, last, limits.RECORD_PAGE_PINS):
+            for (cid,) in page:
+                if cid not in wanted:
+                    self._review(cid)
+            after = page[-1][0]
+            await trio.lowlevel.checkpoint()
