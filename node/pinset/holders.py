@@ -10,3 +10,9 @@ def is_holder(member: PeerID | bytes, pin: Pin) -> bool:
     """Tell whether ``member``, a peer ID or its multihash, is to hold the content of ``pin``."""
     multihash = member if isinstance(member, bytes) else member.multihash
     return pin.is_everywhere or multihash in (pin.allocations or ())
+
+
+def stays_holder(member: PeerID, pin: Pin) -> bool:
+    """Tell whether ``member`` is a holder of ``pin``, and does not leave at the end of a move."""
+    staying = (pin.allocations or ())[: max(1, pin.replication_factor_max)]
+    return pin.is_everywhere or member.multihash in staying

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Callable
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import create_autospec, patch
 
 import pytest
 import trio
 
 from node.consensus import Consensus
 from node.content.counts.repair_queue import RepairQueue
+from node.content.members.holders import Holders
 from node.tracker.integrity.healer import Healer
 from node.tracker.ownership.borrowed_pins import BorrowedPins
 from node.tracker.verification import UNHEALABLE
@@ -408,3 +411,59 @@ async def test_operators_pin_gives_no_right_to_undo_a_choice_of_holders(cluster:
     for file in (moved, never_held):
         assert {first, second} == set(holders(cluster, file))
         assert ("recursive", "mine") == pins_of(offsite)[file.cid]
+
+
+def full_disk(machine: Machine):
+    def refuse(transaction, _applied_index) -> None:
+        transaction.error = sqlite3.OperationalError("database or disk is full")
+        transaction.error.sqlite_errorcode = sqlite3.SQLITE_FULL
+
+    return patch.object(machine.backend.owned_pins.histories.record, "_commit", refuse)
+
+
+@pytest.mark.parametrize("is_full_at_move", [False, True])
+@scenario(**_SITES)
+async def test_full_disk_does_not_undo_the_move_of_an_operators_pin(
+    cluster: Cluster, is_full_at_move: bool
+) -> None:
+    first, second, offsite = cluster.machines
+    with nullcontext() if is_full_at_move else full_disk(offsite):
+        [file] = await stored_by_operator(cluster, "recursive", 1)
+
+    with full_disk(offsite) if is_full_at_move else nullcontext():
+        await pin(first, file.cid, first, second)
+        await trio.sleep(10)
+    await trio.sleep(30)
+    offsite.crash(2)
+    await trio.sleep(40)
+
+    assert {first, second} == set(holders(cluster, file))
+    assert not borrowed(offsite)
+
+
+@scenario(**_SITES)
+async def test_moved_operators_pin_waits_for_no_holder(cluster: Cluster) -> None:
+    first, second, offsite = cluster.machines
+    [file] = await stored_by_operator(cluster, "recursive", 1)
+    witnesses = create_autospec(Holders, instance=True)
+    offsite.backend.tracker.rely_on(witnesses, offsite.backend.content.take_back.decide)
+
+    await pin(first, file.cid, first, second)
+
+    await until(lambda: not borrowed(offsite))
+    assert offsite.backend.tracker._operations.get(file.cid) is None
+    witnesses.verified.assert_not_called()
+
+
+@scenario(**_SITES)
+async def test_dead_pins_are_not_listed_as_the_operators(cluster: Cluster) -> None:
+    first, _, offsite = cluster.machines
+    async with trio.open_nursery() as nursery:
+        for number in range(6):
+            nursery.start_soon(pin, first, File(str(number)).cid, first, offsite)
+    await trio.sleep(200)
+
+    await offsite.backend.tracker._comparisons.repair()
+
+    assert 6 == offsite.backend.tracker.failures[0]
+    assert not borrowed(offsite)

@@ -3,10 +3,11 @@
 A holder makes no pin of content that its operator has pinned. It *borrows* the operator's pin. With this
 list, it can take such a pin back after an absence (``node.tracker.pinning.absences``). Invariants:
 
-1. The list is no part of the table ``pins``, so it never allows an unpin.
-2. A CID enters the list only while this peer is a holder.
-3. A CID leaves the list at the end of an unpin operation, which leaves the operator's pin alone.
-4. The list is a hint. So a failed write fails no operation, and the next comparison corrects the list.
+1. No CID is both here and in the table ``pins``. So this list never allows an unpin.
+2. A CID enters the list only while this peer is a holder, and no move takes the pin away from it.
+3. When the pin is moved or removed, the CID gets an unpin operation. ``UnpinEvidence`` ends that operation
+   with :meth:`BorrowedPins.give_back`, unless this peer may take the pin back.
+4. A failure to add a CID fails no pin. The next comparison adds it.
 """
 
 from __future__ import annotations
@@ -22,7 +23,11 @@ from node import limits
 from node.tracker.ownership.pin_record import PinRecord, for_each
 from raft_over_libp2p.errors import StorageError
 
-_ADD: Final = "INSERT OR IGNORE INTO borrowed SELECT column1 FROM ({cids})"
+_ADD: Final = (
+    "INSERT OR IGNORE INTO borrowed SELECT column1 FROM ({cids}) "
+    "WHERE NOT EXISTS (SELECT * FROM pins WHERE cid = column1)"
+)
+_AMONG: Final = "SELECT cid FROM borrowed WHERE cid IN ({cids})"
 _REMOVE: Final = "DELETE FROM borrowed WHERE cid IN ({cids})"
 _PAGE: Final = "SELECT cid FROM borrowed WHERE cid > ? AND cid <= ? ORDER BY cid LIMIT ?"
 
@@ -32,7 +37,7 @@ class BorrowedPins:
     """The table ``borrowed`` in the record of pins."""
 
     _record: Callable[[], PinRecord]
-    _is_holder: Callable[[bytes], bool]
+    _stays_holder: Callable[[bytes], bool]
     _review: Callable[[bytes], None]
     """Called with a CID of which this peer may be no holder any more."""
 
@@ -45,17 +50,25 @@ class BorrowedPins:
         """Borrow those of a page of the daemon's pins that this peer needs, and has not recorded."""
         with suppress(StorageError):
             known = self._record().copies_among(cids)
-            if new := [cid for cid in cids if cid not in known and self._is_holder(cid)]:
+            if new := [cid for cid in cids if cid not in known and self._stays_holder(cid)]:
                 await self._record().write(*for_each(_ADD, (), new))
                 # A pin that moved during that write has moved in this peer's presence.
                 with trio.CancelScope(shield=True):
-                    await self.remove([cid for cid in new if not self._is_holder(cid)])
+                    await self.give_back([cid for cid in new if not self._stays_holder(cid)])
 
-    async def remove(self, cids: Sequence[bytes]) -> None:
-        """Take a page of ``cids`` off the list."""
+    def among(self, cids: Sequence[bytes]) -> list[bytes]:
+        """Return those of a page of ``cids`` that are borrowed. Raises ``StorageError``."""
+        if not cids:
+            return []
+        query, parameters = for_each(_AMONG, (), cids)
+        return [cid for (cid,) in self._record().read(query, *parameters)]
+
+    async def give_back(self, cids: Sequence[bytes]) -> None:
+        """Take a page of ``cids`` off the list, and review them. Raises ``StorageError``."""
         if cids:
-            with suppress(StorageError):
-                await self._record().write(*for_each(_REMOVE, (), cids))
+            await self._record().write(*for_each(_REMOVE, (), cids))
+        for cid in cids:
+            self._review(cid)
 
     async def review(self, after: bytes, last: bytes, wanted: Container[bytes]) -> None:
         """Review the borrowed pins in a range of CIDs that are not ``wanted``. Raises ``StorageError``."""

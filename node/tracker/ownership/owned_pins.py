@@ -310,7 +310,6 @@ class OwnedPins:
                     leftovers.append(cid)
             await self._remove(removed)
             await self._record.leave(*leftovers)
-            await self._borrowed.remove([cid for cid in cids if cid not in entries])
             return done
 
     async def _remove(self, pins: Sequence[tuple[Entry, HeldPin | None]]) -> None:

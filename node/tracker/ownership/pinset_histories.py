@@ -21,7 +21,7 @@ from node.consensus import Consensus
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.pinlist.owner_mark import NAME_PREFIX
-from node.pinset.holders import is_holder
+from node.pinset.holders import stays_holder
 from node.pinset.scratch_tables import marks
 from node.pinset.stored_state import look_up
 from node.tracker.ownership.borrowed_pins import BorrowedPins
@@ -62,7 +62,7 @@ class PinsetHistories:
         """The name of this peer's pins on the IPFS daemon."""
         self.has_entered = trio.Event()
         self.holds = UploadHolds()
-        self.borrowed = BorrowedPins(lambda: self.record, self._is_holder, self._review)
+        self.borrowed = BorrowedPins(lambda: self.record, self._stays_holder, self._review)
         self._open_record: PinRecord | None = None
         self._is_entering = trio.Lock()
         self.first_pinset: PinState | None = None
@@ -90,9 +90,9 @@ class PinsetHistories:
             raise StorageError("the pin tracker does not run")
         return self._open_record
 
-    def _is_holder(self, cid: bytes) -> bool:
+    def _stays_holder(self, cid: bytes) -> bool:
         pin = self._pinset().get(cid)
-        return pin is not None and is_holder(self._consensus.peer_id.multihash, pin)
+        return pin is not None and stays_holder(self._consensus.peer_id, pin)
 
     async def sync(self) -> None:
         """Apply all acknowledged writes, and notice a new history. Raises ``RaftError``."""
@@ -158,13 +158,14 @@ class PinsetHistories:
         first: PinState | None,
         *,
         wanted: Collection[bytes],
+        listed: Container[bytes],
         held: Callable[[Sequence[bytes]], Container[bytes]],
     ) -> None:
         """Let the recorded pins in a range of CIDs join this history if they are in the pinset.
 
         Those that are not ``wanted`` are reviewed. ``held`` tells which CIDs the daemon may have pinned.
-        Wanted pins without an entry are borrowed. ``first`` is ``first_pinset`` at the start of the
-        comparison.
+        A wanted pin without an entry is borrowed if the daemon has ``listed`` it. ``first`` is
+        ``first_pinset`` at the start of the comparison.
         """
         await self.borrowed.review(after, last, wanted)
         unrecorded = set(wanted)
@@ -187,9 +188,7 @@ class PinsetHistories:
             if after == last:
                 break
             await trio.lowlevel.checkpoint()
-        if cids := sorted(unrecorded):
-            on_daemon = held(cids)
-            await self.borrowed.add([cid for cid in cids if cid in on_daemon])
+        await self.borrowed.add(sorted(cid for cid in unrecorded if cid in listed))
 
     async def release_first_pinset(self) -> None:
         """Let the recorded pins of the first pinset join now, because the daemon cannot be compared.

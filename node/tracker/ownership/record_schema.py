@@ -90,8 +90,8 @@ _SETUP: Final = """
     -- node.tracker.ownership.borrowed_pins describes this table.
     CREATE TABLE IF NOT EXISTS borrowed (cid BLOB PRIMARY KEY) WITHOUT ROWID;
     CREATE VIEW IF NOT EXISTS copies AS SELECT cid FROM pins UNION ALL SELECT cid FROM borrowed;
-    CREATE TRIGGER IF NOT EXISTS borrowed_replaced AFTER DELETE ON pins BEGIN
-        DELETE FROM borrowed WHERE cid = old.cid;
+    CREATE TRIGGER IF NOT EXISTS borrowed_replaced AFTER INSERT ON pins BEGIN
+        DELETE FROM borrowed WHERE cid = new.cid;
     END;
     CREATE TRIGGER IF NOT EXISTS borrowed_removed AFTER DELETE ON borrowed BEGIN
         DELETE FROM ceded WHERE cid = old.cid;
@@ -101,7 +101,7 @@ _SETUP: Final = """
     INSERT OR IGNORE INTO pins (cid) SELECT cid FROM pinned;
     DELETE FROM pinned;
 """
-_WITHOUT_MIRROR: Final = frozenset({"borrowed", "forgotten", "scrub_stored", "pinned"})
+_WITHOUT_MIRROR: Final = frozenset({"forgotten", "scrub_stored", "pinned"})
 """These tables get no mirror index. They are empty or hold only hints, and a check could take seconds."""
 _ROOM_FACTOR: Final = 3
 """A new mirror is as large as its table. It goes to a sort file, the write-ahead log and the record."""

@@ -8,7 +8,7 @@ other holders, or only keeps it for them. Every other moved copy went in its abs
    nothing. A user's write has a new timestamp, and the moves of the cluster keep the old one.
 2. A move of the cluster cedes a copy, unless this peer is absent or has returned within ``SETTLE_S``. So a
    pin cannot move back and forth while this peer stays present.
-3. A copy stays ceded, also after a restart, until it is unpinned or this peer is to keep it again.
+3. A copy stays ceded, also after a restart, until it is released or this peer is to keep it again.
 4. If this peer misses writes while it is present, all pins with a timestamp of that time are ceded.
 5. As an exception to 2, a move of the cluster cedes nothing if the link to a member was down within
    ``SETTLE_S``. That member may have taken this peer for absent. This peer's presence is then *disputed*
@@ -30,6 +30,7 @@ from typing import Final
 
 from node import limits
 from node.consensus import Consensus
+from node.pinset.holders import stays_holder
 from node.pinset.scratch_tables import marks
 from node.tracker.limits import PAGE_PINS
 from node.tracker.ownership.pinset_histories import PinsetHistories
@@ -125,8 +126,7 @@ class Absences:
             self._note_missed()
 
     def _stays(self, pin: Pin) -> bool:
-        staying = (pin.allocations or ())[: max(1, pin.replication_factor_max)]
-        return pin.is_everywhere or self._consensus.peer_id.multihash in staying
+        return stays_holder(self._consensus.peer_id, pin)
 
     def _cedes(self, old: Pin | None, new: Pin) -> bool:
         """Tell whether ``new``, in which this peer does not stay, cedes its copy. Note a dispute."""

@@ -200,7 +200,9 @@ class DaemonComparisons:
             await pace.rest()
             if comparison.repairs:
                 held = partial(comparison.maybe_held, modes)
-                await self._histories.sort(after, last, first, wanted=wanted, held=held)
+                await self._histories.sort(
+                    after, last, first, wanted=wanted, listed=modes, held=held
+                )
             after = last
         if comparison.repairs:
             await self._drop_outdated_errors(pace)

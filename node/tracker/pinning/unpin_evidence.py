@@ -4,6 +4,7 @@
 - A *moved* pin is released if enough of its holders have verified it since this peer learned of the move,
   and report it as stored after that. The temporary pin of an upload is a moved pin. After a restart, the
   holders verify again. A moved pin also stays while this peer may take it back.
+- A *borrowed* pin is the operator's, so it needs no report of a holder. Its operation ends here.
 
 From the start of the operation, this peer no longer reports the content as stored. The reports are
 gathered after that, and end with the operation. So two peers never release in reliance on each other.
@@ -12,7 +13,7 @@ gathered after that, and end with the operation. So two peers never release in r
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
 from functools import partial
 from typing import Final, Protocol, TypeAlias
 
@@ -26,7 +27,7 @@ from node.tracker.pinning.operation import Operation
 from node.tracker.pinning.operation_queue import OperationQueue, Operations
 from node.work.queue import WorkQueue
 from pinstate.pin import Pin
-from raft_over_libp2p.errors import RaftError
+from raft_over_libp2p.errors import RaftError, StorageError
 
 _FOR_UPLOAD: Final = "an upload may still need this pin"
 
@@ -125,8 +126,9 @@ class UnpinEvidence:
         try:
             await self._owned_pins.histories.sync()
             await self._owned_pins.histories.join(*moved)
-            staying = await self.take_back(moved) if self.take_back and moved else {}
-            stored = await self._stored_elsewhere([o for o in operations if o.cid not in staying])
+            staying = dict(await self.take_back(moved)) if self.take_back and moved else {}
+            staying |= await self._give_back(_open(waiting, operations, staying))
+            stored = await self._stored_elsewhere(_open(waiting, operations, staying))
             for operation in operations:
                 cid = operation.cid
                 if waiting.in_memory.get(cid) is not operation:
@@ -148,6 +150,16 @@ class UnpinEvidence:
             raise
         await trio.sleep(pause_s)
 
+    async def _give_back(self, operations: Sequence[Operation]) -> dict[bytes, str]:
+        """End the operations of borrowed pins. Return why that has failed, by CID."""
+        borrowed = self._owned_pins.histories.borrowed
+        cids = borrowed.among([operation.cid for operation in operations])
+        try:
+            await borrowed.give_back(cids)
+        except StorageError as error:  # On a full disk, the other unpins must go on.
+            return dict.fromkeys(cids, str(error))
+        return {}
+
     async def _stored_elsewhere(self, operations: Sequence[Operation]) -> set[bytes]:
         # A verification would only slow down an upload that still runs.
         pins = [o.moved for o in operations if o.moved and not self._owned_pins.is_kept(o.cid)]
@@ -156,3 +168,10 @@ class UnpinEvidence:
         began = {operation.cid: operation.moved_time for operation in operations}
         copies = await self.holders.verified(pins, began, apart_from=self.ipfs_id)
         return {p.cid for p in pins if len(copies[p.cid]) >= max(1, p.replication_factor_min)}
+
+
+def _open(
+    waiting: _Waiting, operations: Sequence[Operation], staying: Container[bytes]
+) -> list[Operation]:
+    """Return those of ``operations`` that still wait, and whose copies need not stay."""
+    return [o for o in operations if o.cid not in staying and waiting.in_memory.get(o.cid) is o]
