@@ -25,11 +25,13 @@ from node.tracker import limits as tracker_limits
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.pinning.operation import Operation
 from node.tracker.pinning.operation_queue import OperationQueue, Operations
-from node.work.queue import WorkQueue
+from node.work.queue import QUICK_RETRY, WorkQueue
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import RaftError, StorageError
 
 _FOR_UPLOAD: Final = "an upload may still need this pin"
+_PAUSE_FRACTION: Final = 0.1
+"""The next pin from disk waits for this part of the time that an unconfirmed pin has waited."""
 
 TakesBack: TypeAlias = Callable[[Sequence[Pin]], Awaitable[Mapping[bytes, str]]]
 """Gets moved pins, and returns why some must stay, by CID (``node.content.replication.take_back``)."""
@@ -72,16 +74,18 @@ class _Waiting(WorkQueue[bytes]):
         else:
             self._overflow.put(operation)
 
-    def remove(self, operation: Operation) -> None:
+    def remove(self, operation: Operation, *, next_after_s: float = 0) -> None:
         self._overflow.discard(operation)
         if self.in_memory.pop(operation.cid, None):
             self.discard(operation.cid)
             for successor in self._overflow.take_parked(1) or self._overflow.take_oldest(1):
-                self.put(successor)
+                self.put(successor, next_after_s)
 
     def end_turn(self, operation: Operation) -> None:
         if self._overflow and self.in_memory.get(operation.cid) is operation:
-            self.remove(operation)
+            # A pin on disk has no backoff. Without this pause, the rotation would never slow down.
+            pause_s = _PAUSE_FRACTION * (trio.current_time() - operation.moved_time)
+            self.remove(operation, next_after_s=min(pause_s, QUICK_RETRY.longest_s))
             self.put(operation)
 
 

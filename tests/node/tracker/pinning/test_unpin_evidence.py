@@ -79,3 +79,22 @@ async def test_temporary_pin_of_an_upload_waits_for_a_verification(
         peer.holders.lacking.clear()
         await peer.until_idle()
         assert {} == peer.ipfs.pinned
+
+
+async def test_unconfirmed_pins_that_do_not_fit_in_memory_slow_down(
+    tmp_path, autojump_clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(tracker_limits, "QUEUE_MEMORY_PINS", 2)
+    pins = [pin(number) for number in range(8)]
+    async with running(tmp_path, *pins) as peer:
+        await peer.until_idle()
+        peer.holders.lacking = {OTHER.multihash}
+        peer.consensus.pin(*map(on_other_peer, pins))
+        await trio.sleep(300)
+        peer.holders.began.clear()
+        await trio.sleep(120)
+        assert 0 < len(peer.holders.began) <= 2 * 120 / 30
+
+        peer.holders.lacking.clear()
+        await trio.sleep(32)
+        assert {} == peer.ipfs.pinned
