@@ -62,6 +62,8 @@ class Workload:
         self._seed = seed
         self._seconds = seconds
         self._drained: set[Machine] = set()
+        self._failed_names: set[str] = set()
+        """The names of the uploads that failed. Their pins may exist, but no fault spares their content."""
 
     def clients(self) -> list[Callable[[], None]]:
         loops = [partial(self._upload_files, number) for number in range(_UPLOADERS)]
@@ -98,15 +100,19 @@ class Workload:
         return True
 
     def _upload_files(self, number: int, dice: random.Random) -> None:
-        pause_s = 0.0
+        pause_s, serials = 0.0, count()
         max_bytes = _MAX_HARD_CONTENT_BYTES if self.hard_pins else _MAX_CONTENT_BYTES
         while not self.is_over.wait(pause_s):
             upload, asked = make_upload(dice), dice.choice(self._machines.serving())
+            name = f"upload {number} {next(serials)}"
+            upload.options = {**upload.options, "name": name}
             self.uploading_since[number] = time.monotonic()
             details = f"{upload.size_bytes} bytes, factor {upload.factor}, at {asked}"
             if self._try("upload", details, partial(self._send, upload, upload.factor, asked)):
                 self.acknowledged.append(upload)
                 self._journal.write("acknowledged", f"{cid_text(upload.root)}, {details}")
+            else:
+                self._failed_names.add(name)
             del self.uploading_since[number]
             share = max(1 / _MAX_UPLOADS, upload.size_bytes / max_bytes)
             pause_s = max(1.0, share * _UPLOADERS * self._seconds)
@@ -166,12 +172,24 @@ class Workload:
     @contextmanager
     def _without_hopeless_pins(self) -> Iterator[None]:
         """Remove the pins that cannot be stored for the time of the block, because no drain ends beside them."""
+        self._insist("removal of failed uploads", self._remove_failed_uploads)
         if self.hard_pins:
             self._insist("removal of hopeless pins", self.hard_pins.remove_hopeless)
         yield
         if self.hard_pins:
             self.cancel_drains()
             self._insist("hopeless pins", self.hard_pins.add_hopeless)
+
+    def _remove_failed_uploads(self) -> None:
+        """Remove their pins for good. A fault may have destroyed the only copy just after the commit."""
+        began_at = time.monotonic()
+        while any(since < began_at for since in list(self.uploading_since.values())):
+            time.sleep(0.2)  # Each request has a timeout.
+        asked = self._machines.serving()[0]
+        for pin in asked.ask("GET /allocations?consistency=linearizable&timeout=5s"):
+            if pin["name"] in self._failed_names:
+                asked.ask(f"DELETE /pins/{pin['cid']}")
+                self._journal.write("pin of a failed upload removed", pin["cid"])
 
     def _insist(self, kind: str, request: Callable[[], None]) -> None:
         while not self.is_over.is_set() and not self._try(kind, "all", request):
