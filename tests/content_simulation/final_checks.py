@@ -7,7 +7,6 @@ from collections.abc import Awaitable, Callable
 
 import trio
 
-from node import limits
 from node.content.placement.replaced_pins import successor_of
 from pinstate.cid import cid_text
 from pinstate.pin import Pin
@@ -178,24 +177,19 @@ def _copies(cluster: Cluster, pin: Pin) -> int:
     )
 
 
-def _retry_statuses(machine: Machine, pin: Pin, since: float) -> set[str]:
-    """Return the statuses without an error that a new attempt gives to a failed pin.
-
-    A store's call fails, unlike Kubo's search, and is repeated. The pin is queued while other retries
-    take all places. ``Recover`` begins a new attempt as in Go, and the automatic repair sends it for as
-    long as a holder fails.
-    """
-    timeout_s, fetched_until = machine.cluster.config.ipfs.pin_timeout_s, machine.fetched_until
-    lacks_copy = not has_copy(machine, pin)
-    is_recovering = lacks_copy and since < machine.recovered_at[pin.cid] + timeout_s
-    running = {cid for cid, until in fetched_until.items() if until >= since}
-    statuses = {"pinning"} if is_recovering or pin.cid in running else set()
-    has_failed = lacks_copy and pin.cid in fetched_until and is_allocated(machine, pin)
-    return statuses | ({"pin_queued"} if has_failed and len(running) >= limits.SLOW_PINS else set())
-
-
 async def check_status(cluster: Cluster, asked: Machine) -> None:
     began_at = trio.current_time()
+
+    def is_retrying(machine: Machine, pin: Pin) -> bool:
+        """Tell whether a failed pin is in a new attempt, during which it has no error.
+
+        A store's call fails, unlike Kubo's search, and is repeated. ``Recover`` begins a new attempt as
+        in Go, and the automatic repair sends it for as long as a holder fails.
+        """
+        is_recovering = began_at < machine.recovered_at[pin.cid] + cluster.config.ipfs.pin_timeout_s
+        is_fetching = machine.fetched_until.get(pin.cid, 0) >= began_at
+        return is_fetching or (is_recovering and not has_copy(machine, pin))
+
     listed, failed = await _statuses(asked, "/pins"), await _statuses(asked, "/pins?filter=error")
     pins = {pin.cid_text: pin for pin in cluster.pinset.state.list()}
     members = {machine.peer.multihash for machine in cluster.machines}
@@ -207,7 +201,7 @@ async def check_status(cluster: Cluster, asked: Machine) -> None:
         holders = [machine for machine in cluster.machines if is_allocated(machine, pin)]
         lacks_holders = 0 < len(pin.allocations or ()) < pin.replication_factor_min
         is_failed = has_lost_holder or lacks_holders or _copies(cluster, pin) < max(1, len(holders))
-        may_be_absent = any(_retry_statuses(m, pin, began_at) for m in cluster.machines)
+        may_be_absent = any(is_retrying(machine, pin) for machine in cluster.machines)
         if (text in failed) != is_failed and not (is_failed and may_be_absent):
             violated(
                 "status is true", f"{asked} lists the errors {failed.get(text)} for {describe(pin)}"
@@ -215,7 +209,8 @@ async def check_status(cluster: Cluster, asked: Machine) -> None:
         for statuses in (listed[text], singly[text]):
             for machine in cluster.machines:
                 expected = {"pinned"} if has_copy(machine, pin) else _ERRORS
-                expected |= _retry_statuses(machine, pin, began_at)
+                if is_retrying(machine, pin):
+                    expected |= {"pinning"}
                 if not is_allocated(machine, pin):
                     expected = {"cluster_error" if lacks_holders and machine is asked else "remote"}
                 if statuses.get(str(machine.peer)) not in expected:
