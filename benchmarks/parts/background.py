@@ -63,7 +63,10 @@ class _Writer:
         self._usual = (len(times) - 1) / (times[-1] - times[0])
 
     def measure(self, title: str, work: Callable[[], float | None]) -> None:
-        """Record the slowest second of writes during ``work``, from the time that it returns, if any."""
+        """Record the lowest rate of writes in one second while ``work`` runs.
+
+        ``work`` may return the time at which it really began. Earlier seconds are then ignored.
+        """
         goals = (Goal(">=", 0.5, _USUAL),)
         metric, times = Metric(f"slowest second {title}", "pins/s", goals), self._write_during(work)
         self._results.add(metric, _USUAL, self._usual)

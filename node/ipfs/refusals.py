@@ -1,4 +1,4 @@
-"""Recognises the causes of Kubo's errors. Kubo reports every error with status 500."""
+"""Finds the cause of a Kubo error from its message, because Kubo answers every error with status 500."""
 
 from __future__ import annotations
 

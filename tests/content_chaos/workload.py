@@ -181,7 +181,7 @@ class Workload:
             self._insist("hopeless pins", self.hard_pins.add_hopeless)
 
     def _remove_failed_uploads(self) -> None:
-        """Remove their pins for good. A fault may have destroyed the only copy just after the commit."""
+        """Remove the pins of failed uploads. A fault may have destroyed the only copy after the commit."""
         began_at = time.monotonic()
         while any(since < began_at for since in list(self.uploading_since.values())):
             time.sleep(0.2)  # Each request has a timeout.

@@ -331,7 +331,7 @@ async def test_damaged_copy_is_taken_back_only_if_it_heals(
 
 
 async def stored_by_operator(cluster: Cluster, mode: str, count: int) -> list[File]:
-    """Pin files on the first and the last member. The operator of the last one has pinned them before."""
+    """Allocate files to the first and the offsite member, whose Kubo already has an operator's pin of each."""
     first, _, offsite = cluster.machines
     files = [File(str(n)) for n in range(count)]
     cluster.connect_kubos(cluster.machines)

@@ -1,13 +1,13 @@
-"""Lists the operator's pins that serve as this peer's copies.
+"""Remembers the cluster's pins that this peer stores only because its operator ran ``ipfs pin add``.
 
 A holder makes no pin of content that its operator has pinned. It *borrows* the operator's pin. With this
 list, it can take such a pin back after an absence (``node.tracker.pinning.absences``). Invariants:
 
 1. No CID is both here and in the table ``pins``. So this list never allows an unpin.
-2. A CID enters the list only while this peer is a holder, and no move takes the pin away from it.
+2. A CID enters the list only if this peer is a holder, and is not leaving in a move.
 3. When the pin is moved or removed, the CID gets an unpin operation. ``UnpinEvidence`` ends that operation
    with :meth:`BorrowedPins.give_back`, unless this peer may take the pin back.
-4. A failure to add a CID fails no pin. The next comparison adds it.
+4. If a CID cannot be written, its pin still succeeds. The next comparison with the daemon adds the CID.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class BorrowedPins:
     _record: Callable[[], PinRecord]
     _stays_holder: Callable[[bytes], bool]
     _review: Callable[[bytes], None]
-    """Called with a CID of which this peer may be no holder any more."""
+    """Called with a CID to plan its unpin operation anew, unless this peer is a holder."""
 
     def __contains__(self, cid: bytes) -> bool:
         with suppress(StorageError):
@@ -47,12 +47,12 @@ class BorrowedPins:
         return False
 
     async def add(self, cids: Sequence[bytes]) -> None:
-        """Borrow those of a page of the daemon's pins that this peer needs, and has not recorded."""
+        """List those of ``cids`` that this peer holds without a pin of its own. The daemon has pinned all."""
         with suppress(StorageError):
             known = self._record().copies_among(cids)
             if new := [cid for cid in cids if cid not in known and self._stays_holder(cid)]:
                 await self._record().write(*for_each(_ADD, (), new))
-                # A pin that moved during that write has moved in this peer's presence.
+                # A user may have moved a pin during the write. Its row would let this peer undo that move.
                 with trio.CancelScope(shield=True):
                     await self.give_back([cid for cid in new if not self._stays_holder(cid)])
 
@@ -64,14 +64,17 @@ class BorrowedPins:
         return [cid for (cid,) in self._record().read(query, *parameters)]
 
     async def give_back(self, cids: Sequence[bytes]) -> None:
-        """Take a page of ``cids`` off the list, and review them. Raises ``StorageError``."""
+        """Delete the rows of ``cids``, and end their unpin operations. Raises ``StorageError``."""
         if cids:
             await self._record().write(*for_each(_REMOVE, (), cids))
         for cid in cids:
             self._review(cid)
 
     async def review(self, after: bytes, last: bytes, wanted: Container[bytes]) -> None:
-        """Review the borrowed pins in a range of CIDs that are not ``wanted``. Raises ``StorageError``."""
+        """Plan an unpin operation for each listed CID above ``after`` and up to ``last``.
+
+        CIDs in ``wanted`` are left out, because this peer holds them. Raises ``StorageError``.
+        """
         while page := self._record().read(_PAGE, after, last, limits.RECORD_PAGE_PINS):
             for (cid,) in page:
                 if cid not in wanted:

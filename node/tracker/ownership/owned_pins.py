@@ -96,7 +96,7 @@ class OwnedPins:
         return self._has_entry(cid, is_moved=True)
 
     def must_release(self, cid: bytes, *, is_moved: bool) -> bool:
-        """Tell whether ``cid`` needs an unpin operation, if this peer is no holder. No leftover does."""
+        """Tell whether ``cid`` needs an unpin operation once this peer is no holder. Leftovers need none."""
         return self._has_entry(cid, is_moved=is_moved) or cid in self._borrowed
 
     def _has_entry(self, cid: bytes, *, is_moved: bool) -> bool:

@@ -4,7 +4,7 @@
 - A *moved* pin is released if enough of its holders have verified it since this peer learned of the move,
   and report it as stored after that. The temporary pin of an upload is a moved pin. After a restart, the
   holders verify again. A moved pin also stays while this peer may take it back.
-- A *borrowed* pin is the operator's, so it needs no report of a holder. Its operation ends here.
+- A *borrowed* pin is the operator's and stays on the daemon. So its operation ends without evidence.
 
 From the start of the operation, this peer no longer reports the content as stored. The reports are
 gathered after that, and end with the operation. So two peers never release in reliance on each other.
@@ -31,7 +31,7 @@ from raft_over_libp2p.errors import RaftError, StorageError
 
 _FOR_UPLOAD: Final = "an upload may still need this pin"
 _PAUSE_FRACTION: Final = 0.1
-"""The next pin from disk waits for this part of the time that an unconfirmed pin has waited."""
+"""When an unconfirmed pin goes to disk, its place in memory pauses for this fraction of its age."""
 
 TakesBack: TypeAlias = Callable[[Sequence[Pin]], Awaitable[Mapping[bytes, str]]]
 """Gets moved pins, and returns why some must stay, by CID (``node.content.replication.take_back``)."""
