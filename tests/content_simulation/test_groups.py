@@ -442,6 +442,29 @@ async def test_full_disk_does_not_undo_the_move_of_an_operators_pin(
 
 
 @scenario(**_SITES)
+async def test_move_while_an_operators_pin_is_recorded_is_not_undone(cluster: Cluster) -> None:
+    first, second, offsite = cluster.machines
+    with patch.object(BorrowedPins, "add"):
+        [file] = await stored_by_operator(cluster, "recursive", 1)
+    histories = offsite.backend.owned_pins.histories
+    write = histories.record.write
+
+    async def write_after_move(statement: str, *parameters: object) -> None:
+        if "INTO borrowed" in statement:
+            await pin(first, file.cid, first, second)
+            await trio.sleep(5)
+        await write(statement, *parameters)
+
+    with patch.object(histories.record, "write", write_after_move):
+        await histories.borrowed.add([file.cid])
+    offsite.crash(2)
+    await trio.sleep(40)
+
+    assert {first, second} == set(holders(cluster, file))
+    assert not borrowed(offsite)
+
+
+@scenario(**_SITES)
 async def test_moved_operators_pin_waits_for_no_holder(cluster: Cluster) -> None:
     first, second, offsite = cluster.machines
     [file] = await stored_by_operator(cluster, "recursive", 1)

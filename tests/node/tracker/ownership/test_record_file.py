@@ -176,6 +176,7 @@ def flip(path: Path, offset: int, bit: int = 1) -> None:
 SILENT = {
     "mark": lambda path: flip(path, offset_in(path, "damaged", cid("rotten")) + 20),
     "leftover": lambda path: flip(path, offset_in(path, "pins", cid("leftover")) + 36),
+    "borrowed": lambda path: flip(path, offset_in(path, "borrowed", cid("operator's")) + 20),
     "trigger": lambda path: flip(path, path.read_bytes().index(b"SET pins = pins + 1") + 4),
     "write version": lambda path: flip(path, 18),
     "empty file": lambda path: path.write_bytes(b""),
@@ -187,6 +188,7 @@ SILENT = {
 async def test_damage_that_leaves_valid_pages_is_cured(tmp_path, autojump_clock, change) -> None:
     ipfs = await make_record(tmp_path)
     with closing(sqlite3.connect(tmp_path / "pinned")) as record:  # History 2 is one bit from 3.
+        record.execute("INSERT INTO borrowed VALUES (?)", (cid("operator's"),))
         record.executescript(
             "UPDATE history SET number = 3; UPDATE pins SET history = 2 + (history > 0); VACUUM"
         )
