@@ -281,16 +281,19 @@ class IPFSTracker:
     def recover_all(self) -> AsyncIterator[PinInfo]:
         self._healer.retry_all()
         self._scheduler.roots.hurry()
-        return self.retry_failed()
+        return self.retry_failed(keeps_errors=False)
 
-    async def retry_failed(self) -> AsyncIterator[PinInfo]:
-        """Do as :meth:`recover_all`, but let the healing of damaged copies keep its pauses."""
+    async def retry_failed(self, *, keeps_errors: bool = True) -> AsyncIterator[PinInfo]:
+        """Do as :meth:`recover_all`, but let the healing of damaged copies keep its pauses.
+
+        With ``keeps_errors``, each pin shows its error until its next attempt begins.
+        """
         self._healer.heal_spared()
         async with aclosing(self._statuses.pages(_RECOVERABLE, is_fresh=True)) as pages:
             async for page in pages:
                 await self._restore_lost(page)
                 for count, info in enumerate(page, 1):
-                    yield self._retry(info.cid)
+                    yield self._retry(info.cid, keeps_error=keeps_errors)
                     if count % limits.TRACKER_CHUNK_PINS == 0:
                         await trio.lowlevel.checkpoint()
 
@@ -308,8 +311,8 @@ class IPFSTracker:
         if operation and not self._scheduler.restart(cid) and operation.has_failed:
             self._scheduler.plan(cid, self._share.wanted(cid))
 
-    def _retry(self, cid: bytes) -> PinInfo:
-        self._scheduler.plan(cid, self._share.wanted(cid))
+    def _retry(self, cid: bytes, *, keeps_error: bool = False) -> PinInfo:
+        self._scheduler.plan(cid, self._share.wanted(cid), keeps_error=keeps_error)
         info = self._statuses.info(cid, self._share.state.get(cid), self._operations.get(cid))
         return self._statuses.with_damage(info)
 

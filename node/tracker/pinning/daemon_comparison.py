@@ -257,7 +257,7 @@ class DaemonComparisons:
                 self._note_held(cid, was_held=operation.is_held, is_held=cid not in lacking)
             elif comparison.repairs and not (operation.may_kill_daemon and cid in lacking):
                 # The pinset may have changed since the comparison began.
-                self._scheduler.plan(cid, self._share.wanted(cid))
+                self._scheduler.plan(cid, self._share.wanted(cid), keeps_error=True)
         return ours
 
     def _note_held(self, cid: bytes, *, was_held: bool, is_held: bool) -> None:

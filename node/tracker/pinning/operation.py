@@ -32,6 +32,8 @@ class Operation:
     attempts: int = 0
     error: str = ""
     """Why the last attempt failed."""
+    awaits_retry: bool = False
+    """Whether this pin was queued again after it had failed. Its next attempt clears ``error``."""
     is_incomplete: bool = False
     """Whether it has failed because a block below its root did not arrive."""
     lacks_root: bool = False
@@ -100,6 +102,8 @@ class Operation:
     def running(self, pin: Pin | None) -> Iterator[None]:
         """Mark the operation as running until the block ends. :meth:`interrupt` cancels the block."""
         self.pin, self.is_running = pin, True
+        if self.awaits_retry:
+            self.awaits_retry, self.error = False, ""
         # Until a pin fails, the wait for its root belongs to the attempt that has missed it.
         self.attempts += not (self.lacks_root and self.attempts and not self.error)
         self._set_status(TrackerStatus.PINNING, TrackerStatus.UNPINNING)
@@ -119,7 +123,7 @@ class Operation:
 
     def renew(self) -> None:
         """Forget that this pin has stalled or failed."""
-        self.is_slow = self.is_incomplete = self.lacks_root = False
+        self.is_slow = self.is_incomplete = self.lacks_root = self.awaits_retry = False
         self.error, self.progress_time = "", None
         if self.has_failed:
             self._set_status(TrackerStatus.PIN_QUEUED, TrackerStatus.UNPIN_QUEUED)

@@ -151,9 +151,13 @@ class Scheduler:
 
     # -- planning
 
-    def plan(self, cid: bytes, pin: Pin | None) -> None:
-        """Queue an operation that makes ``pin``, or with None one that removes the cluster's pin."""
-        self._plan(cid, pin, self._operations.get(cid))
+    def plan(self, cid: bytes, pin: Pin | None, *, keeps_error: bool = False) -> None:
+        """Queue an operation that makes ``pin``, or with None one that removes the cluster's pin.
+
+        With ``keeps_error``, a failed pin shows its error until its next attempt begins. A retry that no
+        user has asked for must set it. Otherwise a long queue would hide the failure.
+        """
+        self._plan(cid, pin, self._operations.get(cid), keeps_error=keeps_error)
 
     def plan_changed(self, pins: Mapping[bytes, Pin | None]) -> None:
         """Call :meth:`restart` and :meth:`plan` for pins that have changed. Most have no operation."""
@@ -164,7 +168,9 @@ class Scheduler:
                     self.restart(cid)
                 self._plan(cid, pins[cid], self._operations.get(cid) if cid in known else None)
 
-    def _plan(self, cid: bytes, pin: Pin | None, old: Operation | None) -> None:
+    def _plan(
+        self, cid: bytes, pin: Pin | None, old: Operation | None, *, keeps_error: bool = False
+    ) -> None:
         self.touch(cid)
         if old is not None:
             if pin is None or (old.pin and _task(old.pin) != _task(pin)):
@@ -174,6 +180,7 @@ class Scheduler:
                     old.interrupt()  # The worker calls this method again.
                 return
             is_reusable = not (old.must_repeat or old.is_held)  # The mode may have changed.
+            is_reusable &= keeps_error or not old.awaits_retry
             if old.status == TrackerStatus.PIN_QUEUED and pin is not None and is_reusable:
                 return
             self._forget(old)
@@ -190,9 +197,9 @@ class Scheduler:
                 pause_s = QUICK_RETRY.first_s if old and old.must_repeat else 0
                 self.evidence.put(new, after_s=pause_s)
         else:
-            self._plan_pin(cid, pin, old)
+            self._plan_pin(cid, pin, old, keeps_error=keeps_error)
 
-    def _plan_pin(self, cid: bytes, pin: Pin, old: Operation | None) -> None:
+    def _plan_pin(self, cid: bytes, pin: Pin, old: Operation | None, *, keeps_error: bool) -> None:
         new = Operation(cid, is_pin=True)
         if old is not None and old.is_pin:
             new.attempts, new.is_slow = old.attempts, old.is_slow or bool(old.error)
@@ -200,8 +207,10 @@ class Scheduler:
             new.daemon_stops, new.most_blocks = old.daemon_stops, old.most_blocks
             if old.is_incomplete:
                 self.pulls.forget_findings(cid)
-            if old.is_incomplete or not old.has_failed:
+            if old.is_incomplete or not (old.has_failed or old.awaits_retry):
                 new.error, new.blocks, new.progress_time = old.error, old.blocks, old.progress_time
+            elif keeps_error:
+                new.error, new.awaits_retry = old.error, True
         self._operations.add(new)
         self._enqueue(new, pin)
 
@@ -316,6 +325,7 @@ class Scheduler:
         self.running.add(operation)
         has_root = True
         with operation.running(pin):
+            self._operations.save(operation)  # The attempt may have cleared an error.
             try:
                 if operation.is_pin != (pin is not None):  # A snapshot replaced the pinset.
                     operation.interrupt()
