@@ -149,7 +149,7 @@ class Statuses:
         return info
 
     async def _status(self, cid: bytes) -> PinInfo:
-        await look_up(self._share.state, [cid])
+        await look_up(self._share.catch_up(), [cid])
         pin = self._share.catch_up().get(cid)
         held, outage = None, self.outage
         asked = _Asked.of(cid, pin, self._operations.get(cid))
@@ -222,7 +222,7 @@ class Statuses:
 
     async def _at_once(self, cids: Sequence[bytes]) -> tuple[dict[bytes, PinInfo], list[bytes]]:
         """Return the statuses, and the CIDs whose operation began or ended during the requests."""
-        await look_up(self._share.state, cids)
+        await look_up(self._share.catch_up(), cids)
         state, outage = self._share.catch_up(), self.outage
         before = self._operations.among(cids)
         page = [_Asked.of(cid, state.get(cid), before.get(cid)) for cid in cids]

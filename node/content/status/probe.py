@@ -23,6 +23,7 @@ from node.content.status.survey_result import Surveyed
 from node.errors import IPFSError
 from node.pinset.holders import is_holder
 from node.pinset.search import PinIndex, PinSearch
+from node.pinset.stored_state import look_up
 from node.rpc.errors import MethodMissing
 from node.rpc.unusual import Report
 from node.tracker.interface import PinInfo, TrackerStatus
@@ -79,6 +80,7 @@ class Probe:
 
     async def _status(self, cid: bytes) -> PinInfo | None:
         """Return the status once the member has applied the pin, or None if the pin is removed."""
+        await look_up(pinset_of(self._consensus), [cid])
         while pin := pinset_of(self._consensus).get(cid):
             info = await self._trackers.status(self._member.peer, cid)
             if is_outage(info):

@@ -24,6 +24,7 @@ import trio
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon, short_question
 from node.ipfs.integrity import Fault
+from node.pinset.stored_state import look_up
 from node.tracker.integrity.crash_guard import CrashGuard
 from node.tracker.ownership.damage_marks import DamageMarks
 from node.tracker.share import Share
@@ -186,6 +187,7 @@ class Verifier:
     # -- running
 
     async def _run_group(self, cids: list[bytes]) -> None:
+        await look_up(self._share.state, cids)
         jobs = [self._jobs[cid] for cid in cids]
         deaths = self._damage.deaths
         group = [job for job in jobs if self.is_recursive(job.cid) and not deaths.count(job.cid)]

@@ -19,8 +19,12 @@ from typing import Final
 
 import trio
 
+from keys.peer_id import PeerID
 from node import limits
+from node.pinset.holders import stays_holder
+from node.pinset.stored_state import look_up
 from node.tracker.ownership.pin_record import PinRecord, for_each
+from pinstate.state import PinState
 from raft_over_libp2p.errors import StorageError
 
 _ADD: Final = (
@@ -37,7 +41,8 @@ class BorrowedPins:
     """The table ``borrowed`` in the record of pins."""
 
     _record: Callable[[], PinRecord]
-    _stays_holder: Callable[[bytes], bool]
+    _pinset: Callable[[], PinState]
+    _own: PeerID
     _review: Callable[[bytes], None]
     """Called with a CID to plan its unpin operation anew, unless this peer is a holder."""
 
@@ -50,11 +55,18 @@ class BorrowedPins:
         """List those of ``cids`` that this peer holds without a pin of its own. The daemon has pinned all."""
         with suppress(StorageError):
             known = self._record().copies_among(cids)
-            if new := [cid for cid in cids if cid not in known and self._stays_holder(cid)]:
+            if new := await self._staying([cid for cid in cids if cid not in known]):
                 await self._record().write(*for_each(_ADD, (), new))
                 # A user may have moved a pin during the write. Its row would let this peer undo that move.
                 with trio.CancelScope(shield=True):
-                    await self.give_back([cid for cid in new if not self._stays_holder(cid)])
+                    staying = set(await self._staying(new))
+                    await self.give_back([cid for cid in new if cid not in staying])
+
+    async def _staying(self, cids: Sequence[bytes]) -> list[bytes]:
+        """Return those of a page of ``cids`` that this peer holds, and is not leaving."""
+        await look_up(self._pinset(), cids)
+        pins = filter(None, map(self._pinset().get, cids))
+        return [pin.cid for pin in pins if stays_holder(self._own, pin)]
 
     def among(self, cids: Sequence[bytes]) -> list[bytes]:
         """Return those of a page of ``cids`` that are borrowed. Raises ``StorageError``."""

@@ -21,7 +21,6 @@ from node.consensus import Consensus
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.pinlist.owner_mark import NAME_PREFIX
-from node.pinset.holders import stays_holder
 from node.pinset.scratch_tables import marks
 from node.pinset.stored_state import look_up
 from node.tracker.ownership.borrowed_pins import BorrowedPins
@@ -62,7 +61,9 @@ class PinsetHistories:
         """The name of this peer's pins on the IPFS daemon."""
         self.has_entered = trio.Event()
         self.holds = UploadHolds()
-        self.borrowed = BorrowedPins(lambda: self.record, self._stays_holder, self._review)
+        self.borrowed = BorrowedPins(
+            lambda: self.record, self._pinset, self._consensus.peer_id, self._review
+        )
         self._open_record: PinRecord | None = None
         self._is_entering = trio.Lock()
         self.first_pinset: PinState | None = None
@@ -89,10 +90,6 @@ class PinsetHistories:
         if self._open_record is None:
             raise StorageError("the pin tracker does not run")
         return self._open_record
-
-    def _stays_holder(self, cid: bytes) -> bool:
-        pin = self._pinset().get(cid)
-        return pin is not None and stays_holder(self._consensus.peer_id, pin)
 
     async def sync(self) -> None:
         """Apply all acknowledged writes, and notice a new history. Raises ``RaftError``."""

@@ -28,6 +28,7 @@ import trio
 from node.blocks.dag_repair import may_have_links
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
+from node.pinset.stored_state import look_up
 from node.tracker import limits
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.pinning.operation import Operation
@@ -113,7 +114,8 @@ class PinBatches:
 
     async def _run(self, operations: list[Operation], *, is_stalled: bool = False) -> None:
         is_alone = len(operations) == 1 and self._to_workers.has_idle_worker
-        if not (batch := self._begin(operations, is_skipped=is_alone or self._ipfs.is_store)):
+        is_skipped = is_alone or self._ipfs.is_store
+        if not (batch := await self._begin(operations, is_skipped=is_skipped)):
             return
         absent = await self._absent_in(batch)
         skips_fetch = trio.current_time() < self._vain_until
@@ -134,10 +136,15 @@ class PinBatches:
         self._pass_on(single, self._to_workers)
         await self._pin(to_pin)
 
-    def _begin(self, operations: list[Operation], *, is_skipped: bool = False) -> _Batch:
+    async def _begin(self, operations: list[Operation], *, is_skipped: bool = False) -> _Batch:
         """Return the operations that can share calls, and give the others to the workers."""
-        batch = {}
+        # The operations are in no queue during the lookup. So a change of a pin must interrupt them.
         for operation in operations:
+            operation.is_running = True
+        self._running_pins += len(operations)
+        await look_up(self._share.state, [operation.cid for operation in operations])
+        batch = {}
+        for operation in self._release(operations):
             # Only a worker can tell whether a pin ends the daemon.
             is_single = is_skipped or operation.daemon_stops
             if pin := None if is_single else self._share.wanted(operation.cid):
@@ -194,7 +201,7 @@ class PinBatches:
         self._pass_on(rest, self._to_workers)
 
     async def _fetch_next(self) -> None:
-        batch = self._begin(await self._absent.take(self._size.pins))
+        batch = await self._begin(await self._absent.take(self._size.pins))
         whole = await self._fetch(batch)
         rest = [operation for operation in batch if operation.cid not in whole]
         if absent := await self._absent_in(rest):
