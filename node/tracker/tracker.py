@@ -308,7 +308,7 @@ class IPFSTracker:
     def _retry_operation(self, cid: bytes) -> None:
         """Repeat the pin of a damaged or healed copy, if it has failed or has stalled."""
         operation = self._operations.get(cid)
-        if operation and not self._scheduler.restart(cid) and operation.has_failed:
+        if operation and not self._scheduler.restart(cid) and operation.needs_retry:
             self._scheduler.plan(cid, self._share.wanted(cid))
 
     def _retry(self, cid: bytes, *, keeps_error: bool = False) -> PinInfo:

@@ -257,12 +257,14 @@ class DaemonComparisons:
                 self._note_held(cid, was_held=operation.is_held, is_held=cid not in lacking)
             elif comparison.repairs and not (operation.may_kill_daemon and cid in lacking):
                 # The pinset may have changed since the comparison began.
-                self._scheduler.plan(cid, self._share.wanted(cid), keeps_error=True)
+                self._scheduler.plan(cid, self._share.wanted(cid), keeps_error=cid in lacking)
         return ours
 
     def _note_held(self, cid: bytes, *, was_held: bool, is_held: bool) -> None:
         if is_held != was_held and (operation := self._operations.get(cid)):
             operation.is_held = is_held
+            if is_held:
+                operation.drop_kept_error()
             self._operations.save(operation)
 
     async def _drop_outdated_errors(self, pace: Pace) -> None:

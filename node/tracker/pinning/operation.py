@@ -79,6 +79,11 @@ class Operation:
         return bool(self.status & ANY_ERROR)
 
     @property
+    def needs_retry(self) -> bool:
+        """Whether it has failed, and its next attempt has not begun. That attempt may be queued."""
+        return self.has_failed or self.awaits_retry
+
+    @property
     def may_kill_daemon(self) -> bool:
         """Whether this pin must not be repeated merely because the IPFS daemon has restarted."""
         return self.daemon_stops >= _MAX_DAEMON_STOPS
@@ -102,8 +107,7 @@ class Operation:
     def running(self, pin: Pin | None) -> Iterator[None]:
         """Mark the operation as running until the block ends. :meth:`interrupt` cancels the block."""
         self.pin, self.is_running = pin, True
-        if self.awaits_retry:
-            self.awaits_retry, self.error = False, ""
+        self.drop_kept_error()
         # Until a pin fails, the wait for its root belongs to the attempt that has missed it.
         self.attempts += not (self.lacks_root and self.attempts and not self.error)
         self._set_status(TrackerStatus.PINNING, TrackerStatus.UNPINNING)
@@ -120,6 +124,11 @@ class Operation:
         self.must_repeat = True
         if self._scope is not None and self.is_pin:
             self._scope.cancel()
+
+    def drop_kept_error(self) -> None:
+        """Clear the error that this pin has kept while it was queued for a retry."""
+        if self.awaits_retry:
+            self.awaits_retry, self.error = False, ""
 
     def renew(self) -> None:
         """Forget that this pin has stalled or failed."""

@@ -149,6 +149,8 @@ class PinBatches:
             is_single = is_skipped or operation.daemon_stops
             if pin := None if is_single else self._share.wanted(operation.cid):
                 operation.pin, operation.is_running = pin, True
+                operation.drop_kept_error()
+                self._operations.save(operation)
                 batch[operation] = pin
             else:
                 self._to_workers.put(operation)

@@ -207,7 +207,7 @@ class Scheduler:
             new.daemon_stops, new.most_blocks = old.daemon_stops, old.most_blocks
             if old.is_incomplete:
                 self.pulls.forget_findings(cid)
-            if old.is_incomplete or not (old.has_failed or old.awaits_retry):
+            if old.is_incomplete or not old.needs_retry:
                 new.error, new.blocks, new.progress_time = old.error, old.blocks, old.progress_time
             elif keeps_error:
                 new.error, new.awaits_retry = old.error, True
@@ -261,7 +261,7 @@ class Scheduler:
         operation = self._operations.get(cid)
         if operation is None or not operation.is_pin:
             return False
-        if operation.has_failed and not operation.is_incomplete:
+        if operation.needs_retry and not operation.is_incomplete:
             return False
         self.pulls.allow(cid)
         is_stalled = operation.is_slow and (operation.error or not operation.is_running)

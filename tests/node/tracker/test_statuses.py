@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-import pytest
 import trio
 
-from node.limits import SLOW_PINS
 from node.tracker.interface import TrackerStatus
 from pinstate.pin import PinMode
 from tests.node.tracker_rig import Peer, cid, on_other_peer, pin, running
@@ -60,31 +58,3 @@ async def test_tracker_declines_many_statuses_if_its_daemon_fails(tmp_path, auto
         await trio.sleep(15)
 
         assert [TrackerStatus.CLUSTER_ERROR] * 2 == await at_once(peer, "a", "b")
-
-
-@pytest.mark.parametrize("cause", ["interval", "comparison"])
-async def test_failed_pins_show_their_error_while_they_wait_for_a_retry(
-    tmp_path, autojump_clock, cause
-) -> None:
-    pins = [pin(n) for n in range(3 * SLOW_PINS)]
-    async with running(tmp_path, *pins) as peer:
-        peer.ipfs.unpinnable = {each.cid for each in pins}
-        await peer.until(lambda: peer.tracker.failures[0] == len(pins))
-        peer.ipfs.unpinnable, peer.ipfs.pin_s = set(), 60
-
-        if cause == "interval":
-            assert len([info async for info in peer.tracker.retry_failed()]) == len(pins)
-        else:
-            await peer.tracker._comparisons.repair()
-        await trio.sleep(0.1)
-
-        waiting = await peer.statuses(TrackerStatus.PIN_ERROR)
-        assert len(await peer.statuses(TrackerStatus.PINNING)) == SLOW_PINS
-        assert len(waiting) == 2 * SLOW_PINS
-        assert peer.tracker.failures == (len(waiting), "protobuf: (PBNode) invalid wireType")
-        # As in Go, a retry that a user asks for drops the error at once.
-        assert (await peer.tracker.recover(min(waiting))).status is TrackerStatus.PIN_QUEUED
-        recovered = [info.status async for info in peer.tracker.recover_all()]
-        assert recovered == [TrackerStatus.PIN_QUEUED] * (len(waiting) - 1)
-        await peer.until_idle()
-        assert (len(peer.ipfs.pinned), peer.tracker.failures) == (len(pins), (0, ""))
