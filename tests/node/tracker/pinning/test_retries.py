@@ -15,10 +15,10 @@ PINS = [pin(n) for n in range(3 * SLOW_PINS)]
 
 
 async def fail_all(peer: Peer) -> None:
-    """Let the daemon refuse each pin once. The next attempts succeed, but take ten minutes."""
+    """Let the daemon refuse each pin once. The next attempts succeed, but take half a minute."""
     peer.ipfs.unpinnable = {each.cid for each in PINS}
     await peer.until(lambda: peer.tracker.failures[0] == len(PINS))
-    peer.ipfs.unpinnable, peer.ipfs.pin_s = set(), 600
+    peer.ipfs.unpinnable, peer.ipfs.pin_s = set(), 30
 
 
 async def retry(peer: Peer) -> None:
