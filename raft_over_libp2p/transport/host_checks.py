@@ -20,6 +20,7 @@ from raft_over_libp2p.transport.boundary import Boundary, describe
 NO_MPLEX: Final = "py-libp2p's mplex cannot write to a stream while a read waits"
 _BUILT_IN: Final = ("/ipfs/id/", "/ipfs/ping/")
 """The protocols that py-libp2p serves by itself."""
+_CLOSE_TIMEOUT_S: Final = 1.0
 
 _log = logging.getLogger(__name__)
 
@@ -70,6 +71,28 @@ class _WebSocketTasks:
                 await trio.aclose_forcefully(stream)
 
 
+def _limit_close_waits(swarm: Swarm) -> None:
+    """Give the ``close`` of each new connection of ``swarm`` a timeout.
+
+    If a cancellation interrupts a new connection, py-libp2p closes it under a shield. A WebSocket then
+    waits for the peer's answer, although the task that would read it may be cancelled, too.
+    """
+    upgrader = cast("Any", swarm.upgrader)
+    upgrade = upgrader.upgrade_security
+
+    async def upgrade_security(connection: Any, *args: Any, **options: Any) -> object:  # noqa: ANN401
+        close = connection.close
+
+        async def close_in_time() -> None:
+            with trio.move_on_after(_CLOSE_TIMEOUT_S):  # A cancelled call closes the socket.
+                await close()
+
+        connection.close = close_in_time
+        return await upgrade(connection, *args, **options)
+
+    upgrader.upgrade_security = upgrade_security
+
+
 def prepare_host(swarm: Swarm) -> None:
     """Check the host of ``swarm``, and give it a :class:`StreamGuard`. A second call does nothing.
 
@@ -94,4 +117,5 @@ def prepare_host(swarm: Swarm) -> None:
     for transport in swarm.transport_manager.get_transports():
         if isinstance(transport, WebsocketTransport) and swarm.background_nursery is not None:
             transport.set_background_nursery(cast("Any", _WebSocketTasks(swarm.background_nursery)))
+            _limit_close_waits(swarm)
     swarm.set_stream_handler(StreamGuard(swarm.common_stream_handler, guards_program=False))

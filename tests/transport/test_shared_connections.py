@@ -14,6 +14,7 @@ import trio
 import trio.testing
 from libp2p.abc import IHost, INetStream
 from libp2p.network.stream.exceptions import StreamError
+from libp2p.stream_muxer.yamux.yamux import Yamux
 from multiaddr import Multiaddr
 
 from keys import Identity
@@ -263,6 +264,37 @@ async def test_websocket_address_that_speaks_no_http_does_not_end_the_programs_h
 
         await program.check_stream()
         nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("is_dialler", [True, False])
+def test_program_ends_if_it_is_cancelled_while_a_websocket_connection_begins(
+    is_dialler: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    start, has_begun = Yamux.start, trio.Event()
+
+    async def start_late(muxer: Yamux) -> None:
+        if muxer.is_initiator_value == is_dialler:
+            has_begun.set()
+            await trio.sleep_forever()
+        await start(muxer)
+
+    async def run_host(task_status) -> None:
+        async with running_host("websocket") as host:
+            task_status.started((host, HostAdapter(host)))
+            await trio.sleep_forever()
+
+    async def main() -> IHost:
+        async with trio.open_nursery() as nursery:
+            (one, adapter), (two, _) = await nursery.start(run_host), await nursery.start(run_host)
+            nursery.start_soon(adapter.dial_at, id_of(two), two.get_transport_addrs(), 30)
+            await has_begun.wait()
+            nursery.cancel_scope.cancel()
+        return one if is_dialler else two
+
+    monkeypatch.setattr(Yamux, "start", start_late)
+
+    # py-libp2p's listener is a system task, which ends only with ``trio.run``.
+    assert trio.run(main).get_connected_peers() == []
 
 
 async def test_invalid_protocol_name_does_not_end_the_programs_host() -> None:
