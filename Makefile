@@ -19,7 +19,7 @@ test: $(VENV)/.dev
 
 # All other tests but those of interop-cluster and test-long: slow ones, Go peers, real daemons, faults, crash images,
 # the model checker. Many of them wait for timers, so two cores need four workers.
-ALONE := tests/hostile tests/interop_cluster/test_slow_link.py
+ALONE := tests/content_simulation/test_tasks.py tests/hostile tests/interop_cluster/test_slow_link.py
 test-all: $(VENV)/.dev
 	@$(if $(ARGS),:,$(BIN)/python -m pytest -m "alone and not long" $(ALONE))
 	@$(BIN)/python -m pytest -n 4 --dist worksteal -m "($(NOT_QUICK)) and not (ipfs_cluster or alone or long)" $(ARGS)

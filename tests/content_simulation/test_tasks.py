@@ -205,6 +205,7 @@ async def test_kubo_that_stays_down_is_recorded_but_not_repeated_as_a_problem(
     assert await _task_problems(asked) == _failing_in_metrics(asked) == []
 
 
+@pytest.mark.alone
 @scenario(size=4, has_store=True, has_go_holder=True, has_transfers=True, **_ALL_TASKS)
 async def test_no_task_fails_beside_a_store_a_go_holder_and_a_member_without_kubo(
     cluster: Cluster,
