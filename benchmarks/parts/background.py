@@ -63,7 +63,7 @@ class _Writer:
         self._usual = (len(times) - 1) / (times[-1] - times[0])
 
     def measure(self, title: str, work: Callable[[], float | None]) -> None:
-        """Record the lowest rate of writes in one second while ``work`` runs.
+        """Count the writes of each second while ``work`` runs, and record the lowest rate.
 
         ``work`` may return the time at which it really began. Earlier seconds are then ignored.
         """

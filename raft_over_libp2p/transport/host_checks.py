@@ -74,8 +74,8 @@ class _WebSocketTasks:
 def _limit_close_waits(swarm: Swarm) -> None:
     """Give the ``close`` of each new connection of ``swarm`` a timeout.
 
-    If a cancellation interrupts a new connection, py-libp2p closes it under a shield. A WebSocket then
-    waits for the peer's answer, although the task that would read it may be cancelled, too.
+    py-libp2p closes a half-opened connection in a scope that cannot be cancelled. Closing a WebSocket waits
+    for the peer's close frame. If the host is cancelled, no task reads that frame, so the wait never ends.
     """
     upgrader = cast("Any", swarm.upgrader)
     upgrade = upgrader.upgrade_security

@@ -1,4 +1,4 @@
-"""Remembers the cluster's pins that this peer stores only because its operator ran ``ipfs pin add``.
+"""Lists the pins allocated to this peer whose content the operator had already pinned on the daemon.
 
 A holder makes no pin of content that its operator has pinned. It *borrows* the operator's pin. With this
 list, it can take such a pin back after an absence (``node.tracker.pinning.absences``). Invariants:
@@ -57,7 +57,8 @@ class BorrowedPins:
             known = self._record().copies_among(cids)
             if new := await self._staying([cid for cid in cids if cid not in known]):
                 await self._record().write(*for_each(_ADD, (), new))
-                # A user may have moved a pin during the write. Its row would let this peer undo that move.
+                # A user may have allocated a pin to other members during the write. If that pin stayed
+                # listed as borrowed, this peer could take it back after a restart.
                 with trio.CancelScope(shield=True):
                     staying = set(await self._staying(new))
                     await self.give_back([cid for cid in new if cid not in staying])

@@ -32,8 +32,8 @@ class Operation:
     attempts: int = 0
     error: str = ""
     """Why the last attempt failed."""
-    awaits_retry: bool = False
-    """Whether this pin was queued again after it had failed. Its next attempt clears ``error``."""
+    has_kept_error: bool = False
+    """Whether this pin is queued for a retry, and still shows the error of its last attempt."""
     is_incomplete: bool = False
     """Whether it has failed because a block below its root did not arrive."""
     lacks_root: bool = False
@@ -80,8 +80,8 @@ class Operation:
 
     @property
     def needs_retry(self) -> bool:
-        """Whether it has failed, and its next attempt has not begun. That attempt may be queued."""
-        return self.has_failed or self.awaits_retry
+        """Whether the last attempt of this operation has failed, and no retry has begun yet."""
+        return self.has_failed or self.has_kept_error
 
     @property
     def may_kill_daemon(self) -> bool:
@@ -127,12 +127,12 @@ class Operation:
 
     def drop_kept_error(self) -> None:
         """Clear the error that this pin has kept while it was queued for a retry."""
-        if self.awaits_retry:
-            self.awaits_retry, self.error = False, ""
+        if self.has_kept_error:
+            self.has_kept_error, self.error = False, ""
 
     def renew(self) -> None:
         """Forget that this pin has stalled or failed."""
-        self.is_slow = self.is_incomplete = self.lacks_root = self.awaits_retry = False
+        self.is_slow = self.is_incomplete = self.lacks_root = self.has_kept_error = False
         self.error, self.progress_time = "", None
         if self.has_failed:
             self._set_status(TrackerStatus.PIN_QUEUED, TrackerStatus.UNPIN_QUEUED)

@@ -152,10 +152,10 @@ class Scheduler:
     # -- planning
 
     def plan(self, cid: bytes, pin: Pin | None, *, keeps_error: bool = False) -> None:
-        """Queue an operation that makes ``pin``, or with None one that removes the cluster's pin.
+        """Queue the pinning of ``cid`` on the IPFS daemon, or its unpinning if ``pin`` is None.
 
-        With ``keeps_error``, a failed pin shows its error until its next attempt begins. A retry that no
-        user has asked for must set it. Otherwise a long queue would hide the failure.
+        With ``keeps_error``, a failed pin shows its error until its next attempt begins. Automatic retries
+        pass ``keeps_error``, because a long queue would otherwise hide the failure.
         """
         self._plan(cid, pin, self._operations.get(cid), keeps_error=keeps_error)
 
@@ -180,7 +180,7 @@ class Scheduler:
                     old.interrupt()  # The worker calls this method again.
                 return
             is_reusable = not (old.must_repeat or old.is_held)  # The mode may have changed.
-            is_reusable &= keeps_error or not old.awaits_retry
+            is_reusable &= keeps_error or not old.has_kept_error
             if old.status == TrackerStatus.PIN_QUEUED and pin is not None and is_reusable:
                 return
             self._forget(old)
@@ -210,7 +210,7 @@ class Scheduler:
             if old.is_incomplete or not old.needs_retry:
                 new.error, new.blocks, new.progress_time = old.error, old.blocks, old.progress_time
             elif keeps_error:
-                new.error, new.awaits_retry = old.error, True
+                new.error, new.has_kept_error = old.error, True
         self._operations.add(new)
         self._enqueue(new, pin)
 

@@ -31,7 +31,8 @@ from raft_over_libp2p.errors import RaftError, StorageError
 
 _FOR_UPLOAD: Final = "an upload may still need this pin"
 _PAUSE_FRACTION: Final = 0.1
-"""When an unconfirmed pin goes to disk, its place in memory pauses for this fraction of its age."""
+"""Slows down the polling of moved pins that do not all fit in memory.
+After the holders fail to confirm one pin, the next one waits this fraction of the time since that move."""
 
 TakesBack: TypeAlias = Callable[[Sequence[Pin]], Awaitable[Mapping[bytes, str]]]
 """Gets moved pins, and returns why some must stay, by CID (``node.content.replication.take_back``)."""
