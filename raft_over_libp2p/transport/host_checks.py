@@ -17,10 +17,11 @@ from libp2p.transport.websocket.transport import WebsocketTransport
 from raft_over_libp2p.errors import LocalProtocolError
 from raft_over_libp2p.transport.boundary import Boundary, describe
 
+CLOSE_TIMEOUT_S: Final = 1.0
+"""Timeout to reset a stream or to close a connection."""
 NO_MPLEX: Final = "py-libp2p's mplex cannot write to a stream while a read waits"
 _BUILT_IN: Final = ("/ipfs/id/", "/ipfs/ping/")
 """The protocols that py-libp2p serves by itself."""
-_CLOSE_TIMEOUT_S: Final = 1.0
 
 _log = logging.getLogger(__name__)
 
@@ -84,7 +85,7 @@ def _limit_close_waits(swarm: Swarm) -> None:
         close = connection.close
 
         async def close_in_time() -> None:
-            with trio.move_on_after(_CLOSE_TIMEOUT_S):  # A cancelled call closes the socket.
+            with trio.move_on_after(CLOSE_TIMEOUT_S):  # A cancelled call closes the socket.
                 await close()
 
         connection.close = close_in_time

@@ -29,7 +29,7 @@ from libp2p.stream_muxer.mplex.mplex import Mplex
 from multiaddr import Multiaddr
 
 from raft_over_libp2p.transport.boundary import Boundary, describe
-from raft_over_libp2p.transport.host_checks import NO_MPLEX, prepare_host
+from raft_over_libp2p.transport.host_checks import CLOSE_TIMEOUT_S, NO_MPLEX, prepare_host
 from raft_over_libp2p.transport.negotiation import Negotiation, NegotiationFailed
 from raft_over_libp2p.transport.priority import Priority
 from raft_over_libp2p.transport.stock_streams import (
@@ -45,8 +45,6 @@ RAFT_PROTOCOL: Final = TProtocol("/raft/1.0.0/rpc")
 
 _READ_BYTES: Final = 256 * 1024
 _OPEN_AGAIN_S: Final = 0.05
-_CLOSE_TIMEOUT_S: Final = 1.0
-"""Timeout to reset a stream or to close a connection."""
 
 _log = logging.getLogger(__name__)
 
@@ -533,7 +531,7 @@ async def _close(
     close: Callable[[], Awaitable[None]], peer: ServerID, *, shield: bool = False
 ) -> None:
     """Call ``close`` for a stream or a connection to ``peer``, for at most a second."""
-    with trio.move_on_after(_CLOSE_TIMEOUT_S, shield=shield):
+    with trio.move_on_after(CLOSE_TIMEOUT_S, shield=shield):
         try:
             with _boundary_of(peer):
                 await close()
