@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import replace
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import trio
 
 from node.content.counts.missing_copies import plan_of_count
 from node.content.members import survey_service
-from node.content.status.probe import PROBE_S
+from node.content.status.probe import PROBE_S, Probe
 from node.content.status.status_table import StatusTable
 from node.content.status.survey_result import Surveyed
 from node.content.status.survey_round import SurveyRound
 from node.rpc.unusual import Lineage, Opening
 from node.tracker.interface import TrackerStatus
+from tests.node.pinset.test_reader import CIDS, disk  # noqa: F401
 from tests.node.survey_rig import pin_of, surveying
 
 
@@ -100,3 +102,14 @@ async def test_member_that_lags_still_answers_from_memory(
 
         assert (1, 1) == (counts.complete, counts.too_few)
         assert not lagging.status_all.called
+
+
+async def test_probe_reads_no_pin_on_the_event_loop(disk) -> None:  # noqa: F811 - the fixture is imported
+    disk.state.reader._slow_until = math.inf
+    consensus, trackers = Mock(), AsyncMock()
+    consensus.state.return_value = disk.state
+    trackers.status.return_value.status = TrackerStatus.PINNING
+
+    await Probe(consensus, trackers, Surveyed(peer=Mock())).ask(CIDS[:1], own=[])
+
+    assert (trackers.status.await_count, disk.loop_queries) == (1, 0)
