@@ -73,7 +73,7 @@ class _WebSocketTasks:
 
 
 def _limit_close_waits(swarm: Swarm) -> None:
-    """Give the ``close`` of each new connection of ``swarm`` a timeout.
+    """Wrap each new connection of ``swarm``, so that its ``close()`` returns within ``CLOSE_TIMEOUT_S``.
 
     py-libp2p closes a half-opened connection in a scope that cannot be cancelled. Closing a WebSocket waits
     for the peer's close frame. If the host is cancelled, no task reads that frame, so the wait never ends.

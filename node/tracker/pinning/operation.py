@@ -33,7 +33,7 @@ class Operation:
     error: str = ""
     """Why the last attempt failed."""
     has_kept_error: bool = False
-    """Whether this pin is queued for a retry, and still shows the error of its last attempt."""
+    """Whether this operation is queued for a retry, and ``error`` still describes its last attempt."""
     is_incomplete: bool = False
     """Whether it has failed because a block below its root did not arrive."""
     lacks_root: bool = False

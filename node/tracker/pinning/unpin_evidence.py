@@ -31,8 +31,10 @@ from raft_over_libp2p.errors import RaftError, StorageError
 
 _FOR_UPLOAD: Final = "an upload may still need this pin"
 _PAUSE_FRACTION: Final = 0.1
-"""Slows down the polling of moved pins that do not all fit in memory.
-After the holders fail to confirm one pin, the next one waits this fraction of the time since that move."""
+"""The backoff for a queue of unpins that has spilled to disk, as a fraction of an unpin's age.
+
+This peer unpins a moved pin only after the new holders confirm their copies. If they do not, the unpin
+goes to disk, and another one takes its place in memory. That one is checked after this backoff."""
 
 TakesBack: TypeAlias = Callable[[Sequence[Pin]], Awaitable[Mapping[bytes, str]]]
 """Gets moved pins, and returns why some must stay, by CID (``node.content.replication.take_back``)."""
