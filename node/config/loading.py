@@ -225,6 +225,7 @@ def _cluster_config(folder: Folder, table: _Values, own: _Values) -> ClusterConf
         disable_repinning=table["disable_repinning"],
         leave_on_shutdown=table["leave_on_shutdown"],
         repair_after_s=own["repair_after"],
+        gc_watermark=own["gc_watermark"],
     )
 
 

@@ -25,6 +25,8 @@ _SECRETS: Final = frozenset(
 _HEADER_NAME: Final = re.compile(r"[0-9A-Za-z!#$%&'*+.^_`|~-]+")
 _HEADER_VALUE: Final = re.compile(r"[\t\x20-\x7e\x80-\xff]*")
 _ZERO_DURATION: Final = re.compile(r"[-+]?(0|([0.]+[nuµμm]?[smh])+)")
+_PERCENTAGE: Final = re.compile(r"\s*([0-9]{1,9}(\.[0-9]{1,20})?)\s*%?\s*")
+_MAX_PERCENT: Final = 100
 _OCTAL: Final = re.compile(r"[-+]?0[0-9_]+")
 _EXAMPLE_PORTS: Final = {
     Kind.OPTIONAL_MULTIADDR: 5001,
@@ -50,6 +52,8 @@ def is_unset(setting: Setting, value: JSONValue) -> bool:
     """Tell whether ``value`` leaves the setting as it was, as most zero values do in Go."""
     if setting.kind is Kind.DURATION and isinstance(value, str):
         return not value or (setting.is_unset_when_zero and bool(_ZERO_DURATION.fullmatch(value)))
+    if setting.kind is Kind.PERCENTAGE:
+        return value is None or value == ""
     if value is None:
         return setting.is_unset_when_zero or setting.kind in {Kind.NUMBER, Kind.DURATION}
     return setting.is_unset_when_zero and not value and type(value) is type(setting.default)
@@ -104,6 +108,7 @@ _FROM_ENVIRONMENT: Final[dict[Kind, Callable[[str], JSONValue]]] = {
     Kind.PRIVATE_KEY: str,
     Kind.DURATION: str,
     Kind.NUMBER: _number_from_text,
+    Kind.PERCENTAGE: str,
     Kind.FLAG: _flag_from_text,
     Kind.TEXTS: _list_from_text,
     Kind.MULTIADDRS: _list_from_text,
@@ -141,6 +146,20 @@ def _number(setting: Setting, value: JSONValue) -> int:
     if setting.minimum is not None and value < setting.minimum:
         raise _not_allowed(setting, value, f"a whole number of at least {setting.minimum:g}")
     return value
+
+
+def _percentage(setting: Setting, value: JSONValue) -> float:
+    if str(value).lower() in {"off", "false"}:
+        return 0.0
+    if not (match := _PERCENTAGE.fullmatch(str(value))):
+        raise _not_allowed(setting, value)
+    percent = float(match[1])
+    if 0 < percent < 1:  # It could mean 0.9 % or 90 %.
+        hint = f"a percentage from 1 to 100, not a fraction; for {percent:.0%}, write {percent * 100:.0f}"
+        raise _not_allowed(setting, value, hint if percent >= 1 / _MAX_PERCENT else None)
+    if percent > _MAX_PERCENT:
+        raise _not_allowed(setting, value)
+    return percent
 
 
 def _duration(setting: Setting, value: JSONValue) -> float:
@@ -323,6 +342,7 @@ _CHECKS: Final[dict[Kind, Callable[[Setting, JSONValue], object]]] = {
     Kind.OPTIONAL_PEER_IDS: _optional_peer_ids,
     Kind.FLAG: _check_type,
     Kind.NUMBER: _number,
+    Kind.PERCENTAGE: _percentage,
     Kind.DURATION: _duration,
     Kind.CREDENTIALS: _credentials,
     Kind.USERS: _users,

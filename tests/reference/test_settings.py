@@ -37,6 +37,7 @@ _OTHER_VALUES: Final[dict[Kind, JSONValue]] = {
     Kind.CREDENTIALS: {"ann": "secret"},
     Kind.USERS: {"ann": {"password": "secret", "role": "read"}},
     Kind.HEADERS: {"Server": ["other"]},
+    Kind.PERCENTAGE: 90,
     Kind.OBJECT: {},
     Kind.TAGS: {"region": "north"},
     Kind.DISK_METRIC: "reposize",

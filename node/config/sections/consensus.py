@@ -193,6 +193,15 @@ RAFT_NODE: Final = Component(
             "A pin that has lacked copies for this time gets new holders, as with `pin repair`. "
             "`cluster.disable_repinning` does not prevent that. At least `1s`; `0s` is off.",
         ),
+        Setting(
+            "gc_watermark",
+            Kind.PERCENTAGE,
+            0,
+            "A percentage of Kubo's `StorageMax`, such as `90`. Above it, or on a full disk, this peer "
+            "collects the garbage of its own Kubo after pins were removed or moved. **That also deletes "
+            "unpinned blocks that the cluster did not store.** From `1` to `100`; `0` is off.",
+            is_optional=True,
+        ),
         *with_effect(
             Effect.RELOADED,
             duration(

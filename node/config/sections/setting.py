@@ -27,6 +27,7 @@ class Kind(Enum):
     OPTIONAL_PEER_IDS = "null, or a list of peer IDs such as 12D3Koo..."
     FLAG = "true or false"
     NUMBER = "a whole number"
+    PERCENTAGE = "a percentage from 1 to 100, such as 90, or 0 for off"
     DURATION = 'a duration such as "15s", "500ms" or "2m0s"'
     CREDENTIALS = "null, or an object of user names and passwords with at least one entry"
     USERS = (
