@@ -79,6 +79,7 @@ class IPFSSpace:
         return SpaceReport(
             used_bytes=None if is_store else _in_range(stat.size_bytes),
             free_bytes=_in_range(free_bytes),
+            limit_bytes=None if is_store else _in_range(stat.max_bytes),
         )
 
     def note(self, stat: RepoStat) -> None:

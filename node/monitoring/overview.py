@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import KW_ONLY, dataclass, replace
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
@@ -52,6 +52,7 @@ from node.rpc.client import RpcClient
 from node.rpc.errors import RemoteError, RpcError
 from node.rpc.methods import PEER_REPORT
 from node.rpc.peer_report import (
+    MAX_BYTES,
     ContentReport,
     DiskReport,
     LeaderReport,
@@ -280,7 +281,8 @@ class Overview:
             if report:
                 self._directory.add_names(report.names)
             content = report.content if report else None
-            if not (content and content.space):
+            space = content.space if content else None
+            if space is None or (space.used_bytes is not None and _limit_bytes(space) is None):
                 await self.content.space.check(peer, reads_errors=content is None)
 
         # Another task dials the members. To do it here, too, would delay every overview.
@@ -357,12 +359,18 @@ class Overview:
             repair_after_s=content.repair_after_s if content else None,
             used_bytes=space.used_bytes,
             free_bytes=0 if ipfs == "full" else space.free_bytes,
+            limit_bytes=space.limit_bytes,
+            pinned_bytes=space.pinned_bytes,
+            unsized_pins=space.unsized_pins,
+            largest_pin_bytes=space.largest_bytes,
             not_ready=not_ready,
         )
 
     def _space(self, peer: PeerID, content: ContentReport | None) -> SpaceReport:
-        if content and content.space:
-            return content.space
+        if space := content.space if content else None:
+            if space.used_bytes is not None and _limit_bytes(space) is None:
+                return replace(space, limit_bytes=self.content.space.report(peer).limit_bytes)
+            return replace(space, limit_bytes=_limit_bytes(space))
         # A store has the ID of its member. Before the member has described itself, it may be a store.
         is_store = self._directory.latest(peer).ipfs.id in {str(peer), ""}
         return self.content.space.report(peer, is_store=is_store)
@@ -407,6 +415,13 @@ class Overview:
                 for info in self._tracker.pinning[: limits.MAX_OVERVIEW_PINNING]
             ],
         )
+
+
+def _limit_bytes(space: SpaceReport) -> int | None:
+    """Return the limit that ``space`` states or implies. A full member of 0.4 implies none."""
+    if space.limit_bytes is None and space.used_bytes is not None and space.free_bytes:
+        return min(space.used_bytes + space.free_bytes, MAX_BYTES)
+    return space.limit_bytes
 
 
 def _add_pinsets(members: Sequence[MemberView], answers: _Answers) -> None:

@@ -66,6 +66,9 @@ class MemberView(TypedDict):
     - ``checks``: null if it cannot verify its copies.
     - ``repair_after_s``: 0 if its automatic repair is off; null if it has none, or is in follower mode.
     - ``used_bytes`` and ``free_bytes``: the space for content, on its IPFS daemon or in its store.
+    - ``limit_bytes``: Kubo's ``StorageMax``; null for a store.
+    - ``pinned_bytes`` and ``largest_pin_bytes``: the sum and the maximum of the known sizes of its pins.
+    - ``unsized_pins``: the number of its pins whose size it does not know.
     """
 
     id: str
@@ -93,6 +96,10 @@ class MemberView(TypedDict):
     repair_after_s: NotRequired[float | None]
     used_bytes: NotRequired[int | None]
     free_bytes: NotRequired[int | None]
+    limit_bytes: NotRequired[int | None]
+    pinned_bytes: NotRequired[int | None]
+    unsized_pins: NotRequired[int | None]
+    largest_pin_bytes: NotRequired[int | None]
     not_ready: NotRequired[Literal["loading", "no-contact"] | None]
 
 

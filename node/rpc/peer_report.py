@@ -89,6 +89,14 @@ class SpaceReport:
 
     used_bytes: _Bytes | None = None
     free_bytes: _Bytes | None = None
+    limit_bytes: _Bytes | None = None
+    """Kubo's ``StorageMax``. Releases up to 0.4 send neither this field nor the following ones."""
+    pinned_bytes: _Bytes | None = None
+    """The sum of the known sizes of its pins. A block that pins share counts for each of them."""
+    unsized_pins: _Count | None = None
+    """The number of its pins whose size it does not know."""
+    largest_bytes: _Bytes | None = None
+    """The size of its largest pin."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -105,6 +113,8 @@ class ContentReport:
     """None from 0.3 and older releases."""
     ipfs_error: str = ""
     """Why the latest check of the member's IPFS daemon failed. Releases up to 0.3 leave this empty."""
+    gc_obstacle: str = ""
+    """What holds its automatic garbage collection back. Releases up to 0.4 leave this empty."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import patch
@@ -19,7 +20,7 @@ from node.ipfs.repo_info import encode_repo_stat
 from node.monitoring.ipfs_space import DISK_FULL, LIMIT_REACHED, IPFSSpace
 from node.rpc.errors import RemoteError
 from node.rpc.peer_description import IPFSDescription, PeerDescription
-from node.rpc.peer_report import ContentReport, PeerReport, encode_report
+from node.rpc.peer_report import ContentReport, PeerReport, SpaceReport, encode_report
 from node.rpc.wire import ErrorType, encode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
@@ -204,6 +205,41 @@ async def test_member_that_reports_no_space_is_asked_for_it(
     assert other["free_bytes"] == (0 if problem else 1)
 
 
+@pytest.mark.parametrize(
+    ("space", "limit_bytes"),
+    [
+        ({"used_bytes": 4, "free_bytes": 16}, 20),
+        ({"used_bytes": 12, "free_bytes": 0}, 10),
+        ({"used_bytes": None, "free_bytes": 5}, None),
+    ],
+    ids=["derived", "asked-if-full", "store"],
+)
+async def test_member_of_release_0_4_shows_its_limit(space: dict, limit_bytes: int | None) -> None:
+    content = {"why_full": "", "leftovers": 0, "is_draining": False, "space": space}
+    report = {"has_ipfs": True, "is_disk_full": False, "leader": None, "content": content}
+    client = Client({(OTHER, "Cluster.Report"): encode_bytes(json.dumps(report).encode())})
+    stat = RepoStat(size_bytes=12, max_bytes=10)
+    client.replies[OTHER, "IPFSConnector.RepoStat"] = encode_repo_stat(stat)
+    asker = IPFSSpace(OWN, MemberTrackers(FakeConsensus(peer_id=OWN), None, client, None), NO_IPFS)
+
+    other = (await _gather(client, space=asker))["members"][1]
+
+    assert (limit_bytes, None) == (other["limit_bytes"], other["pinned_bytes"])
+
+
+async def test_overview_shows_the_sizes_that_a_member_reports() -> None:
+    space = SpaceReport(limit_bytes=9, pinned_bytes=5, unsized_pins=2, largest_bytes=3)
+    content = ContentReport(why_full="", leftovers=0, is_draining=False, space=space)
+    report = PeerReport(has_ipfs=True, is_disk_full=False, leader=None, content=content)
+
+    other = (await _gather(Client({(OTHER, "Cluster.Report"): encode_report(report)})))["members"][
+        1
+    ]
+
+    names = "limit_bytes", "pinned_bytes", "unsized_pins", "largest_pin_bytes"
+    assert [9, 5, 2, 3] == [other[name] for name in names]
+
+
 @pytest.mark.parametrize(("ipfs_id", "used_bytes"), [(C, 4), (B, None)], ids=["kubo", "store"])
 async def test_member_of_release_0_3_shows_its_space_until_the_measurement_is_old(
     autojump_clock, monkeypatch, ipfs_id: str, used_bytes: int | None
@@ -223,6 +259,7 @@ async def test_member_of_release_0_3_shows_its_space_until_the_measurement_is_ol
     old = (await _gather(client, space=space))["members"][1]
 
     assert (fresh["used_bytes"], fresh["free_bytes"]) == (used_bytes, 6)
+    assert fresh["limit_bytes"] == (used_bytes and 10)
     assert (old["used_bytes"], old["free_bytes"]) == (None, None)
 
 
