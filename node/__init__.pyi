@@ -29,6 +29,7 @@ from .api.results import SearchHit as SearchHit
 from .api.results import SearchPage as SearchPage
 from .api.store import AsyncContentStore as AsyncContentStore
 from .api.store import ContentStore as ContentStore
+from .api.upkeep_results import MemberShare as MemberShare
 from .api.upkeep_results import MoveProgress as MoveProgress
 from .api.upkeep_results import Unfinished as Unfinished
 from .api.upkeep_results import UnfinishedPins as UnfinishedPins

@@ -515,6 +515,34 @@ paths:
         "400": {$ref: "#/components/responses/BadRequest"}
         "503": {$ref: "#/components/responses/Unavailable"}
         default: {$ref: "#/components/responses/Other"}
+  /raft/rebalance:
+    post:
+      operationId: rebalance
+      tags: [Content]
+      summary: Move copies until the members are evenly filled
+      description: >-
+        Python only. One request is one round. `checked` grows while unknown sizes are measured, and then `waiting`
+        falls while copies move. The round ends early if the moves stall. Repeat it with `retry=false` while pins
+        are `waiting`.
+      parameters:
+        - {$ref: "#/components/parameters/retry"}
+        - {$ref: "#/components/parameters/timeout"}
+      responses: &rebalanceResponses
+        "200": {$ref: "#/components/responses/Round"}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "503":
+          $ref: "#/components/responses/Unavailable"
+          description: There is no leader, a holder is down, or another rebalance runs.
+        default: {$ref: "#/components/responses/Other"}
+    get:
+      operationId: planRebalance
+      tags: [Content]
+      summary: Count what a rebalance would move
+      description: Python only. It moves nothing, so `retry` has no effect.
+      parameters:
+        - {$ref: "#/components/parameters/retry"}
+        - {$ref: "#/components/parameters/timeout"}
+      responses: *rebalanceResponses
   /raft/verify:
     post:
       operationId: verifyPins
@@ -1832,10 +1860,10 @@ components:
         message: {type: string}
         outcome: {$ref: "#/components/schemas/Outcome"}
     Progress:
-      description: Numbers of pins in one round of a repair or a drain.
+      description: Numbers of pins in one round of a repair, a drain or a rebalance.
       type: object
       required: [total, checked, changed, unfinished, waiting, stuck, without_copy, allocated_elsewhere, reasons,
-        warning, is_complete, is_done]
+        changed_bytes, missing_bytes, unsized, shares, warning, is_complete, is_done]
       properties:
         total: {type: integer, description: In the pinset.}
         checked: {type: integer, description: Checked so far.}
@@ -1849,9 +1877,26 @@ components:
           type: object
           additionalProperties: {$ref: "#/components/schemas/Unfinished"}
           description: By the reason why pins are unfinished.
+        changed_bytes: {type: integer, description: "The bytes that a rebalance began to move in this round, or would move."}
+        missing_bytes: {type: integer, description: The room that the members lack for the stuck pins.}
+        unsized: {type: integer, description: "Have no known size, so a rebalance does not move them."}
+        shares:
+          type: array
+          items: {$ref: "#/components/schemas/MemberShare"}
+          description: It is empty except in the last line of a rebalance.
         warning: {type: string, description: "For example, that the drained member is a Go peer and still takes pins."}
         is_complete: {type: boolean, description: The round has ended.}
         is_done: {type: boolean, description: "The round has ended, and no further one is needed."}
+    MemberShare:
+      description: The pinned bytes of one member before and after a round of a rebalance.
+      type: object
+      required: [id, name, limit_bytes, before_bytes, after_bytes]
+      properties:
+        id: {type: string}
+        name: {type: string}
+        limit_bytes: {type: integer, description: Its capacity.}
+        before_bytes: {type: integer}
+        after_bytes: {type: integer}
     Unfinished:
       description: The pins that are unfinished for the same reason.
       type: object
@@ -2160,7 +2205,8 @@ components:
       type: object
       required: [id, name, role, is_self, is_reachable, lag_entries, lag_s, disk, ipfs, ipfs_id, leftovers,
         is_draining, clock_offset_s, problem, last_failure, last_failure_s, is_disk_low, disk_free_bytes,
-        implementation, version, pinset, checks, repair_after_s, used_bytes, free_bytes, not_ready]
+        implementation, version, pinset, checks, repair_after_s, used_bytes, free_bytes, limit_bytes, pinned_bytes,
+        unsized_pins, largest_pin_bytes, not_ready]
       properties:
         id: {type: string}
         name: {type: string, description: It includes the end of the ID if the name is not known or not unique.}
@@ -2224,6 +2270,10 @@ components:
           description: It is 0 if its automatic repair is off, and null in follower mode.
         used_bytes: {type: [integer, "null"], description: The size of its IPFS repository. It is null for a store.}
         free_bytes: {type: [integer, "null"], description: "The rest of `Datastore.StorageMax`, or the free space of its store."}
+        limit_bytes: {type: [integer, "null"], description: "`Datastore.StorageMax`. It is null for a store, and about 2^63 without a limit."}
+        pinned_bytes: {type: [integer, "null"], description: "The sum of the known sizes of its pins. Go, and 0.4 or older, report no sizes."}
+        unsized_pins: {type: [integer, "null"], description: The number of its pins whose size it does not know.}
+        largest_pin_bytes: {type: [integer, "null"], description: The size of its largest pin.}
         not_ready:
           enum: [loading, no-contact, null]
           description: >-

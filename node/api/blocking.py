@@ -69,6 +69,7 @@ class BlockingCluster(ABC):
     drain = _blocking(Cluster.drain)
     cancel_drain = _blocking(Cluster.cancel_drain)
     repair = _blocking(Cluster.repair)
+    rebalance = _blocking(Cluster.rebalance)
     verify = _blocking(Cluster.verify)
     watch = _iterating(Cluster.watch)
 

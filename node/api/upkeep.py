@@ -1,4 +1,4 @@
-"""``drain``, ``repair`` and ``verify``. They run the rounds that the commands of these names run."""
+"""``drain``, ``repair``, ``rebalance`` and ``verify``. They run the same rounds as the commands."""
 
 # ruff: noqa: ARG002 - the primitives ignore their arguments until a subclass provides them
 
@@ -15,7 +15,7 @@ from node.api.calls import Calls, reading
 from node.api.errors import ClusterError, InvalidRequest, NotDone, OutcomeUnknown, Unsupported
 from node.api.pin_query import CIDLike, MemberLike, checked_cid, checked_peer_id, checked_seconds
 from node.api.results import Result, result_from_json
-from node.api.rounds import STALL_S, VERIFIED_CIDS, Line, Rounds, checked_lines
+from node.api.rounds import STALL_S, VERIFIED_CIDS, Line, Rounds, checked_lines, with_missing_room
 from node.api.upkeep_results import MoveProgress, Unfinished, Verification, VerifiedPin
 
 _ResultT = TypeVar("_ResultT", bound=Result)
@@ -26,9 +26,9 @@ _COUNTS: Final = frozenset(Verification.__struct_fields__) - {"findings", "is_co
 
 
 class Round(NamedTuple):
-    """One request to ``/raft/drain/<peer_id>``, ``/raft/repair`` or ``/raft/verify``."""
+    """One request to ``/raft/drain/<peer_id>``, ``/raft/repair``, ``/raft/rebalance`` or ``/raft/verify``."""
 
-    kind: Literal["drain", "repair", "verify"]
+    kind: Literal["drain", "repair", "rebalance", "verify"]
     is_dry_run: bool = False
     peer_id: str = ""
     cids: list[str] | None = None
@@ -110,6 +110,32 @@ class UpkeepCalls(Calls):
             raise _unfinished("some pins cannot be fully repaired now", last)
         return last
 
+    async def rebalance(
+        self,
+        *,
+        dry_run: bool = False,
+        on_progress: Callable[[MoveProgress], object] | None = None,
+        stall_timeout_s: float = STALL_S,
+        timeout_s: float | None = None,
+    ) -> MoveProgress:
+        """Move copies until each member's share of the pinned bytes is near its share of the capacity.
+
+        Return when the moves are complete. ``shares`` of the result has each member before and after.
+        The space returns with the next garbage collection. ``dry_run`` only plans the moves. The other
+        arguments are those of :meth:`drain`.
+
+        Raises:
+            Unfinished: pins are stuck, or the wait failed. Call this again to continue.
+            Unavailable: a holder is down, or another rebalance runs.
+            Unsupported: only daemons of Go, or of release 0.4 or older, answer.
+
+        """
+        stall_s = 0 if dry_run else checked_seconds("stall_timeout_s", stall_timeout_s)
+        last = await self._move(Round("rebalance", dry_run), on_progress, stall_s, timeout_s)
+        if not dry_run and not last.is_done:
+            raise _unfinished("some pins cannot be moved now", last)
+        return last
+
     async def verify(
         self,
         cids: Iterable[CIDLike] | AsyncIterable[CIDLike] | None = None,
@@ -186,7 +212,7 @@ class UpkeepCalls(Calls):
         _check_callback(on_progress)
         rounds = Rounds(lambda q: self._round(request, q, call_s), call_s, self._now, self._sleep)
         last: MoveProgress | None = None
-        async with aclosing(rounds.run(stall_s)) as steps:
+        async with aclosing(rounds.run(stall_s, is_dry_run=request.is_dry_run)) as steps:
             while True:
                 try:
                     with reading() if request.is_dry_run else nullcontext():
@@ -240,4 +266,4 @@ def _verification(
 def _unfinished(summary: str, last: MoveProgress) -> Unfinished:
     reasons = "; ".join(f"{pins.count}: {reason}" for reason, pins in last.reasons.items())
     left = f"{last.unfinished} of {last.total} pins are unfinished"
-    return Unfinished(f"{summary}: {left} ({reasons})", last)
+    return Unfinished(with_missing_room(f"{summary}: {left} ({reasons})", last.missing_bytes), last)

@@ -1,4 +1,4 @@
-"""The progress and the results of ``drain``, ``repair`` and ``verify``."""
+"""The progress and the results of ``drain``, ``repair``, ``rebalance`` and ``verify``."""
 
 from __future__ import annotations
 
@@ -18,8 +18,18 @@ class UnfinishedPins(Result, frozen=True, kw_only=True):
     """Some of their CIDs, each with the status on the holders that lack the content."""
 
 
+class MemberShare(Result, frozen=True, kw_only=True):
+    """The pinned bytes of one member before and after a rebalance."""
+
+    id: str
+    name: str
+    limit_bytes: int
+    before_bytes: int
+    after_bytes: int
+
+
 class MoveProgress(Result, frozen=True, kw_only=True):
-    """Numbers of pins in the latest round of a drain or a repair."""
+    """Numbers of pins in the latest round of a drain, a repair or a rebalance."""
 
     total: int
     checked: int
@@ -33,6 +43,14 @@ class MoveProgress(Result, frozen=True, kw_only=True):
     """Cannot finish without the operator."""
     without_copy: int
     """No holder confirms them. A member that is drained does not count."""
+    changed_bytes: int = 0
+    """The bytes that a rebalance began to move in any round, or would move in a dry run."""
+    missing_bytes: int = 0
+    """The room that the members lack for the stuck pins."""
+    unsized: int = 0
+    """Have no known size, so a rebalance does not move them."""
+    shares: tuple[MemberShare, ...] = ()
+    """The members of a rebalance, once a round has ended."""
     reasons: Mapping[str, UnfinishedPins] = field(default_factory=dict)
     """Why pins are unfinished."""
     warning: str = ""
@@ -44,7 +62,7 @@ class MoveProgress(Result, frozen=True, kw_only=True):
 
 
 class Unfinished(ClusterError):
-    """A drain or a repair has stopped before its end. Its moves stay, and the same call continues it."""
+    """A drain, a repair or a rebalance has stopped early. Its moves stay, and the same call continues it."""
 
     def __init__(self, message: str, progress: MoveProgress) -> None:
         self.progress = progress

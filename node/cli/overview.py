@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from node.api.sizes import size_text
 from node.cli.console import print_fields, print_styled, print_table, styled
-from node.cli.sizes import size_text
 from node.escaping import escape_controls
 
 if TYPE_CHECKING:
@@ -37,8 +37,7 @@ def print_overview(body: OverviewBody, *, is_verbose: bool) -> None:
 
     On a terminal, a long field is cut and a long problem is wrapped, unless ``is_verbose``.
     """
-    is_whole = is_verbose or not sys.stdout.isatty()
-    width = _NO_LIMIT if is_whole else shutil.get_terminal_size(_DEFAULT_SIZE).columns
+    width = _NO_LIMIT if is_verbose else _width()
     fields = {"leader": _leader(body)}
     if body["leader"] and body["leader"]["reason"]:
         fields["reason"] = body["leader"]["reason"]
@@ -78,6 +77,22 @@ def print_overview(body: OverviewBody, *, is_verbose: bool) -> None:
         click.echo()
     _print_sentences(body["problems"], "! ", "red", width)
     _print_sentences(notes, "note: ", "cyan", width)
+
+
+def print_fitted(
+    columns: Sequence[str], rows: Sequence[Sequence[str]], *, right: Sequence[str]
+) -> None:
+    """Print a table. On a terminal, the names in its first column are cut until it fits."""
+    print_table(columns, _fitted(columns, rows, _width()), right=right)
+
+
+def print_notes(notes: list[str]) -> None:
+    """Print notes, wrapped to the width of the terminal."""
+    _print_sentences(notes, "note: ", "cyan", _width())
+
+
+def _width() -> int:
+    return shutil.get_terminal_size(_DEFAULT_SIZE).columns if sys.stdout.isatty() else _NO_LIMIT
 
 
 def print_tasks(tasks: Sequence[TaskStatus]) -> None:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 import click
 
 from node.api.errors import ClusterError, OutcomeUnknown
-from node.api.rounds import Line
+from node.api.rounds import Line, with_missing_room
 from node.cli.console import print_answer, print_json, print_styled, print_table, styled, warn
 from node.cli.options import Options, api_options
 from node.cli.rounds import STALL_TIMEOUT, count_of, read_round, run_rounds
@@ -166,7 +166,8 @@ def peers_drain(options: Options, *, peer: str, cancel: bool, stall_timeout: flo
     if last["warning"]:
         warn(last["warning"])
     if not last["is_done"]:
-        raise NodeError(f"{count_of(last['unfinished'])} left: {unfinished}")
+        left = f"{count_of(last['unfinished'])} left"
+        raise NodeError(f"{with_missing_room(left, last.get('missing_bytes', 0))}: {unfinished}")
     if not options.is_json:
         click.echo(f"{peer} is drained and may be removed: raft-node peers rm {peer_id}")
 

@@ -27,6 +27,7 @@ from node.cli.pin_options import (
     warn_of_replaced,
 )
 from node.cli.pin_status import recover_command, status_command
+from node.cli.rebalance import rebalance_command
 from node.cli.repair import repair_command
 from node.cli.verify import verify_command
 from node.client.adoption import adopt_path
@@ -68,6 +69,7 @@ pin_command.add_command(status_command)
 pin_command.add_command(recover_command)
 pin_command.add_command(verify_command)
 pin_command.add_command(repair_command)
+pin_command.add_command(rebalance_command)
 pin_command.add_command(leftovers_command)
 
 

@@ -11,10 +11,10 @@ import click
 
 from node import limits
 from node.api.results import PeerStatus
+from node.api.sizes import size_text
 from node.api.waiting import FAILED, reason_of
 from node.cli.console import warn
 from node.cli.options import Options, api_options
-from node.cli.sizes import size_text
 from node.cli.status import find_overview
 from node.cli.waiting import status_of, survey
 from node.client.daemons import pin_path

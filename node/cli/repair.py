@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from node.api.rounds import with_missing_room
 from node.cli.console import print_fields
 from node.cli.options import Options, api_options
 from node.cli.rounds import STALL_TIMEOUT, count_of, run_rounds
@@ -47,4 +48,5 @@ def repair_command(
             fields["next"] = "raft-node pin repair --wait"
         print_fields(fields)
     if failed := left if wait else last["stuck"]:
-        raise NodeError(f"{count_of(failed)} cannot be fully repaired now, for the reasons above")
+        text = f"{count_of(failed)} cannot be fully repaired now, for the reasons above"
+        raise NodeError(with_missing_room(text, last.get("missing_bytes", 0)))

@@ -1,8 +1,8 @@
-"""Runs the rounds of a drain or a repair on the daemon, and shows their progress."""
+"""Runs the rounds of a drain, a repair or a rebalance on the daemon, and shows their progress."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Generator, Mapping
+from collections.abc import AsyncGenerator, Callable, Generator, Mapping
 from contextlib import closing
 from typing import TYPE_CHECKING, Final
 
@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
 EXPLAIN_AFTER_S: Final = 5.0
 """How long no pin finishes before a command says why."""
+LOG_EVERY_S: Final = 5.0
+"""The least time between two lines about the progress of a round, where no spinner can be shown."""
 
 STALL_TIMEOUT = time_option(
     "--stall-timeout", text="Stop waiting if no pin finishes for this time [10m]."
@@ -52,23 +54,39 @@ def read_round(
 
 
 def run_rounds(
-    client: JSONClient, method: str, path: str, options: Options, *, stall_s: float | None
+    client: JSONClient,
+    method: str,
+    path: str,
+    options: Options,
+    *,
+    stall_s: float | None,
+    describe: Callable[[Line], str] | None = None,
 ) -> Line:
-    """Run rounds until no pin is waiting, or none finished for ``stall_s``. Return the last one."""
+    """Run rounds until no pin is waiting, or none finished for ``stall_s``. Return the last one.
+
+    ``describe`` puts the progress of a long round into words, which are also printed without a terminal.
+    """
     from node.client.transport import iterate_now
 
     timeout_s = BATCH_S + time_for_pinset_s(client)  # A round begins with a survey of all pins.
 
     async def read(query: Mapping[str, str]) -> AsyncGenerator[Line]:
         lines = client.stream(path, query, method=method, timeout_s=timeout_s)
-        with closing(lines), new_console().status("checking the pins") as status:
+        console, logged, logged_at = new_console(), "", clock.now()
+        with closing(lines), console.status("checking the pins") as status:
             for line in lines:
                 yield line
-                status.update(f"checked {line['checked']} of {count_of(line['total'])}")
+                text = (describe or _checked)(line)
+                status.update(text)
+                is_due = text != logged and clock.now() >= logged_at + LOG_EVERY_S
+                if describe and is_due and not (console.is_terminal or line["is_complete"]):
+                    click.echo(text, err=True)
+                    logged, logged_at = text, clock.now()
 
     clock, explained = client.daemons.transport, None
     rounds = Rounds(read, client.timeout_s, clock.now, clock.sleep)
-    with closing(iterate_now(rounds.run(STALL_S if stall_s is None else stall_s))) as steps:
+    running = rounds.run(STALL_S if stall_s is None else stall_s, is_dry_run=method == "GET")
+    with closing(iterate_now(running)) as steps:
         for progress, has_advanced, stalled_s, is_last in steps:
             if not progress["is_complete"]:
                 continue
@@ -81,6 +99,10 @@ def run_rounds(
                 explained = progress["reasons"]
                 _explain(progress)
     return progress
+
+
+def _checked(line: Line) -> str:
+    return f"checked {line['checked']} of {count_of(line['total'])}"
 
 
 def _explain(progress: Line) -> None:

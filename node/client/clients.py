@@ -19,8 +19,8 @@ class ClusterClient(BlockingCluster):
     """A client of a running cluster, for any number of threads. A context manager.
 
     A call goes to the next address if a daemon is down or has no leader. A change that may have been
-    made is not sent again. The exceptions are ``pin_many``, ``unpin_many``, ``drain`` and ``repair``,
-    which repeat it for up to ``timeout_s``, because that is harmless.
+    made is not sent again. The exceptions are ``pin_many``, ``unpin_many``, ``drain``, ``repair`` and
+    ``rebalance``, which repeat it for up to ``timeout_s``, because that is harmless.
 
     Args:
         addresses: The HTTP APIs of Python or Go daemons of one cluster, as URLs, ``host:port`` or

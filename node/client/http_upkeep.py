@@ -1,4 +1,4 @@
-"""The primitives of ``drain``, ``repair`` and ``verify`` as requests to a daemon."""
+"""The primitives of ``drain``, ``repair``, ``rebalance`` and ``verify`` as requests to a daemon."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The primitives of ``drain``, ``repair`` and ``verify`` on a member in this process."""
+"""The primitives of ``drain``, ``repair``, ``rebalance`` and ``verify`` on a member in this process."""
 
 from __future__ import annotations
 
@@ -38,7 +38,9 @@ class LocalUpkeep(UpkeepCalls):
         elif request.kind == "drain":
             batches = self._moves.drain(PeerID.parse(request.peer_id), query, timeout_s)
         else:
-            batches = self._moves.repair(query, timeout_s, is_dry_run=request.is_dry_run)
+            batches = self._moves.round_of(
+                request.kind, query, timeout_s, is_dry_run=request.is_dry_run
+            )
         async with aclosing(batches):
             while True:
                 with limited(wait_s, is_change=not request.is_dry_run):

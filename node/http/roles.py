@@ -64,6 +64,7 @@ REST_ROLES: Final[RouteRoles] = {
     "GET /raft/check": Role.ADMIN,
     "GET /raft/drain/{peer}": Role.ADMIN,
     "GET /raft/leftovers": Role.ADMIN,
+    "GET /raft/rebalance": Role.ADMIN,
     "GET /raft/repair": Role.ADMIN,
     "GET /raft/snapshot": Role.ADMIN,
     "GET /raft/verify": Role.ADMIN,

@@ -45,6 +45,7 @@ PUBLIC = {
         "InvalidRequest",
         "LeaderChanged",
         "ListenFailed",
+        "MemberShare",
         "MembersChanged",
         "MoveProgress",
         "NodeError",

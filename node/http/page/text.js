@@ -13,7 +13,7 @@ export function counted(value, singular, plural = `${singular}s`) {
   return `${count(value)} ${value === 1 ? singular : plural}`;
 }
 
-/** Return a size in decimal units, such as "5 B" or "1.2 MB". `node/cli/sizes.py` has the same rule. */
+/** Return a size in decimal units, such as "5 B" or "1.2 MB". `node/api/sizes.py` has the same rule. */
 export function size(bytes) {
   let [text, value] = [`${bytes} B`, bytes];
   for (const unit of ["kB", "MB", "GB", "TB", "PB", "EB"]) {

@@ -1,8 +1,9 @@
-"""``/raft/drain/{peer}`` and ``/raft/repair``: move content away from a member, and add missing copies.
+"""``/raft/drain/{peer}``, ``/raft/repair`` and ``/raft/rebalance``: change the holders of many pins.
 
 - ``POST /raft/drain/{peer}`` runs one round of a drain, and ``DELETE`` lets the member take new pins again.
 - ``GET /raft/drain/{peer}`` only counts the pins that no other member stores, as ``without_copy``.
-- ``POST /raft/repair`` runs one round of a repair, and ``GET`` a dry run.
+- ``POST /raft/repair`` runs one round of a repair, and ``GET`` a dry run. ``/raft/rebalance`` does the
+  same for a rebalance.
 
 Each line of a round is a :class:`node.content.replication.progress.Progress` with the counts so far. The
 last one has ``is_complete``, or is an ``error`` with its ``outcome``. Repeat a round until ``is_done``,
@@ -14,6 +15,8 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import aclosing
 from dataclasses import asdict
+from functools import partial
+from typing import Literal, TypeAlias
 
 from starlette.requests import Request
 from starlette.responses import Response
@@ -27,20 +30,23 @@ from node.http.json_objects import JSONObject, StreamResponse
 from node.http.pin_options import timeout_of
 from node.http.rest.peers import parse_peer_id
 
+_Kind: TypeAlias = Literal["repair", "rebalance"]
+
 
 class MoveHandlers:
     """Handlers of requests that change the holders of many pins."""
 
     def __init__(self, backend: Backend) -> None:
+        self._content = backend.content
         self._drain = backend.content.drain
-        self._repair = backend.content.repair
         self._timeout_s = backend.config.operation_timeout_s
 
     def routes(self) -> list[Route]:
         return [
             Route("/raft/drain/{peer}", self._drain_round, methods=["GET", "POST"]),
             Route("/raft/drain/{peer}", self._cancel_drain, methods=["DELETE"]),
-            Route("/raft/repair", self._repair_round, methods=["GET", "POST"]),
+            Route("/raft/repair", partial(self._round, "repair"), methods=["GET", "POST"]),
+            Route("/raft/rebalance", partial(self._round, "rebalance"), methods=["GET", "POST"]),
         ]
 
     async def _drain_round(self, request: Request) -> StreamResponse:
@@ -56,10 +62,10 @@ class MoveHandlers:
         await self.cancel_drain(parse_peer_id(request.path_params["peer"]))
         return Response(status_code=204, media_type="application/json")
 
-    async def _repair_round(self, request: Request) -> StreamResponse:
+    async def _round(self, kind: _Kind, request: Request) -> StreamResponse:
         query, is_dry_run = request.query_params, request.method != "POST"
         timeout_s = timeout_of(query, self._timeout_s)
-        return StreamResponse(self.repair(query, timeout_s, is_dry_run=is_dry_run))
+        return StreamResponse(self.round_of(kind, query, timeout_s, is_dry_run=is_dry_run))
 
     def drain(
         self, peer: PeerID, query: Mapping[str, str], timeout_s: float
@@ -72,13 +78,12 @@ class MoveHandlers:
         """Let ``peer`` take new pins again."""
         await self._drain.cancel(peer)
 
-    def repair(
-        self, query: Mapping[str, str], timeout_s: float, *, is_dry_run: bool
+    def round_of(
+        self, kind: _Kind, query: Mapping[str, str], timeout_s: float, *, is_dry_run: bool
     ) -> AsyncGenerator[list[JSONObject]]:
-        """Return the lines of one round of a repair."""
-        steps = self._repair.run_round(
-            is_dry_run=is_dry_run, retries=_retries(query), timeout_s=timeout_s
-        )
+        """Return the lines of one round of a repair or a rebalance."""
+        mover = self._content.repair if kind == "repair" else self._content.rebalance
+        steps = mover.run_round(is_dry_run=is_dry_run, retries=_retries(query), timeout_s=timeout_s)
         return _lines(steps, _to_json)
 
 

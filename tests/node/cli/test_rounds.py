@@ -1,11 +1,13 @@
-"""What `peers drain`, `peers rm` and `pin repair` make of the daemon's rounds."""
+"""What `peers drain`, `peers rm`, `pin repair` and `pin rebalance` make of the daemon's rounds."""
 
 from __future__ import annotations
 
 import json
+from collections.abc import AsyncGenerator
 from dataclasses import asdict
 
 import pytest
+import trio
 
 from node import limits
 from node.api import rounds
@@ -114,3 +116,129 @@ def test_repair_reports_stored_copies(
 
     assert code == ran.code
     assert said in ran.out
+
+
+def line_of(*, is_complete: bool = True, **fields: object) -> dict[str, object]:
+    is_done = is_complete and not fields.get("unfinished")
+    ending = {"is_complete": is_complete, "is_done": is_done}
+    return asdict(Progress(total=5, checked=5)) | fields | ending
+
+
+def shares(before_mb: int, after_mb: int) -> list[dict[str, object]]:
+    sizes = {
+        "limit_bytes": 10**8,
+        "before_bytes": before_mb * 10**6,
+        "after_bytes": after_mb * 10**6,
+    }
+    return [{"id": C, "name": "a\x1b[2J", **sizes}]
+
+
+def test_rebalance_adds_up_its_rounds_and_shows_each_member_before_the_first(
+    run: Run, daemon: FakeDaemon
+) -> None:
+    moved = {"changed": 1, "changed_bytes": 10**7}
+    waiting = moved | {"unfinished": 2, "waiting": 2}
+    answers = [
+        ndjson(line_of(**waiting, shares=shares(90, 80))),
+        ndjson(line_of(**waiting, is_complete=False), {"error": "none", "outcome": "no-leader"}),
+        ndjson(line_of(**moved, unsized=2, shares=shares(70, 60))),
+    ]
+    daemon.answers["POST /raft/rebalance"] = lambda _: answers.pop(0)
+
+    ran = run("--host", daemon.url, "pin", "rebalance")
+
+    _, row, _, total, unsized, note = ran.out.splitlines()
+    assert (0, r"a\x1b[2J 100.0 MB 90.0 MB 90% 60.0 MB 60%") == (ran.code, " ".join(row.split()))
+    assert "moved         3 pins, 30.0 MB" == total
+    assert "unknown size  2 pins, left in place" == unsized
+    assert "`raft-node ipfs gc`" in note
+
+
+async def test_rebalance_outlasts_elections_while_it_begins_moves(autojump_clock) -> None:
+    moving = line_of(changed=1, changed_bytes=1, waiting=1, is_complete=False)
+    broken = [moving, {"error": "none", "outcome": "no-leader"}]
+    answers = [broken, broken, broken, [line_of()]]
+
+    async def read(_: object) -> AsyncGenerator[rounds.Line]:
+        await trio.sleep(1000)
+        for line in answers.pop(0):
+            yield line
+
+    *_, last = [step async for step in rounds.Rounds(read, 1, trio.current_time, trio.sleep).run(0)]
+
+    assert (True, 3) == (last.line["is_done"], last.line["changed"])
+
+
+def test_dry_run_of_a_rebalance_is_one_round(run: Run, daemon: FakeDaemon) -> None:
+    planned = line_of(changed=2, changed_bytes=2000, unfinished=2, waiting=2)
+    broken = ndjson(planned | {"is_complete": False}, {"error": "none", "outcome": "no-leader"})
+    answers = [broken, ndjson(planned)]
+    daemon.answers["GET /raft/rebalance"] = lambda _: answers.pop(0)
+
+    ran = run("--host", daemon.url, "pin", "rebalance", "--dry-run")
+
+    assert (0, "would move  2 pins, 2.0 kB\n") == (ran.code, ran.out)
+
+
+def test_rebalance_prints_its_progress_without_a_terminal(
+    run: Run, daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.cli.rounds.LOG_EVERY_S", 0)
+    moving = line_of(waiting=2, is_complete=False)
+    lines = line_of(checked=1, is_complete=False), moving, moving, line_of()
+    daemon.answers["POST /raft/rebalance"] = ndjson(*lines)
+
+    ran = run("--host", daemon.url, "pin", "rebalance", "--json")
+
+    assert "checked the sizes of 1 of 5 pins\nwaiting for 2 moves\n" == ran.err
+    assert json.loads(ran.out)["is_done"]
+
+
+@pytest.mark.parametrize(
+    ("route", "command"),
+    [
+        (f"POST /raft/drain/{C}", f"peers drain {C}"),
+        ("POST /raft/repair", "pin repair"),
+        ("POST /raft/rebalance", "pin rebalance"),
+        ("GET /raft/rebalance", "pin rebalance --dry-run"),
+    ],
+)
+def test_stuck_command_says_how_much_room_is_missing(
+    run: Run, daemon: FakeDaemon, route: str, command: str
+) -> None:
+    daemon.answers[route] = ndjson(line_of(unfinished=2, stuck=2, missing_bytes=14 * 10**6))
+
+    ran = run("--host", daemon.url, *command.split())
+
+    assert 1 == ran.code
+    assert "14.0 MB of room is missing" in ran.err
+
+
+def test_repair_works_with_the_lines_of_release_0_4(run: Run, daemon: FakeDaemon) -> None:
+    new = {"changed_bytes", "missing_bytes", "unsized", "shares"}
+    line = line_of(unfinished=2, stuck=2)
+    daemon.answers["POST /raft/repair"] = ndjson({name: line[name] for name in line.keys() - new})
+
+    ran = run("--host", daemon.url, "pin", "repair")
+
+    assert ran.err.endswith("2 pins cannot be fully repaired now, for the reasons above\n")
+
+
+@pytest.mark.parametrize(
+    ("body", "status", "said"),
+    [
+        (b'{"message": "not found", "outcome": "not-done"}', 404, "earlier release"),
+        (b'{"message": "not found"}', 404, "Go peer"),
+        (b'{"message": "a holder is down", "outcome": "not-done"}', 503, "a holder is down"),
+    ],
+)
+def test_refused_rebalance_fails_at_once(
+    run: Run, daemon: FakeDaemon, body: bytes, status: int, said: str
+) -> None:
+    daemon.answers["POST /raft/rebalance"] = Answer(body, status)
+
+    ran = run("--host", daemon.url, "pin", "rebalance")
+
+    assert (1, "") == (ran.code, ran.out)
+    assert said in ran.err
+    assert 1 == sum(each.name.startswith("POST") for each in daemon.requests)

@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from keys.peer_id import PeerID
-from node.cli.sizes import size_text
+from node.api.sizes import size_text
 from node.content.members.pin_sizes import PinSizes
 from node.ipfs.dag_pb import Kind, Link, Node, UnixFS, encode_node
 from node.rpc.errors import RemoteError

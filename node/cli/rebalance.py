@@ -1,0 +1,82 @@
+"""``raft-node pin rebalance``: move copies until the members are evenly filled."""
+
+from __future__ import annotations
+
+import click
+
+from node.api.rounds import Line, with_missing_room
+from node.api.sizes import size_text
+from node.cli.console import print_fields, warn
+from node.cli.options import Options, api_options
+from node.cli.overview import print_fitted, print_notes
+from node.cli.rounds import STALL_TIMEOUT, count_of, run_rounds
+from node.errors import NodeError
+
+
+@click.command("rebalance", short_help="Move copies until the members are evenly filled.")
+@click.option("--dry-run", "-n", is_flag=True, help="Show what would be done, and change nothing.")
+@STALL_TIMEOUT
+@api_options
+def rebalance_command(options: Options, *, dry_run: bool, stall_timeout: float | None) -> None:
+    """Move copies until each member's share of the pinned bytes is near its share of the capacity.
+
+    Run this after a member was added, or after a limit was changed. It first measures the pins whose
+    size is not known. A member keeps each copy until the new holder has verified its own. Holders that
+    you chose with --allocations may be replaced, too. It does not start while a holder is down.
+
+    The space returns with `raft-node ipfs gc`, or by itself with the setting gc_watermark.
+
+    Exit code 1 if pins are stuck. If this command is interrupted, run it again on any member.
+    """
+    method, stall_s = ("GET", 0.0) if dry_run else ("POST", stall_timeout)
+    advice = "" if dry_run else ". Run this command again to continue"
+    with options.client() as client:
+        try:
+            last = run_rounds(
+                client, method, "/raft/rebalance", options, stall_s=stall_s, describe=_progress
+            )
+        except KeyboardInterrupt:
+            raise NodeError(f"interrupted{advice}") from None
+    if not options.is_json:
+        _print_result(last, is_dry_run=dry_run)
+    if last["warning"]:
+        warn(last["warning"])
+    if left := last["stuck" if dry_run else "unfinished"]:
+        text = with_missing_room(f"{count_of(left)} cannot be moved now", last["missing_bytes"])
+        raise NodeError(text + advice)
+
+
+def _progress(line: Line) -> str:
+    if line["checked"] < line["total"] or not line["waiting"]:
+        return f"checked the sizes of {line['checked']} of {count_of(line['total'])}"
+    return f"waiting for {count_of(line['waiting'], 'move')}"
+
+
+def _print_result(last: Line, *, is_dry_run: bool) -> None:
+    rows = [
+        (
+            share["name"],
+            size_text(share["limit_bytes"]),
+            *_fill(share["before_bytes"], share["limit_bytes"]),
+            *_fill(share["after_bytes"], share["limit_bytes"]),
+        )
+        for share in last["shares"]
+    ]
+    columns = ("member", "limit", "pinned before", "fill", "pinned after", "fill")
+    print_fitted(columns, rows, right=columns[1:])
+    if rows:
+        click.echo()
+    verb = "would move" if is_dry_run else "moved" if last["is_done"] else "began to move"
+    moved = f"{count_of(last['changed'])}, {size_text(last['changed_bytes'])}"
+    fields = {verb: moved if last["changed"] else "nothing"}
+    if last["unsized"]:
+        fields["unknown size"] = f"{count_of(last['unsized'])}, left in place"
+    print_fields(fields)
+    if last["changed"] and not is_dry_run:
+        print_notes(
+            ["the space returns with `raft-node ipfs gc`, or by itself if gc_watermark is set"]
+        )
+
+
+def _fill(pinned_bytes: int, limit_bytes: int) -> tuple[str, str]:
+    return size_text(pinned_bytes), f"{pinned_bytes / limit_bytes:.0%}" if limit_bytes else "-"
