@@ -210,7 +210,7 @@ class IPFSDaemon(IntegrityCommands):
 
     async def _add_pin(self, cid: bytes, query: Query, progress: Callable[[int], None]) -> None:
         timeout_s = self._config.pin_timeout_s
-        blocks, stalled_at = 0, math.inf
+        blocks, size_bytes, stalled_at = 0, 0, math.inf
         is_pinned, is_unchecked = False, "offline" in query
         with trio.move_on_after(timeout_s) as waiting:
             # Only ``waiting`` may end the pin, also if the daemon is silent meanwhile.
@@ -220,6 +220,7 @@ class IPFSDaemon(IntegrityCommands):
                     is_pinned = is_pinned or bool(answer.get("Pins"))
                     with checked("pin/add", answer):
                         arrived = int(answer.get("Progress", 0))
+                        size_bytes = int(answer.get("Bytes", size_bytes))  # since Kubo 0.40
                     if arrived > blocks:
                         blocks, stalled_at = arrived, trio.current_time() + limits.STALLED_PIN_S
                         waiting.deadline = trio.current_time() + timeout_s
@@ -236,6 +237,8 @@ class IPFSDaemon(IntegrityCommands):
             )
         if not is_pinned:
             raise IPFSError("the IPFS daemon ended the pin without a result")
+        if size_bytes > 0 and query["recursive"] == "true":
+            self.on_size(cid, size_bytes)
 
     async def pin_present(self, cids: Sequence[bytes], *, name: str) -> list[bytes]:
         """Pin ``cids`` recursively in one call, and return those that the daemon's answer names.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing, suppress
 from functools import cached_property
 from typing import Final
@@ -26,7 +26,7 @@ ALTERED_ADVICE: Final = (
 )
 """For an upload that meets an altered block. Kubo overwrites no block."""
 _SMALL_DAGS_BYTES: Final = 2 * 1024 * 1024
-"""The most block data that one call of :meth:`IntegrityCommands.whole_among` reads."""
+"""The most block data that one call of :meth:`IntegrityCommands.sizes_of_small` reads."""
 _SMALL_DAG_LINKS: Final = 16
 """A DAG with more links gains little from sharing its requests with others."""
 _CORRUPT: Final = re.compile(r"block (\w+) was corrupt \((.*)\)(, removed)?", re.DOTALL)
@@ -38,6 +38,8 @@ class IntegrityCommands(WalkCommands):
 
     can_verify = True
     """False if :meth:`find_fault` must not be called."""
+    on_size: Callable[[bytes, int], None] = staticmethod(lambda _root, _size_bytes: None)
+    """Called with the size of each whole DAG that a check has read, or that the daemon has pinned."""
 
     async def find_fault(self, root: bytes, *, is_recursive: bool) -> Fault | None:
         """Read all blocks that a pin of ``root`` covers, and return the first faulty one.
@@ -46,21 +48,32 @@ class IntegrityCommands(WalkCommands):
             IPFSError: a block cannot be read for another reason than damage.
 
         """
+        size_bytes = 0
         async with aclosing(self.walk(root, Leaves.CHECK)) as visits:
             async for cid, found in visits:
                 if isinstance(found, Flaw):
                     return Fault(cid, found)
                 if not is_recursive:
-                    break
+                    return None
+                size_bytes += len(found)
+        self.on_size(root, size_bytes)
         return None
 
     async def whole_among(self, roots: Sequence[bytes]) -> set[bytes]:
-        """Return those of ``roots`` that are small and whole. Use :meth:`find_fault` for the others.
+        """Return those of ``roots`` that are small and whole. Use :meth:`find_fault` for the others."""
+        sizes = await self.sizes_of_small(roots)
+        for root, size_bytes in sizes.items():
+            self.on_size(root, size_bytes)
+        return set(sizes)
+
+    async def sizes_of_small(self, roots: Sequence[bytes]) -> dict[bytes, int]:
+        """Return the sizes of those of ``roots`` that are small and whole.
 
         One level of all DAGs is requested at once, which saves most of this peer's time for a small one.
         A DAG is left out early if its stated size does not fit, because its blocks would be read twice.
         """
         link_counts, intact_counts = Counter[bytes](), Counter[bytes]()
+        blocks: dict[bytes, dict[bytes, int]] = {root: {} for root in roots}
         level, room_bytes = [(root, root) for root in dict.fromkeys(roots)], _SMALL_DAGS_BYTES
         while level and room_bytes > 0:
             bodies = await self.try_blocks([cid for _, cid in level], max_bytes=room_bytes)
@@ -70,13 +83,15 @@ class IntegrityCommands(WalkCommands):
                 if data is not None and await self.is_intact(cid, data):
                     links = await self.links_in(cid, data)
                     intact_counts[root] += 1
+                    blocks[root][cid] = len(data)
                     link_counts[root] += len(links)
                     has_few_links = links and link_counts[root] <= _SMALL_DAG_LINKS
                     if has_few_links and (size_bytes := _bytes_below(data)) <= spare_bytes:
                         spare_bytes -= size_bytes
                         below += [(root, link) for link in links]
             level = below
-        return {root for root in roots if intact_counts[root] == 1 + link_counts[root]}
+        whole = [root for root in roots if intact_counts[root] == 1 + link_counts[root]]
+        return {root: sum(blocks[root].values()) for root in whole}
 
     @cached_property
     def removal_lock(self) -> trio.Lock:

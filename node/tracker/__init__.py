@@ -3,7 +3,8 @@
 Each layer imports only the layers below it:
 
 - ``tracker`` builds all parts, and follows the pinset. ``statuses`` decides what this member reports.
-  ``daemon_watch`` notices that the daemon has stopped, has restarted or was replaced.
+  ``daemon_watch`` notices that the daemon has stopped, has restarted or was replaced. ``copy_sizes``
+  learns the size of each copy.
 - ``integrity`` verifies and heals the copies.
 - ``pinning`` decides what to pin or unpin, and in which order.
 - ``ownership`` knows which pins on the daemon are the cluster's, and alone changes them.

@@ -15,6 +15,7 @@ from node.blocks.sources import BlockSources
 from node.config.settings import TrackerConfig
 from node.consensus import Consensus
 from node.ipfs.daemon import IPFSDaemon
+from node.tracker.copy_sizes import CopySizes
 from node.tracker.daemon_watch import DaemonWatch
 from node.tracker.integrity.healer import Healer
 from node.tracker.integrity.scrub import Scrub
@@ -114,13 +115,18 @@ class IPFSTracker:
             owned_pins, ipfs, share, verifier, operations, scratch, self._retry_operation, clock
         )
         owned_pins.on_change = healer.note_change
-        scheduler.on_success = healer.note_idle
+        self.sizes = CopySizes(
+            ipfs, owned_pins, share, operations, verifier.guard, lambda: statuses.outage
+        )
+        ipfs.on_size = self.sizes.note_size
+        scheduler.on_success = self._note_success
         scheduler.on_failure = healer.failed_pins.note_failure
         self._watch.on_stop += [self.scrub.note_stop, healer.note_stop]
         self._watch.on_stop += [verifier.forget_all, owned_pins.made.clear]
         self._opened = AsyncExitStack()
         self._start = Worker("tracker-start", self._prepare, errors=(), retry=STEADY_RETRY)
         self._tasks_in_sync = [*self._watch.tasks, *scheduler.tasks, *verifier.tasks, *healer.tasks]
+        self._tasks_in_sync += self.sizes.tasks
         self._tasks_in_sync += self.absences.tasks if ipfs.is_configured else ()
         self.tasks = (self._start, *comparisons.tasks, *self._tasks_in_sync, *self.scrub.tasks)
         """All tasks that :meth:`run` runs."""
@@ -395,6 +401,10 @@ class IPFSTracker:
         """Review a copy that this peer has pinned or adopted for other holders."""
         self._review(cid)
         self.absences.cede(cid)
+
+    def _note_success(self, cid: bytes) -> None:
+        self._healer.note_idle(cid)
+        self.sizes.note_change(cid)
 
     def _touch(self, cid: bytes) -> None:
         self._comparisons.touch(cid)

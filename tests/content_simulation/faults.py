@@ -24,7 +24,7 @@ _EXPORT = (
 )
 _NO_SHORTCUT = _fault(
     "no DAG counts as small",
-    "ipfs.integrity:IntegrityCommands.whole_among",
+    "ipfs.integrity:IntegrityCommands.sizes_of_small",
     "_SMALL_DAGS_BYTES",
     "0",
 )

@@ -7,6 +7,7 @@
   ``lost_marks`` then has all copies verified.
 - ``adoption`` finds an operator's copy, which becomes the cluster's after the commit of its pin.
 - ``borrowed_pins`` lists the operator's pins that serve as this peer's copies, and stay the operator's.
+- ``size_record`` has the sizes of the copies.
 - ``temporary_pins`` keeps content until the members that it is allocated to have it.
 
 Invariants:

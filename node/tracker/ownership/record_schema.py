@@ -96,6 +96,29 @@ _SETUP: Final = """
     CREATE TRIGGER IF NOT EXISTS borrowed_removed AFTER DELETE ON borrowed BEGIN
         DELETE FROM ceded WHERE cid = old.cid;
     END;
+    -- node.tracker.ownership.size_record describes the next two tables. The mirror of "sizes" sorts by size.
+    CREATE TABLE IF NOT EXISTS sizes (
+        bytes INTEGER, cid BLOB PRIMARY KEY, is_recursive INTEGER
+    ) WITHOUT ROWID;
+    CREATE TABLE IF NOT EXISTS size_totals (bytes INTEGER, sized INTEGER, borrowed INTEGER);
+    INSERT INTO size_totals SELECT 0, 0, (SELECT count(*) FROM borrowed)
+        WHERE NOT EXISTS (SELECT * FROM size_totals);
+    CREATE TRIGGER IF NOT EXISTS size_added AFTER INSERT ON sizes BEGIN
+        UPDATE size_totals SET bytes = bytes + new.bytes, sized = sized + 1;
+    END;
+    CREATE TRIGGER IF NOT EXISTS size_removed AFTER DELETE ON sizes BEGIN
+        UPDATE size_totals SET bytes = bytes - old.bytes, sized = sized - 1;
+    END;
+    CREATE TRIGGER IF NOT EXISTS sized_pin_removed AFTER DELETE ON pins BEGIN
+        DELETE FROM sizes WHERE cid = old.cid;
+    END;
+    CREATE TRIGGER IF NOT EXISTS one_more_borrowed AFTER INSERT ON borrowed BEGIN
+        UPDATE size_totals SET borrowed = borrowed + 1;
+    END;
+    CREATE TRIGGER IF NOT EXISTS one_less_borrowed AFTER DELETE ON borrowed BEGIN
+        UPDATE size_totals SET borrowed = borrowed - 1;
+        DELETE FROM sizes WHERE cid = old.cid;
+    END;
     -- The table of release 0.2 names no history. That release ignores the new tables.
     CREATE TABLE IF NOT EXISTS pinned (cid BLOB PRIMARY KEY) WITHOUT ROWID;
     INSERT OR IGNORE INTO pins (cid) SELECT cid FROM pinned;

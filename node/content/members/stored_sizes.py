@@ -1,0 +1,137 @@
+"""Asks the holders for the sizes of their copies (``node.tracker.copy_sizes``), and answers such questions.
+
+Go members, members of release 0.4 and a program's own trackers tell no sizes. A pin has the same size on all
+its holders, so one answer is enough.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+import trio
+
+from keys.peer_id import PeerID
+from node import limits
+from node.consensus import Consensus
+from node.consensus.interface import pinset_of
+from node.pinset.holders import is_holder
+from node.pinset.stored_state import look_up
+from node.rpc.asking import ask_all, successes
+from node.rpc.client import RpcClient
+from node.rpc.errors import MethodMissing
+from node.rpc.remote_method import Method
+from node.rpc.stored_sizes import (
+    LARGEST_COPIES,
+    MAX_MEASURING_S,
+    STORED_SIZES,
+    SizesReply,
+    SizesRequest,
+)
+from node.tracker.copy_sizes import CopySizes
+from pinstate.pin import Pin
+
+LARGEST_PINS: Final = 10
+_LARGEST_COPIES: Final = 32
+"""Of each member. Some of its copies may not be in the pinset."""
+
+
+class Sizes(NamedTuple):
+    """What the holders have told about a batch of pins. Members are multihashes."""
+
+    by_cid: dict[bytes, int]
+    is_pending: bool
+    """Whether a holder still measures one of the other pins."""
+    failed: set[bytes]
+    unable: set[bytes]
+    """The holders that never tell sizes."""
+
+
+@dataclass(eq=False, repr=False)
+class StoredSizes:
+    """The sizes of the copies on all members."""
+
+    _consensus: Consensus
+    _client: RpcClient
+    _own: CopySizes | None
+
+    def methods(self) -> dict[str, Method]:
+        """Return the RPC methods that other members call."""
+        if self._own is None:
+            return {}
+
+        async def sizes(_caller: PeerID, request: SizesRequest) -> SizesReply:
+            return await self._ask(self._consensus.peer_id, request)
+
+        async def largest(_caller: PeerID, _: None) -> SizesReply:
+            return await self._largest_of(self._consensus.peer_id)
+
+        return STORED_SIZES.handler(sizes) | LARGEST_COPIES.handler(largest)
+
+    async def of(
+        self, pins: Sequence[Pin], *, measures: bool, without: Collection[bytes] = ()
+    ) -> Sizes:
+        """Return the sizes of a batch of ``pins``. The members ``without`` are not asked.
+
+        With ``measures``, the holders measure the sizes that none of them knows, and get a moment for that.
+        """
+        found = Sizes({}, is_pending=False, failed=set(), unable=set())
+        own = self._consensus.peer_id
+        members = [peer for peer in self._consensus.peers() if peer.multihash not in without]
+        await self._ask_holders(pins, [own] if own in members else [], found, wait_s=0)
+        await self._ask_holders(pins, [peer for peer in members if peer != own], found, wait_s=0)
+        # The holders take turns, so that only one of them reads a copy.
+        for peer in sorted(members, key=lambda peer: peer != own) if measures else ():
+            if await self._ask_holders(pins, [peer], found, wait_s=MAX_MEASURING_S):
+                return found._replace(is_pending=True)
+        return found
+
+    async def _ask_holders(
+        self, pins: Sequence[Pin], members: Sequence[PeerID], found: Sizes, *, wait_s: float
+    ) -> bool:
+        """Add to ``found`` what ``members`` tell about the other pins. Tell whether one still measures."""
+        unknown = [pin for pin in pins if pin.cid not in found.by_cid]
+        requests = {
+            peer: SizesRequest(cids=cids, wait_s=wait_s)
+            for peer in members
+            if peer.multihash not in found.failed | found.unable
+            and (cids := [pin.cid for pin in unknown if is_holder(peer, pin)])
+        }
+        answers = await ask_all(requests, lambda peer: self._ask(peer, requests[peer]))
+        for peer, answer in answers.items():
+            if isinstance(answer, Exception):
+                is_unable = isinstance(answer, MethodMissing)
+                (found.unable if is_unable else found.failed).add(peer.multihash)
+            else:
+                asked = requests[peer].cids
+                found.by_cid.update(
+                    {cid: answer.sizes[cid] for cid in asked if cid in answer.sizes}
+                )
+        return any(answer.is_pending for answer in successes(answers).values())
+
+    async def _ask(self, peer: PeerID, request: SizesRequest) -> SizesReply:
+        if peer != self._consensus.peer_id:
+            timeout_s = request.wait_s + limits.CONFIRM_S
+            return await STORED_SIZES.call(self._client, peer, request, timeout_s=timeout_s)
+        if self._own is None:
+            return SizesReply(sizes={})
+        sizes, is_pending = await self._own.of(request.cids, wait_s=request.wait_s)
+        return SizesReply(sizes=sizes, is_pending=is_pending)
+
+    async def largest(self) -> list[tuple[bytes, int]]:
+        """Return the CIDs and sizes of the largest pins, of which the members that answer have copies."""
+        links = self._consensus.status().links
+        connected = [PeerID.parse(peer) for peer, link in links.items() if link.is_connected]
+        answers = await ask_all([self._consensus.peer_id, *connected], self._largest_of)
+        sizes = {cid: n for reply in successes(answers).values() for cid, n in reply.sizes.items()}
+        cids = sorted(sizes, key=lambda cid: (-sizes[cid], cid))[: limits.RECORD_PAGE_PINS]
+        await look_up(state := pinset_of(self._consensus), cids)
+        return [(cid, sizes[cid]) for cid in cids if cid in state][:LARGEST_PINS]
+
+    async def _largest_of(self, peer: PeerID) -> SizesReply:
+        if peer != self._consensus.peer_id:
+            timeout_s = limits.OVERVIEW_CALL_S
+            return await LARGEST_COPIES.call(self._client, peer, None, timeout_s=timeout_s)
+        await trio.lowlevel.checkpoint()
+        return SizesReply(sizes=dict(self._own.largest(_LARGEST_COPIES)) if self._own else {})

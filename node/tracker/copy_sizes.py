@@ -1,0 +1,257 @@
+"""Learns the size of each copy of this peer.
+
+The IPFS daemon tells the size at the end of a single pin, and a verification reads all blocks anyway. Any
+other copy is read once in the background. Invariants:
+
+1. A size comes from all blocks of the copy, and never from the sizes that its root states.
+2. Background reads rest while pins are being made. The copies that a member asks for come first.
+3. A copy that cannot be read stays without a size. It is read again only on request, after a start, or when
+   it is stored again. So this task comes to rest.
+4. Memory is bounded. If too many new copies wait, a search of the record finds them later.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Collection, Sequence
+from contextlib import aclosing, suppress
+from dataclasses import dataclass
+from itertools import islice
+from typing import Final
+
+import trio
+
+from node import limits
+from node.errors import IPFSError
+from node.ipfs.checked_reads import Flaw
+from node.ipfs.commands import suppress_unless_outage
+from node.ipfs.daemon import IPFSDaemon
+from node.ipfs.walk import Leaves
+from node.pinset.stored_state import look_up
+from node.tracker.integrity.crash_guard import CrashGuard
+from node.tracker.ownership.owned_pins import OwnedPins
+from node.tracker.ownership.size_record import COPY_TABLES, Size, SizeRecord, SizeTotals
+from node.tracker.pinning.operation_queue import Operations
+from node.tracker.share import Share
+from node.work.batches import batched
+from node.work.worker import Worker
+from raft_over_libp2p.errors import StorageError
+
+QUIET_S: Final = 3.0
+"""Background reads begin when no pin was made or removed for this time."""
+REST_FACTOR: Final = 3
+"""After a background read, the task rests this many times as long."""
+BUSY_REST_FACTOR: Final = 50
+"""The same while pins are being made."""
+_MAX_WAIT_S: Final = 30.0
+"""A steady stream of pins delays the first read by at most this time."""
+_MAX_REST_S: Final = 5.0
+_WORK_S: Final = 0.05
+"""The reading between two rests."""
+_MAX_WAITING_PINS: Final = 16_384
+_GROUP_PINS: Final = 32
+"""Small copies that are read together."""
+
+
+@dataclass(eq=False, repr=False)
+class CopySizes:
+    """The sizes of the copies on this peer's IPFS daemon. A program's store tells none."""
+
+    _ipfs: IPFSDaemon
+    _owned_pins: OwnedPins
+    _share: Share
+    _operations: Operations
+    _guard: CrashGuard
+    _outage: Callable[[], str]
+
+    def __post_init__(self) -> None:
+        self._record = SizeRecord(lambda: self._owned_pins.histories.record)
+        self._new: dict[bytes, None] = {}
+        """The copies that were stored or read since the last step, and may lack a size."""
+        self._told: dict[bytes, int] = {}
+        """The recursive sizes that other work has found for some of them."""
+        self._requested: dict[bytes, trio.Event] = {}
+        self._is_requested = trio.Event()
+        self._cursors = dict.fromkeys(COPY_TABLES, b"")
+        """How far the search for copies without a size has come in each table that it has not finished."""
+        self._must_search_again = False
+        self._changed_at = self._idle_until = trio.current_time()
+        self._rested_at = self._stepped_at = -math.inf
+        self._worker = Worker("pin-sizes", self._step, queue_length=lambda: len(self._new))
+        self.tasks = (self._worker,) if self._ipfs.has_daemon else ()
+
+    # -- what other work finds
+
+    def note_change(self, cid: bytes) -> None:
+        """Note that a pin or an unpin of ``cid`` has succeeded."""
+        self._changed_at = trio.current_time()
+        self._add(cid)
+
+    def note_size(self, cid: bytes, size_bytes: int) -> None:
+        """Note the size of the whole DAG of ``cid``, which need not be a copy."""
+        if self._add(cid):
+            self._told[cid] = size_bytes
+
+    def _add(self, cid: bytes) -> bool:
+        if len(self._new) >= _MAX_WAITING_PINS:
+            self._must_search_again = True
+            return False
+        if not self._new:
+            self._idle_until = trio.current_time()
+            self._worker.wake()
+        self._new[cid] = None
+        return True
+
+    # -- questions
+
+    @property
+    def totals(self) -> SizeTotals | None:
+        """The sum of all copies; None without an IPFS daemon, or while the record cannot be read."""
+        with suppress(StorageError):
+            return self._record.totals() if self.tasks else None
+        return None
+
+    def largest(self, count: int) -> list[tuple[bytes, int]]:
+        """Return the CIDs and sizes of the ``count`` largest copies. Raises ``StorageError``."""
+        return self._record.largest(count)
+
+    async def of(self, cids: Sequence[bytes], *, wait_s: float) -> tuple[dict[bytes, int], bool]:
+        """Return the known sizes of a page of ``cids``, and whether some are still being measured.
+
+        With ``wait_s``, unknown sizes are measured now, and this waits that long for them. Raises
+        ``StorageError``.
+        """
+        self._share.catch_up()
+        is_pending = False
+        if wait_s and self.tasks and not self._outage():
+            unknown = await self._unknown(cids)
+            for cid in unknown[: max(0, _MAX_WAITING_PINS - len(self._requested))]:
+                self._requested.setdefault(cid, trio.Event())
+                self._is_requested.set()
+                self._worker.wake()
+            with trio.move_on_after(wait_s) as waiting:
+                for measured in filter(None, [self._requested.get(cid) for cid in unknown]):
+                    await measured.wait()
+            is_pending = waiting.cancelled_caught
+        return await self._known(cids), is_pending
+
+    async def _known(self, cids: Sequence[bytes]) -> dict[bytes, int]:
+        """Return the recorded sizes that fit the present modes of the pins."""
+        await look_up(self._share.state, cids)
+        found = self._record.among(cids).items()
+        return {cid: s.size_bytes for cid, s in found if s.is_recursive == self._is_recursive(cid)}
+
+    async def _unknown(self, cids: Sequence[bytes]) -> list[bytes]:
+        """Return those of ``cids`` that have a copy, but no size. A pin that still runs has no copy."""
+        copies = self._owned_pins.histories.record.copies_among(cids)
+        copies -= {cid for cid, each in self._operations.among(cids).items() if each.is_pin}
+        stored = [cid for cid in cids if cid in copies]
+        known = await self._known(stored)
+        return [cid for cid in stored if cid not in known]
+
+    def _is_recursive(self, cid: bytes) -> bool:
+        pin = self._share.state.get(cid)
+        return pin is None or bool(pin.max_depth)
+
+    # -- measuring
+
+    async def _step(self) -> float:
+        """Measure one page of copies. Return the time until the next step."""
+        now = trio.current_time()
+        if now - self._stepped_at > _WORK_S:  # The task has waited since its last step.
+            self._rested_at = now
+        if not self._cursors and self._must_search_again:
+            self._cursors, self._must_search_again = dict.fromkeys(COPY_TABLES, b""), False
+        if not (self._requested or self._new or self._cursors):
+            return math.inf
+        if self._outage():
+            self._end_requests(list(self._requested))
+            return limits.IPFS_CHECK_INTERVAL_S
+        if cids := list(islice(self._requested, limits.RECORD_PAGE_PINS)):
+            try:
+                await self._measure(cids)
+            finally:
+                self._end_requests(cids)
+        elif (wait_s := min(self._changed_at + QUIET_S, self._idle_until + _MAX_WAIT_S) - now) > 0:
+            return wait_s
+        elif cids := list(islice(self._new, limits.RECORD_PAGE_PINS)):
+            await self._measure_new(cids)
+        else:
+            await self._search()
+        await self._rest()
+        self._stepped_at = trio.current_time()
+        return 0
+
+    def _end_requests(self, cids: Sequence[bytes]) -> None:
+        for cid in cids:
+            self._requested.pop(cid).set()
+        if not self._requested:
+            self._is_requested = trio.Event()
+
+    async def _measure_new(self, cids: Sequence[bytes]) -> None:
+        for cid in cids:  # A copy that is stored again during the reads gets another turn.
+            del self._new[cid]
+        try:
+            await self._measure(cids)
+        except (IPFSError, StorageError):
+            self._new |= dict.fromkeys(cids)
+            raise
+
+    async def _search(self) -> None:
+        """Measure the copies without a size in the next page of the record."""
+        table, after = next(iter(self._cursors.items()))
+        page = self._record.page_after(table, after) if self._record.totals().unsized_pins else []
+        await self._measure([cid for cid, has_size in page if not has_size])
+        if page:
+            self._cursors[table] = page[-1][0]
+        else:
+            del self._cursors[table]
+
+    async def _measure(self, cids: Sequence[bytes]) -> None:
+        told = {cid: self._told.pop(cid) for cid in cids if cid in self._told}
+        unknown = await self._unknown(cids)
+        sizes = {c: Size(told[c]) for c in unknown if c in told and self._is_recursive(c)}
+        await self._record.store(sizes)
+        for group in batched([cid for cid in unknown if cid not in sizes], _GROUP_PINS):
+            await self._read_group(group)
+
+    async def _read_group(self, cids: Collection[bytes]) -> None:
+        """Read and record the sizes of ``cids``. Raises ``IPFSUnavailable``, but no error of one copy."""
+        deaths = self._owned_pins.damage.deaths
+        # The verifier reads a pin under which the daemon has died, and then tells its size.
+        modes = {cid: self._is_recursive(cid) for cid in cids if not deaths.count(cid)}
+        sizes: dict[bytes, Size] = {}
+        if len(group := [cid for cid in modes if modes[cid]]) > 1:
+            with suppress_unless_outage():
+                async with self._guard.reading(*group):
+                    found = await self._ipfs.sizes_of_small(group)
+                sizes = {cid: Size(size_bytes) for cid, size_bytes in found.items()}
+        try:
+            for cid in [cid for cid in modes if cid not in sizes]:
+                with suppress_unless_outage():
+                    async with self._guard.reading(cid):
+                        sizes[cid] = await self._read(cid, is_recursive=modes[cid])
+        finally:
+            await self._record.store(sizes)
+        await self._rest()
+
+    async def _read(self, cid: bytes, *, is_recursive: bool) -> Size:
+        size_bytes = 0
+        async with aclosing(self._ipfs.walk(cid, Leaves.READ)) as visits:
+            async for _, found in visits:
+                if isinstance(found, Flaw):
+                    raise IPFSError(f"a block {found}")
+                size_bytes += len(found)
+                if not is_recursive:
+                    break
+                await self._rest()
+        return Size(size_bytes, is_recursive)
+
+    async def _rest(self) -> None:
+        """Rest in proportion to the work since the last rest, unless a member waits for a size."""
+        now = trio.current_time()
+        if (worked_s := now - self._rested_at) >= _WORK_S:
+            factor = BUSY_REST_FACTOR if now < self._changed_at + QUIET_S else REST_FACTOR
+            with trio.move_on_after(min(factor * worked_s, _MAX_REST_S)):
+                await self._is_requested.wait()
+            self._rested_at = trio.current_time()

@@ -1,0 +1,79 @@
+"""The sizes of this peer's copies, in the record of pins.
+
+The size of a copy is the sum of its different blocks. The record's triggers delete a size together with its
+copy, and keep the totals. So the totals also stay right while an earlier release uses the record.
+"""
+
+# ruff: noqa: S608 - only constants and question marks are put into statements
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from node import limits
+from node.pinset.scratch_tables import marks
+from node.tracker.ownership.pin_record import PinRecord, for_each
+
+COPY_TABLES: Final = ("pins", "borrowed")
+"""The tables that list this peer's copies."""
+_TOTALS: Final = """SELECT bytes, sized, pins + borrowed - sized, (SELECT ifnull(max(bytes), 0) FROM sizes)
+    FROM size_totals, totals"""
+_ADD: Final = """INSERT INTO sizes SELECT * FROM (VALUES {rows}) WHERE
+    EXISTS (SELECT * FROM pins WHERE cid = column2) OR EXISTS (SELECT * FROM borrowed WHERE cid = column2)"""
+
+
+class Size(NamedTuple):
+    """The size of one copy."""
+
+    size_bytes: int
+    is_recursive: bool = True
+    """False if it is the size of the root block alone."""
+
+
+class SizeTotals(NamedTuple):
+    """The copies of one member. A block that several pins share counts for each of them."""
+
+    pinned_bytes: int
+    sized_pins: int
+    unsized_pins: int
+    """They are not measured yet, or not stored."""
+    largest_bytes: int
+
+
+@dataclass(eq=False, repr=False)
+class SizeRecord:
+    """The table ``sizes``. Methods take at most a page of CIDs, and raise ``StorageError``."""
+
+    _record: Callable[[], PinRecord]
+
+    def totals(self) -> SizeTotals:
+        """Return the totals, which takes the same time for any number of pins."""
+        return SizeTotals(*self._record().read(_TOTALS)[0])
+
+    def largest(self, count: int) -> list[tuple[bytes, int]]:
+        """Return the CIDs and sizes of the ``count`` largest copies."""
+        query = "SELECT cid, bytes FROM sizes ORDER BY bytes DESC LIMIT ?"
+        return self._record().read(query, count)
+
+    def among(self, cids: Sequence[bytes]) -> dict[bytes, Size]:
+        """Return the known sizes of ``cids``."""
+        query = f"SELECT cid, bytes, is_recursive FROM sizes WHERE cid IN ({marks(len(cids))})"
+        return {cid: Size(*size) for cid, *size in self._record().read(query, *cids)}
+
+    def page_after(self, table: str, cid: bytes) -> list[tuple[bytes, bool]]:
+        """Return the next CIDs in one of ``COPY_TABLES``, and whether each has a size."""
+        query = (
+            f"SELECT cid, EXISTS (SELECT * FROM sizes WHERE cid = {table}.cid) FROM {table} "
+            "WHERE cid > ? ORDER BY cid LIMIT ?"
+        )
+        return self._record().read(query, cid, limits.RECORD_PAGE_PINS)
+
+    async def store(self, sizes: Mapping[bytes, Size]) -> None:
+        """Write the ``sizes`` of those CIDs that still have a copy."""
+        if sizes:
+            values = [value for cid, (n, mode) in sizes.items() for value in (n, cid, mode)]
+            delete = for_each("DELETE FROM sizes WHERE cid IN ({cids})", (), list(sizes))
+            add = _ADD.format(rows=marks(len(sizes), "(?, ?, ?)"))
+            await self._record().write_all([delete, (add, values)])
