@@ -337,6 +337,7 @@ class Member:
             | self._overview.methods()
             | self._content.counter.methods()
             | self._content.sizes.methods()
+            | self._content.stored_sizes.methods()
             | digests_method(consensus)
             | (self.founders.methods() if self.founders else {})
         )

@@ -13,18 +13,20 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import takewhile
+from itertools import product, takewhile
 
 import trio
 
 from node import limits
 from node.consensus import Consensus
 from node.content.members.holders import Holders
-from node.content.placement.allocation import CannotAllocate, Rank, choose_allocations
+from node.content.placement.allocation import CannotAllocate, Metrics, Rank, choose_allocations
 from node.content.placement.copy_rules import needed_to_drop
-from node.content.placement.metric_store import MetricStore
+from node.content.placement.metric_store import Metric, MetricStore
 from node.content.placement.pin_placement import has_surplus
 from node.content.placement.planner import Candidates
+from node.content.placement.room import FREE_SPACE, Room
+from node.pinset.holders import is_holder
 from pinstate.pin import Pin
 
 
@@ -39,6 +41,11 @@ class Moves:
     """The metrics that a peer needs to be allocated content."""
     _rank: Rank | None = None
 
+    def __post_init__(self) -> None:
+        self._new_pins = Room()
+        """The pins that this peer has allocated to each member since that told its free space."""
+        self._free_space: Mapping[bytes, Metric] = {}
+
     def candidates(self) -> Candidates:
         """Return the members, and the latest metrics that decide which of them can hold content."""
         metrics = {
@@ -49,28 +56,45 @@ class Moves:
             name: {peer.multihash: metric for peer, metric in self._monitor.groups(name).items()}
             for name in takewhile(lambda name: name.startswith("tag:"), self._allocate_by)
         }
-        return Candidates(frozenset(self._members()), metrics, self._rank, groups)
+        full = self._monitor.full_peers()
+        for name, peer in product(metrics, full):
+            empty = Metric(name=name, peer=peer, value="", expires=0)
+            metrics[name][peer.multihash] = groups.get(name, {}).get(peer.multihash, empty)
+        members, full_members = frozenset(self._members()), frozenset(p.multihash for p in full)
+        return Candidates(members, metrics, self._rank, groups, full_members)
 
     def allocate(
         self, pin: Pin, stored: Pin | None, *, excluded: Collection[bytes] = ()
     ) -> tuple[bytes, ...]:
         """Return the allocations for ``pin``, followed by the other holders of the ``stored`` version.
 
-        ``excluded`` members get no content. Raises ``CannotAllocate``.
+        ``excluded`` members get no content. A full member stays a holder of ``stored``, but gets no other
+        pin. Raises ``CannotAllocate``.
         """
         if pin.is_everywhere and not pin.user_allocations:
             return ()
         candidates = self.candidates()
-        members, metrics = candidates.members, candidates.metrics
+        members, metrics = candidates.members, self._weighed(candidates.metrics)
         if not set(members).issuperset(pin.user_allocations or ()):
             raise CannotAllocate("user-allocations names a peer that is not a member")
         given = [peer for peer in pin.allocations or () if peer in members]
         current = given or [p for p in (stored and stored.allocations) or () if p in members]
+        closed = {peer for peer in candidates.full if not (stored and is_holder(peer, stored))}
+        excluded = closed.union(excluded)
         chosen = choose_allocations(pin, current, metrics, excluded=excluded, rank=self._rank)
         if len(chosen) > pin.replication_factor_max:  # Those that cannot hold content are to leave.
-            able = candidates.able.intersection(members).difference(excluded)
+            able = (candidates.able | candidates.full).intersection(members) - excluded
             chosen = tuple(peer for peer in chosen if peer in able)
+        self._new_pins.book(set(chosen).difference(current), None)
         return self.with_old_holders(pin.replace(allocations=chosen), stored)
+
+    def _weighed(self, metrics: Metrics) -> Metrics:
+        """Return ``metrics`` with less free space for the members that have just got pins."""
+        earlier, self._free_space = self._free_space, metrics.get(FREE_SPACE, {})
+        for member, metric in self._free_space.items():
+            if metric is not earlier.get(member):
+                del self._new_pins.unsized_pins[member]
+        return self._new_pins.weighed(metrics)
 
     def with_old_holders(self, pin: Pin, stored: Pin | None) -> tuple[bytes, ...]:
         """Return the allocations of ``pin``, followed by the other members that hold ``stored``."""

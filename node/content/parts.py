@@ -18,6 +18,7 @@ from node.content.members.clocks import Clocks
 from node.content.members.holders import Holders
 from node.content.members.member_trackers import MemberTrackers
 from node.content.members.pin_sizes import PinSizes
+from node.content.members.stored_sizes import StoredSizes
 from node.content.moves import Moves
 from node.content.placement.allocation import Rank
 from node.content.placement.cordon import Cordon
@@ -27,6 +28,7 @@ from node.content.replication.drain import Drain
 from node.content.replication.drain_verification import DrainVerification
 from node.content.replication.manual_repair import Repair
 from node.content.replication.peer_restore import PeerRestore
+from node.content.replication.rebalance import Rebalance
 from node.content.replication.reconciler import Reconciler
 from node.content.replication.repinning import Repinning
 from node.content.replication.take_back import TakeBack
@@ -38,6 +40,7 @@ from node.content.sweeper import Sweeper
 from node.content.transfer.block_pushes import BlockPushes
 from node.content.transfer.delivery import Delivery
 from node.content.transfer.uploads import Uploads
+from node.content.upkeep.automatic_collection import AutomaticCollection
 from node.content.upkeep.expiry import Expiry
 from node.content.upkeep.garbage_collection import GarbageCollection
 from node.content.upkeep.ipfs_connections import ipfs_connections
@@ -49,6 +52,7 @@ from node.rpc.errors import CALL_FAILED
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.ownership.temporary_pins import TemporaryPins
 from node.tracker.pinning.absences import Absences
+from node.tracker.tracker import IPFSTracker
 from node.work.call_groups import CallGroups
 from node.work.task import BackgroundTask, run_all
 
@@ -82,6 +86,8 @@ class ContentParts:
         self.holders = holders = Holders(consensus, trackers)
         self.clocks = Clocks(consensus, trackers, clock=clock)
         self.sizes = PinSizes(consensus, client, ipfs)
+        own_sizes = tracker.sizes if isinstance(tracker, IPFSTracker) else None
+        self.stored_sizes = stored_sizes = StoredSizes(consensus, client, own_sizes)
         self.surveyor = surveyor = Surveyor(
             consensus, directory, trackers, folder=scratch, clock=clock
         )
@@ -104,6 +110,7 @@ class ContentParts:
             consensus, moves, self.clocks, ipfs, temporary_pins, clock, is_follower=not may_write
         )
         self.garbage = GarbageCollection(consensus, directory, client, ipfs, surveyor, trackers)
+        self.collector = AutomaticCollection()
         self.call_groups = groups = CallGroups(CALL_FAILED)
         delivery = partial(Delivery, consensus.peer_id, trackers, ipfs, client, directory, groups)
         self.uploads = Uploads(consensus, pins, moves, trackers, owned_pins, ipfs, groups, delivery)
@@ -117,11 +124,14 @@ class ContentParts:
             config.pin_recover_interval_s,
         )
 
-        reconciler = Reconciler(consensus, moves, holders, trackers, surveyor)
+        reconciler = Reconciler(consensus, moves, holders, trackers, surveyor, stored_sizes)
         sweeper = Sweeper(consensus, pins, directory, monitor, interval_s)
         self.repair = Repair(pins, status, reconciler)
         verification = partial(DrainVerification, holders, trackers, scratch)
         self.drain = Drain(consensus, pins, status, reconciler, cordon, verification)
+        self.rebalance = Rebalance(
+            consensus, pins, status, reconciler, trackers, stored_sizes, directory, scratch
+        )
         repins = may_write and not config.disable_repinning
         self.repinning = Repinning(consensus, pins, reconciler, sweeper, is_enabled=repins)
         repairs = may_write and bool(config.repair_after_s)
@@ -136,6 +146,7 @@ class ContentParts:
         self._workers = [
             *self.clocks.tasks,
             *pushes.tasks,
+            *self.collector.tasks,
             *self.repinning.tasks,
             pin_retries(consensus, tracker, config.pin_recover_interval_s),
             ipfs_connections(consensus, directory, ipfs),

@@ -40,6 +40,8 @@ WITHDRAWN: Final = 1
 Go peers also treat such a metric as expired, whatever their clocks say.
 """
 
+_FULL: Final = '"ipfs_full":true'
+"""A field in the JSON of a ping. No name can contain this text, because JSON escapes its quotes."""
 _FIELDS: Final = (b"n", b"p", b"v", b"e", b"d", b"w", b"o", b"t")
 _TRUE: Final = b"\xc3"
 _FALSE: Final = b"\xc2"
@@ -133,6 +135,10 @@ class MetricStore:
     def silent_peers(self) -> set[PeerID]:
         """Return the members whose last ping expired, or from which none came for ``FIRST_PING_S``."""
         return self._silent.intersection(self._members())
+
+    def full_peers(self) -> set[PeerID]:
+        """Return the members whose ping says that their IPFS daemon works, but is full."""
+        return {peer for peer, ping in self.latest(PING).items() if _FULL in ping.value}
 
     def alerts(self) -> Sequence[Alert]:
         """Return the latest alerts, newest first."""

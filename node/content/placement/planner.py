@@ -13,7 +13,7 @@ Invariants of :func:`plan`:
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 
 from node.content.placement.allocation import (
@@ -25,6 +25,7 @@ from node.content.placement.allocation import (
     crowding,
 )
 from node.content.placement.copy_rules import needed_copies
+from node.content.placement.room import Room
 from pinstate.pin import Pin
 
 
@@ -37,15 +38,31 @@ class Candidates:
     rank: Rank | None = None
     groups: Metrics = field(default_factory=dict)
     """Each member's last known groups. Unlike ``metrics``, this includes members that are down or drained."""
+    full: frozenset[bytes] = frozenset()
+    """They take no new pins, but count for those that they hold. So they are in ``metrics``."""
+    cramped: frozenset[bytes] = frozenset()
+    """They have no room for the pin that is being planned."""
 
     @cached_property
     def able(self) -> frozenset[bytes]:
         """The members that take new pins."""
-        return frozenset(able_peers(self.metrics))
+        return frozenset(able_peers(self.metrics)) - self.full
 
     def best(self, pin: Pin, holders: Sequence[bytes], among: frozenset[bytes]) -> Sequence[bytes]:
         """Return those of ``among`` that may join ``holders``, the best first. Raises ``NotEnoughPeers``."""
-        return best_candidates(pin, holders, among.difference(holders), self.metrics, self.rank)
+        others = among.difference(holders, self.cramped)
+        return best_candidates(pin, holders, others, self.metrics, self.rank)
+
+    def within(self, room: Room, size_bytes: int | None) -> Candidates:
+        """Return the candidates for a pin of this size, with the space that ``room`` has left."""
+        cramped = frozenset(member for member in self.members if not room.fits(member, size_bytes))
+        return replace(self, metrics=room.weighed(self.metrics), cramped=cramped)
+
+    def keeps_spread(self, holders: Sequence[bytes], source: bytes, target: bytes) -> bool:
+        """Tell whether ``target`` would share its group with no more ``holders`` than ``source`` does."""
+        rest, groups = [peer for peer in holders if peer != source], self.groups
+        is_known = not rest or self.knows_groups([*holders, target])
+        return is_known and crowding(target, rest, groups) <= crowding(source, rest, groups)
 
     def knows_groups(self, members: Collection[bytes]) -> bool:
         """Tell whether the groups of all ``members`` are known."""
@@ -92,6 +109,19 @@ class Plan:
     """The allocated members that store the content."""
     allocator_error: str = ""
     """The error of a program's allocator. It is not raised, so that other pins still get their plans."""
+    size_bytes: int | None = None
+    """None if it is unknown, or does not matter for this plan."""
+    copies_without_room: int = 0
+    """The holders that are missing for the minimum only because members are full."""
+
+    @property
+    def added(self) -> frozenset[bytes]:
+        """The holders that the pin did not have before."""
+        return frozenset(self.new.allocations or ()).difference(self.old.allocations or ())
+
+    @property
+    def missing_bytes(self) -> int:
+        return self.copies_without_room * (self.size_bytes or 0)
 
     @property
     def has_too_few_holders(self) -> bool:
@@ -150,9 +180,11 @@ def plan(
     if error or (not goal.fills and len(holders) < needed_copies(pin)):
         # The next attempt finds a pin by its removed holder, so that holder stays until it is replaced.
         new += [peer for peer in allocated if peer not in new][: max(0, most - len(new))]
-    if not holders or (len(new) <= most and set(new) == set(allocated)):
-        return Plan(pin, pin, frozenset(holders), copies, error)
-    return Plan(pin, pin.replace(allocations=tuple(new)), frozenset(holders), copies, error)
+    is_same = not holders or (len(new) <= most and set(new) == set(allocated))
+    changed = pin if is_same else pin.replace(allocations=tuple(new))
+    without_room = (candidates.full | candidates.cramped).difference(holders, goal.excluded)
+    short = min(max(0, needed_copies(pin) - len(holders)), len(without_room))
+    return Plan(pin, changed, frozenset(holders), copies, error, copies_without_room=short)
 
 
 def _spread(

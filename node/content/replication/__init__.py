@@ -1,8 +1,10 @@
 """Changes the holders of stored pins.
 
-``reconciler`` does the work, with the ``known_copies``. The other files only give it pins and a goal:
+``reconciler`` does the work, with the ``known_copies`` and a ``budget`` of space. The other files only give
+it pins and a goal:
 
-- On request: ``manual_repair``, and ``drain`` with ``drain_verification``. Both report a ``progress``.
+- On request: ``manual_repair``, ``drain`` with ``drain_verification``, and ``rebalance`` with
+  ``rebalance_plan``. All report a ``progress``.
 - Unasked: ``automatic_repair`` for pins that stay short of copies, ``repinning`` for lost holders,
   ``take_back`` on a member that returns, ``peer_restore`` on a peer that replaces a lost one, and
   ``unfinished_moves`` for surplus holders.

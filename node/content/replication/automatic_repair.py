@@ -19,6 +19,7 @@ from node.content.counts.repair_queue import RepairQueue
 from node.content.moves import rest
 from node.content.placement.metric_store import MetricStore
 from node.content.placement.planner import Goal
+from node.content.replication.budget import Budget
 from node.content.replication.reconciler import Reconciler, results_of
 from node.content.sweeper import Results, polling_worker
 from node.tracker.interface import TrackerStatus
@@ -49,20 +50,22 @@ class AutomaticRepair:
         if self._queue.has_due(self._able()):
             await self._pins.latest_state()
             self._consensus.index.check_complete()
-            results = Results()
+            results, budget = Results(), self._reconciler.budget()
             async with aclosing(self._queue.due(self._able)) as batches:
                 async for overdue, unhealable in batches:
                     began = trio.current_time()
-                    results.add(await self._repair(overdue, is_overdue=True))
-                    results.add(await self._repair(unhealable, is_overdue=False))
+                    results.add(await self._repair(overdue, budget, is_overdue=True))
+                    results.add(await self._repair(unhealable, budget, is_overdue=False))
                     await rest(began)
             results.log()
         if self._queue.failure:
             raise TaskFailed(self._queue.failure)
 
-    async def _repair(self, cids: Sequence[bytes], *, is_overdue: bool) -> list[str]:
+    async def _repair(
+        self, cids: Sequence[bytes], budget: Budget, *, is_overdue: bool
+    ) -> list[str]:
         """Do as ``pin repair``. Unless the pins are overdue, replace only their unhealable copies."""
-        known = self._reconciler.known_copies()
+        known = self._reconciler.known_copies(budget)
         known.inquiry.failed.update(self._queue.silent)
         members = frozenset(peer.multihash for peer in self._consensus.peers())
         # A holder that is not overdue may only be restarting.

@@ -31,13 +31,11 @@ from node.content.placement.planner import Goal, Plan
 from node.content.replication.drain_verification import DrainVerification, Stored
 from node.content.replication.known_copies import KnownCopies
 from node.content.replication.progress import (
-    ALLOCATOR_FAILED,
     BATCH_PINS,
     NO_COPY,
     NOT_STORED,
     NOT_VERIFIED,
     SHARED,
-    TOO_FEW,
     Progress,
     Rounds,
 )
@@ -117,6 +115,7 @@ class Drain:
         progress = Progress(total=0, warning=await self._cordon_off(peer))
         checked, rounds = PinState(), self._rounds[peer]
         began, checks = rounds.begin(is_first=retries), self._checks.get(peer)
+        budget = rounds.budget(self._reconciler.budget)
         if checks is None or checks.began != began:
             checks = self._checks[peer] = self._verification_since(began)
             was_open = True
@@ -125,7 +124,7 @@ class Drain:
         closing = self._closings[peer]
         with trio.move_on_after(_EARLY_ANSWER_S):  # Then ``COMMIT_S`` passes during the first pass.
             await self._ask_until_closed(peer, closing)
-        async with aclosing(self._reconciler.known_copies()) as known:
+        async with aclosing(self._reconciler.known_copies(budget)) as known:
             await known.survey(size)
             round_ = _Round(peer, progress, known, checks, retries)
             for number in range(MAX_PASSES):
@@ -138,7 +137,7 @@ class Drain:
                     async for _ in steps:
                         rounds.note(progress)
                         yield progress
-                checked = state
+                checked, budget.counts_arrivals = state, False
         await progress.complete(self._status)
         rounds.note(progress)
         if not progress.waiting:
@@ -310,8 +309,7 @@ def _count_unfinished(plan: Plan, peer: PeerID, inquiry: Inquiry, progress: Prog
     pin = plan.new
     others = [holder for holder in pin.allocations or () if holder != peer.multihash]
     if plan.has_too_few_holders or plan.allocator_error:
-        reason = ALLOCATOR_FAILED if plan.allocator_error else TOO_FEW
-        progress.add(pin, reason, is_stuck=True, is_waiting=plan.is_fetching)
+        progress.add_unplaced(plan, is_waiting=plan.is_fetching)
     elif not plan.is_fetching and inquiry.distinct(plan.holders) != plan.holders:
         progress.add(pin, SHARED, is_stuck=True, is_waiting=False)
     elif not is_holder(peer, pin):

@@ -17,6 +17,7 @@ from typing import Final
 
 from node.consensus import Consensus
 from node.content.members.holders import Holders, Inquiry
+from node.content.replication.budget import Budget
 from node.content.status.survey_result import Survey
 from node.content.status.surveyor import Surveyor
 from node.pinset.holders import is_holder
@@ -34,7 +35,11 @@ MAX_ASKED_PINS: Final = 2000
 class KnownCopies:
     """The copies in one round. Close it after a :meth:`survey`."""
 
-    def __init__(self, consensus: Consensus, holders: Holders, surveyor: Surveyor) -> None:
+    def __init__(
+        self, consensus: Consensus, holders: Holders, surveyor: Surveyor, budget: Budget
+    ) -> None:
+        self.budget = budget
+        """The space for the copies that the round adds."""
         self.inquiry = Inquiry()
         self._consensus = consensus
         self._holders = holders

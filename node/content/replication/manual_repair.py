@@ -16,12 +16,10 @@ from node.content.members.holders import Inquiry
 from node.content.placement.copy_rules import needed_copies
 from node.content.placement.planner import Goal, Plan
 from node.content.replication.progress import (
-    ALLOCATOR_FAILED,
     NO_COPY,
     NOT_STORED,
     NOT_VERIFIED,
     SHARED,
-    TOO_FEW,
     Progress,
     Rounds,
 )
@@ -60,13 +58,15 @@ class Repair:
         rounds = Rounds() if is_dry_run else self._rounds
         began = rounds.begin(is_first=retries)
         retried = LACKING if retries else None
-        async with aclosing(self._reconciler.known_copies()) as known:
+        budget = rounds.budget(self._reconciler.budget)
+        async with aclosing(self._reconciler.known_copies(budget)) as known:
             await known.survey(len(state))
             async for batch in reading(state, progress.batches(state.unordered())):
                 plans = await self._reconciler.plan(batch, Goal(spreads=True), known)
                 leaving = known.inquiry.without_ipfs
                 shrinking = {plan.old.cid for plan in plans if plan.can_spare(leaving)}
                 if is_dry_run:
+                    budget.book(plans)
                     changed = shrinking | {plan.old.cid for plan in plans if plan.new != plan.old}
                 else:
                     planned, finished = await self._reconciler.apply(
@@ -92,10 +92,8 @@ class Repair:
             holders = storing if pin.is_everywhere else plan.holders
             lacking = holders - plan.copies
             progress.without_copy += not plan.copies
-            if plan.allocator_error:
-                progress.add(pin, ALLOCATOR_FAILED, is_stuck=True, is_waiting=bool(lacking))
-            elif len(holders) < needed_copies(pin):
-                progress.add(pin, TOO_FEW, is_stuck=True, is_waiting=bool(lacking))
+            if plan.allocator_error or len(holders) < needed_copies(pin):
+                progress.add_unplaced(plan, is_waiting=bool(lacking))
             elif pin.is_everywhere and lacking and lacking <= inquiry.failed - candidates.able:
                 progress.add(pin, MEMBER_DOWN, is_stuck=True, is_waiting=False)
             elif lacking:

@@ -1,14 +1,16 @@
-"""What one round of a drain or a repair has found."""
+"""What one round of a drain, a repair or a rebalance has found."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
 import trio
 
+from node.content.placement.planner import Plan
+from node.content.replication.budget import Budget
 from node.content.status.cluster_status import ClusterStatus
 from node.rpc.asking import call_each
 from node.tracker.interface import TrackerStatus
@@ -26,6 +28,7 @@ ROUND_GAP_S: Final = 300.0
 TOO_FEW: Final = (
     "too few members take pins (see `status`); add one, or lower the replication factor"
 )
+NO_ROOM: Final = "no member has room for it (see `usage`); add a member, or run `ipfs gc`"
 ALLOCATOR_FAILED: Final = "the program's allocator failed; the program's log has its first error"
 SHARED: Final = "holders share an IPFS daemon, which is one copy; give each member its own"
 NOT_STORED: Final = "a holder does not store the content yet"
@@ -40,6 +43,17 @@ class Unfinished:
     count: int = 0
     examples: dict[str, str] = field(default_factory=dict)
     """Some of their CIDs, each with the status on the holders that lack the content."""
+
+
+@dataclass(frozen=True, slots=True)
+class MemberShare:
+    """The bytes that are allocated to a member before and after a rebalance."""
+
+    id: str
+    name: str
+    limit_bytes: int
+    before_bytes: int
+    after_bytes: int
 
 
 @dataclass(slots=True)
@@ -60,6 +74,14 @@ class Progress:
     """No holder confirms them. A member that is drained does not count."""
     allocated_elsewhere: int = 0
     """In the count before a removal: those of ``without_copy`` that are not allocated to the member."""
+    changed_bytes: int = 0
+    """In a rebalance: the size of the copies that ``changed`` moves."""
+    missing_bytes: int = 0
+    """The size of the copies for which no member has room."""
+    unsized: int = 0
+    """In a rebalance: the pins of unknown size, which stay where they are."""
+    shares: list[MemberShare] = field(default_factory=list)
+    """At the end of a rebalance: the members that take part."""
     reasons: dict[str, Unfinished] = field(default_factory=dict)
     """Why pins are waiting or stuck."""
     warning: str = ""
@@ -89,6 +111,13 @@ class Progress:
         if unfinished.count <= MAX_EXAMPLES:
             unfinished.examples[pin.cid_text] = ""
 
+    def add_unplaced(self, plan: Plan, *, is_waiting: bool) -> None:
+        """Count a pin that has too few holders, or whose allocator has failed."""
+        reason = NO_ROOM if plan.copies_without_room else TOO_FEW
+        reason = ALLOCATOR_FAILED if plan.allocator_error else reason
+        self.missing_bytes += plan.missing_bytes
+        self.add(plan.new, reason, is_stuck=True, is_waiting=is_waiting)
+
     async def complete(self, cluster: ClusterStatus) -> None:
         """Ask the holders about the examples, and end the round."""
 
@@ -114,13 +143,23 @@ class Rounds:
         self._began = 0.0
         self._ends_at = -math.inf
         self._is_verifying = False
+        self._budget: Budget | None = None
 
     def begin(self, *, is_first: bool) -> float:
         """Return the start of the series. A first round joins an earlier series only while that verifies."""
         now = trio.current_time()
         if now > self._ends_at or (is_first and not self._is_verifying):
             self._began = now
+        if is_first or self._began == now:
+            self._budget = None
         return self._began
+
+    def budget(self, create: Callable[[], Budget]) -> Budget:
+        """Return the budget of the command. Call this once in each round, after :meth:`begin`."""
+        if self._budget:
+            self._budget.counts_arrivals = False
+        self._budget = self._budget or create()
+        return self._budget
 
     def note(self, progress: Progress) -> None:
         """Take the latest ``progress``. A complete round without waiting pins ends the series."""

@@ -21,10 +21,12 @@ from node import limits
 from node.consensus import Consensus
 from node.content.members.holders import Holders
 from node.content.members.member_trackers import MemberTrackers
+from node.content.members.stored_sizes import StoredSizes
 from node.content.moves import Moves
 from node.content.placement.copy_rules import needed_to_be_safe
 from node.content.placement.planner import Candidates, Goal, Plan, plan
 from node.content.placement.replaced_pins import marked, predecessor_of, successor_of, unmarked
+from node.content.replication.budget import Budget
 from node.content.replication.known_copies import KnownCopies
 from node.content.status.surveyor import Surveyor
 from node.content.sweeper import CHANGED, Undone
@@ -36,6 +38,7 @@ from pinstate.state import PinState
 LACKING: Final = ~TrackerStatus.PINNED
 """The statuses of a holder without a copy."""
 _TOO_FEW: Final = "lost a holder, and too few other peers can hold content"
+_NO_ROOM: Final = "lost a holder, and no other peer has room"
 
 
 class Applied(NamedTuple):
@@ -56,10 +59,15 @@ class Reconciler:
     _holders: Holders
     _trackers: MemberTrackers
     _surveyor: Surveyor
+    _sizes: StoredSizes
 
-    def known_copies(self) -> KnownCopies:
+    def budget(self) -> Budget:
+        """Return a budget of space for one command, or for one round of a background task."""
+        return Budget(self._consensus, self._trackers, self._sizes)
+
+    def known_copies(self, budget: Budget | None = None) -> KnownCopies:
         """Return an empty record of copies, which one pass over the pins shares between its plans."""
-        return KnownCopies(self._consensus, self._holders, self._surveyor)
+        return KnownCopies(self._consensus, self._holders, self._surveyor, budget or self.budget())
 
     def candidates(self) -> Candidates:
         """Return the members from which a plan would choose now."""
@@ -71,7 +79,16 @@ class Reconciler:
         copies = await known.of(pins, without=goal.excluded)
         candidates = self.candidates()
         goal = replace(goal, spared=goal.spared & known.inquiry.failed)
-        return [plan(p, copies[p.cid], candidates, goal, known.unhealable(p)) for p in pins]
+
+        def plan_among(among: Candidates, pin: Pin) -> Plan:
+            return plan(pin, copies[pin.cid], among, goal, known.unhealable(pin))
+
+        if goal.returning:  # That member has the content, so it needs no room.
+            return [plan_among(candidates, pin) for pin in pins]
+        # The drafts only show which pins need a place, so a program's allocator is not asked for them.
+        unranked = replace(candidates, rank=None)
+        drafts = [plan_among(unranked, pin) for pin in pins]
+        return await known.budget.fit(drafts, candidates, plan_among, known.inquiry.failed)
 
     async def with_whole_copy(
         self, pins: Sequence[Pin], began: Mapping[bytes, float]
@@ -97,6 +114,9 @@ class Reconciler:
         changing = [each for each in plans if each.new != each.old]
         done = await self._moves.commit([(each.old, each.new) for each in changing])
         planned = {each.old.cid for each, is_done in zip(changing, done, strict=True) if is_done}
+        known.budget.book(
+            [each for each in plans if each.new == each.old or each.old.cid in planned]
+        )
         if retried:  # The commit of a changed pin has the same effect.
             await self._retry([each for each in plans if each.new == each.old], known, retried)
         ready = [each.new for each in plans if each.can_spare(leaving)]
@@ -126,6 +146,10 @@ class Reconciler:
             for _ in fetches[: limits.MAX_CONCURRENT_STATUSES]:
                 nursery.start_soon(recover)
 
+    async def finish_moves(self, pins: Sequence[Pin], began: Mapping[bytes, float]) -> list[Pin]:
+        """Drop the surplus holders of ``pins`` where that is safe, and return the new pins."""
+        return await self._moves.finish(pins, began)
+
     async def finish(
         self, pins: Sequence[Pin], state: PinState, began: Mapping[bytes, float]
     ) -> bool:
@@ -133,7 +157,7 @@ class Reconciler:
 
         Tell whether any pin was changed.
         """
-        moved = await self._moves.finish(pins, began)
+        moved = await self.finish_moves(pins, began)
         return await self._remove_replaced(pins, state, began) or bool(moved)
 
     async def _remove_replaced(
@@ -166,6 +190,10 @@ def results_of(plans: Sequence[Plan], applied: Applied) -> list[str]:
     changing = [plan.old.cid for plan in plans if plan.new != plan.old]
     return [
         *("allocated to other peers" if cid in applied.planned else CHANGED for cid in changing),
-        *(_TOO_FEW for plan in plans if plan.has_too_few_holders and not plan.allocator_error),
+        *(
+            _NO_ROOM if plan.copies_without_room else _TOO_FEW
+            for plan in plans
+            if plan.has_too_few_holders and not plan.allocator_error
+        ),
         *(Undone(plan.allocator_error) for plan in plans if plan.allocator_error),
     ]

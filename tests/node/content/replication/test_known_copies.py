@@ -37,7 +37,7 @@ async def confirmed(
         return Survey(state=state, members=members, table=table, wanted=None, time=0)
 
     pins.surveyor.unusual = unusual
-    async with aclosing(KnownCopies(member.consensus, pins.holders, pins.surveyor)) as known:
+    async with aclosing(KnownCopies(member.consensus, pins.holders, pins.surveyor, None)) as known:
         await known.survey(10**7)
         found = await known.of([member.consensus.pins.get(CID)], without=without)
     return set(map(PeerID, found[CID]))

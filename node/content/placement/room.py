@@ -1,0 +1,62 @@
+"""Counts the pins that are on their way to each member. Members are multihashes.
+
+A member's free space falls only when the content arrives. Without this count, all pins of a list or a drain
+would go to the same member.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from node.content.placement.allocation import Metrics
+
+FREE_SPACE: Final = "freespace"
+"""The metric whose weight is the free space in bytes."""
+
+
+@dataclass(slots=True)
+class Room:
+    """The free space of the members at one moment, and the pins that they have got since."""
+
+    free_bytes: dict[bytes, int] = field(default_factory=dict)
+    booked_bytes: Counter[bytes] = field(default_factory=Counter)
+    unsized_pins: Counter[bytes] = field(default_factory=Counter)
+
+    def copy(self) -> Room:
+        """Return a room for plans that may not be carried out."""
+        return Room(self.free_bytes, self.booked_bytes.copy(), self.unsized_pins.copy())
+
+    def left_bytes(self, member: bytes) -> float:
+        """Return the space that is not booked. It is infinite if the free space is not known."""
+        return self.free_bytes.get(member, math.inf) - self.booked_bytes[member]
+
+    def fits(self, member: bytes, size_bytes: int | None) -> bool:
+        """Tell whether a pin leaves ``member`` within its limit. One of unknown size needs some space."""
+        return self.left_bytes(member) >= (size_bytes or 1)
+
+    def book(self, members: Iterable[bytes], size_bytes: int | None) -> None:
+        """Count a pin that ``members`` are to fetch."""
+        for member in members:
+            if size_bytes is None:
+                self.unsized_pins[member] += 1
+            else:
+                self.booked_bytes[member] += size_bytes
+
+    def weighed(self, metrics: Metrics) -> Metrics:
+        """Return ``metrics`` with the space that is left as the weight of ``FREE_SPACE``.
+
+        Each pin of unknown size raises the divisor of that weight. If each pin goes to the greatest weight,
+        the members get such pins in proportion to their space.
+        """
+        if FREE_SPACE not in metrics:
+            return metrics
+        weighed = {}
+        for member, metric in metrics[FREE_SPACE].items():
+            left = self.free_bytes.get(member, metric.weight) - self.booked_bytes[member]
+            weight = max(left, 0) // (1 + self.unsized_pins[member])
+            weighed[member] = metric if weight == metric.weight else replace(metric, weight=weight)
+        return {**metrics, FREE_SPACE: weighed}
