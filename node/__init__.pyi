@@ -36,6 +36,10 @@ from .api.upkeep_results import UnfinishedPins as UnfinishedPins
 from .api.upkeep_results import Verification as Verification
 from .api.upkeep_results import VerifiedCopy as VerifiedCopy
 from .api.upkeep_results import VerifiedPin as VerifiedPin
+from .api.usage_results import LargePin as LargePin
+from .api.usage_results import MemberUsage as MemberUsage
+from .api.usage_results import Space as Space
+from .api.usage_results import Usage as Usage
 from .client.clients import AsyncClusterClient as AsyncClusterClient
 from .client.clients import ClusterClient as ClusterClient
 from .consensus import Consensus as Consensus

@@ -1134,6 +1134,19 @@ paths:
             application/json:
               schema: {$ref: "#/components/schemas/Overview"}
         default: {$ref: "#/components/responses/Other"}
+  /raft/usage:
+    get:
+      operationId: getUsage
+      tags: [Monitoring]
+      summary: Tell what uses the space of each member
+      description: Python only. `raft-node usage` and the web page show this answer.
+      responses:
+        "200":
+          description: The usage. It needs no leader.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Usage"}
+        default: {$ref: "#/components/responses/Other"}
   /raft/status:
     get:
       operationId: getRaftStatus
@@ -2291,6 +2304,57 @@ components:
           type: string
           description: The latest failure that the leader noticed, even if the member works again.
         last_failure_s: {type: [number, "null"], description: How long ago that was.}
+    Usage:
+      description: What uses the space of the cluster.
+      type: object
+      required: [members, total, largest, notes]
+      properties:
+        members:
+          type: array
+          items: {$ref: "#/components/schemas/MemberUsage"}
+          description: The members that store content.
+        total:
+          $ref: "#/components/schemas/Space"
+          description: Members that share an IPFS daemon count once.
+        largest:
+          type: array
+          description: "The ten largest pins of known size, the largest first."
+          items:
+            type: object
+            required: [cid, name, size_bytes]
+            properties:
+              cid: {type: string}
+              name: {type: string}
+              size_bytes: {type: integer, description: The size of one copy.}
+        notes: {type: array, items: {type: string}, description: "Sentences for people about what is not known, and why."}
+    Space:
+      description: The space for content. A number that is not known is null.
+      type: object
+      required: [limit_bytes, used_bytes, pinned_bytes, other_bytes, free_bytes, unsized_pins, is_unlimited, at_least]
+      properties: &space
+        limit_bytes: {type: [integer, "null"], description: "`Datastore.StorageMax`. It is also null for a store, and if `is_unlimited`."}
+        used_bytes: {type: [integer, "null"], description: The size of the IPFS repository.}
+        pinned_bytes:
+          type: [integer, "null"]
+          description: The sum of the known sizes of the copies. It can exceed `used_bytes` if pins share blocks.
+        other_bytes:
+          type: [integer, "null"]
+          description: "An estimate of the rest: garbage, the operator's own pins, and the copies of unknown size."
+        free_bytes: {type: [integer, "null"]}
+        unsized_pins: {type: [integer, "null"], description: The number of copies whose size is not known.}
+        is_unlimited: {type: boolean, description: A Kubo has no limit.}
+        at_least:
+          type: array
+          items: {type: string}
+          description: "The names of the fields that are lower bounds, because a part of their sum is not known."
+    MemberUsage:
+      description: The [Space](#space) of one member.
+      type: object
+      required: [id, name, limit_bytes, used_bytes, pinned_bytes, other_bytes, free_bytes, unsized_pins, is_unlimited, at_least]
+      properties:
+        <<: *space
+        id: {type: string}
+        name: {type: string}
     RaftStatus:
       description: The cluster as the Raft server of this peer sees it.
       type: object

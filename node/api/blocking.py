@@ -61,6 +61,7 @@ class BlockingCluster(ABC):
     search_all = _iterating(Cluster.search_all)
     status = _blocking(Cluster.status)
     peers = _blocking(Cluster.peers)
+    usage = _blocking(Cluster.usage)
     add_peer = _blocking(Cluster.add_peer)
     remove_peer = _blocking(Cluster.remove_peer)
     promote_peer = _blocking(Cluster.promote_peer)

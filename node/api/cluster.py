@@ -45,6 +45,7 @@ from node.api.search_query import DEFAULT_HITS, MAX_HITS, search_query
 from node.api.upkeep import UpkeepCalls
 from node.api.upload import Upload, parts_of
 from node.api.upload_stream import Streamed
+from node.api.usage_results import Usage
 from node.api.waiting import FIRST_POLL_S, LAG_S, PART_TYPES, Waiter
 from pinstate.cid import cid_text, parse_cid
 from pinstate.pin import Pin, PinMode, PinType
@@ -346,6 +347,18 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         with reading():
             return await self._peers(self._call_s(timeout_s))
 
+    async def usage(self, *, timeout_s: float | None = None) -> Usage:
+        """Return the limit, the pinned bytes and the free space of each member, and the largest pins.
+
+        It needs no leader. A number that is not known is None, for example if a member is down.
+
+        Raises:
+            Unsupported: only daemons of Go, or of release 0.4 or older, answer.
+
+        """
+        with reading():
+            return await self._usage(self._call_s(timeout_s))
+
     async def add_peer(self, address: MemberLike, *, timeout_s: float | None = None) -> PeerInfo:
         """Add a running peer that waits for a cluster, and return when it is a voter.
 
@@ -537,6 +550,10 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
     @abstractmethod
     async def _peers(self, timeout_s: float) -> list[PeerInfo]:
         """``GET /peers``."""
+
+    async def _usage(self, timeout_s: float) -> Usage:  # noqa: ARG002
+        """``GET /raft/usage``."""
+        raise Unsupported(f"{type(self).__name__} cannot tell the usage")
 
     @abstractmethod
     async def _add_peer(self, address: str, timeout_s: float) -> PeerInfo:

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
+NO_LIMIT_BYTES: Final = 2**62
+"""A limit of this size or more stands for none. Kubo without a limit reports about 2**63."""
+
 _UNITS: Final = ("kB", "MB", "GB", "TB", "PB", "EB")
 _STEP: Final = 1000
 

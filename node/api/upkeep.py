@@ -133,7 +133,7 @@ class UpkeepCalls(Calls):
         stall_s = 0 if dry_run else checked_seconds("stall_timeout_s", stall_timeout_s)
         last = await self._move(Round("rebalance", dry_run), on_progress, stall_s, timeout_s)
         if not dry_run and not last.is_done:
-            raise _unfinished("some pins cannot be moved now", last)
+            raise _unfinished("some pins are not moved", last)
         return last
 
     async def verify(

@@ -22,6 +22,7 @@ _COMMANDS: Final = {
     "reload": ("node.cli.reload", "Make a running daemon reload its settings."),
     "id": ("node.cli.peers", "Show a peer's ID, name and addresses."),
     "status": ("node.cli.status", "Show the leader, the members and how far they lag."),
+    "usage": ("node.cli.usage", "Show what uses the space of each member."),
     "peers": ("node.cli.peers", "List, add, drain and remove members of the cluster."),
     "leader": ("node.cli.peers", "Transfer leadership to another peer."),
     "pin": ("node.cli.pin", "Add, remove and list pins, and see who holds them."),

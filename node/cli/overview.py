@@ -37,7 +37,7 @@ def print_overview(body: OverviewBody, *, is_verbose: bool) -> None:
 
     On a terminal, a long field is cut and a long problem is wrapped, unless ``is_verbose``.
     """
-    width = _NO_LIMIT if is_verbose else _width()
+    width = _NO_LIMIT if is_verbose else output_width()
     fields = {"leader": _leader(body)}
     if body["leader"] and body["leader"]["reason"]:
         fields["reason"] = body["leader"]["reason"]
@@ -54,7 +54,7 @@ def print_overview(body: OverviewBody, *, is_verbose: bool) -> None:
             fields[""] = f"{_duration(copies['age_s'])} ago: {_counts(copies)}"
         if survival := copies.get("survival"):
             fields["risk"] = survival
-    print_fields({name: _cut(value, width - _LABEL) for name, value in fields.items()})
+    print_fields({name: cut(value, width - _LABEL) for name, value in fields.items()})
     if body["members"]:
         click.echo()
     print_table(
@@ -83,15 +83,16 @@ def print_fitted(
     columns: Sequence[str], rows: Sequence[Sequence[str]], *, right: Sequence[str]
 ) -> None:
     """Print a table. On a terminal, the names in its first column are cut until it fits."""
-    print_table(columns, _fitted(columns, rows, _width()), right=right)
+    print_table(columns, _fitted(columns, rows, output_width()), right=right)
 
 
 def print_notes(notes: list[str]) -> None:
     """Print notes, wrapped to the width of the terminal."""
-    _print_sentences(notes, "note: ", "cyan", _width())
+    _print_sentences(notes, "note: ", "cyan", output_width())
 
 
-def _width() -> int:
+def output_width() -> int:
+    """Return the columns of the terminal. A pipe has no limit."""
     return shutil.get_terminal_size(_DEFAULT_SIZE).columns if sys.stdout.isatty() else _NO_LIMIT
 
 
@@ -125,7 +126,7 @@ def _fitted(
         max(map(len, column)) + len("  ") for column in [*zip(columns, *rows, strict=True)][1:]
     )
     name_width = width if width == _NO_LIMIT else max(_MIN_NAME, min(_MAX_NAME, width - others))
-    return [(_cut(name, name_width), *cells) for name, *cells in rows]
+    return [(cut(name, name_width), *cells) for name, *cells in rows]
 
 
 def _print_sentences(sentences: list[str], mark: str, style: str, width: int) -> None:
@@ -253,6 +254,7 @@ def _duration(seconds: float) -> str:
     return f"{seconds:.0f} s"
 
 
-def _cut(text: str, width: int) -> str:
+def cut(text: str, width: int) -> str:
+    """Return ``text`` as one line of at most ``width`` characters, without control characters."""
     text = escape_controls(" ".join(text.split()))
     return text if len(text) <= width else f"{text[: width - 3]}..."

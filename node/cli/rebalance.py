@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from node.api.rounds import Line, with_missing_room
-from node.api.sizes import size_text
+from node.api.sizes import NO_LIMIT_BYTES, size_text
 from node.cli.console import print_fields, warn
 from node.cli.options import Options, api_options
 from node.cli.overview import print_fitted, print_notes
@@ -42,7 +42,7 @@ def rebalance_command(options: Options, *, dry_run: bool, stall_timeout: float |
     if last["warning"]:
         warn(last["warning"])
     if left := last["stuck" if dry_run else "unfinished"]:
-        text = with_missing_room(f"{count_of(left)} cannot be moved now", last["missing_bytes"])
+        text = with_missing_room(f"{count_of(left)} not moved", last["missing_bytes"])
         raise NodeError(text + advice)
 
 
@@ -56,13 +56,14 @@ def _print_result(last: Line, *, is_dry_run: bool) -> None:
     rows = [
         (
             share["name"],
-            size_text(share["limit_bytes"]),
+            size_text(share["limit_bytes"]) if share["limit_bytes"] < NO_LIMIT_BYTES else "none",
             *_fill(share["before_bytes"], share["limit_bytes"]),
             *_fill(share["after_bytes"], share["limit_bytes"]),
         )
         for share in last["shares"]
     ]
-    columns = ("member", "limit", "pinned before", "fill", "pinned after", "fill")
+    after = "pinned after" if last["is_done"] else "planned"
+    columns = ("member", "limit", "pinned before", "fill", after, "fill")
     print_fitted(columns, rows, right=columns[1:])
     if rows:
         click.echo()

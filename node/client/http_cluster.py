@@ -25,6 +25,7 @@ from node.api.results import (
 )
 from node.api.search_query import SEARCH_PATH
 from node.api.upload import Upload
+from node.api.usage_results import Usage
 from node.client.addresses import base_url, trust_only
 from node.client.adoption import adopt_path
 from node.client.answers import Answer
@@ -129,6 +130,10 @@ class HTTPCluster(HTTPContent, HTTPUpkeep, Cluster):
         call = _call("GET", "/peers", {}, timeout_s)
         [peers] = [peers async for peers in self._daemons.stream(call, read)]
         return peers
+
+    async def _usage(self, timeout_s: float) -> Usage:
+        call = _call("GET", "/raft/usage", {}, timeout_s)
+        return await self._daemons.fetch(call, partial(result_from_json, kind=Usage))
 
     async def _add_peer(self, address: str, timeout_s: float) -> PeerInfo:
         is_multiaddr = address.startswith("/")

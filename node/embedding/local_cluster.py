@@ -24,6 +24,7 @@ from node.api.results import (
     search_page_from_json,
 )
 from node.api.upload import Upload
+from node.api.usage_results import Usage
 from node.consensus.interface import pinset_of
 from node.consensus.loading import until_loaded
 from node.content.cluster_pins import NotPinned
@@ -41,6 +42,7 @@ from node.http.rest.pins import PinHandlers
 from node.http.rest.search import SearchHandlers
 from node.http.upload.request import upload_request
 from node.http.upload.uploader import Uploader
+from node.monitoring.usage import gather_usage
 from node.pinset.stored_state import pages_of
 from pinstate.cid import parse_cid
 from pinstate.pin import Pin
@@ -211,6 +213,11 @@ class LocalCluster(LocalContent, LocalUpkeep, Cluster):
     async def _peers(self, timeout_s: float) -> list[PeerInfo]:
         with limited(timeout_s):
             return [result_from_json(peer, PeerInfo) for peer in await self._members.describe()]
+
+    async def _usage(self, timeout_s: float) -> Usage:
+        peer = self._backend
+        with limited(timeout_s):
+            return await gather_usage(peer.overview, peer.content.stored_sizes, peer.consensus)
 
     async def _add_peer(self, address: str, timeout_s: float) -> PeerInfo:
         with limited(timeout_s, is_change=True):

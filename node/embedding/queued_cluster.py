@@ -13,6 +13,7 @@ from node.api.errors import ClusterError, Unavailable
 from node.api.pin_query import PinFields
 from node.api.results import PeerInfo, PinStatus, SearchPage
 from node.api.upload import Upload
+from node.api.usage_results import Usage
 from node.embedding.local_cluster import LocalCluster
 from node.http.backend import Backend
 from pinstate.pin import Pin
@@ -74,6 +75,10 @@ class QueuedCluster(LocalCluster):
     async def _peers(self, timeout_s: float) -> list[PeerInfo]:
         async with self._turn(self._read_places, timeout_s) as left_s:
             return await super()._peers(left_s)
+
+    async def _usage(self, timeout_s: float) -> Usage:
+        async with self._turn(self._read_places, timeout_s) as left_s:
+            return await super()._usage(left_s)
 
     @asynccontextmanager
     async def _turn(self, places: trio.Semaphore, timeout_s: float) -> AsyncIterator[float]:

@@ -49,6 +49,7 @@ REST_ROLES: Final[RouteRoles] = {
     "GET /raft/overview": Role.READ,
     "GET /raft/search": Role.READ,
     "GET /raft/status": Role.READ,
+    "GET /raft/usage": Role.READ,
     "GET /raft/watch": Role.READ,
     "POST /token": Role.READ,
     "POST /add": Role.WRITE,

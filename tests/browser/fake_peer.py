@@ -17,6 +17,7 @@ from starlette.routing import Route
 from node.http.application import build_application
 from node.http.page.handlers import PageHandlers
 from node.http.server.server import APIServer
+from node.monitoring.usage import usage_of
 from tests.node.fakes import api_config
 
 _IDS: Final = (
@@ -166,6 +167,15 @@ NO_QUORUM: Final[dict[str, Any]] = {
 }
 
 
+def space(
+    number: int, limit: int, used: int, pinned: int | None, **fields: object
+) -> dict[str, Any]:
+    """Return a member with these sizes in MB."""
+    sizes = {"limit": limit, "used": used, "free": max(limit - used, 0), "pinned": pinned}
+    in_bytes = {f"{name}_bytes": size and size * 10**6 for name, size in sizes.items()}
+    return member(number, **in_bytes | {"unsized_pins": None if pinned is None else 0} | fields)
+
+
 def sample(age_s: float, commits_per_s: float | None, **fields: object) -> dict[str, Any]:
     """Return a sample of a follower. Its ``time`` is ``age_s`` before that of the overview."""
     time = datetime.fromisoformat(HEALTHY["time"]) - timedelta(seconds=age_s)
@@ -203,6 +213,9 @@ class FakePeer:
             return JSONResponse({"code": 503, "message": self.failure}, status_code=503)
         return JSONResponse(self.overview)
 
+    async def usage(self, _: Request) -> Response:
+        return JSONResponse(usage_of(self.overview["members"], []).to_json())
+
     def history(self) -> dict[str, Any]:
         return {"window_s": 300.0, "interval_s": 5.0, "samples": self.samples}
 
@@ -217,6 +230,7 @@ async def serving(
     server = APIServer.bind(config)
     peer.url = server.urls[0]
     routes = [*routes, *PageHandlers(peer.history).routes(), Route("/raft/overview", peer.answer)]
+    routes.append(Route("/raft/usage", peer.usage))
     async with trio.open_nursery() as nursery:
         await nursery.start(server.run, build_application(routes, config), peer.stop)
         yield peer

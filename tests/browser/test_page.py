@@ -18,6 +18,7 @@ from tests.browser.fake_peer import (
     member,
     sample,
     serving,
+    space,
 )
 
 pytestmark = [
@@ -234,6 +235,38 @@ async def test_page_fits_a_phone_and_shows_names_as_text(tmp_path: Path) -> None
         images = await browser.evaluate("document.images.length")
 
     assert (360, 0) == (width, images)
+
+
+_BARS = """[...document.querySelectorAll('#usage .bar')].map((bar) => Object.fromEntries(
+  [...bar.children].map((part) => [part.classList[0], Math.round(100 * part.getBBox().width / bar.clientWidth)])))"""
+
+
+async def test_page_draws_a_bar_for_each_member_and_says_its_numbers(tmp_path: Path) -> None:
+    members = [
+        space(1, 100, 70, 50, is_self=True, name="<img src=x>\u202e" + "long" * 50),
+        space(2, 200, 50, None, implementation="go"),
+        space(3, 100, 200, 300),
+        member(4, is_reachable=False),
+    ]
+    async with _page(tmp_path, members=members) as (browser, peer):
+        await browser.until("document.querySelector('#usage .bar')")
+        bars, shown = await browser.evaluate(_BARS), await browser.text("#usage")
+        await browser.resize(360, 640)
+        width = await browser.evaluate("document.documentElement.scrollWidth")
+        peer.overview |= {"members": [space(1, 100, 10, 10, is_self=True)]}
+        await browser.until("document.querySelectorAll('#usage .bar').length === 1")
+
+    split, whole = {"pinned": 50, "other": 20, "free": 30}, {"used": 25, "free": 75}
+    assert ([split, whole, {"pinned": 100}, {}], 360) == (bars, width)
+    for text in (
+        r"<img src=x>\u202elong",
+        "pinned 50.0 MB other 20.0 MB free 30.0 MB limit 100.0 MB",
+        "node-2 used 50.0 MB free 150.0 MB limit 200.0 MB",
+        "node-4 pinned unknown other unknown free unknown limit unknown",
+        "Total pinned at least 350.0 MB",
+        "node-2: Go peers tell no sizes of pins.",
+    ):
+        assert text in shown
 
 
 async def test_updates_can_be_paused_with_the_keyboard(tmp_path: Path) -> None:

@@ -15,6 +15,7 @@ from jsonschema.exceptions import best_match
 
 from docgen.openapi import ITEM_SCHEMA, Node, OpenAPI
 from docgen.pages import REFERENCE
+from node.api.usage_results import MemberUsage, Space, Usage
 from node.monitoring.overview_body import MemberView, OverviewBody
 from node.monitoring.status_body import MemberStatus, StatusBody
 from node.monitoring.task_status import TaskStatus
@@ -30,8 +31,11 @@ TYPED_BODIES: Final = {
     "RaftMember": MemberStatus,
     "BackgroundTask": TaskStatus,
     "History": HistoryBody,
+    "Usage": Usage,
+    "MemberUsage": MemberUsage,
+    "Space": Space,
 }
-"""The objects for which the code has a ``TypedDict``. Many of their fields are usually null."""
+"""The objects for which the code has a ``TypedDict`` or a ``Struct``. Many of their fields are usually null."""
 
 _FRAMING: Final = {"date", "content-type", "content-length", "transfer-encoding", "connection"}
 _OF_ANY_ROUTE: Final = {401, 403, 413, 431}

@@ -266,6 +266,8 @@ def _statuses(rest: Caller) -> None:
     rest("POST /pins/{cid}/recover", BROKEN)
     assert rest("GET /raft/repair")[-1]["reasons"]
     rest("POST /raft/repair")
+    assert rest("GET /raft/rebalance")[-1]["shares"]
+    rest("POST /raft/rebalance")
     assert rest("GET /raft/verify", json={"cids": [A, BROKEN]})[-1]["missing"]
     assert rest("POST /raft/verify", json={"cids": [A]})[-1]["is_complete"]
     rest("POST /raft/verify", json={"cids": ["no-cid"]}, status=400)
@@ -305,7 +307,7 @@ def _monitoring(rest: Caller) -> None:
     rest("GET /raft/status", params={"digest": True})
     for path in (
         "/raft/history", "/health/graph", "/health/bandwidth", "/monitor/metrics", "/metrics",
-        "/raft/metrics", "/",
+        "/raft/metrics", "/raft/usage", "/",
     ):  # fmt: skip
         rest(f"GET {path}")
     for name in ("index.html", "style.css", "main.js", "icon.svg"):
@@ -353,6 +355,8 @@ def _without_quorum(rest: Caller, second: Daemon) -> None:
     rest("GET /allocations", params=soon | {"consistency": "linearizable"}, status=503)
     rest("GET /raft/search", params=soon | {"consistency": "linearizable"}, status=503)
     rest("POST /raft/repair", params=soon, status=503)
+    rest("POST /raft/rebalance", params=soon, status=503)
+    rest("GET /raft/usage")
     rest.until(bool, "GET /health/alerts")
     for route in ("GET /raft/overview", "GET /raft/status", "GET /peers", "POST /ipfs/gc"):
         rest(route)

@@ -1,7 +1,7 @@
 """The web page at ``/``. It loads nothing from other sites.
 
 The page shows ``GET /raft/overview``, and draws its charts from ``GET /raft/history``. Its search box asks
-``GET /raft/search``.
+``GET /raft/search``, and its bars show ``GET /raft/usage``.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ _MEDIA_TYPES: Final = {
     "search.js": "text/javascript",
     "sections.js": "text/javascript",
     "text.js": "text/javascript",
+    "usage.js": "text/javascript",
     "icon.svg": "image/svg+xml",
 }
 

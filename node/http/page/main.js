@@ -6,6 +6,7 @@ import { get, refusal } from "./requests.js";
 import { showNewest, suggestHolders } from "./search.js";
 import * as sections from "./sections.js";
 import { clock } from "./text.js";
+import { showUsage } from "./usage.js";
 
 const POLL_MS = 2000;
 const STALE_MS = 6000;
@@ -37,6 +38,7 @@ function showAnswer() {
   for (const name of SECTIONS) replace(name, sections[name](answer));
   suggestHolders(answer);
   showNewest(answer);
+  showUsage();
   replace("commits", charts.commits());
   replace("latency", charts.latency());
   document.getElementById("content").hidden = false;

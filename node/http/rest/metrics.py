@@ -6,6 +6,7 @@ all Prometheus clients.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import fields
@@ -25,11 +26,12 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from keys.peer_id import PeerID
+from node.api.sizes import NO_LIMIT_BYTES
 from node.http.backend import Backend
 from node.monitoring.content_overview import ContentSources
 from node.monitoring.reachability import is_reachable, reachable_voters
 from node.monitoring.task_status import TaskStatus, task_status
-from node.rpc.peer_report import ChecksReport, DiskReport, PinsetReport
+from node.rpc.peer_report import ChecksReport, DiskReport, PinsetReport, SpaceReport
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.errors import InconsistentState, NoState
 from raft_over_libp2p.raft.metrics import BOUNDS_S, Durations, RaftMetrics
@@ -89,6 +91,7 @@ class MetricsHandlers:
                 *_disk(self._overview.disk()),
                 *_pinsets(self._overview.pinsets()),
                 *_content(self._overview.content, self._consensus.peer_id),
+                *_space(self._overview.content.space.report(self._consensus.peer_id)),
                 *_checks(self._overview.content.checks()),
                 *_tasks(map(task_status, self._overview.member_tasks())),
                 *self._process.collect(),
@@ -207,6 +210,19 @@ def _pins(consensus: Consensus, tracker: PinTracker) -> list[Metric]:
     with suppress(NoState, InconsistentState):  # The number is not known.
         values.append(("", "Pins in the cluster's pinset.", len(consensus.state())))
     return [GaugeMetricFamily(f"ipfscluster_pins{name}", text, n) for name, text, n in values]
+
+
+def _space(space: SpaceReport) -> Iterator[Metric]:
+    """Yield the numbers of this peer's row in ``raft-node usage``. An unknown number is left out."""
+    limit_bytes = space.limit_bytes if (space.limit_bytes or 0) < NO_LIMIT_BYTES else math.inf
+    for name, text, value in (
+        ("ipfs_limit_bytes", "StorageMax of this peer's IPFS daemon; +Inf without a limit.", limit_bytes),
+        ("ipfs_used_bytes", "Size of this peer's IPFS repository.", space.used_bytes),
+        ("pinned_bytes", "Sum of the known sizes of this peer's copies.", space.pinned_bytes),
+        ("pins_unsized", "Copies of this peer whose size is not known.", space.unsized_pins),
+    ):  # fmt: skip
+        if value is not None:
+            yield GaugeMetricFamily(f"ipfscluster_{name}", text, float(value))
 
 
 def _checks(checks: ChecksReport | None) -> Iterator[Metric]:

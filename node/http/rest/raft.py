@@ -1,4 +1,4 @@
-"""``/raft/overview``, the state of the cluster, and ``/raft/status``, the state of this peer.
+"""``/raft/overview`` and ``/raft/usage`` describe the cluster, and ``/raft/status`` describes this peer.
 
 IPFS Cluster has no such paths.
 """
@@ -15,9 +15,11 @@ from starlette.routing import Route
 from node.consensus.interface import pinset_of
 from node.consensus.loading import NOT_LOADED
 from node.http.backend import Backend
+from node.http.json_objects import json_response
 from node.http.rest.pins import freshness_headers
 from node.monitoring.status_body import status_body
 from node.monitoring.task_status import task_status
+from node.monitoring.usage import gather_usage
 from node.pinset.completion import IndexesUnfinished
 from node.pinset.stored_state import reading
 from raft_over_libp2p.errors import InconsistentState
@@ -27,6 +29,7 @@ class RaftHandlers:
     """Handlers of requests about this peer's Raft server."""
 
     def __init__(self, backend: Backend) -> None:
+        self._content = backend.content
         self._consensus = backend.consensus
         self._directory = backend.directory
         self._tracker = backend.tracker
@@ -37,10 +40,15 @@ class RaftHandlers:
         return [
             Route("/raft/overview", self._get_overview, methods=["GET"]),
             Route("/raft/status", self._status, methods=["GET"]),
+            Route("/raft/usage", self._get_usage, methods=["GET"]),
         ]
 
     async def _get_overview(self, _: Request) -> Response:
         return JSONResponse(await self._overview.gather())
+
+    async def _get_usage(self, _: Request) -> Response:
+        usage = await gather_usage(self._overview, self._content.stored_sizes, self._consensus)
+        return json_response(usage.to_json())
 
     async def _status(self, request: Request) -> Response:
         pins, digest, problem, search_error = None, None, "", ""

@@ -162,6 +162,24 @@ def test_repair_reports_its_progress_until_the_content_is_stored(cluster: Blocki
     assert 0 == cluster.repair(dry_run=True).changed
 
 
+def test_rebalance_of_one_member_moves_nothing(cluster: BlockingCluster) -> None:
+    list(cluster.pin_many([cid(1), cid(2)], replication=1))
+    seen = []
+
+    last = cluster.rebalance(on_progress=seen.append)
+
+    assert (2, 0, True, last) == (last.total, last.changed_bytes, last.is_done, seen[-1])
+    assert 0 == cluster.rebalance(dry_run=True).changed
+
+
+def test_usage_of_a_store_has_no_limit_and_no_used_bytes(cluster: BlockingCluster) -> None:
+    usage = cluster.usage()
+
+    [member] = usage.members
+    assert (cluster.peers()[0].id, None, None) == (member.id, member.limit_bytes, member.used_bytes)
+    assert "store" in usage.notes[0]
+
+
 def test_async_callback_is_awaited_under_trio(peer: BlockingClusterPeer) -> None:
     seen = []
 

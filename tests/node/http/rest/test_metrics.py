@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from pathlib import Path
 
 import httpx
@@ -9,7 +10,9 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from keys.peer_id import PeerID
+from node.http.rest import metrics
 from node.http.rest.app import build_app
+from node.rpc.peer_report import MAX_BYTES, SpaceReport
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import parse_cid
 from pinstate.pin import Pin
@@ -126,3 +129,23 @@ async def test_process_has_the_usual_metrics(tmp_path: Path) -> None:
 
     for name in ("cpu_seconds_total", "resident_memory_bytes", "open_fds", "start_time_seconds"):
         assert 0 < values[f"process_{name}"]
+
+
+@pytest.mark.parametrize(("max_bytes", "limit"), [(100, 100), (MAX_BYTES, math.inf)])
+def test_metrics_have_the_limit_and_the_pinned_bytes(max_bytes: int, limit: float) -> None:
+    space = SpaceReport(used_bytes=70, limit_bytes=max_bytes, pinned_bytes=50, unsized_pins=2)
+
+    values = {each.name: each.samples[0].value for each in metrics._space(space)}
+
+    assert {
+        "ipfscluster_ipfs_limit_bytes": limit,
+        "ipfscluster_ipfs_used_bytes": 70,
+        "ipfscluster_pinned_bytes": 50,
+        "ipfscluster_pins_unsized": 2,
+    } == values
+
+
+async def test_metrics_leave_out_sizes_that_are_not_known(tmp_path: Path) -> None:
+    values = await _metrics(tmp_path, FakeConsensus())
+
+    assert not values.keys() & {"ipfscluster_ipfs_limit_bytes", "ipfscluster_pinned_bytes"}
