@@ -61,6 +61,9 @@ class Blockstore:
         """How often a command has tried to read the file of each block."""
         self.read_bytes = 0
         self.max_bytes = DISK_BYTES
+        """The size of the disk, which refuses a write beyond it."""
+        self.limit_bytes: int | None = None
+        """``StorageMax``, which refuses nothing. None stands for the size of the disk."""
         self.stored_at: dict[bytes, float] = defaultdict(lambda: -math.inf)
         """When a command last wrote each block, or skipped the write."""
         self.on_removal: Callable[[str, dict[bytes, bytes]], None] = lambda _command, _blocks: None

@@ -82,7 +82,8 @@ class KuboModel(Blockstore):
         self.peers: list[KuboModel] = []
         """The daemons from which this one can fetch."""
         self.has_drop = True
-        """False for Kubo 0.38, which ignores ``drop`` of ``repo/verify`` and ``local-only`` of an export."""
+        """False for Kubo 0.38, which ignores ``drop`` of ``repo/verify`` and ``local-only`` of an export.
+        Its ``pin/add`` tells no ``Bytes``."""
         self.starts = 0
         self.connections: dict[trio.CancelScope, None] = {}
         """The waits for an answer, which a restart ends."""
@@ -338,7 +339,7 @@ class KuboModel(Blockstore):
         """No hash of a local block is checked."""
         is_recursive = request.flag("recursive", default=True)
         pin = KuboPin("recursive" if is_recursive else "direct", request.query.get("name", ""))
-        count = 0
+        count = size_bytes = 0
         for root in request.cids:
             while not await self._fetch(root, is_offline=request.flag("offline")):
                 self.used_at[root] = trio.current_time()
@@ -350,14 +351,20 @@ class KuboModel(Blockstore):
                 self.add_blocks({self._key(root): block})  # A collection may have come first.
                 self._drop_recursive(root, pin)
                 async with aclosing(self._fetch_all([root] * is_recursive)) as steps:
-                    async for is_fetched in steps:
-                        count += is_fetched
-                        is_due = not is_fetched or count % _BLOCKS_PER_ANSWER == 0
+                    async for fetched in steps:
+                        count += fetched is not None
+                        size_bytes += len(fetched or b"")
+                        is_due = fetched is None or count % _BLOCKS_PER_ANSWER == 0
                         if is_due and request.flag("progress"):
-                            yield {"Progress": count}
+                            yield self._progress(count, size_bytes)
                 if not self.is_recursive(root):
                     self.set_pin(root, pin)
+        if count and request.flag("progress"):
+            yield self._progress(count, size_bytes)
         yield {"Pins": [cid_text(root) for root in request.cids]}
+
+    def _progress(self, count: int, size_bytes: int) -> dict[str, int]:
+        return {"Progress": count} | ({"Bytes": size_bytes} if self.has_drop and size_bytes else {})
 
     def _drop_recursive(self, root: bytes, new: KuboPin) -> None:
         """Kubo drops the old pin first, so a cancelled request loses it."""
@@ -367,15 +374,16 @@ class KuboModel(Blockstore):
             self.set_pin(root, None)
 
     async def _fetch_all(self, waiting: list[bytes], known: Iterable[bytes] = ()) -> Answers:
-        """Fetch DAGs, even for an offline request. Yield whether each attempt has got its block."""
+        """Fetch DAGs, even for an offline request. Yield each block, and None for a failed attempt."""
         seen = set(known)
         while waiting:
             if (cid := waiting.pop()) not in seen:
                 seen.add(cid)
                 while not await self._fetch(cid):
-                    yield False
-                waiting += reversed(links_of(cid, self.blocks[self._key(cid)]))
-                yield True
+                    yield None
+                block = self.blocks[self._key(cid)]
+                waiting += reversed(links_of(cid, block))
+                yield block
 
     async def _do_pin_update(self, request: Request) -> Answers:
         assert not request.flag("unpin", default=True), "the model keeps the old pin"
@@ -431,7 +439,8 @@ class KuboModel(Blockstore):
         }
 
     async def _do_repo_stat(self, _: Request) -> Answers:
-        yield {"RepoSize": self.size_bytes, "StorageMax": self.max_bytes}
+        limit_bytes = self.max_bytes if self.limit_bytes is None else self.limit_bytes
+        yield {"RepoSize": self.size_bytes, "StorageMax": limit_bytes}
 
     async def _do_repo_gc(self, _: Request) -> Answers:
         async with self.lock.for_collection():

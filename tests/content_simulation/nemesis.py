@@ -81,6 +81,7 @@ class Nemesis(DiskFaults):
         self._cluster.connect_kubos(machines)
 
     async def fill_kubo(self, machine: Machine, lasts_s: float) -> None:
+        """Fill the disk. ``repo/stat`` still shows free space."""
         self._note(machine, "has a full Kubo")
         machine.kubo.max_bytes = machine.kubo.size_bytes + self._rng.choice([0, 0, 100])
         await trio.sleep(lasts_s)

@@ -15,6 +15,7 @@ import trio.testing
 from tests.content_simulation import final_checks, seams
 from tests.content_simulation.administrator import Administrator
 from tests.content_simulation.adopting_users import AdoptingUsers
+from tests.content_simulation.blockstore import DISK_BYTES
 from tests.content_simulation.cluster import Cluster
 from tests.content_simulation.harm import watch_kubo
 from tests.content_simulation.journal import Journal
@@ -67,6 +68,7 @@ async def _run(cluster: Cluster) -> None:
     with journal.scope:
         async with trio.open_nursery() as nursery:
             for machine in cluster.machines:
+                machine.kubo.limit_bytes = DISK_BYTES
                 nursery.start_soon(machine.keep_running)
                 nursery.start_soon(watch_kubo, machine)
                 if machine.can_verify and profile.scrub_interval_s:
