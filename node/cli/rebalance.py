@@ -30,15 +30,24 @@ def rebalance_command(options: Options, *, dry_run: bool, stall_timeout: float |
     """
     method, stall_s = ("GET", 0.0) if dry_run else ("POST", stall_timeout)
     advice = "" if dry_run else ". Run this command again to continue"
+    has_waited = False
+
+    def describe(line: Line) -> str:
+        nonlocal has_waited
+        has_waited |= bool(line["waiting"])
+        if line["checked"] < line["total"] or not has_waited:
+            return f"checked the sizes of {line['checked']} of {count_of(line['total'])}"
+        return f"waiting for {count_of(line['waiting'], 'move')}"
+
     with options.client() as client:
         try:
             last = run_rounds(
-                client, method, "/raft/rebalance", options, stall_s=stall_s, describe=_progress
+                client, method, "/raft/rebalance", options, stall_s=stall_s, describe=describe
             )
         except KeyboardInterrupt:
             raise NodeError(f"interrupted{advice}") from None
     if not options.is_json:
-        _print_result(last, is_dry_run=dry_run)
+        _print_result(last, is_dry_run=dry_run, has_waited=has_waited)
     if last["warning"]:
         warn(last["warning"])
     if left := last["stuck" if dry_run else "unfinished"]:
@@ -46,13 +55,7 @@ def rebalance_command(options: Options, *, dry_run: bool, stall_timeout: float |
         raise NodeError(text + advice)
 
 
-def _progress(line: Line) -> str:
-    if line["checked"] < line["total"] or not line["waiting"]:
-        return f"checked the sizes of {line['checked']} of {count_of(line['total'])}"
-    return f"waiting for {count_of(line['waiting'], 'move')}"
-
-
-def _print_result(last: Line, *, is_dry_run: bool) -> None:
+def _print_result(last: Line, *, is_dry_run: bool, has_waited: bool) -> None:
     rows = [
         (
             share["name"],
@@ -60,7 +63,7 @@ def _print_result(last: Line, *, is_dry_run: bool) -> None:
             *_fill(share["before_bytes"], share["limit_bytes"]),
             *_fill(share["after_bytes"], share["limit_bytes"]),
         )
-        for share in last["shares"]
+        for share in sorted(last["shares"], key=lambda share: share["name"])
     ]
     after = "pinned after" if last["is_done"] else "planned"
     columns = ("member", "limit", "pinned before", "fill", after, "fill")
@@ -69,11 +72,13 @@ def _print_result(last: Line, *, is_dry_run: bool) -> None:
         click.echo()
     verb = "would move" if is_dry_run else "moved" if last["is_done"] else "began to move"
     moved = f"{count_of(last['changed'])}, {size_text(last['changed_bytes'])}"
-    fields = {verb: moved if last["changed"] else "nothing"}
+    has_finished = has_waited and last["is_done"] and not is_dry_run
+    without_new = "only pins that were already on their way" if has_finished else "nothing"
+    fields = {verb: moved if last["changed"] else without_new}
     if last["unsized"]:
         fields["unknown size"] = f"{count_of(last['unsized'])}, left in place"
     print_fields(fields)
-    if last["changed"] and not is_dry_run:
+    if has_finished or (last["changed"] and not is_dry_run):
         print_notes(
             ["the space returns with `raft-node ipfs gc`, or by itself if gc_watermark is set"]
         )

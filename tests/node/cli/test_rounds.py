@@ -169,6 +169,19 @@ async def test_rebalance_outlasts_elections_while_it_begins_moves(autojump_clock
     assert (True, 3) == (last.line["is_done"], last.line["changed"])
 
 
+@pytest.mark.parametrize(("waiting", "said"), [(0, "moved  nothing"), (2, "already on their way")])
+def test_repeated_rebalance_says_whether_it_finished_earlier_moves(
+    run: Run, daemon: FakeDaemon, waiting: int, said: str
+) -> None:
+    lines = line_of(waiting=waiting, is_complete=False), line_of()
+    daemon.answers["POST /raft/rebalance"] = ndjson(*lines)
+
+    ran = run("--host", daemon.url, "pin", "rebalance")
+
+    assert said in ran.out
+    assert bool(waiting) == ("ipfs gc" in ran.out)
+
+
 def test_dry_run_of_a_rebalance_is_one_round(run: Run, daemon: FakeDaemon) -> None:
     planned = line_of(changed=2, changed_bytes=2000, unfinished=2, waiting=2)
     broken = ndjson(planned | {"is_complete": False}, {"error": "none", "outcome": "no-leader"})
