@@ -130,7 +130,7 @@ class CopySizes:
                 self._is_requested.set()
                 self._worker.wake()
             with trio.move_on_after(wait_s) as waiting:
-                for measured in filter(None, [self._requested.get(cid) for cid in unknown]):
+                for measured in [self._requested[cid] for cid in unknown if cid in self._requested]:
                     await measured.wait()
             is_pending = waiting.cancelled_caught
         return await self._known(cids), is_pending
