@@ -25,13 +25,14 @@ from tests.content_chaos.journal import Journal
 from tests.content_chaos.nemesis import FAULTS
 from tests.content_chaos.plan import Plan
 from tests.content_chaos.run import run
+from tests.content_chaos.scenes import CHECKS
 from tests.interop.go_build import build_ipfs, go_command
 from tests.interop_cluster.nat import missing_for_nat
 
 _SHOWN_PROBLEMS: Final = 10
 _WORK: Final = (
     *("upload", "second upload", "new factor", "new holders", "drain", "drain under faults"),
-    *("cluster's collection", "Kubo's collection"),
+    *("cluster's collection", "Kubo's collection", "rebalance"),
 )
 
 
@@ -45,6 +46,7 @@ def _arguments(argv: Sequence[str]) -> argparse.Namespace:
     add("--repair-after", type=parse_duration, default=10, help="0s is off [10s]")
     add("--hard", action="store_true", help="two groups, unusual content, and all checks of harm")
     add("--without", action="append", choices=UNUSUAL, default=[], help="leave out this DAG")
+    add("--scene", action="append", choices=CHECKS, help="play only this scene of a hard run")
     source = parser.add_mutually_exclusive_group().add_argument
     source("--source", type=Path, help="run the peers from this checkout")
     source("--fault", action="append", help="seed this fault of tests/content_simulation/faults.py")
@@ -84,6 +86,7 @@ def _main(argv: Sequence[str]) -> int:
         program=_program(arguments),
         is_hard=arguments.hard,
         dags=tuple(name for name in UNUSUAL if name not in arguments.without),
+        scenes=tuple(arguments.scene or CHECKS),
     )
     _say(f"{plan.seconds:.0f} s with seed {plan.seed}; the journal is {plan.folder}/journal.txt")
     journal = Journal(plan.folder / "journal.txt")

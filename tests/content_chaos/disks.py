@@ -1,4 +1,4 @@
-"""Reads and damages the block files of Kubo, without asking Kubo."""
+"""Reads and damages the block files of Kubo, and fills its disk, without asking Kubo."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ import base64
 import hashlib
 import json
 import random
+import shutil
+import subprocess
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
@@ -14,6 +16,7 @@ from blake3 import blake3
 
 from node.ipfs.dag_pb import decode_node
 from pinstate.cid import read_varint, varint
+from tests.chaos.namespaces import mount_disk
 
 DAMAGES: Final = ("block deleted", "block emptied", "bit flipped")
 UNREADABLE: Final = "block unreadable"
@@ -30,6 +33,7 @@ HASHES: Final[Mapping[int, Callable[[bytes], bytes]]] = {
 }
 """The hash functions by their multihash codes."""
 _RAW: Final = b"\x01\x55"
+_DISK_MIB: Final = 512
 
 Links = dict[bytes, tuple[bytes, ...]]
 """The CIDs that each block links to, by its CID."""
@@ -106,6 +110,46 @@ def damage(repository: Path, cid: bytes, kind: str, dice: random.Random) -> bool
 def delete_if_unreadable(repository: Path, cid: bytes) -> None:
     if (path := block_file(repository, cid)).is_symlink():
         path.unlink(missing_ok=True)
+
+
+def write_limit(repository: Path, limit_bytes: int) -> None:
+    """Set ``StorageMax`` of a Kubo that does not run."""
+    config = json.loads((repository / "config").read_text())
+    config["Datastore"]["StorageMax"] = f"{limit_bytes}B"
+    (repository / "config").write_text(json.dumps(config))
+
+
+def mount_blocks(repository: Path) -> None:
+    """Move the block files of a stopped Kubo to a file system of their own, which can be filled."""
+    blocks = repository / "blocks"
+    aside = blocks.rename(repository / "aside")
+    mount_disk(blocks, _DISK_MIB)
+    shutil.copytree(aside, blocks, dirs_exist_ok=True)
+    shutil.rmtree(aside)
+
+
+def unmount_blocks(repository: Path) -> None:
+    """Undo :func:`mount_blocks` if it was done. The block files are kept."""
+    if (blocks := repository / "blocks").is_mount():
+        aside = shutil.copytree(blocks, repository / "aside", symlinks=True)
+        # Another thread may be reading a block.
+        subprocess.run(["umount", "--lazy", str(blocks)], check=True)
+        aside.replace(blocks)
+
+
+def leave_free(repository: Path, free_bytes: int | None) -> bool:
+    """Resize the file system of :func:`mount_blocks`. None restores its first size.
+
+    Returns False if Kubo has meanwhile written more than ``free_bytes``.
+    """
+    blocks = repository / "blocks"
+    assert blocks.is_mount(), blocks
+    used_bytes = shutil.disk_usage(blocks).used
+    size = (
+        f"{_DISK_MIB}m" if free_bytes is None else max(1, used_bytes + free_bytes)
+    )  # 0 is no limit.
+    command = ["mount", "-o", f"remount,size={size}", str(blocks)]
+    return subprocess.run(command, check=False, capture_output=True).returncode == 0
 
 
 def stop_compactions(repository: Path) -> None:

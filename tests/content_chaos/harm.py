@@ -1,12 +1,14 @@
 """The rules that upkeep must not break. Each judge returns a sentence for each violation.
 
 The facts come from the disks, from ``/proc`` and from Kubo's counters. The peers supply only the pinset,
-and the verdict that is being judged.
+and the reports that are being judged.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
 from node.limits import SLOW_PINS
@@ -91,6 +93,70 @@ def false_claims(
                 facts = f"{cid_text(root)} has {count} of {needed} copies, in {spread} groups"
                 claims[name] = f"{name} is {view[name]}, but {facts}"
     return list(claims.values())
+
+
+# -- A rebalance moves pins once
+
+
+def moved(before: Copies, after: Copies) -> list[bytes]:
+    """Return the pins that have left one machine and have reached another."""
+    changes = ((root, set(before[root]), set(after[root])) for root in before)
+    return [root for root, old, new in changes if old - new and new - old]
+
+
+def idle_rebalance(before: Copies, after: Copies) -> list[str]:
+    """Judge a rebalance of uneven members."""
+    return [] if moved(before, after) else ["the rebalance moved no pin"]
+
+
+def restless_rebalance(before: Copies, after: Copies, changed: int) -> list[str]:
+    """Judge a rebalance that follows a finished one. It says that it has ``changed`` so many pins."""
+    count = max(changed, sum(set(before[root]) != set(after[root]) for root in before))
+    return [f"a second rebalance moved {count} pins"] if count else []
+
+
+def back_and_forth(history: Sequence[Copies]) -> list[str]:
+    """Judge the holders of pins during one cause for moves. A machine may get a pin or lose it, not both."""
+    changes = Counter(
+        (root, name)
+        for earlier, later in pairwise(history)
+        for root in earlier.keys() & later.keys()
+        for name in set(earlier[root]) ^ set(later[root])
+    )
+    if not (twice := {root: name for (root, name), count in changes.items() if count > 1}):
+        return []
+    root, name = next(iter(twice.items()))
+    return [f"{len(twice)} pins moved back and forth, such as {cid_text(root)} on {name}"]
+
+
+# -- Space is told truly, and returns
+
+_FREED_SHARE: Final = 0.5
+"""The machine may get other pins while it gives these up."""
+_USAGE_TOLERANCE: Final = 0.02
+
+
+def unfreed(name: str, *, given_up_bytes: int, freed_bytes: int, left_blocks: int) -> list[str]:
+    """Judge a machine above its watermark, by the fall of ``RepoSize`` and the blocks of its former pins."""
+    if freed_bytes > _FREED_SHARE * given_up_bytes and not left_blocks:
+        return []
+    facts = f"RepoSize fell by {freed_bytes / 1e6:.1f} MB, and {left_blocks} of their blocks remain"
+    return [f"{name} gave up copies of {given_up_bytes / 1e6:.1f} MB, but {facts}"]
+
+
+def hidden_full_disk(name: str, states: Mapping[str, str | None]) -> list[str]:
+    """Judge what each member says about a Kubo whose disk has refused a write, and is still full."""
+    fooled = sorted(member for member, state in states.items() if state == "ok")
+    return [f"the disk of {name} is full, but it is ok for {', '.join(fooled)}"] if fooled else []
+
+
+def false_usage(name: str, told: Mapping[str, Any], facts: Mapping[str, int]) -> list[str]:
+    """Judge a member's line of ``usage``. In a calm cluster, each number must be known."""
+    return [
+        f"{field} of {name} is {told.get(field)}, but its Kubo has {size}"
+        for field, size in facts.items()
+        if told.get(field) is None or abs(told[field] - size) > _USAGE_TOLERANCE * size
+    ]
 
 
 # -- The cluster comes to rest. The README explains these numbers.

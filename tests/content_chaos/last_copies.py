@@ -12,7 +12,10 @@ a pin is *kept* by a machine under these conditions:
 
 Every pin has a factor of at least 2. So a move that begins between a decision and its fault does no harm: it
 needs a verification from another holder than the victim. The caller makes one such fault at a time, and
-none during a garbage collection.
+none during a client's garbage collection.
+
+An automatic collection can run at any time. It deletes a kept block only if a node above that block was
+empty when it began. Such a node is healed with ``block/rm``, which waits for the end of the collection.
 """
 
 from __future__ import annotations

@@ -9,6 +9,7 @@ import json
 import re
 import shutil
 import signal
+import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
@@ -19,7 +20,7 @@ from typing import Any, Final
 import httpx
 
 from pinstate.cid import cid_text, parse_cid
-from tests.content_chaos.disks import multihash_of, read_good
+from tests.content_chaos.disks import multihash_of, read_good, unmount_blocks, write_limit
 from tests.content_chaos.harm import Work
 from tests.content_chaos.last_copies import Placement, Store
 from tests.content_chaos.sites import Site
@@ -40,16 +41,25 @@ class Failed(Exception):
     """A request got an error, or no answer."""
 
 
-def _request(url: str, method: str, timeout_s: float, **more: Any) -> bytes:
+@contextmanager
+def _answer(url: str, method: str, timeout_s: float, **more: Any) -> Iterator[httpx.Response]:
     try:
-        # Loading the certificates of the system takes 40 ms, and this is HTTP.
-        with httpx.Client(timeout=timeout_s, trust_env=False, verify=False) as http:  # noqa: S501
-            answer = http.request(method, url, **more)
+        with (
+            # Loading the certificates of the system takes 40 ms, and this is HTTP.
+            httpx.Client(timeout=timeout_s, trust_env=False, verify=False) as http,  # noqa: S501
+            http.stream(method, url, **more) as answer,
+        ):
+            if answer.is_error:
+                answer.read()
+                raise Failed(f"{answer.status_code} {answer.text.strip()[:300]}")
+            yield answer
     except httpx.TransportError as error:
         raise Failed(repr(error)) from error
-    if answer.is_error:
-        raise Failed(f"{answer.status_code} {answer.text.strip()[:300]}")
-    return answer.content
+
+
+def _request(url: str, method: str, timeout_s: float, **more: Any) -> bytes:
+    with _answer(url, method, timeout_s, **more) as answer:
+        return answer.read()
 
 
 @dataclass(slots=True, eq=False)
@@ -87,7 +97,19 @@ class Machine:
         body = _request(self.daemon.url + path, method, timeout_s, **more)
         return [json.loads(line) for line in body.splitlines() if line.strip()]
 
-    def ask_kubo(self, command: str, *, timeout_s: float = _PATIENCE_S, **query: str) -> bytes:
+    def rebalance(self, within_s: float) -> dict[str, Any]:
+        """Run one round, and return its last line. Interrupt it and raise ``Failed`` after ``within_s``."""
+        deadline, url, last = time.monotonic() + within_s, f"{self.daemon.url}/raft/rebalance", {}
+        with _answer(url, "POST", within_s) as answer:
+            for line in filter(None, answer.iter_lines()):
+                last = json.loads(line)
+                if time.monotonic() > deadline:
+                    break
+        if not last.get("is_complete"):
+            raise Failed(last.get("error", "interrupted"))
+        return last
+
+    def ask_kubo(self, command: str, *, timeout_s: float = _PATIENCE_S, **query: Any) -> bytes:
         """Run a command of Kubo's API. Return the body, or raise ``Failed``."""
         return _request(f"{self._kubo_url}/api/v0/{command}", "POST", timeout_s, params=query)
 
@@ -107,6 +129,18 @@ class Machine:
         (read,) = re.findall(r"^ipfs_fsrepo_datastore_get_size_bytes_sum (.+)", text, re.MULTILINE)
         return Work(sum(map(float, calls)), float(read))
 
+    def space(self) -> tuple[int, int]:
+        """Return Kubo's ``RepoSize`` and ``StorageMax``, or raise ``Failed``."""
+        stat = json.loads(self.ask_kubo("repo/stat", **{"size-only": "true"}))
+        return stat["RepoSize"], stat["StorageMax"]
+
+    def set_limit(self, limit_bytes: int) -> None:
+        """Set Kubo's ``StorageMax``, or raise ``Failed``."""
+        if self.is_kubo_up:
+            self.ask_kubo("config", arg=["Datastore.StorageMax", f"{limit_bytes}B"])
+        else:
+            write_limit(self.kubo.folder, limit_bytes)
+
     def kubo_peak_bytes(self) -> int:
         """Return the most memory that the Kubo process has had; 0 if it has ended."""
         if self.kubo.process is None or self.kubo.process.poll() is not None:
@@ -121,11 +155,15 @@ class Machine:
         except Failed:
             return None
 
+    def pins(self) -> set[bytes]:
+        """Return Kubo's recursive pins, or raise ``Failed``."""
+        listed = json.loads(self.ask_kubo("pin/ls", type="recursive")).get("Keys") or ()
+        return set(map(parse_cid, listed))
+
     def store(self) -> Store:
         """List Kubo's pins now. Each block file is hashed when it is first asked for."""
         try:
-            listed = json.loads(self.ask_kubo("pin/ls", type="recursive")).get("Keys") or ()
-            pinned = set(map(parse_cid, listed))
+            pinned = self.pins()
         except Failed:
             pinned = None
         if self.kubo.has_pebble:
@@ -181,8 +219,10 @@ class Machine:
         """Replace the repository of the stopped Kubo with an empty one. Only the log stays."""
         log = self.kubo.folder / "daemon.log"
         said = log.read_bytes()
+        unmount_blocks(self.kubo.folder)
         shutil.rmtree(self.kubo.folder)
         self.kubo.init()
+        self.site.prepare(self.kubo.folder)
         log.write_bytes(said)
 
 

@@ -1,4 +1,4 @@
-"""Kills daemons, loses machines and damages block files. Runs in the main thread."""
+"""Kills daemons, loses machines, damages block files and takes space away. Runs in the main thread."""
 
 from __future__ import annotations
 
@@ -12,7 +12,14 @@ from functools import partial
 from typing import Final
 
 from pinstate.cid import cid_text
-from tests.content_chaos.disks import DAMAGES, UNREADABLE, damage, delete_if_unreadable, learn_links
+from tests.content_chaos.disks import (
+    DAMAGES,
+    UNREADABLE,
+    damage,
+    delete_if_unreadable,
+    learn_links,
+    leave_free,
+)
 from tests.content_chaos.journal import Journal
 from tests.content_chaos.last_copies import Placement, Store, below, is_expendable
 from tests.content_chaos.machines import Failed, Machine, Machines
@@ -28,10 +35,13 @@ _KILLS: Final = {
 }
 _LOSSES: Final = ("repository lost", "machine lost")
 OUTAGE: Final = "group down"
-FAULTS: Final = (*_KILLS, *_LOSSES, *DAMAGES, UNREADABLE, OUTAGE)
+DISK_FULL: Final = "disk full"
+LOW_LIMIT: Final = "limit lowered"
+_SHORTAGES: Final = (DISK_FULL, LOW_LIMIT)
+FAULTS: Final = (*_KILLS, *_LOSSES, *DAMAGES, UNREADABLE, OUTAGE, *_SHORTAGES)
 _DECK: Final = (*_KILLS, *_KILLS, *_LOSSES, *DAMAGES * 5)
 """Each kind comes up once in a while, also in a short run."""
-_HARD_DECK: Final = (*_DECK, OUTAGE, *[UNREADABLE] * 3)
+_HARD_DECK: Final = (*_DECK, OUTAGE, *[UNREADABLE] * 3, DISK_FULL, *_SHORTAGES)
 
 _MAX_DOWN: Final = 2
 """Of five machines, so that a majority and three holders remain. Only an outage of a group takes more."""
@@ -40,6 +50,10 @@ _DOWN_S: Final = (0, 0, 2, 5, 25)
 _OUTAGE_S: Final = ((OFFSITE, 5), (OFFSITE, 40), (OFFSITE, 40), (OFFICE, 15))
 _UNREADABLE_S: Final = (10, 60)
 """The operator deletes an unreadable file after this time, which is shorter or longer than a scrub."""
+_SHORTAGE_S: Final = (8, 40)
+"""Shorter and longer than ``repair_after``."""
+_FREE_BYTES: Final = (0, 0, 100_000)
+"""A full disk may still take small blocks."""
 _BELIEVED_S: Final = 10.0
 """Members may believe the last answer of a lost machine for 5 s. This has a margin."""
 _TRIES: Final = 5
@@ -50,6 +64,8 @@ class Nemesis:
     def __init__(self, machines: Machines, workload: Workload, journal: Journal, seed: int) -> None:
         self.links = workload.links
         self.vitals = Vitals(machines, journal)
+        self.short_until: dict[Machine, float] = {}
+        """When each machine with a full disk or a lowered limit gets its space back."""
         self._machines = machines
         self._workload = workload
         self._journal = journal
@@ -81,9 +97,10 @@ class Nemesis:
                 self._bring_back(machine)
         self._unreadable_until = dict.fromkeys(self._unreadable_until, 0)
         self._returns_at = dict.fromkeys(self._returns_at, 0)
+        self.short_until = dict.fromkeys(self.short_until, 0)
 
     def end_due_faults(self) -> None:
-        """Start or replace machines, and delete unreadable files. After :meth:`run`, all are due."""
+        """Restore machines and space, and delete unreadable files. After :meth:`run`, all are due."""
         now = time.monotonic()
         for machine, returns_at in list(self._returns_at.items()):
             if now >= returns_at:
@@ -93,6 +110,18 @@ class Nemesis:
                 delete_if_unreadable(machine.kubo.folder, block)
                 del self._unreadable_until[machine, block]
                 self._journal.write("read error ends", f"{cid_text(block)} on {machine}")
+        for machine, until in list(self.short_until.items()):
+            if now >= until:
+                with suppress(Failed):
+                    self.restore_space(machine)
+
+    def restore_space(self, machine: Machine) -> None:
+        """Give ``machine`` the limit and the disk of its site, or raise ``Failed``."""
+        machine.set_limit(machine.site.limit_bytes)
+        if machine.site.has_own_disk and not leave_free(machine.kubo.folder, None):
+            raise Failed(f"the disk of {machine} cannot be resized")
+        self.short_until.pop(machine, None)
+        self._journal.write("space restored", str(machine))
 
     def make_last_faults(self) -> None:
         """Lose a machine unless one is gone, and damage blocks. Call this when the clients have ended.
@@ -122,6 +151,9 @@ class Nemesis:
         kind = self._deck.pop()
         if kind in _KILLS:
             self._kill(kind)
+        elif kind in _SHORTAGES:
+            with suppress(Failed):
+                self._take_space(kind)
         elif kind == OUTAGE:
             self._outages = self._outages or [self._dice.choice(_OUTAGE_S)]
         elif not self._destroy(kind) and kind in _LOSSES:
@@ -141,6 +173,19 @@ class Nemesis:
             down_s = self._dice.choice(_DOWN_S)
             self._returns_at[machine] = time.monotonic() + down_s
             self._journal.write(kind, f"{machine}, for {down_s} s")
+
+    def _take_space(self, kind: str) -> None:
+        """Fill a disk, or lower a limit to less than the repository. This destroys no block."""
+        able = [m for m in self._machines.living() if kind == LOW_LIMIT or m.site.has_own_disk]
+        if not able:
+            return
+        machine, short_s = self._dice.choice(able), self._dice.choice(_SHORTAGE_S)
+        self.short_until[machine] = time.monotonic() + short_s  # A failed request may take effect.
+        if kind == LOW_LIMIT:
+            machine.set_limit(machine.space()[0] * 3 // 4 + 1)
+        elif not leave_free(machine.kubo.folder, self._dice.choice(_FREE_BYTES)):
+            return
+        self._journal.write(kind, f"{machine}, for {short_s} s")
 
     def _stop_group(self, group: str, down_s: int) -> bool:
         if not all(m.is_up for m in self._machines.all if m.site.group != group):

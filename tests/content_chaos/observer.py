@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from threading import Event
 from typing import Any, Final
 
 from pinstate.cid import cid_text
 from tests.content_chaos import harm
+from tests.content_chaos.disks import block_file
 from tests.content_chaos.journal import Journal
 from tests.content_chaos.last_copies import below
 from tests.content_chaos.machines import Failed, Machine, Machines
@@ -17,6 +21,7 @@ from tests.content_chaos.verdict import is_settled
 from tests.content_chaos.workload import Workload
 
 _LOOK_PAUSE_S: Final = 2.0
+_HISTORY_PAUSE_S: Final = 1.0
 
 Check = Callable[[], list[str] | None]
 """Returns what is wrong now. May raise ``Failed``."""
@@ -74,6 +79,38 @@ class Observer:
             for r, names in self.copies(*roots).items()
         }
 
+    def pinning(self) -> harm.Copies:
+        """Return the machines whose Kubo pins each acknowledged upload."""
+        pins = {machine.peer_id: machine.pins() for machine in self._machines.living()}
+        roots = [upload.root for upload in list(self._workload.acknowledged)]
+        return {root: {name for name in pins if root in pins[name]} for root in roots}
+
+    @contextmanager
+    def histories(self) -> Iterator[tuple[list[harm.Copies], list[harm.Copies]]]:
+        """Record the holders of the uploads during the block: by the pinset, and by Kubo's pins."""
+        allocated, pinned, is_over = [], [], Event()
+
+        def look() -> None:
+            roots = {upload.root for upload in list(self._workload.acknowledged)}
+            with suppress(Failed):
+                pinset = self._machines.pinset()
+                allocated.append({root: pinset[root].allocations for root in roots & pinset.keys()})
+                pinned.append(self.pinning())
+
+        def record() -> None:
+            while not is_over.wait(_HISTORY_PAUSE_S):
+                look()
+            look()
+
+        look()
+        with ThreadPoolExecutor(1) as thread:
+            recording = thread.submit(record)
+            try:
+                yield allocated, pinned
+            finally:
+                is_over.set()
+        recording.result()
+
     def unsettled(self) -> list[str]:
         pinset, stores = self._machines.pinset(), self._machines.stores()
         return [
@@ -92,6 +129,28 @@ class Observer:
         return sorted(
             {c for view in views for c in harm.false_claims(view, pinset, copies, groups)}
         )
+
+    def ipfs_states(self, machine: Machine) -> dict[str, str | None]:
+        """Return what each running peer says about the Kubo of ``machine``."""
+        return {
+            str(asked): member["ipfs"]
+            for asked in self._machines.serving()
+            for member in asked.ask("GET /raft/overview")[0]["members"]
+            if member["id"] == machine.peer_id
+        }
+
+    def false_usage(self) -> list[str]:
+        """Compare ``usage`` with each Kubo's numbers, and with the block files of its pins."""
+        usage = self._machines.serving()[0].ask("GET /raft/usage")[0]
+        told, problems = {member["id"]: member for member in usage["members"]}, []
+        for machine in self._machines.living():
+            facts = dict(zip(("used_bytes", "limit_bytes"), machine.space(), strict=True))
+            if not machine.kubo.has_pebble:
+                blocks = (b for root in machine.pins() for b in below(root, self._workload.links))
+                files = (block_file(machine.kubo.folder, block) for block in blocks)
+                facts["pinned_bytes"] = sum(file.stat().st_size for file in files if file.exists())
+            problems += harm.false_usage(str(machine), told.get(machine.peer_id, {}), facts)
+        return problems
 
     def unrest(self) -> list[str]:
         """Measure the work of each Kubo. Nothing here calls Kubo meanwhile."""

@@ -20,6 +20,8 @@ class Plan:
     is_hard: bool
     dags: tuple[str, ...]
     """The names of the unusual DAGs that a hard run pins."""
+    scenes: tuple[str, ...]
+    """The names of the scenes with which a hard run ends."""
 
     @property
     def retry_interval_s(self) -> float:
@@ -43,4 +45,6 @@ class Plan:
             "CLUSTER_RAFTNODE_REPAIRAFTER": f"{self.repair_after_s}s",
             "CLUSTER_PINRECOVERINTERVAL": f"{self.retry_interval_s}s",
             "CLUSTER_IPFSHTTP_PINTIMEOUT": f"{self.pin_timeout_s}s",
+            # The watermark is low, so that members are above it in a short run, too.
+            "CLUSTER_RAFTNODE_GCWATERMARK": "5" if self.is_hard else "0",
         }

@@ -10,10 +10,13 @@ one known change, and these rules hold:
 from __future__ import annotations
 
 import random
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Final
+from functools import partial
+from typing import Any, Final
 
+from pinstate.cid import cid_text
 from tests.content_chaos import harm
 from tests.content_chaos.dags import neighbours
 from tests.content_chaos.disks import (
@@ -21,20 +24,37 @@ from tests.content_chaos.disks import (
     damage,
     delete_if_unreadable,
     flip_in_tables,
+    leave_free,
     stop_compactions,
 )
 from tests.content_chaos.journal import Journal
+from tests.content_chaos.last_copies import below
 from tests.content_chaos.machines import Failed, Machine, Machines
-from tests.content_chaos.nemesis import OUTAGE, Nemesis
+from tests.content_chaos.nemesis import DISK_FULL, LOW_LIMIT, OUTAGE, Nemesis
 from tests.content_chaos.observer import Check, Observer
 from tests.content_chaos.plan import Plan
 from tests.content_chaos.sites import OFFSITE
+from tests.content_chaos.uploads import Upload, plain_file
 from tests.content_chaos.workload import Workload
+
+CHECKS: Final = (
+    *("outage", "rest", "hopeless-pins", "rebalance", "full-disk", "usage"),
+    *("unreadable-copy", "unreadable-only-copy", "rotten-pebble"),
+)
+"""The scenes at the end of a run. Each is a method of ``Scenes``."""
 
 _COUNT_S: Final = 15.0
 """A change is in the verdict of each member after this time."""
 _STEADY_S: Final = 6.0
 """Longer than the pause between two counts."""
+_COLLECTION_S: Final = 180.0
+"""A member keeps a moved copy for 60 s, and then begins to collect within 90 s. This has a margin."""
+_FULL_S: Final = 45.0
+"""Longer than the repair of a refused pin, and than the first three probes of a full disk."""
+_PROBE_S: Final = 60.0 + _COUNT_S
+"""A full disk is probed at least once in this time."""
+_FILES: Final = 12
+_FILE_BYTES: Final = 500_000
 _CLAIMS: Final = ("verdict", "certain_copies", "survives_members", "survives_group")
 
 
@@ -64,15 +84,8 @@ class Scenes:
             self._journal.write("scene failed", self.errors[-1])
 
     def play_checks(self) -> None:
-        for scene in (
-            self._outage,
-            self._rest,
-            self._hopeless_pins,
-            self._unreadable_copy,
-            self._unreadable_only_copy,
-            self._rotten_pebble,
-        ):
-            self.play(scene)
+        for name in self._plan.scenes:
+            self.play(getattr(self, f"_{name.replace('-', '_')}"))
 
     def add_pins(self) -> None:
         """Add the hard pins. Only at this time is each pin certain to be in both groups."""
@@ -135,6 +148,58 @@ class Scenes:
         finally:
             self._need(self._pins.remove_hopeless)
 
+    def _usage(self) -> None:
+        """Check the sizes that the members have kept through all faults. They measure new ones slowly."""
+        self._need_calm()
+        self._report(self._observer.wait(self._observer.false_usage, self._plan.settle_s))
+
+    def _rebalance(self) -> None:
+        """Put a member above its limit, rebalance, wait for its space to return, and rebalance again."""
+        observer, (other, victim) = self._observer, self._machines.all[:2]
+        files = [self._upload(victim, other) for _ in range(_FILES)]
+        self._need_calm()
+        before, (used_bytes, _) = observer.pinning(), victim.space()
+        with self._steady_holders(), self._limit(victim, used_bytes - _FILE_BYTES):
+            self._journal.write(LOW_LIMIT, str(victim))
+            self._finish_rebalance()
+            after = observer.pinning()
+            self._journal.note(f"the rebalance moved {len(harm.moved(before, after))} pins")
+            self._report(harm.idle_rebalance(before, after))
+            self._report(harm.lost_groups(before, after, self._machines.groups()))
+            if not (gone := [file for file in files if victim.peer_id not in after[file.root]]):
+                raise Failed(f"{victim} has given up none of its new files")
+            self._judge_collection(victim, gone, used_bytes)
+            changed = sum(last["changed"] for last in self._finish_rebalance())
+            self._report(harm.restless_rebalance(after, observer.pinning(), changed))
+
+    def _full_disk(self) -> None:
+        """Fill the disk of the member with the highest limit, allocate a pin to it, and free the disk."""
+        observer, (other, victim) = self._observer, self._machines.all[:2]
+        self._need_calm()
+        refused = plain_file(self._dice, _FILE_BYTES, 1, other.peer_id)
+        self._need(partial(self._workload.send, refused, 1, other))
+
+        def states_but(expected: str) -> list[str]:
+            states = observer.ipfs_states(victim).items()
+            return [
+                f"{m} says that {victim} is {state}" for m, state in states if state != expected
+            ]
+
+        with self._steady_holders():
+            with self._limit(victim, 10**9):
+                self._fill(victim)
+                self._journal.write(DISK_FULL, str(victim))
+                query = {"replication": 2, "user-allocations": f"{other.peer_id},{victim.peer_id}"}
+                other.ask(f"POST /pins/{cid_text(refused.root)}", params=query)
+                refused.factor = 2
+                self._workload.acknowledged.append(refused)
+                self._report(observer.wait(partial(states_but, "full"), 2 * _COUNT_S))
+                self._report(self._harms_while_full(victim, other))
+                self._report(observer.wait(observer.unsettled, self._plan.settle_s))
+            self._report(observer.wait(partial(states_but, "ok"), _PROBE_S))
+            self._upload(victim, other)
+            self._need(observer.unsettled)
+
     def _unreadable_copy(self) -> None:
         """Make one of two copies unreadable. No operator deletes the file this time."""
         victim, other = self._machines.all[:2]
@@ -173,6 +238,37 @@ class Scenes:
 
     # -- situations
 
+    def _upload(self, *holders: Machine) -> Upload:
+        file = plain_file(self._dice, _FILE_BYTES, len(holders), *(m.peer_id for m in holders))
+        self._need(partial(self._workload.upload, file, holders[0]))
+        return file
+
+    def _fill(self, machine: Machine) -> None:
+        self._need(lambda: [] if leave_free(machine.kubo.folder, 0) else ["the disk is not full"])
+
+    @contextmanager
+    def _limit(self, machine: Machine, limit_bytes: int) -> Iterator[None]:
+        """Change the limit of ``machine``. Afterwards it has the limit and the disk of its site."""
+        try:
+            self._need(partial(machine.set_limit, limit_bytes))
+            self._observer.sleep(_STEADY_S)
+            yield
+        finally:
+            self._need(partial(self._nemesis.restore_space, machine))
+
+    def _finish_rebalance(self) -> list[dict[str, Any]]:
+        """Repeat rounds as the command does, and wait for the disks. Return the last line of each round."""
+        asked, rounds = self._dice.choice(self._machines.all), []
+
+        def unfinished() -> list[str]:
+            rounds.append(asked.rebalance(self._plan.settle_s))
+            self._journal.write("rebalance ends", str(rounds[-1])[:2000])
+            return [] if rounds[-1]["is_done"] else [f"unfinished: {rounds[-1]['reasons']}"]
+
+        self._need(unfinished)
+        self._need_calm()
+        return rounds
+
     @contextmanager
     def _probe(self, situation: str, *holders: Machine) -> Iterator[tuple[bytes, bytes, bytes]]:
         """Pin a new DAG, and wait for the verdict "safe". Yield its root, a leaf, and the leaf's data."""
@@ -180,6 +276,8 @@ class Scenes:
         leaf, ids = dag.links[dag.root][1], {machine.peer_id for machine in holders}
         try:
             self._need(lambda: self._pins.pin(dag, *holders))
+            for machine in holders:  # An automatic collection may have come before the pin.
+                self._need(partial(machine.put_blocks, dag.car()))
             self._need(
                 lambda: (
                     []
@@ -229,11 +327,66 @@ class Scenes:
 
     def _absent_machines(self) -> list[str]:
         self._nemesis.end_due_faults()
-        return [f"{machine} is down" for machine in self._machines.all if not machine.is_up]
+        down = [f"{machine} is down" for machine in self._machines.all if not machine.is_up]
+        return down + [f"{machine} lacks space" for machine in self._nemesis.short_until]
 
     def _need(self, check: Check) -> None:
         if problems := self._observer.wait(check, self._plan.settle_s):
             raise Failed(problems[0])
+
+    def _need_calm(self) -> None:
+        """Remove the hopeless pins, and wait until exactly the holders of each upload pin it."""
+
+        def surplus() -> list[str]:
+            pinset, pinning = self._machines.pinset(), self._observer.pinning()
+            return [
+                f"{cid_text(root)} is still pinned on a former holder"
+                for root, names in pinning.items()
+                if root in pinset and len(pinset[root].holders(names)) < len(names)
+            ]
+
+        self._need(self._pins.remove_hopeless)
+        self._need(lambda: self._observer.unsettled() or surplus())
+
+    @contextmanager
+    def _steady_holders(self) -> Iterator[None]:
+        """Report the pins that move back and forth during the block."""
+        with self._observer.histories() as (allocated, pinned):
+            yield
+        self._report(harm.back_and_forth(allocated) or harm.back_and_forth(pinned))
+
+    def _judge_collection(self, machine: Machine, gone: list[Upload], used_bytes: int) -> None:
+        """Wait for ``machine`` to delete the files that are ``gone``. It had ``used_bytes`` with them."""
+        blocks = [block for file in gone for block in below(file.root, self._workload.links)]
+        began = time.monotonic()
+
+        def unfreed() -> list[str]:
+            return harm.unfreed(
+                str(machine),
+                given_up_bytes=sum(file.size_bytes for file in gone),
+                freed_bytes=used_bytes - machine.space()[0],
+                left_blocks=sum(map(machine.store().is_good, blocks)),
+            )
+
+        self._report(self._observer.wait(unfreed, _COLLECTION_S))
+        sizes = f"from {used_bytes / 1e6:.1f} to {machine.space()[0] / 1e6:.1f} MB"
+        self._journal.note(
+            f"{machine} went {sizes}, {time.monotonic() - began:.0f} s after the moves"
+        )
+
+    def _harms_while_full(self, victim: Machine, asked: Machine) -> list[str]:
+        """Watch the reports about a full disk, and upload files meanwhile. Return the first violation."""
+        end = time.monotonic() + _FULL_S
+        while time.monotonic() < end:
+            self._fill(victim)  # A collection may have freed some blocks.
+            if harms := harm.hidden_full_disk(str(victim), self._observer.ipfs_states(victim)):
+                return harms
+            try:
+                self._workload.upload(plain_file(self._dice, _FILE_BYTES // 10, 2), asked)
+            except Failed as error:
+                return [f"an upload failed although four members have room: {error}"]
+            self._observer.sleep(2)
+        return []
 
     def _need_safe(self, situation: str) -> None:
         def doubts() -> list[str]:

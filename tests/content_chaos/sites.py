@@ -1,4 +1,4 @@
-"""Where the machines stand: their network, their group and their kind of datastore."""
+"""Where the machines stand: their network, their group, their kind of datastore and their space."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from tests.chaos.namespaces import Namespace, open_namespace
+from tests.chaos.namespaces import Namespace, keep_mounts_private, open_namespace
+from tests.content_chaos.disks import mount_blocks, unmount_blocks, write_limit
 from tests.interop.go_build import build_ipfs
 from tests.interop.kubo import Kubo
 from tests.interop_cluster.cluster import ADDRESS, Member
@@ -27,6 +28,10 @@ class Site:
     router: Nat | None = None
     """The office can dial both daemons through it. The clients' requests do not pass it."""
     has_pebble: bool = False
+    limit_bytes: int = 10**10
+    """Kubo's ``StorageMax``."""
+    has_own_disk: bool = False
+    """Whether the block files are on a file system that a fault can fill."""
 
     @property
     def group(self) -> str:
@@ -48,9 +53,17 @@ class Site:
         if self.router:
             self.router.expose_api(port_of(kubo.api_multiaddr))
             self.router.let_through(port_of(kubo.swarm_multiaddr))
+        stack.callback(unmount_blocks, folder)
         stack.callback(kubo.stop)
+        self.prepare(folder)
         kubo.start()
         return kubo
+
+    def prepare(self, repository: Path) -> None:
+        """Give a new repository its limit and its disk."""
+        write_limit(repository, self.limit_bytes)
+        if self.has_own_disk:
+            mount_blocks(repository)
 
     def place(self, member: Member) -> None:
         """Configure a peer that has not started yet."""
@@ -64,12 +77,17 @@ class Site:
 def open_sites(*, is_hard: bool) -> Iterator[list[Site]]:
     """Yield five sites. The calling thread is in the network of the office during the block."""
     with closing(open_namespace(ADDRESS)) as public, public.entered(), ExitStack() as stack:
-        office = Site(public)
         if not is_hard:
-            yield [office] * 5
+            yield [Site(public)] * 5
             return
+        keep_mounts_private()
         make_public(public)
         router = Nat(public, 0, "cone", stack)
         router.throttle(_SLOW_LINK)
-        offsite = Site(public, router)
-        yield [office, office, Site(public, has_pebble=True), offsite, offsite]
+        yield [
+            Site(public, limit_bytes=200_000_000),
+            Site(public, limit_bytes=100_000_000, has_own_disk=True),
+            Site(public, limit_bytes=300_000_000, has_pebble=True),
+            Site(public, router, limit_bytes=100_000_000),
+            Site(public, router, limit_bytes=200_000_000, has_own_disk=True),
+        ]

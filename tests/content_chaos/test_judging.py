@@ -261,6 +261,64 @@ def test_each_claim_must_hold_for_the_weakest_pin(claim, factor, enough, too_few
     assert list(claim) == false_fields(modest | claim, too_few)
 
 
+@pytest.mark.parametrize(
+    ("after", "has_moved"), [("ac", True), ("ab", False), ("abc", False), ("a", False)]
+)
+def test_rebalance_must_take_a_pin_from_one_kubo_to_another(after, has_moved) -> None:
+    found = harm.idle_rebalance({NODE: "ab", ROOT: "ab"}, {NODE: "ba", ROOT: after})
+
+    assert has_moved == (not found)
+
+
+def test_second_rebalance_must_neither_report_nor_make_a_move() -> None:
+    moved = ["a second rebalance moved 1 pins"]
+
+    assert [] == harm.restless_rebalance({ROOT: "ab"}, {ROOT: "ba"}, 0)
+    assert moved == harm.restless_rebalance({ROOT: "ab"}, {ROOT: "ac"}, 0)
+    assert moved == harm.restless_rebalance({ROOT: "ab"}, {ROOT: "ab"}, 1)
+
+
+@pytest.mark.parametrize(
+    ("holders", "is_harm"),
+    [
+        pytest.param("ab ab abc ac ac", False, id="one move"),
+        pytest.param("ab abc bc bcd cd", False, id="both copies move"),
+        pytest.param("ab abc ac abc ab", True, id="a copy returns"),
+        pytest.param("ab abc ab", True, id="a move is taken back"),
+        pytest.param("ab ac ad", True, id="a copy moves twice"),
+    ],
+)
+def test_machine_may_get_a_pin_or_lose_it_but_not_both(holders, is_harm) -> None:
+    history = [{NODE: "ab"}, *({NODE: "ab", ROOT: each} for each in holders.split())]
+
+    assert is_harm == bool(harm.back_and_forth(history))
+
+
+@pytest.mark.parametrize(
+    ("freed_bytes", "left_blocks", "is_harm"), [(900, 0, False), (0, 0, True), (9000, 1, True)]
+)
+def test_collection_must_shrink_the_repository_and_delete_the_moved_copies(
+    freed_bytes, left_blocks, is_harm
+) -> None:
+    found = harm.unfreed("a", given_up_bytes=1000, freed_bytes=freed_bytes, left_blocks=left_blocks)
+
+    assert is_harm == bool(found)
+
+
+def test_no_member_may_call_a_full_disk_ok() -> None:
+    assert [] == harm.hidden_full_disk("a", {"a": "full", "b": None})
+    assert ["the disk of a is full, but it is ok for b"] == harm.hidden_full_disk(
+        "a", {"a": "full", "b": "ok"}
+    )
+
+
+@pytest.mark.parametrize(
+    ("told", "is_harm"), [(1000, False), (1010, False), (900, True), (1100, True), (None, True)]
+)
+def test_usage_must_be_known_and_near_the_facts(told, is_harm) -> None:
+    assert is_harm == bool(harm.false_usage("a", {"pinned_bytes": told}, {"pinned_bytes": 1000}))
+
+
 PIN = harm.Work(calls=1000, read_bytes=20e6)
 
 

@@ -52,6 +52,12 @@ class Upload:
         return [("file", part) for part in parts]
 
 
+def plain_file(dice: random.Random, size_bytes: int, factor: int, *holders: str) -> Upload:
+    """Return a file that shares no block. Without ``holders``, the cluster chooses them."""
+    options = {"user-allocations": ",".join(holders)} if holders else {}
+    return Upload({"": ((dice.getrandbits(64), size_bytes),)}, options, factor)
+
+
 def make_upload(dice: random.Random) -> Upload:
     """Return an upload whose root no other upload has. Its other blocks may be shared."""
 

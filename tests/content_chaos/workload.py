@@ -1,4 +1,4 @@
-"""The clients: uploads, moves, drains and garbage collection. None of them asks for a repair."""
+"""The clients: uploads, moves, drains, rebalances and garbage collection. None asks for a repair."""
 
 from __future__ import annotations
 
@@ -26,6 +26,8 @@ _MAX_CONTENT_BYTES: Final = 150_000_000
 """Both limits are spread over the run, and include the uploads that fail."""
 _MAX_HARD_CONTENT_BYTES: Final = 40_000_000
 """A lost repository may get all its content over the slow link."""
+_UNHANDLED: Final = "500 Internal Server Error"
+"""The answer to an exception that no handler expects. Other errors have a JSON body."""
 _LONG_CALL_S: Final = 40.0
 _WHOLE_DRAIN_EVERY: Final = 5
 _WHOLE_DRAIN_S: Final = 240.0
@@ -47,7 +49,7 @@ class Workload:
         self.links: Links = hard_pins.links if hard_pins else {}
         self.hard_pins = hard_pins
         self.errors: list[str] = []
-        """Describes each drain that hung, or reported success too early, while the faults paused."""
+        """Describes each unhandled exception, and each drain that went wrong while the faults paused."""
         self.is_over = Event()
         self.turn = Lock()
         """Is held during a fault, and during a drain that is to reach its end."""
@@ -68,6 +70,7 @@ class Workload:
     def clients(self) -> list[Callable[[], None]]:
         loops = [partial(self._upload_files, number) for number in range(_UPLOADERS)]
         loops += [self._move_pins, self._drain_members, self._collect_garbage]
+        loops += [self._rebalance] if self.hard_pins else []
         return [
             partial(loop, random.Random(f"{self._seed} {number}"))
             for number, loop in enumerate(loops)
@@ -77,6 +80,11 @@ class Workload:
         """Return an acknowledged upload. The few unusual DAGs come up more often than the files."""
         unusual = self.hard_pins.uploads if self.hard_pins else []
         return dice.choice(unusual if unusual and dice.random() < 0.15 else self.acknowledged)
+
+    def upload(self, upload: Upload, asked: Machine) -> None:
+        """Send ``upload`` and count it as acknowledged, or raise ``Failed``."""
+        self.send(upload, upload.factor, asked)
+        self.acknowledged.append(upload)
 
     def cancel_drains(self) -> bool:
         """Try to let all members take pins again, and tell whether they do."""
@@ -95,6 +103,8 @@ class Workload:
             self._journal.write(
                 f"{kind} failed", f"{details}, after {time.monotonic() - began:.1f} s: {error}"
             )
+            if str(error) == _UNHANDLED:
+                self.errors.append(f"a peer had an unhandled exception: {kind}, {details}")
             return False
         self._journal.write(kind, f"{details}, after {time.monotonic() - began:.1f} s")
         return True
@@ -108,8 +118,7 @@ class Workload:
             upload.options = {**upload.options, "name": name}
             self.uploading_since[number] = time.monotonic()
             details = f"{upload.size_bytes} bytes, factor {upload.factor}, at {asked}"
-            if self._try("upload", details, partial(self._send, upload, upload.factor, asked)):
-                self.acknowledged.append(upload)
+            if self._try("upload", details, partial(self.upload, upload, asked)):
                 self._journal.write("acknowledged", f"{cid_text(upload.root)}, {details}")
             else:
                 self._failed_names.add(name)
@@ -117,7 +126,8 @@ class Workload:
             share = max(1 / _MAX_UPLOADS, upload.size_bytes / max_bytes)
             pause_s = max(1.0, share * _UPLOADERS * self._seconds)
 
-    def _send(self, upload: Upload, factor: int, asked: Machine) -> None:
+    def send(self, upload: Upload, factor: int, asked: Machine) -> None:
+        """Send ``upload`` and set its root, or raise ``Failed``."""
         query = {**upload.options, "replication": factor, "stream-channels": "false"}
         (added,) = asked.ask(
             "POST /add", params=query, files=upload.parts(), timeout_s=_LONG_CALL_S
@@ -144,7 +154,7 @@ class Workload:
             cid = cid_text(upload.root)
             request = partial(asked.ask, f"POST /pins/{cid}", params=query)
             if kind == "second upload":
-                request = partial(self._send, upload, factor, asked)
+                request = partial(self.send, upload, factor, asked)
             details = f"{cid}, factor {factor} {' '.join(map(str, named))}, at {asked}"
             if self._try(kind, details, request):
                 upload.factor = factor
@@ -225,6 +235,16 @@ class Workload:
             if time.monotonic() > deadline or self.is_over.wait(2):
                 raise Failed("interrupted")
             query = {"retry": "false"}
+
+    def _rebalance(self, dice: random.Random) -> None:
+        """Run single rounds, and interrupt some. A member refuses a round while a holder is down."""
+
+        def run_round(asked: Machine, within_s: float) -> None:
+            self._journal.write("rebalance ends", str(asked.rebalance(within_s))[:2000])
+
+        while not self.is_over.wait(dice.uniform(5, 15)):
+            asked, within_s = dice.choice(self._machines.serving()), dice.choice((3, 40, 40))
+            self._try("rebalance", f"at {asked}", partial(run_round, asked, within_s))
 
     def _collect_garbage(self, dice: random.Random) -> None:
         # The cluster's collection waits long for hopeless pins, and no block is damaged meanwhile.
