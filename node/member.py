@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from functools import partial
+from typing import Final
 
 import trio
 
@@ -38,7 +39,7 @@ from node.monitoring.content_overview import ContentSources
 from node.monitoring.digest_check import DigestCheck
 from node.monitoring.disk_space import DiskSpace
 from node.monitoring.events import Events
-from node.monitoring.ipfs_space import DISK_FULL, IPFSSpace
+from node.monitoring.ipfs_space import REFRESH_S, IPFSSpace
 from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import RaftMonitor
 from node.monitoring.reachability import silent_members
@@ -71,6 +72,8 @@ from raft_over_libp2p.errors import ProposalRefused
 from raft_over_libp2p.host.host import PeerSwarm
 from raft_over_libp2p.storage.filesystem import RealFileSystem
 from raft_over_libp2p.transport.streams import RaftStream
+
+_FULL_DISK_FILE: Final = "ipfs-disk-full"
 
 
 class Member:
@@ -164,18 +167,29 @@ class Member:
             overdue_s=4 / 3 * publishing_interval_s(config.metrics),
         )
         self._monitor = MetricStore(self._floodsub, consensus.peers, config.metrics)
-        self._space = IPFSSpace(consensus.peer_id, self._trackers, self._ipfs)
+        tracker = self._tracker
+        self._space = space = IPFSSpace(
+            consensus.peer_id,
+            self._trackers,
+            self._ipfs,
+            flag=config.folder.path / _FULL_DISK_FILE,
+            totals=lambda: tracker.sizes.totals if isinstance(tracker, IPFSTracker) else None,
+            collects=self._collects_garbage,
+        )
         informer = Informer(
             self._monitor,
             self._floodsub,
-            self._ipfs.recent,
+            self._ipfs.recent.identity,
+            partial(space.own_stat, REFRESH_S),
             lambda: self._tracker.queue_length,
             config.metrics,
             peer_id=consensus.peer_id,
             peername=config.cluster.peername,
-            is_closed=self._is_closed_to_pins,
-            on_measured=self._space.note,
+            is_closed=lambda: space.is_disk_full or self._cordon.is_draining,
+            is_full=self._is_full,
+            is_measured=lambda: space.is_measured,
         )
+        space.on_change = informer.note_space
         self._cordon = Cordon(
             consensus.peer_id,
             self.client,
@@ -237,6 +251,7 @@ class Member:
             clock_offsets_s=lambda: self._content.clocks.offsets_s,
             checks=self._checks,
             ipfs_error=lambda: self._ipfs.recent.error or self._tracker.outage,
+            gc_obstacle=lambda: self._content.collector.obstacle,
             refresh_counts=self._content.counter.refresh,
             repair_after_s=None if config.cluster.follower_mode else config.cluster.repair_after_s,
         )
@@ -317,9 +332,12 @@ class Member:
             return checks_report(tracker.damage, tracker.scrub)
         return None
 
-    def _is_closed_to_pins(self) -> bool:
-        is_full = self._space.why_full(self._consensus.peer_id) == DISK_FULL
-        return is_full or self._cordon.is_draining
+    def _is_full(self) -> bool:
+        """Tell whether a lack of space is the only reason why this peer takes no new pins."""
+        return self._space.is_full and not (self._cordon.is_draining or self._ipfs.recent.error)
+
+    def _collects_garbage(self) -> bool:
+        return self._content.collector.is_enabled and not self._content.collector.obstacle
 
     def _serve_rpc(self) -> None:
         consensus, tracker, describe = self._consensus, self._tracker, self._directory.describe_peer

@@ -8,6 +8,8 @@ from collections.abc import (
     AsyncGenerator,
     AsyncIterable,
     AsyncIterator,
+    Awaitable,
+    Callable,
     Mapping,
     Sequence,
 )
@@ -20,6 +22,7 @@ from multicodec import Code
 
 from keys.peer_id import PeerID
 from node.errors import IPFSError
+from node.ipfs import disk
 from node.ipfs.commands import Commands, checked, ignore, suppress_unless_outage
 from node.ipfs.dag_pb import DAG_PB
 from node.rpc.iteration import closing
@@ -53,6 +56,9 @@ class RemovedBlock:
 
 class BlockCommands(Commands):
     """The part of ``IPFSDaemon`` that knows no pins."""
+
+    shared_stat: Callable[[], Awaitable[RepoStat]] | None = None
+    """Returns the result of the task that measures the repository, if there is such a task."""
 
     # -- content
 
@@ -243,12 +249,21 @@ class BlockCommands(Commands):
     # -- the repository and the swarm
 
     async def repo_stat(self) -> RepoStat:
-        """Return the size of the repository."""
+        """Return the size of the repository. It may be a second old, or older if the daemon is slow."""
+        return await (self.shared_stat or self.measure_repo)()
+
+    async def measure_repo(self) -> RepoStat:
+        """Ask the daemon for the size of the repository. That takes long on some datastores."""
         return await self._ask(
             "repo/stat",
             {"size-only": "true"},
             lambda a: RepoStat(size_bytes=int(a["RepoSize"]), max_bytes=int(a["StorageMax"])),
         )
+
+    async def probe_disk(self) -> list[bytes]:
+        """Store ``PROBE_BYTES`` of new data without a pin, and return the CIDs of its blocks."""
+        # A file system cannot compress random data.
+        return await self.put_like(parse_cid(_END_MARK), secrets.token_bytes(disk.PROBE_BYTES))
 
     async def repo_details(self) -> tuple[int, str]:
         """Return the number of blocks and the version of the repository. The daemon lists all blocks."""

@@ -18,6 +18,7 @@ from node.config.settings import IPFSConfig
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.activity import Activity
 from node.ipfs.dialer import Dialer
+from node.ipfs.disk import Disk, WatchedClient
 from node.ipfs.http_client import HTTPClient, Query
 
 T = TypeVar("T")
@@ -34,7 +35,9 @@ class Commands:
 
     def __init__(self, http: HTTPClient, config: IPFSConfig) -> None:
         self.activity = Activity()
-        self._http = http
+        self.disk = Disk()
+        self.address = config.node_multiaddr
+        self._http = WatchedClient(http, self.disk)
         self._config = config
         self._request_timeout_s = config.ipfs_request_timeout_s
 
@@ -53,8 +56,8 @@ class Commands:
         http: HTTPClient | None = None,
     ) -> T:
         """Run a command with one answer, and return what ``read`` makes of it."""
-        timeout_s, http = timeout_s or self._request_timeout_s, http or self._http
-        async with http.post(command, query, timeout_s=timeout_s) as exchange:
+        timeout_s, client = timeout_s or self._request_timeout_s, http or self._http
+        async with client.post(command, query, timeout_s=timeout_s) as exchange:
             answers = [answer async for answer in exchange]
         with checked(command, answers):
             return read(answers[-1] if answers else {})

@@ -29,6 +29,7 @@ from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.blocks import RemovedBlock, RepoStat
 from node.ipfs.commands import checked, http_client, ignore, short_question
 from node.ipfs.dag_pb import DAG_PB, Kind, Link, Node, UnixFS, encode_node
+from node.ipfs.disk import DISK_IS_FULL
 from node.ipfs.http_client import HTTPClient, Query
 from node.ipfs.integrity import Flaw, IntegrityCommands
 from node.ipfs.pin_gate import PinGate
@@ -297,6 +298,8 @@ class IPFSDaemon(IntegrityCommands):
     async def why_stalled(self) -> str:
         """Explain a pin that made no progress for ``pin_timeout_s``."""
         reason = f"no block arrived for {self.pin_timeout_s:g} s; "
+        if self.disk.is_full:
+            return f"{reason}{DISK_IS_FULL}, or no connected IPFS peer provides it"
         with suppress(IPFSError), short_question():
             repo = await self.repo_stat()
             if repo.size_bytes >= repo.max_bytes:

@@ -19,7 +19,6 @@ import trio
 
 from node import limits
 from node.errors import IPFSError
-from node.ipfs.blocks import RepoStat
 from node.rpc.peer_description import IPFSDescription
 from node.work.backoff import Backoff
 
@@ -39,11 +38,10 @@ class _Daemon(Protocol):
     @property
     def is_connected(self) -> bool: ...
     async def identity(self) -> IPFSDescription: ...
-    async def repo_stat(self) -> RepoStat: ...
 
 
 class RecentAnswers:
-    """Wraps ``identity`` and ``repo_stat`` of ``IPFSDaemon`` to cache the identity. Errors pass through."""
+    """Caches the result of ``IPFSDaemon.identity``. Errors pass through."""
 
     def __init__(self, ipfs: _Daemon) -> None:
         self._ipfs = ipfs
@@ -90,8 +88,6 @@ class RecentAnswers:
         self._restarts, self._unanswered_since, self._error = ipfs.restarts, math.inf, ""
         return self._identity
 
-    async def repo_stat(self) -> RepoStat:
-        """Ask the daemon for the size of its repository. The answer counts as a sign of life."""
-        stat = await self._ipfs.repo_stat()
+    def note_answer(self) -> None:
+        """Note that the daemon has told the size of its repository, which is a sign of life."""
         self._answered_at = trio.current_time()
-        return stat

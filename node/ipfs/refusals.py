@@ -37,12 +37,6 @@ Kubo reports a failed write with the same prefix as a bad CAR block.
 """
 _UNDECODABLE: Final = re.compile("proto(buf)?:|invalid (Hash field|child node)|unexpected EOF")
 """Matches the start of the errors of ``add`` when it reads back a block that it has skipped."""
-_NO_SPACE: Final = ("no space left on device", "quota exceeded", "not enough space on the disk")
-
-
-def lacks_space(error: str) -> bool:
-    """Tell whether ``error`` says that the daemon's disk is full."""
-    return any(text in error for text in _NO_SPACE)
 
 
 @contextmanager

@@ -34,6 +34,7 @@ from keys.peer_id import PeerID
 from node.api.store import AsyncContentStore, ContentStore, can_verify
 from node.config.settings import IPFSConfig
 from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs import disk
 from node.ipfs.daemon import (
     LIST_PAGE_PINS,
     HeldPin,
@@ -172,7 +173,7 @@ class StoreConnector(IPFSDaemon):
 
     async def _run(self, cid: bytes, change: _Change) -> None:
         try:
-            with change.scope, _as_ipfs_error():
+            with change.scope, self.disk.watching("pin/add", {}), _as_ipfs_error():
                 await (self._store.pin if change.is_pin else self._store.unpin)(cid_text(cid))
                 change.error = ""
             if change.error:
@@ -250,14 +251,20 @@ class StoreConnector(IPFSDaemon):
             raise IPFSError("the store pinned or unpinned it meanwhile")
         return None if is_whole else Fault(root, Flaw.UNKNOWN)
 
-    async def repo_stat(self) -> RepoStat:
+    async def measure_repo(self) -> RepoStat:
         async def read() -> int:
             return min(max(0, int(await self._store.free_bytes())), 2**63 - 1)
 
         return RepoStat(size_bytes=0, max_bytes=await self._answer(read))
 
+    async def probe_disk(self) -> list[bytes]:
+        # A store takes no blocks, so its own count of the free space decides.
+        if (await self.measure_repo()).max_bytes < disk.PROBE_BYTES:
+            raise IPFSError(disk.DISK_IS_FULL)
+        return await super().probe_disk() if self.has_daemon else []
+
     async def identity(self) -> IPFSDescription:
-        await self.repo_stat()  # The tracker notices an outage by an error of this method.
+        await self.measure_repo()  # The tracker notices an outage by an error of this method.
         return IPFSDescription(id=self._id)
 
     async def put_blocks(self, blocks: Sequence[tuple[bytes, bytes]]) -> None:

@@ -21,6 +21,7 @@ from node.monitoring.block_checks import (
 )
 from node.monitoring.ipfs_space import IPFSSpace
 from node.monitoring.overview_body import CopiesView, MemberView, OverviewBody, Verdict
+from node.monitoring.space_advice import limit_problems
 from node.monitoring.survival import survival_view
 from node.rpc.peer_report import ChecksReport
 
@@ -37,6 +38,7 @@ class ContentSources:
     checks: Callable[[], ChecksReport | None] = lambda: None
     repair_after_s: float | None = None
     ipfs_error: Callable[[], str] = str
+    gc_obstacle: Callable[[], str] = str
     refresh_counts: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
 
     async def refresh(self) -> None:
@@ -189,7 +191,8 @@ def _shared_daemons(body: OverviewBody) -> Iterator[str]:
 
 
 def content_problems(body: OverviewBody) -> Iterator[str]:
-    """Yield a sentence for damage, shared IPFS daemons, missing copies, wrong clocks and leftovers."""
+    """Yield a sentence for wrong limits, damage, shared daemons, missing copies, clocks and leftovers."""
+    yield from limit_problems(body)
     yield from check_problems(body)
     for shared in _shared_daemons(body):
         yield f"{shared}, which is one copy; give each its own"

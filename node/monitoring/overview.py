@@ -6,7 +6,7 @@ peer asks all members. Values of Go peers, and of peers that do not answer in ti
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass, replace
 from datetime import UTC, datetime
@@ -138,8 +138,9 @@ class Overview:
             is_draining=self.content.is_draining(),
             checks=self.content.checks(),
             repair_after_s=self.content.repair_after_s,
-            space=self._space(self._consensus.peer_id, None),
+            space=self.content.space.report(self._consensus.peer_id),
             ipfs_error=self.content.ipfs_error(),
+            gc_obstacle=self.content.gc_obstacle(),
         )
         return PeerReport(
             has_ipfs=self.has_ipfs,
@@ -229,7 +230,8 @@ class Overview:
             is_excluded=is_excluded,
             is_loading=core.is_loading,
         )
-        body["problems"] += [_with_names(text, members) for text in task_problems(body, answers)]
+        reported = *_gc_obstacles(members, answers), *task_problems(body, answers)
+        body["problems"] += [_with_names(text, members) for text in reported]
         if not core.has_heard_leader and core.last_index > 1:
             has_applied = core.applied_index >= core.last_index
             lack = "heard from a leader since its start" if has_applied else "applied its whole log"
@@ -422,6 +424,13 @@ def _limit_bytes(space: SpaceReport) -> int | None:
     if space.limit_bytes is None and space.used_bytes is not None and space.free_bytes:
         return min(space.used_bytes + space.free_bytes, MAX_BYTES)
     return space.limit_bytes
+
+
+def _gc_obstacles(members: Sequence[MemberView], answers: _Answers) -> Iterator[str]:
+    for member in members:
+        report = answers.get(PeerID.parse(member["id"]))
+        if report and report.content and report.content.gc_obstacle:
+            yield f"{member['name']}: {report.content.gc_obstacle}"
 
 
 def _add_pinsets(members: Sequence[MemberView], answers: _Answers) -> None:

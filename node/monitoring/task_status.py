@@ -8,7 +8,7 @@ from typing import Literal, TypedDict
 import trio
 
 from keys.peer_id import PeerID
-from node.monitoring.ipfs_space import DISK_FULL
+from node.ipfs.disk import DISK_IS_FULL
 from node.monitoring.overview_body import MemberView, OverviewBody
 from node.rpc.peer_report import FailingTasks, PeerReport
 from node.work.task import BackgroundTask
@@ -69,5 +69,5 @@ def _cannot_work(member: MemberView) -> bool:
         or member.get("not_ready") is not None
         or member["disk"] == "full"
         or member["ipfs"] == "down"
-        or member["problem"] == DISK_FULL
+        or member["problem"].startswith(DISK_IS_FULL)
     )

@@ -69,6 +69,11 @@ class FakeIPFS:
     """Content that is malformed."""
     is_down: bool = False
     is_full: bool = False
+    """Whether its disk refuses new blocks."""
+    size_bytes: int = 10
+    max_bytes: int = 10_000_000_000
+    stat_s: float = 0
+    """How long it takes to tell its size."""
     pin_s: float = 0
     """How long a pin takes to fetch its content. It reports progress each half second."""
     unpin_s: float = 0
@@ -131,7 +136,9 @@ class FakeIPFS:
         }
 
     async def _repo_stat(self, _query: Query, _body: bytes) -> AsyncGenerator[Answer]:
-        yield {"RepoSize": 10, "StorageMax": 10_000_000_000}
+        if self.stat_s:
+            await trio.sleep(self.stat_s)
+        yield {"RepoSize": self.size_bytes, "StorageMax": self.max_bytes}
 
     async def _repo_gc(self, _query: Query, _body: bytes) -> AsyncGenerator[Answer]:
         for cid in self.blocks - self.pinned.keys():
@@ -164,6 +171,7 @@ class FakeIPFS:
         return b"torn" if cid in self.torn else self.data.get(cid, self.stand_in)
 
     async def _block_put(self, _query: Query, body: bytes) -> AsyncGenerator[Answer]:
+        self._check_space()
         for _, data in _files_in(body):
             self.blocks.add(raw_sha256_cid(data))
             self.data[raw_sha256_cid(data)] = data
@@ -179,6 +187,7 @@ class FakeIPFS:
                 yield {"Ref": "", "Err": f"block was not found locally: could not find {text}"}
 
     async def _add(self, _query: Query, body: bytes) -> AsyncGenerator[Answer]:
+        self._check_space()
         for name, data in _files_in(body):
             self.data[raw_sha256_cid(data)] = data
             yield {"Name": name, "Hash": cid_text(raw_sha256_cid(data)), "Size": str(len(data))}
@@ -255,6 +264,10 @@ class FakeIPFS:
             blocks += cid not in self.missing
         if self.is_full:
             yield {"Progress": blocks + 1}
+        self._check_space()
+
+    def _check_space(self) -> None:
+        if self.is_full:
             raise Refused("write /ipfs/blocks/temp: no space left on device")
 
 

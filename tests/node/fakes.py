@@ -39,6 +39,7 @@ from node.http.pinning_service import build_pinning_service
 from node.http.rest.app import build_app
 from node.ipfs.activity import Activity
 from node.ipfs.daemon import RemovedBlock
+from node.ipfs.disk import Disk
 from node.ipfs.pin_gate import PinGate
 from node.ipfs.repo_info import PeerGarbage
 from node.monitoring.content_overview import ContentSources
@@ -447,6 +448,8 @@ class FakeIPFS:
     error: IPFSError | None = None
     added: Sequence[dict[str, object]] = ()
     is_configured = True
+    address = ""
+    disk: Disk = field(default_factory=Disk)
     activity: Activity = field(default_factory=Activity)
     gate: PinGate = field(default_factory=lambda: PinGate(trio.lowlevel.checkpoint, 1))
     resolved: dict[str, bytes] = field(default_factory=dict)
@@ -577,7 +580,7 @@ class UnmeasuredSpace(IPFSSpace):
     """Asks no IPFS daemon."""
 
     def __init__(self) -> None:
-        super().__init__(None, None, None)  # type: ignore[arg-type]
+        super().__init__(None, None, SimpleNamespace(is_configured=False))  # type: ignore[arg-type]
 
     async def check(self, *_: object, **__: object) -> None:
         pass

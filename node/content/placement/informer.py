@@ -6,9 +6,9 @@ import json
 import logging
 import math
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import KW_ONLY, dataclass, replace
-from typing import TypeVar
+from typing import Final, TypeVar
 
 import trio
 
@@ -17,8 +17,7 @@ from node import limits
 from node.config.settings import MetricsConfig
 from node.content.placement.metric_store import PING, WITHDRAWN, Metric, MetricStore
 from node.errors import IPFSError
-from node.ipfs.daemon import IPFSDaemon, RepoStat
-from node.ipfs.recent import RecentAnswers
+from node.ipfs.daemon import RepoStat
 from node.rpc.peer_description import IPFSDescription
 from node.swarm.floodsub import Floodsub
 from node.work.worker import Worker
@@ -27,6 +26,8 @@ from pinstate.pin import NANOSECONDS_PER_S
 _AnswerT = TypeVar("_AnswerT")
 
 _log = logging.getLogger(__name__)
+
+_DISK_METRICS: Final = ("freespace", "reposize")
 
 
 def publishing_interval_s(config: MetricsConfig) -> float:
@@ -44,12 +45,14 @@ class Informer:
     """Tells the members that this peer runs, and whether it can store content.
 
     Content is allocated only to peers with current metrics. Without an answer of the IPFS daemon,
-    and while it ``is_closed`` to new pins, this peer publishes nothing but its ping.
+    and while it ``is_closed`` to new pins, this peer publishes nothing but its ping. At the limit of its
+    repository, this peer publishes no disk metric.
     """
 
     _monitor: MetricStore
     _floodsub: Floodsub
-    _ipfs: IPFSDaemon | RecentAnswers
+    _identity: Callable[[], Awaitable[IPFSDescription]]
+    _repo_stat: Callable[[], Awaitable[RepoStat]]
     _queue_length: Callable[[], int]
     """Returns the length of the pin tracker's queue."""
     _config: MetricsConfig
@@ -57,11 +60,14 @@ class Informer:
     peer_id: PeerID
     peername: str
     is_closed: Callable[[], bool] = bool
-    on_measured: Callable[[RepoStat], None] = lambda _repo: None
+    is_full: Callable[[], bool] = bool
+    """Tells whether only a lack of space keeps new pins away. The ping then says ``ipfs_full``."""
+    is_measured: Callable[[], bool] = bool
+    """Tells whether ``_repo_stat`` has a result. That of a slow daemon comes after a publication."""
     clock: Callable[[], int] = time.time_ns
 
     def __post_init__(self) -> None:
-        self._was_closed = False
+        self._was_closed = self._was_full = self._was_measured = False
         self._offers: dict[str, Metric] = {}
         """The latest metrics besides the ping, until they are withdrawn."""
         self._interval_s = publishing_interval_s(self._config)
@@ -72,28 +78,43 @@ class Informer:
         self.tasks = (Worker("informer", self._publish_when_due, interval_s=pause_s),)
 
     async def _publish_when_due(self) -> None:
-        """Publish after the interval, for a new subscriber, or when ``is_closed`` changes."""
+        """Publish after the interval, for a new subscriber, or when the state of this peer changes."""
         with trio.move_on_at(self._due_at):
-            while not self._next_subscriber.is_set() and self.is_closed() == self._was_closed:
+            while not (self._next_subscriber.is_set() or self._has_changed()):
                 with trio.move_on_after(limits.MIN_METRICS_INTERVAL_S):
                     await self._next_subscriber.wait()
         self._next_subscriber = self._floodsub.next_subscriber
         self._due_at = trio.current_time() + self._interval_s
         await self._publish_all()
 
+    def _has_changed(self) -> bool:
+        state = self.is_closed(), self.is_full(), self.is_measured()
+        return state != (self._was_closed, self._was_full, self._was_measured)
+
+    def note_space(self) -> None:
+        """Tell the members now if this peer has become full. New room is published within a second."""
+        if self.is_full() and not self._was_full:
+            self._publish_ping()  # It comes first, so that the members know why the metrics go.
+            self._withdraw(_DISK_METRICS)
+        if self.is_closed():
+            self.withdraw()
+
     def withdraw(self) -> None:
         """Withdraw all metrics but the ping now. Call this when ``is_closed`` has become true."""
-        for metric in self._offers.values():
-            self._monitor.publish(replace(metric, expires=WITHDRAWN, received=self.clock()))
-        self._offers, self._was_closed = {}, True
+        self._withdraw(list(self._offers))
+        self._was_closed = True
+
+    def _withdraw(self, names: Iterable[str]) -> None:
+        for name in names:
+            if metric := self._offers.pop(name, None):
+                self._monitor.publish(replace(metric, expires=WITHDRAWN, received=self.clock()))
 
     async def _publish_all(self) -> None:
         config = self._config
-        self._last_identity = await self._ask(self._ipfs.identity) or self._last_identity
-        self._publish(PING, self._ping_value(), 2 * config.ping_interval_s)
-        if repo := await self._ask(self._ipfs.repo_stat):
-            self.on_measured(repo)
-        self._was_closed = self.is_closed()
+        self._last_identity = await self._ask(self._identity) or self._last_identity
+        self._publish_ping()
+        repo = await self._ask(self._repo_stat)
+        self._was_closed, self._was_measured = self.is_closed(), self.is_measured()
         if self._was_closed:
             self.withdraw()
         if repo is None or self._was_closed:
@@ -112,9 +133,11 @@ class Informer:
     def _publish_disk(self, repo: RepoStat) -> None:
         used, free = repo.size_bytes, repo.max_bytes - repo.size_bytes
         lifetime_s = self._config.disk_metric_ttl_s
-        if self._config.disk_metric_type == "reposize":
+        if free <= 0:
+            self._withdraw(_DISK_METRICS)
+        elif self._config.disk_metric_type == "reposize":
             self._publish("reposize", str(used), lifetime_s, weight=-used)
-        elif free > 0:
+        else:
             self._publish("freespace", str(free), lifetime_s, weight=free)
 
     async def _ask(self, question: Callable[[], Awaitable[_AnswerT]]) -> _AnswerT | None:
@@ -127,15 +150,17 @@ class Informer:
                 _log.debug("the metrics of this peer lack those of its IPFS daemon: %s", error)
         return None
 
-    def _ping_value(self) -> str:
-        """Return the names and addresses that IPFS Cluster puts into a ping, as JSON."""
-        ipfs = self._last_identity
+    def _publish_ping(self) -> None:
+        """Publish the names and addresses that IPFS Cluster puts into a ping. Go ignores ``ipfs_full``."""
+        ipfs, self._was_full = self._last_identity, self.is_full()
         fields = {
             "peer_name": self.peername,
             "ipfs_id": ipfs.id,
             "ipfs_addresses": ipfs.remote_addresses,
+            "ipfs_full": self._was_full,
         }
-        return json.dumps({k: v for k, v in fields.items() if v}, separators=(",", ":"))
+        value = json.dumps({k: v for k, v in fields.items() if v}, separators=(",", ":"))
+        self._publish(PING, value, 2 * self._config.ping_interval_s)
 
     def _publish(
         self,

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress
 from dataclasses import replace
 from typing import Final, NoReturn, TypeAlias
-from urllib.parse import quote
+from urllib.parse import quote, unquote_plus
 
 import trio
 from starlette.requests import Request
@@ -37,6 +37,7 @@ _Handler: TypeAlias = Callable[[Command, Request], Awaitable[ASGIApp]]
 
 _PUTS: Final = ("block/put", "dag/put")
 """The commands that the cluster handles only with ``pin=true``. Otherwise they go to the IPFS daemon."""
+_COMMAND_FAILED: Final = 500
 _ONLY_POST: Final = {"Allow": "OPTIONS, POST"}
 
 
@@ -76,6 +77,8 @@ class _Proxy:
         pins, repo, uploads = PinCommands(backend), RepoCommands(backend), UploadCommands(backend)
         self._upstream = upstream
         self._garbage = backend.content.garbage
+        self._ipfs = backend.ipfs
+        self._address = target.node_multiaddr
         self._copied_headers = _CopiedHeaders(upstream, target)
         self._handlers: dict[str, _Handler] = {
             "pin/add": pins.add,
@@ -105,13 +108,37 @@ class _Proxy:
         if command is None:
             removes = request.method == "POST" and command_in(path, b"", ["block/rm"])
             async with self._garbage.pins_paused() if removes else nullcontext():
-                await self._upstream.forward(request, path + b"?" + query if query else path, send)
+                await self._forward(request, path + b"?" + query if query else path, send)
         elif request.method != "POST":  # Any web page can make a browser send a GET.
             raise APIError(405, f"{command.name} needs the method POST", headers=_ONLY_POST)
         elif command.name in _PUTS and not command.flag("pin"):
-            await self._upstream.forward(request, command.changed({"pin": "false"}).target, send)
+            await self._forward(request, command.changed({"pin": "false"}).target, send)
         else:
             await self._run(command, request, send)
+
+    async def _forward(self, request: Request, target: bytes, send: Send) -> None:
+        """Pass ``request`` on, and note whether this peer's daemon refuses it for lack of space."""
+        has_failed = False
+
+        async def send_and_watch(message: Message) -> None:
+            nonlocal has_failed
+            error = b""
+            if message["type"] == "http.response.start":
+                has_failed = message["status"] == _COMMAND_FAILED
+            elif message["type"] == "http.response.trailers":
+                error = dict(message["headers"]).get(b"x-stream-error", b"")
+            elif has_failed:
+                error = message.get("body", b"")
+            if error and self._is_own_daemon():
+                self._ipfs.disk.note_error(
+                    error.decode(errors="replace"), unquote_plus(target.decode(errors="replace"))
+                )
+            await send(message)
+
+        await self._upstream.forward(request, target, send_and_watch)
+
+    def _is_own_daemon(self) -> bool:
+        return self._address.removesuffix("/https") == self._ipfs.address.removesuffix("/https")
 
     async def _run(self, command: Command, request: Request, send: Send) -> None:
         copied = await self._copied_headers.latest()

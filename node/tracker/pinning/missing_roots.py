@@ -27,7 +27,7 @@ import trio
 from node import limits
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
-from node.ipfs.refusals import lacks_space
+from node.ipfs.disk import lacks_space
 from node.tracker import limits as tracker_limits
 from node.tracker.pinning.block_pulls import BlockPulls
 from node.tracker.pinning.operation import Operation
@@ -132,8 +132,13 @@ class MissingRoots:
     def hurry(self) -> None:
         """Begin a round with short pauses, because a user has asked for it."""
         self._turn, self._next_round_at, self._is_hurried = -1, -math.inf, True
-        self._searches.skip_pauses()
+        self.skip_pauses()
         self._rounds.wake()
+        self._ipfs.disk.hurry()
+
+    def skip_pauses(self) -> None:
+        """Repeat the failed searches now."""
+        self._searches.skip_pauses()
 
     # -- the daemon's network
 

@@ -24,6 +24,7 @@ from node import limits
 from node.config.settings import TrackerConfig
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon, NoProviderError
+from node.ipfs.disk import lacks_space
 from node.tracker.interface import TrackerStatus
 from node.tracker.limits import PAGE_PINS
 from node.tracker.ownership.owned_pins import OwnedPins
@@ -47,7 +48,7 @@ _MAX_STALLED_PINS: Final = 65_536
 """A further stalled pin gets its error only in its next attempt."""
 _TIMEOUT_STEPS: Final = 100
 """The number of steps in ``pin_timeout``. Pins without a root block time out at the end of a step, so that
-many of them share one ``repo/stat`` call to the IPFS daemon."""
+many of them share one question to the IPFS daemon."""
 _UNSEARCHED: Final = ", or the daemon has not searched for it yet; `pin recover CID` starts that"
 _FAILED: Final = "failed"
 """The lane of the operations that wait for ``recover``."""
@@ -111,6 +112,7 @@ class Scheduler:
             self.report_outage,
         )
         self.roots = MissingRoots(ipfs, operations, self.pulls, self._note_root, self.report_outage)
+        ipfs.disk.on_room = self._retry_refused
         self._pin_queues = (
             *self.pin_batches.queues,
             self._queue,
@@ -261,6 +263,8 @@ class Scheduler:
         operation = self._operations.get(cid)
         if operation is None or not operation.is_pin:
             return False
+        if lacks_space(operation.error):
+            self._ipfs.disk.hurry()
         if operation.needs_retry and not operation.is_incomplete:
             return False
         self.pulls.allow(cid)
@@ -269,6 +273,19 @@ class Scheduler:
             return False
         self._renew(operation)
         return True
+
+    async def _retry_refused(self) -> None:
+        """Queue the operations that a full disk has failed. Other failed ones keep their pauses."""
+        self.roots.skip_pauses()
+        turn = -1
+        # An operation that fails again returns to the end of the lane.
+        for _ in range(0, self._operations.parked_in(_FAILED), PAGE_PINS):
+            page, turn = self._operations.page_of(_FAILED, turn, PAGE_PINS)
+            for cid, operation in self._operations.among(page).items():
+                if lacks_space(operation.error):
+                    self.pulls.allow(cid)
+                    self.plan(cid, self._share.wanted(cid), keeps_error=True)
+            await trio.lowlevel.checkpoint()
 
     def _start_again(self, cid: bytes, has_new_blocks: bool) -> None:  # noqa: FBT001
         """Repeat a pin whose blocks were pulled. One that waits for its first attempt keeps its place."""

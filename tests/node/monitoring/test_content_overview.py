@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import patch
 
 import pytest
 import trio
@@ -17,7 +16,8 @@ from node.content.members.member_trackers import MemberTrackers
 from node.http.rest.app import build_app
 from node.ipfs.daemon import RepoStat
 from node.ipfs.repo_info import encode_repo_stat
-from node.monitoring.ipfs_space import DISK_FULL, LIMIT_REACHED, IPFSSpace
+from node.monitoring.ipfs_space import IPFSSpace
+from node.monitoring.space_advice import DISK_FULL, INFERRED_DISK_FULL, LIMIT_REACHED
 from node.rpc.errors import RemoteError
 from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.peer_report import ContentReport, PeerReport, SpaceReport, encode_report
@@ -26,7 +26,7 @@ from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
 from pinstate.cid import raw_sha256_cid
 from tests.node.cluster_fakes import Client
-from tests.node.fake_content import FakeContent
+from tests.node.fake_ipfs import fake_ipfs
 from tests.node.fakes import (
     A,
     B,
@@ -34,7 +34,6 @@ from tests.node.fakes import (
     FakeConsensus,
     FakeDirectory,
     FakeTracker,
-    ListingTracker,
     api_config,
     client_of,
     fake_backend,
@@ -46,7 +45,7 @@ NO_IPFS = SimpleNamespace(is_configured=False)
 SPACES = [
     (9, "no provider", ""),
     (10, "no provider", LIMIT_REACHED),
-    (9, "pin: write /ipfs/blocks/.temp/temp-1: no space left on device", DISK_FULL),
+    (9, "pin: write /ipfs/blocks/.temp/temp-1: no space left on device", INFERRED_DISK_FULL),
 ]
 
 
@@ -140,37 +139,37 @@ async def test_overview_tells_space_leftovers_drain_and_clock_of_another_member(
     ]
 
 
-@pytest.mark.parametrize(("size_bytes", "error", "problem"), SPACES)
+@pytest.mark.parametrize(
+    ("size_bytes", "is_disk_full", "problem"),
+    [(9, False, ""), (10, False, LIMIT_REACHED), (9, True, DISK_FULL)],
+)
 async def test_own_full_ipfs_daemon_is_shown(
-    tmp_path: Path, size_bytes: int, error: str, problem: str
+    tmp_path: Path, size_bytes: int, is_disk_full: bool, problem: str
 ) -> None:
-    tracker = ListingTracker(failures=(2, "a later error"), infos=[_failed(error)])
-    ipfs = FakeContent(stat=RepoStat(size_bytes=size_bytes, max_bytes=10))
-    ipfs.is_configured = True
-    space = IPFSSpace(OWN, MemberTrackers(FakeConsensus(peer_id=OWN), tracker, None, ipfs), ipfs)
-    await space.check(OWN)
+    async with fake_ipfs() as (kubo, ipfs):
+        kubo.size_bytes, kubo.max_bytes, ipfs.disk.is_full = size_bytes, 10, is_disk_full
+        space = IPFSSpace(OWN, None, ipfs)
+        kubo.nursery.start_soon(space.tasks[0].run)
+        await ipfs.repo_stat()
 
-    own = (await _gather(space=space))["members"][0]
+        body = await _gather(space=space)
+        metrics = await _metrics(tmp_path, space=space)
 
+    own = body["members"][0]
     assert ("full" if problem else "ok", problem) == (own["ipfs"], own["problem"])
-    assert f"\nipfscluster_ipfs_is_full {bool(problem):d}.0" in await _metrics(
-        tmp_path, space=space
-    )
+    assert f"\nipfscluster_ipfs_is_full {bool(problem):d}.0" in metrics
+    fitting = "node-a: set Kubo's Datastore.StorageMax to a size that fits its disk"
+    assert is_disk_full == (fitting in body["problems"])
 
 
-async def test_own_errors_are_read_again_only_after_a_change(autojump_clock, nursery) -> None:
-    tracker = ListingTracker(failures=(1, "timeout"), infos=[_failed("timeout")])
-    ipfs = FakeContent(stat=RepoStat(size_bytes=1, max_bytes=10))
-    ipfs.is_configured = True
-    space = IPFSSpace(OWN, MemberTrackers(FakeConsensus(peer_id=OWN), tracker, None, ipfs), ipfs)
-    with patch.object(tracker, "status_all", side_effect=tracker.status_all) as status_all:
-        nursery.start_soon(space.tasks[0].run)
-        await trio.sleep(60)
-        assert (1, "") == (status_all.call_count, space.why_full(OWN))
+async def test_obstacle_of_the_automatic_collection_is_a_problem_of_its_member() -> None:
+    content = ContentReport(why_full="", leftovers=0, is_draining=False, gc_obstacle="theirs")
+    report = PeerReport(has_ipfs=True, is_disk_full=False, leader=None, content=content)
+    client = Client({(OTHER, "Cluster.Report"): encode_report(report)})
 
-        tracker.failures, tracker.infos = (3, "timeout"), [_failed("no space left on device")]
-        await trio.sleep(6)
-        assert DISK_FULL == space.why_full(OWN)
+    body = await _gather(client, gc_obstacle=lambda: "ours")
+
+    assert ["node-a: ours", "node-b: theirs"] == body["problems"][-2:]
 
 
 @pytest.mark.parametrize(("size_bytes", "error", "problem"), SPACES)
@@ -255,6 +254,7 @@ async def test_member_of_release_0_3_shows_its_space_until_the_measurement_is_ol
     space = IPFSSpace(OWN, MemberTrackers(FakeConsensus(peer_id=OWN), None, client, None), NO_IPFS)
 
     fresh = (await _gather(client, space=space))["members"][1]
+    client.replies[OTHER, "IPFSConnector.RepoStat"] = RemoteError("down", ErrorType.SERVER)
     await trio.sleep(60)
     old = (await _gather(client, space=space))["members"][1]
 

@@ -11,7 +11,7 @@ import trio
 
 from node.cli.overview import print_tasks
 from node.http.rest.metrics import MetricsHandlers
-from node.monitoring.ipfs_space import DISK_FULL, LIMIT_REACHED
+from node.monitoring.space_advice import DISK_FULL, LIMIT_REACHED
 from node.monitoring.task_status import failing_tasks, task_status
 from node.rpc.methods import PEER_REPORT
 from node.rpc.peer_report import ContentReport, FailingTasks, PeerReport, encode_report

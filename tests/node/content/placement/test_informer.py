@@ -57,7 +57,7 @@ class World:
         self.floodsub = FakeFloodsub()
         self.ipfs = FakeIPFS()
         self.queue_length = 0
-        self.is_draining = False
+        self.is_draining = self.is_full = False
         self.published: list[Metric] = []
 
     def publish(self, metric: Metric) -> None:
@@ -69,12 +69,14 @@ class World:
         informer = self.informer = Informer(
             self,
             self.floodsub,
-            self.ipfs,
+            self.ipfs.identity,
+            self.ipfs.repo_stat,
             lambda: self.queue_length,
             metrics_config(**config),
             peer_id=OWN,
             peername="node0",
             is_closed=lambda: self.is_draining,
+            is_full=lambda: self.is_full,
             clock=wall_clock,
         )
         self._nursery.start_soon(run_all, informer.tasks)
@@ -143,6 +145,38 @@ async def test_peer_with_a_full_repository_publishes_no_free_space(
     await world.run(1)
 
     assert ALL[:-1] == world.names()
+
+
+@pytest.mark.parametrize("metric", ["freespace", "reposize"])
+async def test_full_peer_says_so_in_its_ping_and_withdraws_its_disk_metric_at_once(
+    autojump_clock, world: World, metric: str
+) -> None:
+    await world.run(2.5, disk_metric_type=metric)
+    world.names()
+    world.is_full, world.ipfs.repo = True, RepoStat(size_bytes=1000, max_bytes=1000)
+
+    world.informer.note_space()
+
+    ping, disk = world.published
+    assert json.loads(ping.value)["ipfs_full"] is True
+    assert (metric, WITHDRAWN) == (disk.name, disk.expires)
+    world.names()
+    await trio.sleep(15)
+    assert ALL[:-1] == world.names()
+
+
+async def test_disk_metric_returns_within_a_second_when_there_is_room(
+    autojump_clock, world: World
+) -> None:
+    world.is_full, world.ipfs.repo = True, RepoStat(size_bytes=1000, max_bytes=1000)
+    await world.run(2.5)
+    world.names()
+
+    world.is_full, world.ipfs.repo = False, RepoStat(size_bytes=1, max_bytes=1000)
+    await trio.sleep(1)
+
+    assert "ipfs_full" not in json.loads(world.published[0].value)
+    assert ALL == world.names()
 
 
 # -- without an answer of the IPFS daemon

@@ -10,6 +10,7 @@ from trio.testing import MockClock
 
 from node import limits
 from node.http.proxy.limits import MAX_FRAMING_BYTES
+from tests.node.fakes import FakeIPFS
 from tests.node.http.proxy.rig import OK, Rig, lines_of, request_bytes
 from tests.node.http_wire import parse, read_all
 
@@ -46,6 +47,33 @@ async def test_trailer_with_an_error_reaches_the_client(rig: Rig) -> None:
 
     assert b"trailer: X-Stream-Error\r\n" in received
     assert received.endswith(b"2\r\nab\r\n0\r\nx-stream-error: no block\r\n\r\n")
+
+
+_NO_SPACE = b"write /blocks/.temp/temp-1: no space left on device"
+_FAILED = b"HTTP/1.1 500 Internal Server Error\r\nContent-Length: %d\r\n\r\n" % len(_NO_SPACE)
+
+
+@pytest.mark.parametrize(
+    ("command", "response", "is_own_daemon", "is_full"),
+    [
+        ("files/write", _FAILED + _NO_SPACE, True, True),
+        ("block/put", _CHUNKED + b"0\r\nX-Stream-Error: %b\r\n\r\n" % _NO_SPACE, True, True),
+        ("files/write", _FAILED + _NO_SPACE, False, False),
+        ("cat", _FAILED.replace(b"500", b"200") + _NO_SPACE, True, False),
+        ("files/stat?arg=no+space+left+on+device", _FAILED + _NO_SPACE, True, False),
+    ],
+    ids=["error", "trailer", "another-daemon", "content", "quoted-argument"],
+)
+async def test_write_that_the_daemon_refuses_makes_the_member_full(
+    rig: Rig, command: str, response: bytes, is_own_daemon: bool, is_full: bool
+) -> None:
+    ipfs = rig.parts["ipfs"] = FakeIPFS()
+    ipfs.address = f"/ip4/127.0.0.1/tcp/{5001 if is_own_daemon else 5002}"
+    rig.response = response
+
+    await rig.send(request_bytes(command))
+
+    assert is_full == ipfs.disk.is_full
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,129 @@
+"""Notices when the IPFS daemon refuses a write for lack of space, whichever command has caused it.
+
+On a full disk, ``repo/stat`` still shows free space. Kubo also reports the refusal of a block that it has
+fetched. Only ``refs`` hides that cause, and the pin that follows shows it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from typing import Any, Final
+
+from node.errors import IPFSError
+from node.ipfs.http_client import Exchange, HTTPClient, Query
+from node.rpc.iteration import closing
+
+PROBE_BYTES: Final = 4_000_000
+"""A full disk counts as free again when it has taken this many new bytes."""
+DISK_IS_FULL: Final = "the IPFS disk is full"
+"""The start of the error of each refused command."""
+_NO_SPACE: Final = re.compile(
+    "no space left on device|quota exceeded|not enough space on the disk|disk is full",
+    re.IGNORECASE,
+)
+_WRITES: Final = frozenset({"add", "block/put", "dag/import", "dag/put", "pin/add", "pin/update"})
+
+
+def lacks_space(error: str) -> bool:
+    """Tell whether ``error`` says that the daemon's disk is full."""
+    return bool(_NO_SPACE.search(error))
+
+
+class Disk:
+    """What the commands have shown about the disk of one daemon or store. ``IPFSSpace`` acts on it."""
+
+    def __init__(self) -> None:
+        self.is_full = False
+        """Set by a refused write. Only a successful probe clears it."""
+        self.has_grown = False
+        """Whether a command may have stored blocks since the latest measurement."""
+        self.wants_probe = False
+        self.collections = 0
+        """The number of garbage collections that have ended."""
+        self.on_change: Callable[[], None] = lambda: None
+        """Called after a command has changed one of the fields above."""
+        self.on_room: Callable[[], Awaitable[None]] | None = None
+        """Retries the refused work. It is called after a successful probe."""
+
+    def note_error(self, error: str, request: str = "") -> bool:
+        """Note the ``error`` of a command, and tell whether it is a refusal for lack of space."""
+        if not lacks_space(error) or lacks_space(request):  # An error may quote its request.
+            return False
+        self.is_full = True
+        self.on_change()
+        return True
+
+    def hurry(self) -> None:
+        """Have a full disk probed soon, because somebody may have freed space."""
+        if self.is_full:
+            self.wants_probe = True
+            self.on_change()
+
+    @contextmanager
+    def watching(self, command: str, query: Query) -> Iterator[None]:
+        """Note the outcome of the ``command`` that the block runs."""
+        try:
+            yield
+        except IPFSError as error:
+            if self.note_error(str(error), str(query)) and DISK_IS_FULL not in str(error):
+                error.args = (f"{DISK_IS_FULL}: {error}",)
+            raise
+        finally:
+            if command == "repo/gc":
+                self.collections += 1
+                self.on_change()
+            elif command in _WRITES and not self.has_grown:
+                self.has_grown = True
+                self.on_change()
+
+
+class WatchedClient:
+    """Has the methods of ``HTTPClient``, and shows ``Disk`` each command that can store a block."""
+
+    def __init__(self, http: HTTPClient, disk: Disk) -> None:
+        self._http = http
+        self._disk = disk
+        # These only read.
+        self.apart, self.post_each, self.read_each = http.apart, http.post_each, http.read_each
+
+    @asynccontextmanager
+    async def post(
+        self,
+        command: str,
+        query: Query,
+        *,
+        timeout_s: float,
+        body: bytes = b"",
+        content_type: str = "",
+    ) -> AsyncIterator[Exchange]:
+        """See ``HTTPClient.post``. An error that the block raises about an answer counts, too."""
+        with self._disk.watching(command, query):
+            async with self._http.post(
+                command, query, timeout_s=timeout_s, body=body, content_type=content_type
+            ) as exchange:
+                yield exchange
+
+    async def read(
+        self, command: str, query: Query, *, timeout_s: float, keep_bytes: int | None = None
+    ) -> bytes:
+        """See ``HTTPClient.read``."""
+        with self._disk.watching(command, query):
+            return await self._http.read(command, query, timeout_s=timeout_s, keep_bytes=keep_bytes)
+
+    async def upload(
+        self,
+        command: str,
+        query: Query,
+        body: AsyncIterable[bytes],
+        content_type: str,
+        *,
+        timeout_s: float,
+    ) -> AsyncIterator[dict[str, Any]]:
+        """See ``HTTPClient.upload``."""
+        answers = self._http.upload(command, query, body, content_type, timeout_s=timeout_s)
+        with self._disk.watching(command, query):
+            async with closing(answers):
+                async for answer in answers:
+                    yield answer

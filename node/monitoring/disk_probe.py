@@ -1,0 +1,101 @@
+"""Finds out when the full disk of this peer's IPFS daemon has room again. Invariants:
+
+1. A probe is one new block. Kubo stores all of a block or nothing, so a failed probe leaves no garbage.
+2. A successful probe stays until the next garbage collection. ``block/rm`` would pause all pins.
+3. After ``_FREE_PROBES`` such blocks, each further one doubles the pause. A collection ends that pause.
+4. Only a full disk is probed. So pins that nobody provides cause no probe.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from node.errors import IPFSError
+from node.ipfs.daemon import IPFSDaemon
+from node.ipfs.disk import lacks_space
+from node.work.backoff import Backoff
+
+logger = logging.getLogger(__name__)
+
+PAUSES: Final = Backoff(5.0, 60.0)
+"""The pauses before the probes. They also grow if the disk is full again soon after a successful probe."""
+_HURRIED_PAUSE_S: Final = 2.0
+_PROBE_S: Final = 60.0
+_FREE_PROBES: Final = 4
+
+
+class DiskProbe:
+    """The schedule of the probes, and a file that remembers a full disk across a restart of this peer."""
+
+    def __init__(self, ipfs: IPFSDaemon, flag: Path | None) -> None:
+        self._ipfs = ipfs
+        self._flag = flag
+        self._was_full = bool(flag and ipfs.is_configured and flag.exists())
+        if self._was_full:
+            ipfs.disk.is_full = True
+        self._pause_s = 0.0
+        self._paused_at = self._succeeded_at = -math.inf
+        self._garbage: list[bytes] = []
+        """The blocks of successful probes that the daemon may still have."""
+
+    @property
+    def due_at(self) -> float:
+        """When :meth:`run` is to be called next."""
+        if not self._was_full:
+            return math.inf
+        return self._paused_at + (
+            _HURRIED_PAUSE_S if self._ipfs.disk.wants_probe else self._pause_s
+        )
+
+    def follow_disk(self) -> None:
+        """Begin or end the probes if ``Disk.is_full`` has changed."""
+        if self._ipfs.disk.is_full == self._was_full:
+            return
+        self._was_full, now = not self._was_full, trio.current_time()
+        if self._was_full:
+            logger.warning("the IPFS disk is full, so this member takes no new pins")
+            is_relapse = now - self._succeeded_at < PAUSES.longest_s
+            self._paused_at, self._pause_s = now, PAUSES.after(self._pause_s if is_relapse else 0)
+        else:
+            logger.info("the IPFS disk has room again")
+        # The peer's folder may be on the full disk. Without the file, the next refusal tells again.
+        with suppress(OSError):
+            if self._flag and self._was_full:
+                self._flag.touch(mode=0o600)
+            elif self._flag:
+                self._flag.unlink()
+
+    async def run(self) -> bool:
+        """Probe the disk, and tell whether it has room. Raises ``IPFSError`` for any other failure."""
+        self._ipfs.disk.wants_probe = False
+        try:
+            with trio.move_on_after(_PROBE_S):
+                return await self._may_write() and await self._write()
+            raise IPFSError(f"the IPFS daemon has not stored a block in {_PROBE_S:g} s")
+        finally:
+            self._paused_at, self._pause_s = trio.current_time(), PAUSES.after(self._pause_s)
+
+    async def _may_write(self) -> bool:
+        if len(self._garbage) < _FREE_PROBES:
+            return True
+        gone = await self._ipfs.absent_among(self._garbage)
+        self._garbage = [cid for cid in self._garbage if cid not in gone]
+        excess = len(self._garbage) - _FREE_PROBES
+        waited_s = trio.current_time() - self._succeeded_at
+        return excess < 0 or waited_s >= PAUSES.longest_s * 2.0**excess
+
+    async def _write(self) -> bool:
+        try:
+            self._garbage += await self._ipfs.probe_disk()
+        except IPFSError as error:
+            if lacks_space(str(error)):
+                return False
+            raise
+        self._succeeded_at = trio.current_time()
+        return True

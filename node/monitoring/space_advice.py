@@ -1,0 +1,41 @@
+"""Tells the operator what to do about a full IPFS daemon or store."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from node.ipfs.disk import DISK_IS_FULL
+from node.monitoring.overview_body import OverviewBody
+from node.rpc.peer_report import SpaceReport
+
+_GROW: Final = "add a member and run `raft-node pin rebalance`"
+_SHRINK: Final = "remove pins and run `raft-node ipfs gc`; see `raft-node usage`"
+_UNPINNED: Final = "but much of it is not pinned"
+LIMIT_REACHED: Final = f"IPFS is full; {_GROW}, raise StorageMax, or {_SHRINK}"
+DISK_FULL: Final = f"{DISK_IS_FULL}; free space, {_GROW}, or {_SHRINK}"
+STORE_FULL: Final = f"the store is full; free space, {_GROW}, or remove pins; see `raft-node usage`"
+INFERRED_DISK_FULL: Final = f"{DISK_IS_FULL}; free space, then `raft-node pin recover`"
+"""For a Go member, which does not probe its disk."""
+_MUCH_UNPINNED: Final = 0.1
+"""The share of a repository that makes a collection the first step."""
+
+
+def advice(space: SpaceReport, *, is_disk_full: bool, collects: bool) -> str:
+    """Return the problem of a full member. ``collects`` tells that its automatic collection can run."""
+    used_bytes = space.used_bytes or 0
+    unpinned_bytes = used_bytes - (space.pinned_bytes or 0)
+    if space.unsized_pins != 0 or unpinned_bytes <= _MUCH_UNPINNED * used_bytes:
+        return DISK_FULL if is_disk_full else LIMIT_REACHED
+    if is_disk_full:  # The disk may fill below the watermark of the automatic collection.
+        return f"{DISK_IS_FULL}, {_UNPINNED}; run `raft-node ipfs gc`, or free other space"
+    wait = "wait for the automatic collection, or " if collects else ""
+    return f"IPFS is full, {_UNPINNED}; {wait}run `raft-node ipfs gc`; see `raft-node usage`"
+
+
+def limit_problems(body: OverviewBody) -> Iterator[str]:
+    """Yield a sentence for each member whose disk is full below its limit."""
+    for member in body["members"]:
+        is_below = (member.get("used_bytes") or 0) < (member.get("limit_bytes") or 0)
+        if is_below and member["problem"].startswith(DISK_IS_FULL):
+            yield f"{member['name']}: set Kubo's Datastore.StorageMax to a size that fits its disk"
