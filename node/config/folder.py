@@ -91,6 +91,11 @@ class Folder:
         """Exists while this peer accepts no new pins (``raft-node peers drain``)."""
         return self.path / "draining"
 
+    @property
+    def collected(self) -> Path:
+        """Exists while this peer has removed no pin since its automatic garbage collection."""
+        return self.path / "collected"
+
     def has_run(self) -> bool:
         """Tell whether a Python or Go peer has left data here."""
         own = (self.raft, self.member_file, self.ipfs_pins, self.store_pins)

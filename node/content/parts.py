@@ -9,6 +9,7 @@ from pathlib import Path
 
 import trio
 
+from node.config.folder import Folder
 from node.config.settings import ClusterConfig
 from node.consensus import Consensus
 from node.content.cluster_pins import ClusterPins
@@ -79,7 +80,7 @@ class ContentParts:
         scratch: Path | None = None,
         clock: Callable[[], int] = time.time_ns,
     ) -> None:
-        """``allocate_by`` and ``rank`` are for ``Moves``. Large tables are files in ``scratch``."""
+        """``allocate_by`` and ``rank`` are for ``Moves``. ``scratch`` is the peer's folder."""
         tracker, may_write = trackers.own_tracker, not config.follower_mode
         interval_s = config.state_sync_interval_s
 
@@ -110,7 +111,16 @@ class ContentParts:
             consensus, moves, self.clocks, ipfs, temporary_pins, clock, is_follower=not may_write
         )
         self.garbage = GarbageCollection(consensus, directory, client, ipfs, surveyor, trackers)
-        self.collector = AutomaticCollection()
+        self.collector = AutomaticCollection(
+            consensus,
+            directory,
+            monitor,
+            trackers,
+            ipfs,
+            self.garbage,
+            watermark=config.gc_watermark,
+            marker=Folder(scratch).collected if scratch else None,
+        )
         self.call_groups = groups = CallGroups(CALL_FAILED)
         delivery = partial(Delivery, consensus.peer_id, trackers, ipfs, client, directory, groups)
         self.uploads = Uploads(consensus, pins, moves, trackers, owned_pins, ipfs, groups, delivery)

@@ -11,13 +11,19 @@ behind it, even after its request is cancelled. ``repo/verify`` takes no lock. I
 4. The daemon does not spare the blocks of a paused pin. So a caller that removes intact blocks must check
    ``unfinished`` after the gate has closed, and must wait for the uploads.
 5. The gate also opens if a removal is cancelled. The daemon then runs the resumed pins after that removal.
+
+The gate also knows what an automatic collection must wait for, and whether it would find garbage:
+
+6. While ``uploads_held`` runs its block, no upload runs, and no block from another member is stored.
+7. While ``keeps_copies`` is true, this peer begins to unpin no moved copy.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
-from contextlib import ExitStack, asynccontextmanager, contextmanager
+from contextlib import ExitStack, asynccontextmanager, contextmanager, nullcontext
+from enum import Flag, auto
 from typing import Final, Generic, TypeVar
 
 import trio
@@ -32,8 +38,15 @@ UPLOADS_S: Final = 10.0
 """How long a removal waits for the running uploads."""
 GRACE_S: Final = 1.0
 """How long running pins may go on before they are paused. A paused pin reads its blocks again."""
+PUSH_WAIT_S: Final = 45.0
+"""How long blocks from another member wait for a collection. Their sender gives up after ``BLOCK_S``."""
+MAX_WAITING_PUSHES: Final = 8
+"""Further streams of blocks are refused at once, because each takes the place of a served stream."""
+COLLECTING: Final = "the IPFS daemon is collecting its garbage"
+"""The start of the error for an upload or a push. Other members look for this text, and try again."""
 _IN_TRANSIT_S: Final = 0.5
 """How long the request of a cancelled removal may take to reach the daemon's lock."""
+_UPLOAD_RUNS: Final = "an upload is running"
 _EARLIER_REMOVAL: Final = "the IPFS daemon has not finished an earlier `repo gc` or `block rm`"
 
 
@@ -41,13 +54,28 @@ class DaemonBusy(IPFSError):
     """A removal or an upload was not started, because other work is in its way."""
 
 
+class Leavings(Flag):
+    """The events that may leave blocks without a pin."""
+
+    UNPIN = auto()
+    FAILED_UPLOAD = auto()
+    PUSH = auto()
+    """Another member has sent blocks. Usually a pin follows."""
+
+
 class _Lane(Generic[T]):
     """The running calls of one kind, and whether new ones may begin."""
 
     def __init__(self) -> None:
         self.calls: dict[T, None] = {}
-        self.is_open = True
+        self.ended_at = -math.inf
+        """When a call last ended."""
+        self._closers = 0
         self._waiting = trio.lowlevel.ParkingLot()
+
+    @property
+    def is_open(self) -> bool:
+        return not self._closers
 
     @contextmanager
     def running(self, call: T) -> Iterator[None]:
@@ -56,16 +84,17 @@ class _Lane(Generic[T]):
             yield
         finally:
             del self.calls[call]
+            self.ended_at = trio.current_time()
             if not self.calls:
                 self._waiting.unpark_all()
 
     @contextmanager
     def closed(self) -> Iterator[None]:
-        self.is_open = False
+        self._closers += 1
         try:
             yield
         finally:
-            self.is_open = True
+            self._closers -= 1
             self._waiting.unpark_all()
 
     async def until_open(self) -> None:
@@ -83,9 +112,16 @@ class PinGate:
     def __init__(self, pass_lock: Callable[[], Awaitable[None]], upload_wait_s: float) -> None:
         """``pass_lock`` returns when no removal runs or waits in the daemon."""
         self._pass_lock = pass_lock
-        self._upload_wait_s = upload_wait_s
+        self.upload_wait_s = upload_wait_s
+        """How long an upload waits for a collection."""
+        self.leavings = Leavings(0)
+        """What may have left garbage since the last collection."""
+        self.on_unpin: Callable[[], None] = lambda: None
+        """Called before and after this peer removes pins."""
         self._turn = trio.Semaphore(1)
         self._pins, self._uploads = _Lane[trio.CancelScope](), _Lane[object]()
+        self._pushes, self._releases = _Lane[object](), _Lane[object]()
+        self._waiting_pushes = _Lane[object]()
         self._unfinished: dict[object, Sequence[bytes]] = {}
         self._opened_at = -math.inf
 
@@ -120,10 +156,96 @@ class PinGate:
     @asynccontextmanager
     async def uploading(self) -> AsyncIterator[None]:
         """Protect the unpinned blocks of an upload during the block. Raises ``DaemonBusy``."""
-        with _in_time(self._upload_wait_s, "the IPFS daemon is collecting its garbage"):
+        with _in_time(self.upload_wait_s, COLLECTING):
             await self._uploads.until_open()
-        with self._uploads.running(object()):
+        with self._uploads.running(object()), self._on_failure(Leavings.FAILED_UPLOAD):
             yield
+
+    @asynccontextmanager
+    async def receiving(self) -> AsyncIterator[None]:
+        """Let the block store what another member sends. Raises ``DaemonBusy``."""
+        wait_s = PUSH_WAIT_S if len(self._waiting_pushes.calls) < MAX_WAITING_PUSHES else 0
+        with self._waiting_pushes.running(object()), _in_time(wait_s, COLLECTING):
+            await self._pushes.until_open()
+        self.leavings |= Leavings.PUSH
+        with self._pushes.running(object()), self._on_failure(Leavings.FAILED_UPLOAD):
+            yield
+
+    @asynccontextmanager
+    async def uploads_held(self, *, patience_s: float, commit_s: float) -> AsyncIterator[None]:
+        """Let new uploads and pushes wait during the block. Pins go on.
+
+        The block begins when the running ones have ended, and ``commit_s`` after the last push.
+
+        Raises:
+            DaemonBusy: they have not ended within ``patience_s``.
+
+        """
+        with self._uploads.closed():
+            # The uploads of two collecting members may need each other's daemons, so pushes go on here.
+            deadline = trio.current_time() + patience_s
+            with _in_time(patience_s, _UPLOAD_RUNS):
+                await self._uploads.until_empty()
+            with self._pushes.closed():
+                with _in_time(max(0, deadline - trio.current_time()), _UPLOAD_RUNS):
+                    await self._pushes.until_empty()
+                await trio.sleep_until(self._pushes.ended_at + commit_s)
+                yield
+
+    @contextmanager
+    def collecting(self) -> Iterator[None]:
+        """Forget the present ``leavings``, unless the block fails. It collects the garbage."""
+        before, self.leavings = self.leavings, Leavings(0)
+        with self._on_failure(before):
+            yield
+
+    @contextmanager
+    def _on_failure(self, leavings: Leavings) -> Iterator[None]:
+        try:
+            yield
+        except BaseException:
+            self.leavings |= leavings
+            raise
+
+    # -- unpins
+
+    @contextmanager
+    def unpinning(self, *, is_moved: bool) -> Iterator[None]:
+        """Note the unpins of the block, even if it fails. With ``is_moved``, check ``keeps_copies`` first."""
+        self._note_unpin()
+        try:
+            with self._releases.running(object()) if is_moved else nullcontext():
+                yield
+        finally:
+            self._note_unpin()  # A collection may have begun meanwhile.
+
+    def _note_unpin(self) -> None:
+        self.leavings |= Leavings.UNPIN
+        self.on_unpin()
+
+    @property
+    def keeps_copies(self) -> bool:
+        """Whether moved copies must stay for now."""
+        return not self._releases.is_open
+
+    async def until_copies_may_go(self) -> None:
+        """Wait while ``keeps_copies`` is true, which is at most as long as one collection takes."""
+        await self._releases.until_open()
+
+    @asynccontextmanager
+    async def copies_kept(self) -> AsyncIterator[float]:
+        """Keep all moved copies during the block. Yield when the last one was given up.
+
+        Raises:
+            DaemonBusy: a running unpin has not ended in time.
+
+        """
+        with self._releases.closed():
+            with _in_time(TURN_S, "the IPFS daemon has not finished an unpin"):
+                await self._releases.until_empty()
+            yield self._releases.ended_at
+
+    # -- removals
 
     async def wait_for_removals(self) -> None:
         """Wait until the daemon has ended its removals, also cancelled ones. Raises ``IPFSError``."""
@@ -145,7 +267,7 @@ class PinGate:
             held.callback(self._turn.release)
             if waits_for_uploads:  # The pins stay open meanwhile, because each upload makes one.
                 held.enter_context(self._uploads.closed())
-                with _in_time(UPLOADS_S, "an upload is running"):
+                with _in_time(UPLOADS_S, _UPLOAD_RUNS):
                     await self._uploads.until_empty()
             await self.wait_for_removals()
             held.enter_context(self._pins.closed())

@@ -8,7 +8,8 @@ A holder that had the pin before the upload counts only after a verification, wh
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+import math
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -22,7 +23,8 @@ from node.content.cluster_pins import ClusterPins
 from node.content.members.member_trackers import MemberTrackers
 from node.content.members.status_service import Settled
 from node.content.placement.copy_rules import is_copy, is_verified
-from node.content.transfer.delivery import Delivery, GaveUp, Recipient
+from node.content.transfer.delivery import Delivery, GaveUp, Recipient, TooFewCopies
+from node.ipfs.pin_gate import COLLECTING
 from node.rpc.errors import CALL_FAILED, reason_of
 from node.rpc.methods import PIN_TRACKER_STATUSES
 from node.tracker.interface import QUEUED, PinInfo, TrackerStatus
@@ -47,6 +49,22 @@ holders that have its blocks. A small upload is usually confirmed by then, which
 _SHARED_POLLS_S: Final = 2.0
 """An upload polls its holders alone after this time, because a shared poll waits for its slowest pin."""
 _POLL_PAUSES: Final = Backoff(0.005, limits.MAX_STATUS_PAUSE_S, growth=1.2)
+_COLLECTION_PAUSES: Final = Backoff(1.0, 8.0)
+
+
+async def send_after_collection(send: Callable[[], Awaitable[None]], wait_s: float) -> None:
+    """Call ``send``. Repeat it for up to ``wait_s`` while a holder refuses blocks because it collects."""
+    give_up_at = math.inf
+    for pause_s in _COLLECTION_PAUSES:
+        try:
+            await send()
+        except (GaveUp, TooFewCopies) as error:
+            give_up_at = min(give_up_at, trio.current_time() + wait_s)
+            if COLLECTING not in str(error) or trio.current_time() >= give_up_at:
+                raise
+        else:
+            return
+        await trio.sleep(pause_s)
 
 
 @dataclass(slots=True)
@@ -79,6 +97,8 @@ class Confirmation:
     _pins: ClusterPins
     _trackers: MemberTrackers
     _groups: CallGroups
+    _collection_s: float
+    """How long to wait for a holder that collects its garbage."""
 
     def __post_init__(self) -> None:
         self._cid = self._delivery.content.cid
@@ -204,7 +224,8 @@ class Confirmation:
         if holder.peer != self._own:
             await self._delivery.probe(holder.recipient)
             if not (holder.recipient.has_blocks and holder.reports(QUEUED)):
-                await self._delivery.send_again(holder.recipient)
+                send = partial(self._delivery.send_again, holder.recipient)
+                await send_after_collection(send, self._collection_s)
         with suppress(*CALL_FAILED):
             await self._trackers.recover(holder.peer, self._cid)
 

@@ -17,6 +17,7 @@ collection may remove them at any moment. :meth:`Uploads.store` does the rest, w
    because another client may have added the same content.
 6. Each root takes these steps by itself, and has its own outcome. Roots share only single calls, through
    ``CallGroups``, and only if they are tiny. What a shared call does not achieve is repeated alone.
+7. A holder that collects its garbage has not failed. The upload waits for it, up to ``upload_wait_s``.
 
 With a program's own tracker there is no ``OwnedPins``. The reports of the holders are then the only
 evidence, also for a local upload.
@@ -42,7 +43,7 @@ from node.content.members.member_trackers import MemberTrackers
 from node.content.moves import Moves
 from node.content.placement.allocation import CannotAllocate, NotEnoughPeers
 from node.content.placement.copy_rules import is_version_of
-from node.content.transfer.confirmation import Confirmation
+from node.content.transfer.confirmation import Confirmation, send_after_collection
 from node.content.transfer.delivery import Delivery, TooFewCopies
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
@@ -160,7 +161,9 @@ class Uploads:
     def _upload_of(self, root: bytes, source: BlockSource) -> _Upload:
         content, own = UploadContent(root, self._ipfs, source), self._consensus.peer_id
         delivery = self._delivery_of(content)
-        confirmation = Confirmation(delivery, own, self._pins, self._trackers, self._groups)
+        confirmation = Confirmation(
+            delivery, own, self._pins, self._trackers, self._groups, self._ipfs.gate.upload_wait_s
+        )
         return _Upload(content, delivery, confirmation)
 
     async def _fail(
@@ -278,8 +281,9 @@ class Uploads:
         needed = 1 if pin.is_everywhere and is_pinned else pin.replication_factor_min
         failed: set[bytes] = set()
         while True:
+            send = partial(upload.delivery.send, self._holders_of(pin), needed, is_pinned=is_pinned)
             try:
-                await upload.delivery.send(self._holders_of(pin), needed, is_pinned=is_pinned)
+                await send_after_collection(send, self._ipfs.gate.upload_wait_s)
             except TooFewCopies as error:
                 if pin.is_everywhere or failed >= error.failed:
                     raise

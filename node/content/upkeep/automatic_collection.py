@@ -1,15 +1,255 @@
-"""Collects the garbage of this peer's IPFS daemon when it is above ``gc_watermark``."""
+"""Collects the garbage of this peer's IPFS daemon when it is above ``gc_watermark``.
+
+Invariants:
+
+1. A collection is *due* if garbage is expected, and the repository is above the watermark or its disk is
+   full. The repository's size is read only while garbage is expected.
+2. Garbage is expected after an unpin, also one before a restart. It is also expected after a failed upload,
+   and after pushes that no pin accounts for. After a collection that freed little, only an unpin counts.
+3. A collection keeps all guards of ``GarbageCollection``, and ends no pause of a failed pin or of healing.
+4. No collection begins within ``QUIET_S`` after this peer gave up a moved copy, because the new copy may not
+   be on disk yet. The same time passes after a start of this peer, and between two collections.
+5. From shortly after a collection is due until it has ended, this peer keeps its moved copies. So
+   invariant 4 holds until the daemon has collected, and steady moves or uploads cannot delay a collection.
+   No copy is kept for a collection that is held back or waits for its retry.
+6. While pins hold a collection back, only these pins are asked about. The next survey follows when none
+   of them is at risk any more. The pauses between unsuccessful attempts grow.
+7. A member that shares its IPFS daemon does not collect. It could not pause the other member's pins.
+"""
 
 from __future__ import annotations
 
-from node.work.task import BackgroundTask
+import logging
+import math
+import secrets
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import KW_ONLY, dataclass
+from itertools import islice
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from node.consensus import Consensus
+from node.content.members.member_trackers import MemberTrackers
+from node.content.placement.metric_store import MetricStore
+from node.content.upkeep.garbage_collection import GarbageCollection, Refusal
+from node.ipfs.daemon import IPFSDaemon, RepoStat
+from node.ipfs.pin_gate import Leavings
+from node.peers.directory import Directory
+from node.rpc.errors import CALL_FAILED
+from node.rpc.limits import MAX_LISTED_GARBAGE
+from node.tracker.tracker import IPFSTracker
+from node.work.backoff import Backoff
+from node.work.task import BackgroundTask, TaskFailed
+from node.work.worker import Worker
+from pinstate.cid import cid_text
+
+logger = logging.getLogger(__name__)
+
+QUIET_S: Final = 60.0
+"""Kubo does not sync new blocks, and Linux writes them to disk within about 35 s."""
+CHECK_S: Final = 5.0
+"""The pause between two checks whether a collection is due."""
+MEASURE_S: Final = 15.0
+"""The repository's size is read at most once in this time."""
+_GATHER_S: Final = 10.0
+"""The longest random delay before this peer keeps its moved copies. More pins may go meanwhile."""
+_SPREAD_S: Final = 8.0
+"""The longest random delay just before a collection, so that members do not begin at the same moment."""
+_BLOCKED_CHECK_S: Final = 15.0
+_PAUSES: Final = Backoff(10.0, 600.0)
+"""The pauses after unsuccessful attempts."""
+_PATIENCE: Final = Backoff(10.0, 240.0)
+"""How long successive attempts wait for running uploads. New uploads wait meanwhile, and fail after
+``ipfs_request_timeout``, which is 5 minutes by default."""
+_REST_FACTOR: Final = 4
+"""An attempt that took longer than ``QUIET_S`` is followed by a pause of this many times its duration."""
+_VERIFY_PAUSE_S: Final = 3600.0
+"""A verification that runs out of time goes on in the background. No other is begun for this time."""
+_LITTLE: Final = 0.01
+"""A collection has freed little if it removed at most this share of the repository."""
+_BLOCK_BYTES: Final = 256 * 1024
+"""The assumed size of a removed block. The size of a pebble repository does not fall at once."""
+_UNPINNED_SHARE: Final = 0.05
+"""Pushes count as garbage if the repository exceeds the size of its pins by this share."""
+_NAMED_PINS: Final = 3
+_HELD_BACK: Final = "the automatic garbage collection waits, because"
 
 
+@dataclass(eq=False, repr=False)
 class AutomaticCollection:
     """The task that frees space without a command."""
 
-    def __init__(self) -> None:
-        self.is_enabled = False
+    _consensus: Consensus
+    _directory: Directory
+    _monitor: MetricStore
+    _trackers: MemberTrackers
+    _ipfs: IPFSDaemon
+    _garbage: GarbageCollection
+    _: KW_ONLY
+    watermark: float
+    """A percentage of the daemon's ``StorageMax``; 0 for off."""
+    marker: Path | None
+    """See ``Folder.collected``."""
+
+    def __post_init__(self) -> None:
         self.obstacle = ""
         """Why a collection that is due does not run, for the operator."""
         self.tasks: tuple[BackgroundTask, ...] = ()
+        self._gate = self._ipfs.gate
+        self._blocking: Mapping[bytes, str] = {}
+        self._has_freed_little = self._has_failed = False
+        self._stat = RepoStat(size_bytes=0, max_bytes=0)
+        self._pause_s = 0.0
+        self._retry_at = self._verify_at = self._measure_at = -math.inf
+        self._quiet_from: float | None = None
+        """When this task began, or its last collection ended."""
+        self._is_marked = True
+        """Whether ``marker`` may exist."""
+        self._gate.on_unpin = self._unmark  # The setting may be on again after the next start.
+        tracker = self._trackers.own_tracker
+        has_kubo = self._ipfs.is_configured and not self._ipfs.is_store
+        self._tracker = tracker if has_kubo and isinstance(tracker, IPFSTracker) else None
+        if self.watermark and self._tracker:
+            worker = Worker(
+                "automatic-gc",
+                self._step,
+                errors=CALL_FAILED,
+                interval_s=CHECK_S,
+                has_failed_work=lambda: self._has_failed,
+            )
+            self.tasks = (worker,)
+        elif self.watermark:
+            logger.warning("gc_watermark has no effect, because this peer does not pin on Kubo")
+
+    @property
+    def is_enabled(self) -> bool:
+        """Whether this peer collects its garbage by itself."""
+        return bool(self.tasks)
+
+    async def _step(self) -> float | None:
+        if self._quiet_from is None:
+            await self._recall_unpins()
+        if not await self._is_due():
+            self._forget_attempts()
+            return None
+        if sharer := self._sharer():
+            self.obstacle = (
+                f"{_HELD_BACK} {sharer} uses the same IPFS daemon; give each member its own, "
+                "or run `raft-node ipfs gc` while no pin is added or moved"
+            )
+            return _BLOCKED_CHECK_S
+        self._note_blocking(await self._garbage.still_blocking(self._blocking))
+        if self._blocking:
+            return _BLOCKED_CHECK_S
+        if trio.current_time() >= self._retry_at:
+            await trio.sleep(_random_s(_GATHER_S))
+            async with self._gate.copies_kept() as moved_at:
+                await trio.sleep_until(max(moved_at, self._quiet_from or 0) + QUIET_S)
+                await trio.sleep(_random_s(_SPREAD_S))
+                if await self._is_due() and not self._sharer():
+                    await self._attempt()
+        return None
+
+    # -- whether to collect
+
+    async def _is_due(self) -> bool:
+        leavings = self._gate.leavings
+        if not (Leavings.UNPIN in leavings or (leavings and not self._has_freed_little)):
+            return False
+        if trio.current_time() >= self._measure_at:
+            self._stat = await self._trackers.repo_stat(self._consensus.peer_id)
+            self._measure_at = trio.current_time() + MEASURE_S
+        if leavings == Leavings.PUSH and not self._has_unpinned_bytes():
+            return False
+        is_above = 0 < self._stat.max_bytes * self.watermark <= self._stat.size_bytes * 100
+        return is_above or self._consensus.peer_id in self._monitor.full_peers()
+
+    def _has_unpinned_bytes(self) -> bool:
+        totals = self._tracker.sizes.totals if self._tracker else None
+        if totals is None or totals.unsized_pins:
+            return False
+        return totals.pinned_bytes < (1 - _UNPINNED_SHARE) * self._stat.size_bytes
+
+    def _sharer(self) -> str:
+        """Return the name of another member that uses this peer's IPFS daemon, or nothing."""
+        own, directory = self._consensus.peer_id, self._directory
+        ipfs_id = directory.latest(own).ipfs.id
+        others = (peer for peer in self._consensus.peers() if ipfs_id and peer != own)
+        sharers = (peer for peer in others if directory.latest(peer).ipfs.id == ipfs_id)
+        return next(map(directory.name_of, sharers), "")
+
+    # -- unpins before a restart
+
+    async def _recall_unpins(self) -> None:
+        began = trio.current_time()
+        if self._tracker and await self._tracker.owned_pins.has_ever_unpinned():
+            with suppress(OSError):
+                self._is_marked = bool(self.marker and self.marker.exists())
+            if not self._is_marked:
+                self._gate.leavings |= Leavings.UNPIN
+        self._quiet_from = began
+
+    def _mark(self) -> None:
+        if self.marker and Leavings.UNPIN not in self._gate.leavings:
+            self._is_marked = True
+            with suppress(OSError):  # Without the file, the next start collects once more.
+                self.marker.touch(mode=0o600)
+
+    def _unmark(self) -> None:
+        if self.marker and self._is_marked:
+            with suppress(OSError):  # An unpin must go on. The next one tries again.
+                self.marker.unlink(missing_ok=True)
+                self._is_marked = False
+
+    # -- collecting
+
+    async def _attempt(self) -> None:
+        """Collect, or note why that was refused. Raises ``TaskFailed`` and ``CALL_FAILED``."""
+        began, self._has_failed = trio.current_time(), True
+        self._pause_s, patience_s = _PAUSES.after(self._pause_s), _PATIENCE.after(self._pause_s)
+        try:
+            if began >= self._verify_at and not await self._garbage.verify_own_copies():
+                self._verify_at = began + _VERIFY_PAUSE_S
+            result = await self._garbage.collect_unattended(patience_s)
+            if isinstance(result, Refusal) and result.pins:
+                self._has_failed = False
+                self._note_blocking(result.pins)
+            elif result.error:
+                raise TaskFailed(result.error)
+            else:
+                self._note_collected(len(result.removed))
+        finally:
+            took_s = trio.current_time() - began
+            rest_s = _REST_FACTOR * took_s if took_s > QUIET_S else 0
+            self._retry_at = trio.current_time() + max(self._pause_s, rest_s)
+
+    def _note_collected(self, blocks: int) -> None:
+        is_counted = blocks < MAX_LISTED_GARBAGE
+        count = f"{blocks}" if is_counted else f"at least {MAX_LISTED_GARBAGE}"
+        logger.info("the automatic garbage collection has removed %s blocks", count)
+        little_bytes = _LITTLE * self._stat.size_bytes
+        self._has_freed_little = is_counted and blocks * _BLOCK_BYTES <= little_bytes
+        self._quiet_from = trio.current_time()
+        self._forget_attempts()
+        self._mark()
+
+    def _forget_attempts(self) -> None:
+        self._has_failed, self._pause_s = False, 0.0
+        self._note_blocking({})
+
+    def _note_blocking(self, pins: Mapping[bytes, str]) -> None:
+        self._blocking, self.obstacle = pins, ""
+        if pins:
+            named = [f"{cid_text(cid)} ({pins[cid]})" for cid in islice(pins, _NAMED_PINS)]
+            more = f" and {len(pins) - len(named)} more" if len(pins) > len(named) else ""
+            self.obstacle = (
+                f"{_HELD_BACK} it could delete blocks of {', '.join(named)}{more}; "
+                "get these pins stored, or remove them with `raft-node pin rm`"
+            )
+
+
+def _random_s(longest_s: float) -> float:
+    return longest_s * int.from_bytes(secrets.token_bytes(2)) / 0xFFFF

@@ -15,6 +15,9 @@ The member that gets the request decides for all, with one survey. Invariants:
 
 With ``force``, lost pins are still restored if that is possible, but invariants 3 to 7 do not apply.
 In any case, each member protects its own running pins and uploads: see ``GarbageCollection.pins_paused``.
+
+An *unattended* collection keeps all invariants but the second. Nobody retries a failed pin for it, and only
+the collecting member verifies its copies. The survey still restores lost pins.
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import islice
@@ -80,6 +83,10 @@ RESTORE_S: Final = 120.0
 MAX_EXPOSED_PINS: Final = 1000
 MAX_RESTORING_PINS: Final = 256
 """Of the pins that one member has yet to restore, the first ones stand for all."""
+COMMIT_S: Final = 2.0
+"""For the pin that follows pushed blocks to be committed. A later pin gets its blocks again."""
+FOREIGN_COMMIT_S: Final = 30.0
+"""The same while a member may run Go, which keeps no copy of an upload, and cannot send it again."""
 _BATCH_PINS: Final = 32
 _PAUSES: Final = Backoff(0.1, 2.0)
 _NAMED_PINS: Final = 5
@@ -157,6 +164,47 @@ class GarbageCollection:
             failure(p, each) if isinstance(each, Exception) else each for p, each in found.items()
         ]
 
+    async def collect_unattended(self, patience_s: float) -> PeerGarbage:
+        """Collect on this peer. New uploads wait meanwhile, also those that send blocks to this peer.
+
+        Running uploads and unfinished pins get ``patience_s``. Raises ``RaftError`` and ``IPFSError``.
+        """
+        own, directory = self._consensus.peer_id, self._directory
+        others = [directory.latest(peer) for peer in self._consensus.peers() if peer != own]
+        is_alike = all(other.version == directory.version for other in others)
+        commit_s = COMMIT_S if is_alike else FOREIGN_COMMIT_S
+        until = trio.current_time() + patience_s
+        async with self._ipfs.gate.uploads_held(patience_s=patience_s, commit_s=commit_s):
+            await self._consensus.wait_for_sync(timeout_s=limits.TRACKER_SYNC_S)
+            until = max(until, trio.current_time() + SETTLE_S)
+            return await self._collect(own, await self._find_risks(until, settle_s=patience_s))
+
+    async def verify_own_copies(self) -> bool:
+        """Verify the copies that show no error, and tell whether the time was enough.
+
+        Raises ``RaftError`` and ``IPFSError``.
+        """
+        await self._consensus.wait_for_sync(timeout_s=limits.TRACKER_SYNC_S)
+        with trio.move_on_after(VERIFY_S) as verifying, suppress(trio.TooSlowError):
+            await self._verify(self._consensus.peer_id, spares_failed=True)
+        return not verifying.cancelled_caught
+
+    async def still_blocking(self, pins: Mapping[bytes, str]) -> dict[bytes, str]:
+        """Return the ``pins`` of this peer's ``Refusal``, without the first ones whose risk has ended.
+
+        This asks only about single pins, and stops at the first batch that has a risk.
+        """
+        left = dict(pins)
+        for batch in batched(pins, _BATCH_PINS):
+            risks = await self._ask(batch, _Risks())
+            found = {r.pin.cid: r.reason for r in risks if self._consensus.peer_id in r.members}
+            ended = [cid for cid in batch if found.get(cid) != pins[cid]]
+            for cid in ended:
+                del left[cid]
+            if len(ended) < len(batch):
+                break
+        return left
+
     # -- finding the risks
 
     async def _prepare(self, *, is_local: bool, verifies: bool) -> _Risks:
@@ -166,21 +214,27 @@ class GarbageCollection:
         await recovery.table.aclose()
         with trio.move_on_after(VERIFY_S):
             await ask_all(self._consensus.peers() if verifies else (), self._verify)
-        until = trio.current_time() + RESTORE_S
+        return await self._find_risks(trio.current_time() + RESTORE_S, settle_s=SETTLE_S)
+
+    async def _find_risks(self, until: float, *, settle_s: float) -> _Risks:
         while True:
             risks = await self._survey()
             count = len(risks.by_cid)
-            await self._settle(risks, until)
+            await self._settle(risks, until, settle_s)
             has_more = risks.has_more_exposed or risks.has_more_restoring
             if not has_more or len(risks.by_cid) == count:
                 return risks
 
-    async def _verify(self, peer: PeerID) -> None:
+    async def _verify(self, peer: PeerID, *, spares_failed: bool = False) -> None:
         """Have ``peer`` verify its copies. Its statuses then show the damage that it cannot heal."""
         began = trio.current_time()
         async for page in pages_of(pinset_of(self._consensus)):
             pins = (decode_pin(value, cid) for cid, value in page)
             cids = [p.cid for p in pins if p.type != PinType.META and is_holder(peer, p)]
+            if spares_failed:  # A request to verify a damaged copy ends the pause of its healing.
+                asking = self._trackers.status_pages(peer, cids, timeout_s=limits.STATUS_S)
+                infos = [info async for some in asking for info in some]
+                cids = [info.cid for info in infos if info.status is TrackerStatus.PINNED]
             # This call raises if the member is down, so it is not asked about the other pages.
             found = await self._trackers.verify(peer, dict.fromkeys(cids, began))
             if any(result.finding is Finding.UNSUPPORTED for result in found.values()):
@@ -277,10 +331,10 @@ class GarbageCollection:
                 risks.failures[peer] = reason_of(error) or type(error).__name__
         return [risk for cid, pin in pins.items() if (risk := self._risk_of(pin, infos[cid]))]
 
-    async def _settle(self, risks: _Risks, until: float) -> None:
-        """Wait while the ``risks`` get fewer."""
+    async def _settle(self, risks: _Risks, until: float, settle_s: float) -> None:
+        """Wait while the ``risks`` get fewer, with at most ``settle_s`` between two changes."""
         pauses, progress_at = iter(_PAUSES), trio.current_time()
-        while risks.by_cid and trio.current_time() < min(until, progress_at + SETTLE_S):
+        while risks.by_cid and trio.current_time() < min(until, progress_at + settle_s):
             await trio.sleep(next(pauses))
             cids, left = list(risks.by_cid), []
             for batch in batched(cids, _BATCH_PINS):
@@ -330,8 +384,10 @@ class GarbageCollection:
         own = self._consensus.peer_id
         try:
             async with self.pins_paused():
-                present = await self._present_among(cids)
-                return present or self._result(own, removed=await removed_blocks(self._ipfs))
+                if present := await self._present_among(cids):
+                    return present
+                with self._ipfs.gate.collecting():
+                    return self._result(own, removed=await removed_blocks(self._ipfs))
         except DaemonBusy as error:
             return self._result(own, error=f"{_REFUSED} {error}")
 

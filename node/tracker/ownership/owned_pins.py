@@ -20,7 +20,7 @@ from __future__ import annotations
 
 from collections import Counter, OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from contextlib import ExitStack, aclosing, asynccontextmanager, closing, suppress
+from contextlib import ExitStack, aclosing, asynccontextmanager, closing, nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -69,6 +69,7 @@ class OwnedPins:
 
     def __post_init__(self) -> None:
         self._holds, self._borrowed = self.histories.holds, self.histories.borrowed
+        self.gate = self._ipfs.gate
         self.on_change: Callable[[bytes], None] = lambda _cid: None
         """Called with a CID whose pin on the daemon was made or removed."""
         self.made: OrderedDict[bytes, None] = OrderedDict()
@@ -274,8 +275,9 @@ class OwnedPins:
     ) -> set[bytes]:
         """Remove the cluster's pins of ``cids``, if they belong to this history. Return the finished CIDs.
 
-        The others must wait: for an upload, for an earlier call of a store, or because ``is_allowed``
-        refuses the latest pin. A CID that another task works on is left out, unless it is the only one.
+        The others must wait: for an upload, for an earlier call of a store, for a garbage collection, or
+        because ``is_allowed`` refuses the latest pin.
+        A CID that another task works on is left out, unless it is the only one.
         After an error, any of the pins may be gone, but all are still recorded.
         """
         with ExitStack() as locks:
@@ -297,6 +299,7 @@ class OwnedPins:
                     latest.get(cid) != entry
                     or self._is_kept(cid, entry)
                     or not is_allowed(cid, pin)
+                    or (pin and self.gate.keeps_copies)
                 ):
                     continue
                 done.add(cid)
@@ -308,13 +311,18 @@ class OwnedPins:
                     removed.append((entry, copy))
                 elif pin is None:  # One start without the setting must not empty an archive.
                     leftovers.append(cid)
-            await self._remove(removed)
+            await self._remove(removed, is_moved=any(e.cid in pinset for e, _ in removed))
             await self._record.leave(*leftovers)
             return done
 
-    async def _remove(self, pins: Sequence[tuple[Entry, HeldPin | None]]) -> None:
-        if ours := [entry.cid for entry, held in pins if held and _is_ours(entry, held)]:
-            await self._ipfs.unpin(*ours)
+    async def _remove(
+        self, pins: Sequence[tuple[Entry, HeldPin | None]], *, is_moved: bool = False
+    ) -> None:
+        ours = [entry.cid for entry, held in pins if held and _is_ours(entry, held)]
+        # A pin that was never finished leaves blocks, too.
+        with self.gate.unpinning(is_moved=is_moved) if pins else nullcontext():
+            if ours:
+                await self._ipfs.unpin(*ours)
         cids = [entry.cid for entry, _ in pins]
         for cid in cids:
             self.made.pop(cid, None)
@@ -322,6 +330,11 @@ class OwnedPins:
             self.on_change(cid)
             await self.damage.give_up(cid)
         await self._record.remove(*cids)
+
+    async def has_ever_unpinned(self) -> bool:
+        """Tell whether the record knows of a removed pin. This waits for the peer's first sync."""
+        await self.histories.has_entered.wait()
+        return bool(self._record.read("SELECT 1 FROM forgotten LIMIT 1"))
 
     def why_it_stays(self, cid: bytes, held: HeldPin) -> str:
         """Explain a pin that is not in the pinset. Return nothing if it may still be removed."""

@@ -3,7 +3,8 @@
 - A *removed* pin is released if it is absent after a sync that began later than its operation.
 - A *moved* pin is released if enough of its holders have verified it since this peer learned of the move,
   and report it as stored after that. The temporary pin of an upload is a moved pin. After a restart, the
-  holders verify again. A moved pin also stays while this peer may take it back.
+  holders verify again. A moved pin also stays while this peer may take it back, and while it is about to
+  collect its garbage by itself.
 - A *borrowed* pin is the operator's and stays on the daemon. So its operation ends without evidence.
 
 From the start of the operation, this peer no longer reports the content as stored. The reports are
@@ -127,6 +128,8 @@ class UnpinEvidence:
 
     async def _check(self, waiting: _Waiting, cids: list[bytes]) -> None:
         """Release those of ``cids`` that have their evidence. Rest if the holders have confirmed none."""
+        if waiting is self._moved:  # The evidence would be too old after the wait.
+            await self._owned_pins.gate.until_copies_may_go()
         operations = [operation for cid in cids if (operation := waiting.in_memory.get(cid))]
         moved = [operation.moved for operation in operations if operation.moved]
         pause_s = limits.BACKGROUND_PAUSE_S if moved else 0

@@ -1,0 +1,447 @@
+"""A member above ``gc_watermark`` collects its garbage by itself, and harms no pin or upload."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from itertools import pairwise
+from unittest.mock import patch
+
+import pytest
+import trio
+
+from node.content.placement.metric_store import MetricStore
+from node.content.status.surveyor import Surveyor
+from node.content.upkeep.automatic_collection import QUIET_S
+from node.content.upkeep.garbage_collection import GarbageCollection
+from node.errors import IPFSError
+from node.tracker.integrity.healer import Healer
+from node.tracker.tracker import IPFSTracker
+from node.work.task import BackgroundTask
+from tests.content_simulation.cluster import Cluster
+from tests.content_simulation.machine import Machine
+from tests.content_simulation.stage import File, options_for, pin, scenario
+from tests.content_simulation.test_garbage import stored
+from tests.content_simulation.test_shared_uploads import ADD, before_commands, body_of
+
+WITHIN_S = 90
+_NEVER_S = 100
+"""A collection that has not begun after this time is not due."""
+_CALM = {"pin_recover_interval_s": 7200, "scrub_interval_s": 0, "repair_after_s": 0}
+
+
+@dataclass
+class Watch:
+    """When the Kubo of a member began each collection and each unpin."""
+
+    collections: list[float] = field(default_factory=list)
+    unpins: list[float] = field(default_factory=list)
+    on_collection: Callable[[], None] = lambda: None
+
+    def note(self, command: str, _request: object) -> None:
+        if command == "repo/gc":
+            self.collections.append(trio.current_time())
+            self.on_collection()
+        elif command == "pin/rm":
+            self.unpins.append(trio.current_time())
+
+    @property
+    def shortest_quiet_s(self) -> float:
+        return min(at - unpin for at in self.collections for unpin in self.unpins if unpin <= at)
+
+    async def until_collection(self) -> None:
+        begun = trio.Event()
+        self.on_collection = begun.set
+        with trio.fail_after(WITHIN_S):
+            await begun.wait()
+
+
+async def watched(machine: Machine, watermark: float = 0.001, **settings: object) -> Watch:
+    """Restart ``machine`` with the setting. By default, it is above the watermark with any content."""
+    cluster, watch = machine.cluster, Watch()
+    changed = replace(cluster.config.cluster, gc_watermark=watermark, **settings)
+    with patch.object(cluster, "config", replace(cluster.config, cluster=changed)):
+        machine.crash()
+        await trio.sleep(5)
+    before_commands(machine, watch.note)
+    await trio.sleep(15)
+    return watch
+
+
+async def restart(machine: Machine) -> None:
+    with patch.object(machine.cluster, "config", machine.process._config):
+        machine.crash()
+        await trio.sleep(5)
+
+
+async def remove(machine: Machine, file: File) -> None:
+    assert (await machine.request(f"DELETE /pins/{file.text}")).is_success
+
+
+async def leave_garbage(machine: Machine, name: str = "garbage") -> File:
+    await remove(machine, file := await stored(File(name), machine))
+    return file
+
+
+async def upload(taker: Machine, file: File, *holders: Machine) -> None:
+    reply = await taker.request(f"{ADD}&{options_for(*holders)}", body_of(file))
+    assert reply.is_success, reply
+    assert all(file.is_on(holder) and file.cid in holder.kubo.pins for holder in holders)
+
+
+def obstacle_of(machine: Machine) -> str:
+    return machine.backend.content.collector.obstacle
+
+
+def task_of(machine: Machine) -> BackgroundTask:
+    return machine.backend.content.collector.tasks[0]
+
+
+def spy(owner: type, name: str):
+    return patch.object(owner, name, autospec=True, side_effect=getattr(owner, name))
+
+
+# -- when it runs
+
+
+@pytest.mark.parametrize("follower_mode", [False, True])
+@scenario(**_CALM)
+async def test_space_of_a_removed_pin_returns_once(cluster: Cluster, follower_mode: bool) -> None:
+    other, member = cluster.machines
+    watch = await watched(member, follower_mode=follower_mode)
+    kept, gone = File("kept"), File("gone")
+    for file in (kept, gone):
+        member.kubo.add_blocks(file.blocks)
+        other.kubo.add_blocks(file.blocks)
+        assert (await other.request(f"POST /pins/{file.text}?replication=-1")).is_success
+    await trio.sleep(_NEVER_S)
+    assert [] == watch.collections
+
+    await remove(other, gone)
+    await trio.sleep(WITHIN_S)
+
+    assert (kept.blocks, True) == (member.kubo.blocks, gone.is_on(other))
+    await trio.sleep(_NEVER_S)
+    await restart(member)
+    await trio.sleep(_NEVER_S)
+    assert 1 == len(watch.collections)
+
+
+@scenario(**_CALM)
+async def test_member_collects_only_above_the_watermark_or_on_a_full_disk(cluster: Cluster):
+    _, member = cluster.machines
+    watch = await watched(member, 50)
+    await leave_garbage(member)
+    member.kubo.max_bytes = 2 * member.kubo.size_bytes + 1
+    await trio.sleep(_NEVER_S)
+    assert [] == watch.collections
+
+    member.kubo.max_bytes -= 2
+    await watch.until_collection()
+
+    member.kubo.max_bytes = 1_000_000
+    await trio.sleep(30)
+    await leave_garbage(member)
+    await trio.sleep(_NEVER_S)
+    with patch.object(MetricStore, "full_peers", return_value={member.peer}):
+        await trio.sleep(2 * _NEVER_S)
+    assert 2 == len(watch.collections)
+
+
+@scenario(**_CALM)
+async def test_unpin_before_a_restart_counts_and_the_start_delays_it(cluster: Cluster) -> None:
+    _, member = cluster.machines
+    watch = await watched(member)
+    await leave_garbage(member, "first")
+    await watch.until_collection()
+    await trio.sleep(1)
+    file = await leave_garbage(member, "second")
+    await trio.sleep(3)
+
+    crashed_at = trio.current_time()
+    await restart(member)
+    await trio.sleep(WITHIN_S)
+
+    assert not file.is_on(member)
+    assert watch.collections[-1] >= crashed_at + QUIET_S
+
+
+@scenario(**_CALM)
+async def test_failed_upload_counts_unless_the_last_collection_freed_little(cluster: Cluster):
+    other, member = cluster.machines
+    watch = await watched(member)
+    await stored(File("kept"), member)
+    await leave_garbage(member)
+    await trio.sleep(_NEVER_S)
+    with pytest.raises(IPFSError):
+        async with member.backend.ipfs.gate.uploading():
+            raise IPFSError("an upload fails before it has stored a block")
+    await trio.sleep(_NEVER_S)
+    assert 2 == len(watch.collections)
+
+    with pytest.raises(IPFSError):
+        async with member.backend.ipfs.gate.uploading():
+            raise IPFSError("it fails again")
+    await upload(other, File("pushed"), member)
+    await trio.sleep(_NEVER_S)
+    assert 2 == len(watch.collections)
+
+    await leave_garbage(member)
+    await watch.until_collection()
+
+
+@scenario(**_CALM)
+async def test_collection_by_command_leaves_none_due(cluster: Cluster) -> None:
+    _, member = cluster.machines
+    watch = await watched(member, 50)
+    await stored(File("kept"), member)
+    await leave_garbage(member)
+    await trio.sleep(5)
+
+    await member.request("POST /ipfs/gc")
+    member.kubo.max_bytes = member.kubo.size_bytes
+    await trio.sleep(_NEVER_S)
+
+    assert 1 == len(watch.collections)
+
+
+@scenario(size=3, has_store=True, has_go_holder=True, **_CALM)
+async def test_only_a_member_that_pins_on_kubo_has_the_task(cluster: Cluster) -> None:
+    assert not cluster.machines[1].backend.content.collector.is_enabled
+    for machine in cluster.machines:
+        await watched(machine)
+
+    enabled = [machine.backend.content.collector.is_enabled for machine in cluster.machines]
+    assert [False, True, False] == enabled
+
+
+# -- moved copies
+
+
+@scenario(**_CALM)
+async def test_collection_follows_a_move_after_60_to_90_s(cluster: Cluster) -> None:
+    target, source = cluster.machines
+    cluster.connect_kubos(cluster.machines)
+    watch = await watched(source)
+    file = await stored(File("moved"), source)
+
+    await pin(source, file.cid, target)
+    await trio.sleep(120)
+
+    assert QUIET_S <= watch.shortest_quiet_s <= WITHIN_S
+    assert (False, True) == (file.is_on(source), file.is_on(target))
+
+
+@scenario(**_CALM)
+async def test_steady_uploads_neither_fail_nor_starve_the_collection(cluster: Cluster) -> None:
+    holder, taker = cluster.machines
+    watch = await watched(taker)
+    taker.kubo.collection_s = 5
+    began = trio.current_time()
+
+    for number in range(60):
+        await upload(taker, File(str(number)), holder)
+        await trio.sleep(3)
+
+    assert len(watch.collections) >= 2
+    assert watch.collections[0] <= began + WITHIN_S
+    assert watch.shortest_quiet_s >= QUIET_S
+    await trio.sleep(2 * WITHIN_S)
+    assert {} == taker.kubo.blocks
+
+
+@scenario(**_CALM)
+async def test_copy_with_its_evidence_stays_while_a_collection_is_prepared(cluster: Cluster):
+    target, source = cluster.machines
+    cluster.connect_kubos(cluster.machines)
+    watch = await watched(source)
+    file = await stored(File("moved"), source)
+    holders, is_prepared = source.backend.content.holders, trio.Event()
+    verified, verify = holders.verified, GarbageCollection.verify_own_copies
+
+    async def verified_late(*arguments, **options):
+        await is_prepared.wait()
+        return await verified(*arguments, **options)
+
+    async def verify_slowly(garbage: GarbageCollection) -> bool:
+        is_prepared.set()
+        await trio.sleep(8)
+        return await verify(garbage)
+
+    holders.verified = verified_late
+    await pin(source, file.cid, target)
+    with patch.object(GarbageCollection, "verify_own_copies", verify_slowly):
+        await leave_garbage(source)
+        await watch.until_collection()
+        assert file.cid in source.kubo.pins
+
+    await trio.sleep(2 * WITHIN_S)
+    assert not file.is_on(source)
+
+
+# -- guards
+
+
+@scenario(**_CALM)
+async def test_pin_without_a_copy_holds_it_back_until_that_pin_is_removed(cluster: Cluster):
+    other, member = cluster.machines
+    watch = await watched(member)
+    await pin(other, (dead := File("dead")).cid, other)
+    cluster.connect_kubos(cluster.machines)
+
+    with spy(Surveyor, "unusual") as surveys:
+        await leave_garbage(member)
+        await trio.sleep(300)
+    assert ([], 1) == (watch.collections, surveys.call_count)
+    assert f"{dead.text} (no holder reports a copy)" in obstacle_of(member)
+    assert "`raft-node pin rm`" in obstacle_of(member)
+    await upload(member, passing := File("passing"), other)
+    await trio.sleep(10)
+    assert passing.cid not in member.kubo.pins
+
+    await remove(other, dead)
+    await trio.sleep(20)
+    assert "" == obstacle_of(member)
+    await watch.until_collection()
+    assert 0 == task_of(member).total_failures
+
+
+@scenario(**_CALM)
+async def test_obstacle_ends_when_no_collection_is_due(cluster: Cluster) -> None:
+    other, member = cluster.machines
+    await watched(member)
+    await pin(other, File("dead").cid, other)
+    await leave_garbage(member)
+    await trio.sleep(WITHIN_S)
+    assert obstacle_of(member)
+
+    member.kubo.max_bytes *= 1000
+    await trio.sleep(40)
+
+    assert "" == obstacle_of(member)
+
+
+@scenario(**_CALM)
+async def test_collection_finds_own_damage_before_kubo_deletes_the_leaves(cluster: Cluster):
+    _, member = cluster.machines
+    watch = await watched(member)
+    file = await stored(File("damaged"), member)
+    member.kubo.damage(file.cid, "empty")
+
+    await leave_garbage(member)
+    await trio.sleep(_NEVER_S)
+
+    assert [] == watch.collections
+    assert f"{file.text} (a copy is damaged)" in obstacle_of(member)
+
+
+@scenario(**_CALM)
+async def test_collection_ends_no_pause_and_has_no_other_member_verify(cluster: Cluster) -> None:
+    other, member = cluster.machines
+    watch = await watched(member)
+    await stored(File("whole"), other)
+    damaged, dead = await stored(File("damaged"), member), File("dead")
+    member.kubo.damage(next(iter(damaged.leaves)), "missing")
+    await member.request(f"POST /pins/{damaged.text}/recover")
+    await pin(other, dead.cid, other, member)
+    await trio.sleep(60)
+
+    with (
+        spy(IPFSTracker, "_retry") as retries,
+        spy(Healer, "retry_all") as all_healings,
+        spy(Healer, "_request") as healings,
+        spy(IPFSTracker, "verify") as verifications,
+    ):
+        await leave_garbage(member)
+        await trio.sleep(WITHIN_S)
+
+    assert ([], True) == (watch.collections, dead.text in obstacle_of(member))
+    assert (0, 0, 0) == (retries.call_count, all_healings.call_count, healings.call_count)
+    assert other.backend.tracker not in [call.args[0] for call in verifications.call_args_list]
+
+
+@scenario(size=3, **_CALM)
+async def test_member_that_is_down_holds_it_back_only_as_the_last_holder(cluster: Cluster):
+    _, down, member = cluster.machines
+    watch = await watched(member)
+    await stored(File("shared"), down, member)
+    alone = await stored(File("alone"), down)
+    down.switch_off()
+    await trio.sleep(30)
+
+    await leave_garbage(member)
+    await trio.sleep(WITHIN_S)
+    assert ([], True) == (watch.collections, alone.text in obstacle_of(member))
+
+    await remove(member, alone)
+    await watch.until_collection()
+
+
+@scenario(**_CALM)
+async def test_member_without_a_leader_fails_visibly_and_collects_later(cluster: Cluster):
+    other, member = cluster.machines
+    watch = await watched(member, 50)
+    await leave_garbage(member)
+    await trio.sleep(5)
+    other.crash(math.inf)
+    await trio.sleep(30)
+
+    member.kubo.max_bytes = member.kubo.size_bytes
+    await trio.sleep(240)
+    assert ([], True) == (watch.collections, task_of(member).is_failing)
+
+    other.switch_on()
+    await trio.sleep(240)
+    assert (1, False) == (len(watch.collections), task_of(member).is_failing)
+
+
+@scenario(**_CALM)
+async def test_collection_that_kubo_aborts_is_repeated_ever_more_rarely(cluster: Cluster):
+    _, member = cluster.machines
+    watch = await watched(member)
+
+    with patch.object(member.kubo, "_broken_links", return_value=["could not retrieve links"]):
+        await leave_garbage(member)
+        await trio.sleep(480)
+
+    *_, shorter, longer = (later - at for at, later in pairwise(watch.collections))
+    assert 60 < 1.5 * shorter < longer
+    assert task_of(member).is_failing
+    assert "could not retrieve links" in task_of(member).last_error
+
+
+@scenario(**_CALM)
+async def test_member_that_shares_its_kubo_does_not_collect(cluster: Cluster) -> None:
+    other, member = cluster.machines
+    other.kubo.id = member.kubo.id
+    other.kubo.restart()
+    watch = await watched(member)
+
+    await leave_garbage(member)
+    await trio.sleep(_NEVER_S)
+
+    assert [] == watch.collections
+    assert f"{other} uses the same IPFS daemon" in obstacle_of(member)
+
+
+# -- uploads
+
+
+@scenario(**_CALM)
+async def test_long_overlapping_uploads_delay_the_collection_only_for_a_while(cluster: Cluster):
+    _, member = cluster.machines
+    watch = await watched(member)
+
+    async def slow_upload() -> None:
+        async with member.backend.ipfs.gate.uploading():
+            began = trio.current_time()
+            await trio.sleep(70)
+            assert all(at < began for at in watch.collections)
+
+    async with trio.open_nursery() as nursery:
+        await leave_garbage(member)
+        for _ in range(16):
+            nursery.start_soon(slow_upload)
+            await trio.sleep(25)
+        assert 1 == len(watch.collections)
