@@ -6,6 +6,7 @@
 - ``content_overview``, ``block_checks``, ``pinset_overview``: its parts about copies, damage and pinsets.
 - ``status_body``, ``task_status``: this peer's Raft server and background tasks.
 - ``disk_space``, ``ipfs_space``, ``digest_check``, ``write_history``, ``recent_latency``: the measurements.
+- ``disk_probe``, ``space_advice``: when a full IPFS disk has room again, and what helps a full member.
 - ``events``, ``raft_monitor``, ``condition_monitor``: what has happened, for the log and the web page.
 - ``watches``: streams of changes for programs.
 - ``log_output``, ``log_writer``, ``log_levels``, ``journal``, ``start_report``: the daemon's log.

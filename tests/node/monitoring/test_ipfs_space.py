@@ -159,6 +159,37 @@ async def test_disk_stays_full_until_a_probe_succeeds_and_failing_probes_slow_do
         assert ("", 13) == (space.why_full(OWN), kubo.commands.count("block/put"))
 
 
+async def test_room_retries_only_the_refused_pins(tmp_path, autojump_clock) -> None:
+    refused, malformed = pin("refused"), pin("malformed")
+    async with running(tmp_path) as peer:
+        kubo = peer.ipfs
+        kubo.nursery.start_soon(run_all, IPFSSpace(OWN, None, peer.tracker._ipfs).tasks)
+        kubo.is_full, kubo.unpinnable = True, {malformed.cid}
+        peer.consensus.pin(refused, malformed)
+        await trio.sleep(2)
+
+        kubo.is_full = False
+        await trio.sleep(PAUSES.first_s)
+
+        assert [refused.cid] == list(kubo.pinned)
+        assert 1 == (await peer.tracker.status(malformed.cid)).attempts
+
+
+async def test_probe_runs_soon_after_the_recovery_of_one_pin(tmp_path, autojump_clock) -> None:
+    async with running(tmp_path) as peer:
+        space = IPFSSpace(OWN, None, peer.tracker._ipfs)
+        peer.ipfs.nursery.start_soon(run_all, space.tasks)
+        peer.ipfs.is_full = True
+        peer.consensus.pin(refused := pin("refused"))
+        await trio.sleep(40)  # The next probe is due at 75 s.
+
+        peer.ipfs.is_full = False
+        await peer.tracker.recover(refused.cid)
+        await trio.sleep(1)
+
+        assert not space.is_full
+
+
 async def test_each_probe_writes_several_mb_of_new_data(monkeypatch) -> None:
     monkeypatch.undo()
     async with fake_ipfs() as (kubo, ipfs):
