@@ -226,13 +226,12 @@ class CopySizes:
                 async with self._guard.reading(*group):
                     found = await self._ipfs.sizes_of_small(group)
                 sizes = {cid: Size(size_bytes) for cid, size_bytes in found.items()}
-        try:
-            for cid in [cid for cid in modes if cid not in sizes]:
-                with suppress_unless_outage():
-                    async with self._guard.reading(cid):
-                        sizes[cid] = await self._read(cid, is_recursive=modes[cid])
-        finally:
-            await self._record.store(sizes)
+        await self._record.store(sizes)
+        for cid in [cid for cid in modes if cid not in sizes]:
+            with suppress_unless_outage():
+                async with self._guard.reading(cid):
+                    size = await self._read(cid, is_recursive=modes[cid])
+                await self._record.store({cid: size})
         await self._rest()
 
     async def _read(self, cid: bytes, *, is_recursive: bool) -> Size:
@@ -245,6 +244,8 @@ class CopySizes:
                 if not is_recursive:
                     break
                 await self._rest()
+                if cid in self._told:  # A verification has overtaken this paced read.
+                    return Size(self._told[cid])
         return Size(size_bytes, is_recursive)
 
     async def _rest(self) -> None:

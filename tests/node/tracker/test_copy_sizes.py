@@ -1,0 +1,132 @@
+"""The sizes that a tracker learns from a model of Kubo."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+
+import pytest
+import trio
+
+from node.tracker import copy_sizes
+from node.tracker.ownership.size_record import SizeTotals
+from pinstate.pin import PinMode
+from tests.content_simulation.blocks import split
+from tests.content_simulation.kubo import KuboPin
+from tests.node.tracker.integrity.test_healer import (
+    BLOCKS,
+    LEAVES,
+    PIN,
+    ROOT,
+    Kubo,
+    daemon_of,
+    holder,
+)
+from tests.node.tracker_rig import pin
+
+SIZE = sum(map(len, BLOCKS.values()))
+MEASURED = SizeTotals(pinned_bytes=SIZE, sized_pins=1, unsized_pins=0, largest_bytes=SIZE)
+
+
+def files(count: int) -> dict[bytes, dict[bytes, bytes]]:
+    return dict(split(b"%016d" % number) for number in range(count))
+
+
+async def test_block_that_a_file_repeats_counts_once(autojump_clock, tmp_path) -> None:
+    root, blocks = split(bytes(80))
+    assert 2 == len(blocks)
+    async with holder(tmp_path, daemon_of(Kubo(0, blocks)), pins=[PIN.replace(cid=root)]) as peer:
+        await trio.sleep(60)
+        assert [(root, sum(map(len, blocks.values())))] == peer.tracker.sizes.largest(5)
+
+
+async def test_size_that_the_daemon_tells_with_a_pin_needs_no_read(
+    autojump_clock, tmp_path
+) -> None:
+    kubo, source = Kubo(0, {}), Kubo(1)
+    kubo.peers = [source]
+    alone = PIN.replace(origins=[b"\x04\x7f\x00\x00\x01"])  # No batch takes a pin with origins.
+    async with holder(tmp_path, daemon_of(kubo), pins=[alone]) as peer:
+        await trio.sleep(60)
+        assert (MEASURED, False) == (peer.tracker.sizes.totals, "block/get" in kubo.commands)
+
+
+@pytest.mark.parametrize("is_operators", [False, True])
+async def test_old_copies_are_read_once_after_an_upgrade(
+    autojump_clock, tmp_path, is_operators: bool
+) -> None:
+    kubo = Kubo(0)
+    if is_operators:
+        kubo.pins[ROOT] = KuboPin("recursive", "mine")
+    async with holder(tmp_path, daemon_of(kubo)):
+        await trio.sleep(1)
+    with closing(sqlite3.connect(tmp_path / "pins")) as record:
+        triggers = "SELECT name FROM sqlite_master WHERE type = 'trigger' AND sql LIKE '%size%'"
+        for (name,) in record.execute(triggers).fetchall():
+            record.execute(f"DROP TRIGGER {name}")
+        record.executescript("DROP TABLE sizes; DROP TABLE size_totals")
+
+    for reads in (True, False):
+        kubo.commands.clear()
+        async with holder(tmp_path, daemon_of(kubo)) as peer:
+            await trio.sleep(60)
+            assert (MEASURED, reads) == (peer.tracker.sizes.totals, "block/get" in kubo.commands)
+
+
+async def test_size_follows_the_mode_and_ends_with_the_copy(autojump_clock, tmp_path) -> None:
+    direct = PIN.replace(mode=PinMode.DIRECT, max_depth=0)
+    async with holder(tmp_path, daemon_of(Kubo(0)), pins=[direct]) as peer:
+        await trio.sleep(60)
+        assert len(BLOCKS[ROOT]) == peer.tracker.sizes.totals.pinned_bytes
+        peer.consensus.pin(PIN)
+        await trio.sleep(60)
+        assert MEASURED == peer.tracker.sizes.totals
+        peer.consensus.unpin(PIN)
+        await trio.sleep(60)
+        assert SizeTotals(0, 0, 0, 0) == peer.tracker.sizes.totals
+
+
+async def test_request_does_not_wait_for_the_background(autojump_clock, tmp_path) -> None:
+    dead = pin("nobody has this")
+    async with holder(tmp_path, daemon_of(Kubo(0)), pins=[PIN, dead]) as peer:
+        sizes = peer.tracker.sizes
+        assert ({}, False) == await sizes.of([ROOT, dead.cid], wait_s=0)
+        assert ({ROOT: SIZE}, False) == await sizes.of([ROOT, dead.cid], wait_s=1)
+
+
+async def test_damaged_copy_has_no_size_and_is_not_read_again_until_it_is_verified(
+    autojump_clock, tmp_path
+) -> None:
+    kubo = Kubo(0)
+    kubo.pins[ROOT] = KuboPin("recursive", "mine")
+    async with holder(tmp_path, daemon_of(kubo), daemon_of(Kubo(1))) as peer:
+        kubo.damage(LEAVES[2], "missing")
+        await trio.sleep(60)
+        kubo.commands.clear()
+        await trio.sleep(600)
+        assert (SizeTotals(0, 0, 1, 0), False) == (
+            peer.tracker.sizes.totals,
+            "block/get" in kubo.commands,
+        )
+        await peer.verify()
+        await trio.sleep(60)
+        assert MEASURED == peer.tracker.sizes.totals
+
+
+async def test_copies_that_overflow_the_memory_or_meet_an_outage_get_their_sizes(
+    autojump_clock, tmp_path, monkeypatch
+) -> None:
+    monkeypatch.setattr(copy_sizes, "_MAX_WAITING_PINS", 3)
+    contents = files(10)
+    kubo = Kubo(0, {cid: data for blocks in contents.values() for cid, data in blocks.items()})
+    async with holder(tmp_path, daemon_of(kubo), pins=()) as peer:
+        await trio.sleep(60)
+        peer.consensus.pin(*(PIN.replace(cid=root) for root in contents))
+        await trio.sleep(1)
+        kubo.is_up = False
+        await trio.sleep(60)
+        assert 10 == peer.tracker.sizes.totals.unsized_pins
+        kubo.is_up = True
+        await trio.sleep(120)
+        expected = {root: sum(map(len, blocks.values())) for root, blocks in contents.items()}
+        assert expected == dict(peer.tracker.sizes.largest(20))
