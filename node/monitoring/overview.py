@@ -19,6 +19,7 @@ from node import limits
 from node.consensus.interface import pinset_of
 from node.consensus.services import VERSION
 from node.consensus.topology import Topology
+from node.monitoring.balance_advice import balance_notes
 from node.monitoring.block_checks import checked_members, checks_view, notes_of
 from node.monitoring.condition_monitor import IS_JOINING
 from node.monitoring.content_overview import ContentSources, content_problems, copies_view
@@ -217,6 +218,7 @@ class Overview:
             self.content.counts(), body, self._consensus.raft.applied_index, checks
         )
         body["notes"] = [*notes_of(body), *spread_notes(body["copies"]), *relayed_notes(body)]
+        body["notes"] += balance_notes(members, self.content.counts())
         # A peer with an empty folder refuses everybody, and knows no members.
         lists = [self._directory.latest(peer).cluster_peers for peer in refusing]
         is_excluded = (

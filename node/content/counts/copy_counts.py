@@ -45,6 +45,9 @@ class CopyCounts(msgspec.Struct, frozen=True, kw_only=True):
     """The fewest confirmed copies of any pin that is not new. None without such pins, or from 0.3."""
     spread: GroupCounts | msgspec.UnsetType = msgspec.UNSET
     """Unset if release 0.4 or an older one counted."""
+    movable: dict[str, tuple[_Count, ...]] | msgspec.UnsetType = msgspec.UNSET
+    """For the ID of each member: to which members its factors and groups would let some copy move. Each is
+    a place in this dictionary. Unset with a program's allocator, and if release 0.4 or an older one counted."""
     unknown_members: dict[str, str] = msgspec.field(default_factory=dict)
     """Why members did not tell, by their IDs."""
     holders: tuple[str, ...] = ()

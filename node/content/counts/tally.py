@@ -8,8 +8,12 @@ Its time does not grow with the number of other pins.
 from __future__ import annotations
 
 from collections import Counter
+from functools import partial
 from typing import Final, Literal, NamedTuple
 
+from msgspec import UNSET
+
+from keys.peer_id import PeerID
 from node.content.counts.copy_counts import CopyCounts, GroupCounts
 from node.content.counts.missing_copies import MissingCopies
 from node.content.counts.pinset_versions import Version, changed_pins
@@ -58,6 +62,8 @@ class Tally:
         self._groups = _groups_of(missing, candidates)
         self._conditions: dict[tuple[Placement, int, int], _Condition] = {}
         self._lacking = 0
+        self._movable: dict[bytes, set[bytes]] = {member: set() for member in missing.bits}
+        """The members to which a copy of each member could move."""
 
     async def tally(
         self, placements: PlacementCounts, asked: Version, later: Version, now_ns: int
@@ -77,6 +83,8 @@ class Tally:
         async for counts in reading(asked.state, placements.count(asked)):
             for placement, count in counts:
                 found[self._condition(placement)] += count
+                if count > 0:
+                    self._note_movable(placement)
             await self._pace.rest()
         totals = Counter[str]()
         for condition, count in found.items():
@@ -96,6 +104,7 @@ class Tally:
                 in_one_group=sum(n for each, n in older.items() if each.is_in_one_group),
                 spreadable=sum(n for each, n in older.items() if each.is_spreadable),
             ),
+            movable=UNSET if self._candidates.rank else self._movable_by_id(),
             unknown_members={
                 str(m.peer): m.failure[:_MAX_REASON_CHARS] for m in members if m.failure
             },
@@ -128,6 +137,20 @@ class Tally:
             if self._repair_queue:
                 self._repair_queue.note(short)
             await self._pace.rest()
+
+    def _note_movable(self, placement: Placement) -> None:
+        holders, members = placement.allocations, self._movable.keys()
+        if not (placement.is_meta or placement.is_everywhere or has_surplus(placement)):
+            for source in members & holders:
+                others = (members - self._movable[source]).difference(holders)
+                allowed = partial(self._candidates.keeps_spread, holders, source)
+                self._movable[source].update(filter(allowed, others))
+
+    def _movable_by_id(self) -> dict[str, tuple[int, ...]]:
+        return {
+            str(PeerID(source)): tuple(n for n, each in enumerate(self._movable) if each in targets)
+            for source, targets in self._movable.items()
+        }
 
     def _copies(self, members: int) -> int:
         """Count the IPFS daemons of ``members``."""
