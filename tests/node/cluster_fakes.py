@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from types import SimpleNamespace
 
@@ -19,12 +19,15 @@ from node.content.members.verify_service import verify
 from node.content.parts import ContentParts
 from node.content.placement.metric_store import Metric
 from node.errors import IPFSError
-from node.ipfs.daemon import RemovedBlock
+from node.ipfs.daemon import RemovedBlock, RepoStat
+from node.ipfs.pin_gate import PinGate
+from node.ipfs.repo_info import REPO_SIZE
 from node.rpc.client import MissingMethods
 from node.rpc.errors import CallNotSent, RemoteError
 from node.rpc.methods import PIN_TRACKER_STATUSES, PIN_TRACKER_UNUSUAL, PIN_TRACKER_VERIFY
 from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.statuses import STATUSES_REPLY, STATUSES_REQUEST
+from node.rpc.stored_sizes import STORED_SIZES, SizesReply
 from node.rpc.verify import VERIFY_REPLY, VERIFY_REQUEST
 from node.rpc.wire import ErrorType, ServiceID, decode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
@@ -36,10 +39,12 @@ from pinstate.pin import NANOSECONDS_PER_S, Pin, PinType
 from pinstate.state import PinState
 from raft_over_libp2p.changes import Changes
 from raft_over_libp2p.errors import NoState, ReadIndexUnsupported
+from raft_over_libp2p.raft.status import RaftStatus
 from raft_over_libp2p.types import Configuration
 from tests.node.fakes import A, B, C, FakeConsensus
 
 OWN, OTHER, THIRD = (PeerID.parse(text) for text in (B, C, A))
+ROOMY = RepoStat(size_bytes=0, max_bytes=10**12)
 
 
 def clock() -> int:
@@ -67,6 +72,10 @@ class Consensus(FakeConsensus):
 
     def peers(self) -> list[PeerID]:
         return self.members
+
+    def status(self) -> RaftStatus:
+        link = SimpleNamespace(is_connected=True)
+        return replace(super().status(), links=dict.fromkeys(map(str, self.members), link))
 
     def state(self) -> PinState:
         if not len(self.pins):
@@ -142,6 +151,10 @@ class MetricStore:
     silent: set[PeerID] = field(default_factory=set)
     stopped_at: dict[PeerID, float] = field(default_factory=dict)
     """When members sent their last metrics, which have not expired yet."""
+    full: set[PeerID] = field(default_factory=set)
+
+    def full_peers(self) -> set[PeerID]:
+        return self.full
 
     def received_at(self, peer: PeerID, _name: str) -> float:
         return self.stopped_at.get(peer, trio.current_time())
@@ -169,6 +182,9 @@ class Directory:
             peername=f"node-{str(peer)[-4:]}",
             ipfs=self.ipfs.get(peer, IPFSDescription()),
         )
+
+    def name_of(self, peer: PeerID) -> str:
+        return self.latest(peer).peername
 
 
 @dataclass
@@ -217,11 +233,16 @@ class IPFS:
     has_daemon = is_configured = True
     is_store = False
     garbage: Iterable[RemovedBlock] = ()
+    gate: PinGate = field(default_factory=lambda: PinGate(trio.lowlevel.checkpoint, 1))
     error: IPFSError | None = None
     connected: list[PeerID] = field(default_factory=list)
     dialled: list[tuple[str, ...]] = field(default_factory=list)
     unreachable: set[tuple[str, ...]] = field(default_factory=set)
     cluster_dags: dict[bytes, list[bytes]] = field(default_factory=dict)
+
+    async def repo_stat(self) -> RepoStat:
+        await trio.lowlevel.checkpoint()
+        return ROOMY
 
     async def pinned_among(self, _cids: object) -> dict:
         return {}
@@ -330,6 +351,10 @@ class Member:
     """How long the verification of a CID takes."""
     verifications: list[tuple[PeerID, bytes, float]] = field(default_factory=list)
     """The member, the CID and the start of each verification."""
+    sizes: dict[bytes, int] = field(default_factory=dict)
+    """The sizes of pins that the other members tell."""
+    repos: dict[PeerID, RepoStat] = field(default_factory=dict)
+    """By default, a repository has the free space of the metric, in gigabytes."""
 
     def answer_statuses(self) -> Member:
         """Let all members store their pins at once, and tell their status unless they are silent."""
@@ -350,9 +375,22 @@ class Member:
                 ipfs_id=self.ipfs_ids.get(peer, ""),
             )
 
+        async def repo_stat(peer: PeerID) -> RepoStat:
+            await trio.lowlevel.checkpoint()
+            if peer in self.monitor.silent:
+                raise CallNotSent("connection refused")
+            max_bytes = self.monitor.space.get(peer, 1) * 10**9
+            return self.repos.get(peer, RepoStat(size_bytes=0, max_bytes=max_bytes))
+
         async def call(
             peer: PeerID, method: ServiceID, argument: bytes, *, timeout_s: float, **_options
         ) -> bytes:
+            if method == REPO_SIZE:
+                return REPO_SIZE.reply.encode(await repo_stat(peer))
+            if method == STORED_SIZES:
+                cids = STORED_SIZES.argument.decode(argument).cids
+                sizes = {cid: self.sizes[cid] for cid in cids if cid in self.sizes}
+                return STORED_SIZES.reply.encode(SizesReply(sizes=sizes))
             if method == PIN_TRACKER_VERIFY:
                 tracker = SimpleNamespace(verify=partial(self._verify, peer), has_made=bool)
                 return VERIFY_REPLY.encode(await verify(tracker, VERIFY_REQUEST.decode(argument)))
@@ -366,6 +404,7 @@ class Member:
         self.client.call, self.tracker.status = call, partial(status, self.consensus.peer_id)
         self.tracker.verify = partial(self._verify, self.consensus.peer_id)
         self.tracker.has_made = bool
+        self.ipfs.repo_stat = partial(repo_stat, self.consensus.peer_id)
         return self
 
     async def _verify(
@@ -423,6 +462,7 @@ class Member:
             "repair_after_s": 0,
             "disable_repinning": False,
             "follower_mode": False,
+            "gc_watermark": 0,
         }
         return ContentParts(
             self.consensus,

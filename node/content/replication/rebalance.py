@@ -87,8 +87,8 @@ class Rebalance:
         self,
         *,
         is_dry_run: bool = False,
-        retries: bool = True,
-        timeout_s: float,  # noqa: ARG002
+        retries: bool = True,  # noqa: ARG002 - as in ``Repair``; a rebalance retries no fetch
+        timeout_s: float,
     ) -> AsyncGenerator[Progress]:
         """Plan and make the moves, and yield the progress. Raises ``RaftError`` and ``NotEnoughPeers``.
 
