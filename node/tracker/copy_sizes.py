@@ -124,7 +124,7 @@ class CopySizes:
         self._share.catch_up()
         is_pending = False
         if wait_s and self.tasks and not self._outage():
-            unknown = await self._unknown(cids)
+            unknown = await self._unknown(cids, is_requested=True)
             for cid in unknown[: max(0, _MAX_WAITING_PINS - len(self._requested))]:
                 self._requested.setdefault(cid, trio.Event())
                 self._is_requested.set()
@@ -141,10 +141,17 @@ class CopySizes:
         found = self._record.among(cids).items()
         return {cid: s.size_bytes for cid, s in found if s.is_recursive == self._is_recursive(cid)}
 
-    async def _unknown(self, cids: Sequence[bytes]) -> list[bytes]:
-        """Return those of ``cids`` that have a copy, but no size. A pin that still runs has no copy."""
+    async def _unknown(self, cids: Sequence[bytes], *, is_requested: bool) -> list[bytes]:
+        """Return those of ``cids`` that may have a whole copy, but have no size.
+
+        Each write of a stored pin queues it again. So a request leaves out only the pins that are stuck.
+        """
         copies = self._owned_pins.histories.record.copies_among(cids)
-        copies -= {cid for cid, each in self._operations.among(cids).items() if each.is_pin}
+        copies -= {
+            cid
+            for cid, each in self._operations.among(cids).items()
+            if each.is_pin and (each.error or each.lacks_root or not is_requested)
+        }
         stored = [cid for cid in cids if cid in copies]
         known = await self._known(stored)
         return [cid for cid in stored if cid not in known]
@@ -169,7 +176,7 @@ class CopySizes:
             return limits.IPFS_CHECK_INTERVAL_S
         if cids := list(islice(self._requested, limits.RECORD_PAGE_PINS)):
             try:
-                await self._measure(cids)
+                await self._measure(cids, is_requested=True)
             finally:
                 self._end_requests(cids)
         elif (wait_s := min(self._changed_at + QUIET_S, self._idle_until + _MAX_WAIT_S) - now) > 0:
@@ -207,9 +214,9 @@ class CopySizes:
         else:
             del self._cursors[table]
 
-    async def _measure(self, cids: Sequence[bytes]) -> None:
+    async def _measure(self, cids: Sequence[bytes], *, is_requested: bool = False) -> None:
         told = {cid: self._told.pop(cid) for cid in cids if cid in self._told}
-        unknown = await self._unknown(cids)
+        unknown = await self._unknown(cids, is_requested=is_requested)
         sizes = {c: Size(told[c]) for c in unknown if c in told and self._is_recursive(c)}
         await self._record.store(sizes)
         for group in batched([cid for cid in unknown if cid not in sizes], _GROUP_PINS):

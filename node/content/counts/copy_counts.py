@@ -46,8 +46,11 @@ class CopyCounts(msgspec.Struct, frozen=True, kw_only=True):
     spread: GroupCounts | msgspec.UnsetType = msgspec.UNSET
     """Unset if release 0.4 or an older one counted."""
     movable: dict[str, tuple[_Count, ...]] | msgspec.UnsetType = msgspec.UNSET
-    """For the ID of each member: to which members its factors and groups would let some copy move. Each is
-    a place in this dictionary. Unset with a program's allocator, and if release 0.4 or an older one counted."""
+    """The members to which some copy of each member may move, by the factors and groups of its pins.
+
+    The keys are the IDs of all members, and each number is the position of a key. The field is unset with a
+    program's allocator, and if release 0.4 or an older one counted.
+    """
     unknown_members: dict[str, str] = msgspec.field(default_factory=dict)
     """Why members did not tell, by their IDs."""
     holders: tuple[str, ...] = ()

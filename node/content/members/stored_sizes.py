@@ -1,13 +1,14 @@
 """Asks the holders for the sizes of their copies (``node.tracker.copy_sizes``), and answers such questions.
 
-Go members, members of release 0.4 and a program's own trackers tell no sizes. A pin has the same size on all
-its holders, so one answer is enough.
+Go members, members of release 0.4, and a program's own stores and trackers tell no sizes. A pin has the same
+size on all its holders, so one answer is enough.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, NamedTuple
 
 import trio
@@ -29,6 +30,7 @@ from node.rpc.stored_sizes import (
     SizesReply,
     SizesRequest,
 )
+from node.rpc.wire import ErrorType
 from node.tracker.copy_sizes import CopySizes
 from pinstate.pin import Pin
 
@@ -58,7 +60,7 @@ class StoredSizes:
 
     def methods(self) -> dict[str, Method]:
         """Return the RPC methods that other members call."""
-        if self._own is None:
+        if not (self._own and self._own.tasks):
             return {}
 
         async def sizes(_caller: PeerID, request: SizesRequest) -> SizesReply:
@@ -87,6 +89,11 @@ class StoredSizes:
                 return found._replace(is_pending=True)
         return found
 
+    async def telling(self) -> set[bytes]:
+        """Return the multihashes of the members that tell sizes now."""
+        ask = partial(self._ask, request=SizesRequest(cids=[]))
+        return {peer.multihash for peer in successes(await ask_all(self._consensus.peers(), ask))}
+
     async def _ask_holders(
         self, pins: Sequence[Pin], members: Sequence[PeerID], found: Sizes, *, wait_s: float
     ) -> bool:
@@ -114,8 +121,8 @@ class StoredSizes:
         if peer != self._consensus.peer_id:
             timeout_s = request.wait_s + limits.CONFIRM_S
             return await STORED_SIZES.call(self._client, peer, request, timeout_s=timeout_s)
-        if self._own is None:
-            return SizesReply(sizes={})
+        if not (self._own and self._own.tasks):
+            raise MethodMissing("this peer measures no copies", ErrorType.SERVER)
         sizes, is_pending = await self._own.of(request.cids, wait_s=request.wait_s)
         return SizesReply(sizes=sizes, is_pending=is_pending)
 

@@ -7,6 +7,7 @@ because that falls only after a garbage collection. Invariants:
 2. Each move lowers the sum of fill times bytes over all members. So no series of moves leads back to an
    earlier state, and the moves end. They depend only on the allocations, so a second run finds none.
 3. No move crowds a group, exceeds a member's room, or goes to a member that a program's allocator refuses.
+4. A pin keeps a holder that tells its size. Otherwise the next run would count differently.
 """
 
 from __future__ import annotations
@@ -36,6 +37,8 @@ class Balance:
     _room: Room
     _hidden: Mapping[bytes, int] = field(default_factory=dict)
     """Estimates for the pins of unknown size. They keep copies away from a member, but move none off it."""
+    _untelling: frozenset[bytes] = frozenset()
+    """The members that tell no sizes."""
 
     def __post_init__(self) -> None:
         self._cramped: set[bytes] = set()
@@ -113,11 +116,12 @@ class Balance:
         size_bytes: int,
         pin: Callable[[], Pin],
     ) -> bytes | None:
-        candidates = self._candidates
+        candidates, rest = self._candidates, [each for each in holders if each != source]
+        targets = [each for each in targets if not self._untelling.issuperset([*rest, each])]
         targets = [each for each in targets if candidates.keeps_spread(holders, source, each)]
         self._cramped.update(each for each in targets if not self._room.fits(each, size_bytes))
         targets = [t for t in targets if t in candidates.able and self._room.fits(t, size_bytes)]
         if targets and candidates.rank:
-            accepted = candidates.rank(pin(), [each for each in holders if each != source], targets)
+            accepted = candidates.rank(pin(), rest, targets)
             targets = [each for each in targets if each in accepted]
         return next(iter(targets), None)

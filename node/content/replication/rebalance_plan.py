@@ -71,6 +71,7 @@ class RebalancePlan:
         self._numbers = {member: number for number, member in enumerate(self._members)}
         self._room = Room({m: repo.max_bytes - repo.size_bytes for m, repo in repos.items()})
         self._room.free_bytes |= dict.fromkeys(candidates.full, 0)
+        self._untelling = frozenset[bytes]()
         self._hiding: set[bytes] = set()
         """The members that hold pins of unknown size, and cannot measure them."""
         self._table = ScratchTables(_SCHEMA, folder)
@@ -83,13 +84,12 @@ class RebalancePlan:
         self, sizes: StoredSizes, progress: Progress, pace: Pace
     ) -> AsyncGenerator[None]:
         """Get the size of each pin, and yield after each batch and during each wait."""
-        unable = set[bytes]()
+        self._untelling = unable = frozenset(self._members) - await sizes.telling()
         async for pins in reading(self._state, progress.batches(self._state.unordered())):
             while (found := await sizes.of(pins, measures=True, without=unable)).is_pending:
                 yield
             if found.failed:
                 raise ProposalRefused("a holder has stopped answering; nothing was moved")
-            unable |= found.unable
             for pin in pins:
                 if pin.cid not in found.by_cid:
                     progress.unsized += 1
@@ -126,7 +126,7 @@ class RebalancePlan:
             member: max(0, self._repos[member].size_bytes - self.before[member])
             for member in self._hiding.intersection(self._repos)
         }
-        balance = Balance(limits, self.after, self._candidates, self._room, hidden)
+        balance = Balance(limits, self.after, self._candidates, self._room, hidden, self._untelling)
         is_direct, line_at = True, trio.current_time() + _LINE_S
         for _ in range(MAX_PASSES):
             has_moved = False

@@ -130,3 +130,13 @@ async def test_copies_that_overflow_the_memory_or_meet_an_outage_get_their_sizes
         await trio.sleep(120)
         expected = {root: sum(map(len, blocks.values())) for root, blocks in contents.items()}
         assert expected == dict(peer.tracker.sizes.largest(20))
+
+
+async def test_request_measures_a_copy_whose_pin_was_just_written_again(
+    autojump_clock, tmp_path
+) -> None:
+    kubo = Kubo(0)
+    kubo.pins[ROOT] = KuboPin("recursive", "mine")
+    async with holder(tmp_path, daemon_of(kubo)) as peer:
+        peer.consensus.pin(PIN.replace(name="moved"))
+        assert ({ROOT: SIZE}, False) == await peer.tracker.sizes.of([ROOT], wait_s=1)

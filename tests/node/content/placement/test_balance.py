@@ -78,7 +78,7 @@ def test_members_end_near_their_shares_with_few_moves_and_then_nothing_moves(see
     moved = cluster.rebalance()
 
     for member, share in shares.items():
-        assert abs(cluster.loads()[member] - share) <= max(TOLERANCE * share, max(sizes))
+        assert abs(cluster.loads()[member] - share) <= max(TOLERANCE * share, *sizes)
     assert moved <= excess + 2 * max(sizes)
     assert all(copies == len(set(held)) for _, held in cluster.pins)
     assert 0 == cluster.rebalance()

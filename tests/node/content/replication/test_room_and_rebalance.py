@@ -190,3 +190,11 @@ async def test_member_that_cannot_take_copies_is_named(autojump_clock, reason: s
         del member.monitor.space[OWN]
     progress = await rebalance(member)
     assert (0, True) == (progress.changed, reason in progress.warning)
+
+
+@pytest.mark.parametrize(("holders", "moves"), [((OTHER,), False), ((OTHER, THIRD), True)])
+async def test_pin_keeps_a_holder_that_tells_its_size(autojump_clock, holders, moves: bool) -> None:
+    """``OWN`` has a tracker that measures nothing, as a Go member has."""
+    member = sized(pins_on(*holders, count=30), EQUAL)
+    await rebalance(member)
+    assert moves == (OWN in staying(member))
