@@ -64,6 +64,8 @@ class Blockstore:
         """The size of the disk, which refuses a write beyond it."""
         self.limit_bytes: int | None = None
         """``StorageMax``, which refuses nothing. None stands for the size of the disk."""
+        self.refusals = 0
+        """The number of writes that the full disk has refused."""
         self.stored_at: dict[bytes, float] = defaultdict(lambda: -math.inf)
         """When a command last wrote each block, or skipped the write."""
         self.on_removal: Callable[[str, dict[bytes, bytes]], None] = lambda _command, _blocks: None
@@ -102,6 +104,7 @@ class Blockstore:
         cid = self._key(cid)
         is_new = cid not in self.blocks and cid not in self._cache
         if is_new and self.size_bytes + len(block) > self.max_bytes:
+            self.refusals += 1
             raise IPFSError("write blocks: no space left on device")
         self.add_blocks({cid: block})
         self.stored_at[cid] = trio.current_time()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -31,6 +32,10 @@ class Cluster:
         self.is_disturbed = False
         """Whether any fault or procedure has begun."""
         self.has_had_procedure = False
+        self.calm_since = math.inf
+        """When the last fault ended."""
+        self.on_collection: Callable[[], None] | None = None
+        """Called when a member begins a collection because of ``gc_watermark``."""
         self.is_resting = False
         """Whether the calls to Kubo are measured, so that the checks must cause none."""
         self.groups_before_outage: dict[bytes, set[str]] = {}

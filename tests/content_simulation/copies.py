@@ -17,6 +17,7 @@ from tests.content_simulation.damage import Damage, blocks_of, has_blocks
 from tests.content_simulation.journal import Journal
 from tests.content_simulation.kubo import KuboPin
 from tests.content_simulation.pinset import Pinset, Write, describe
+from tests.content_simulation.seams import UNATTENDED_SINCE
 
 if TYPE_CHECKING:
     from tests.content_simulation.machine import Machine
@@ -131,15 +132,18 @@ class Copies:
 
     def on_removal(self, machine: Machine, command: str, blocks: Mapping[bytes, bytes]) -> None:
         self._damage.on_removal(machine, command, blocks)
-        if command != "repo/gc" or machine.is_go or self.is_collection_forced:
+        since = UNATTENDED_SINCE.get()
+        if command != "repo/gc" or machine.is_go or (since is None and self.is_collection_forced):
             return
-        self._journal.note(machine, "collects garbage on request", f"of {len(blocks)} blocks")
+        cause = "on request" if since is None else "by itself"
+        self._journal.note(machine, f"collects garbage {cause}", f"of {len(blocks)} blocks")
         last = {
             cid
             for cid, block in blocks.items()
             if is_intact(cid, block) and not any(m.kubo.has_intact(cid) for m in self._machines)
         }
-        since = min(self.collections, default=trio.current_time() - EVIDENCE_S)
+        if since is None:
+            since = min(self.collections, default=trio.current_time() - EVIDENCE_S)
         for pin in self._pinset.state.list():
             versions = self._pinset.versions(pin.cid, since)
             if not all(v and last.intersection(blocks_of(v)) for v in versions):

@@ -4,7 +4,14 @@ from __future__ import annotations
 
 from functools import partial
 
-from tests.content_simulation import rest, test_fetching, test_lost_pins, verdict
+from tests.content_simulation import (
+    collections_watch,
+    rest,
+    space_checks,
+    test_fetching,
+    test_lost_pins,
+    verdict,
+)
 from tests.content_simulation.seeds import run_seed
 from tests.simulation.faults import Fault, fault_of
 
@@ -58,6 +65,14 @@ def _brief(*requests: str, **fields: object) -> dict[str, object]:
     few = {"size": 2, "faults_s": 8, "request_pause_s": 1, "factors": ((2, 2),), "recovery_s": 60}
     return _healing(*requests, **few | fields)
 
+
+def _calm(*steps: str, **fields: object) -> dict[str, object]:
+    """Return such fields for a run that has only these steps of the calm phase."""
+    empty = {"faults_s": 0, "scrub_interval_s": 0, "repair_after_s": 0, "manners": ("alone",)}
+    return _brief(**empty | {"calm_steps": steps, "calm_factors": (1,)} | fields)
+
+
+_COLLECTION = "content.upkeep.automatic_collection:AutomaticCollection"
 
 FAULTS = (
     # Unpin only on evidence.
@@ -467,6 +482,106 @@ FAULTS = (
                 "self._ipfs.gate.unfinished",
                 "[]",
             ),
+        ),
+    ),
+    # Space.
+    _fault(
+        "a size lacks a byte",
+        "tracker.ownership.size_record:SizeRecord.store",
+        "(n, cid, mode)",
+        "(n - 1, cid, mode)",
+        space_checks.SIZES,
+        world=_brief("upload", faults_s=3, recovery_s=20),
+    ),
+    _fault(
+        "a rebalance moves nothing",
+        "content.placement.balance:Balance._helps",
+        "if not size_bytes or",
+        "if True or",
+        space_checks.EVEN,
+        world=_calm("even_out"),
+    ),
+    _fault(
+        "a rebalance follows the size of the repository",
+        "content.replication.rebalance_plan:RebalancePlan.choose",
+        "self.before.copy()",
+        "Counter({member: repo.size_bytes for member, repo in self._repos.items()})",
+        space_checks.EVEN,
+        world=_calm("even_out"),
+    ),
+    _fault(
+        "a rebalance ignores groups",
+        "content.placement.planner:Candidates.keeps_spread",
+        "return is_known and",
+        "return True or",
+        "groups stay covered",
+        world=_calm("even_out", size=3, groups="aba", calm_factors=(2,)),
+    ),
+    _fault(
+        "a move turns back",
+        "content.replication.rebalance:_Mover._begin",
+        "    await rest(began)",
+        "    await self._reconciler._moves.commit([(p.new, p.new.replace(allocations=p.new.allocations[::-1])) for p in plans[:1]])\n"
+        "    await self._reconciler._moves.commit([(p.new.replace(allocations=p.new.allocations[::-1]), p.new) for p in plans[:1]])",
+        space_checks.BACK_AND_FORTH,
+        world=_calm("even_out"),
+    ),
+    _fault(
+        "a drain forgets what is on its way",
+        "content.placement.room:Room.left_bytes",
+        " - self.booked_bytes[member]",
+        "",
+        space_checks.LIMIT,
+        world=_calm("drain_tightly"),
+    ),
+    _fault(
+        "a refused probe counts as room",
+        "monitoring.disk_probe:DiskProbe._write",
+        "return False",
+        "return True",
+        space_checks.FULL,
+        world=_calm("fill_disk"),
+    ),
+    _fault(
+        "the watermark is no reason to collect",
+        f"{_COLLECTION}._is_due",
+        "return is_above or",
+        "return",
+        collections_watch.RETURNS,
+        world=_calm("await_space", gc_watermark=50),
+    ),
+    _fault(
+        "a collection does not wait for moved copies",
+        f"{_COLLECTION}._step",
+        " + QUIET_S",
+        "",
+        collections_watch.WAITS,
+        world=_calm("even_out", "await_space", gc_watermark=50),
+    ),
+    _fault(
+        "a collection needs no garbage",
+        f"{_COLLECTION}._is_due",
+        "self._gate.leavings",
+        "Leavings.UNPIN",
+        rest.CHECK,
+        world=_calm("await_space", "stay_idle", gc_watermark=50),
+    ),
+    _fault(
+        "an automatic collection has no guard",
+        "content.upkeep.garbage_collection:GarbageCollection.collect_unattended",
+        "await self._find_risks(until, settle_s=patience_s)",
+        "_Risks()",
+        "our garbage collection keeps the last block",
+        world=_healing(
+            "pin_rare_file",
+            "upload",
+            "remove",
+            factors=((1, 1),),
+            size=2,
+            faults_s=80,
+            request_pause_s=4,
+            limits=(1, 1),
+            gc_watermark=1,
         ),
     ),
 )

@@ -15,6 +15,7 @@ from tests.content_simulation.copies import has_copy, is_allocated, stores
 from tests.content_simulation.damage import can_drop, exists, is_spoiled
 from tests.content_simulation.machine import Machine
 from tests.content_simulation.pinset import describe
+from tests.content_simulation.space_checks import check_sizes
 from tests.content_simulation.verdict import check_verdict
 from tests.node.fake_floodsub import wall_clock
 from tests.simulation.violation import Violation, violated
@@ -23,11 +24,13 @@ _ERRORS = frozenset({"pin_error", "cluster_error", "unexpectedly_unpinned"})
 _CHECK_EVERY_S = 20
 
 
-async def await_check(cluster: Cluster, check: Callable[[], Awaitable[None]]) -> None:
+async def await_check(
+    cluster: Cluster, check: Callable[[], Awaitable[None]], *, every_s: float = _CHECK_EVERY_S
+) -> None:
     """Repeat ``check`` until it passes. After ``recovery_s``, its violation ends the run."""
     deadline = trio.current_time() + cluster.profile.recovery_s
     while True:
-        await trio.sleep(_CHECK_EVERY_S)
+        await trio.sleep(every_s)
         try:
             return await check()
         except Violation as violation:
@@ -58,6 +61,7 @@ async def check_all(cluster: Cluster) -> None:
         _check_counts(cluster, machine)
         _check_digests(cluster, machine)
         _check_tasks(machine)
+    await check_sizes(cluster.python_machines[0])
 
 
 def groups_of(cluster: Cluster, pin: Pin) -> set[str]:

@@ -18,7 +18,9 @@ _ODD_FILES = dict([chain(b"deep", 10), chain(b"long hash", 1, long_cid)])
 DEEP_FILE, LONG_HASH_FILE = _ODD_FILES
 RARE_FILES = dict(chain(b"rare %d" % n, 2) for n in range(4))
 """The blocks of r0 to r3, which users pin although no Kubo has them all."""
-BLOCKS = {cid: split(data)[1] for cid, data in FILES.items()} | _ODD_FILES | RARE_FILES
+CALM_FILES = dict(chain((b"calm %d" % n).ljust(12 + n * 37 % 110), 1 + n // 5) for n in range(14))
+"""The blocks of c0 to c13, which differ in size. The last one has more than 100 bytes."""
+BLOCKS = {cid: split(data)[1] for cid, data in FILES.items()} | _ODD_FILES | RARE_FILES | CALM_FILES
 """The blocks of each file. The journal calls the shared ones s0 to s2, and the other leaves l0 to l39.
 The block o0.2 lies two levels below o0."""
 
@@ -29,7 +31,7 @@ _NAMES = {str(identity.peer_id): f"n{n}" for n, identity in enumerate(IDENTITIES
 }
 _NAMES |= {
     cid_text(cid): f"{letter}{n}.{depth}".removesuffix(".0")
-    for letter, files in (("o", _ODD_FILES), ("r", RARE_FILES))
+    for letter, files in (("o", _ODD_FILES), ("r", RARE_FILES), ("c", CALM_FILES))
     for n, blocks in enumerate(files.values())
     for depth, cid in enumerate(reversed(blocks))
 }

@@ -61,7 +61,11 @@ class Process:
         self._config = replace(
             cluster.config,
             folder=Folder(machine.folder),
-            cluster=replace(cluster.config.cluster, peername=str(machine)),
+            cluster=replace(
+                cluster.config.cluster,
+                peername=str(machine),
+                gc_watermark=0 if machine.is_go else cluster.config.cluster.gc_watermark,
+            ),
             metrics=replace(cluster.config.metrics, tags={"group": machine.group}),
         )
         self._host = Host(cluster.network, machine.peer)
@@ -133,13 +137,14 @@ class Process:
                 self.machine.cluster.pinset.apply(entry.index, op)
                 self.applied.append((trio.current_time(), entry.index))
 
-    async def request(self, line: str, body: bytes, api: str) -> Reply:
+    async def request(self, line: str, body: bytes, api: str, leaves_after_s: float) -> Reply:
         reply, ended = Reply(), trio.Event()
 
         async def serve() -> None:
             nonlocal reply
             try:
-                reply = await send_request(self._apps[api], line, body)
+                with trio.move_on_after(leaves_after_s):
+                    reply = await send_request(self._apps[api], line, body)
             finally:
                 ended.set()
 
@@ -209,14 +214,19 @@ class Machine:
                     nursery.start_soon(self.process.run)
                 await trio.sleep(2)
 
-    async def request(self, line: str, body: bytes = b"", *, api: str = "rest") -> Reply:
-        """Send an HTTP request to the member. The journal gets all but reads."""
+    async def request(
+        self, line: str, body: bytes = b"", *, api: str = "rest", leaves_after_s: float = math.inf
+    ) -> Reply:
+        """Send an HTTP request to the member. The journal gets all but reads.
+
+        After ``leaves_after_s`` the client hangs up, which cancels the request.
+        """
         if not self.backend:
             return Reply()
         if line.startswith("GET"):
-            return await self.process.request(line, body, api)
+            return await self.process.request(line, body, api, leaves_after_s)
         self.cluster.journal.note(self, "gets", line)
-        reply = await self.process.request(line, body, api)
+        reply = await self.process.request(line, body, api, leaves_after_s)
         self.cluster.journal.note(self, "answers", f"{line}: {reply}")
         return reply
 

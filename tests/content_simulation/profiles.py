@@ -62,6 +62,8 @@ PROCEDURES = (
     "recover_cluster",
 )
 """The methods of ``Administrator``."""
+CALM_STEPS = ("even_out", "await_space", "stay_idle", "fill_disk", "drain_tightly")
+"""Methods of ``CalmPhase``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -110,6 +112,16 @@ class Profile:
     """Whether the Kubo of the second member cannot drop a block."""
     last_outage: str = ""
     """A key of ``LAST_OUTAGES``."""
+    limits: tuple[float, ...] = ()
+    """The ``StorageMax`` of each Kubo during the faults, in its share of one copy of up to twelve files.
+    With limits, an operator runs rebalances."""
+    gc_watermark: int = 0
+    calm_steps: tuple[str, ...] = ()
+    """What an operator does after the faults, without dead pins."""
+    calm_factors: tuple[int, ...] = (1, 1, 2)
+    """The replication factors of the uploads in that phase."""
+    manners: tuple[str, ...] = ("alone", "interrupted", "concurrent")
+    """How the rebalance of that phase may run."""
     rest_s: int = 0
     """How long the cluster must be at rest in the end. 0 turns that check off."""
     recovery_s: float = 1200
@@ -154,6 +166,20 @@ class Profile:
             faults_s=min(self.faults_s, 80),  # The last outage takes time, too.
             last_outage=last_outage,
             scrub_interval_s=30 if last_outage == "fatal block" else self.scrub_interval_s,
+        )
+
+    def with_limits(self, rng: Random) -> Profile:
+        """Return this profile with unequal limits, full disks, rebalances and automatic collections."""
+        return replace(
+            self,
+            limits=tuple(rng.choice([0.5, 1, 2, 4]) for _ in range(self.size)),
+            gc_watermark=rng.choice([20, 50, 90]),
+            calm_steps=(*CALM_STEPS[:2], *rng.sample(CALM_STEPS[2:], 2)),
+            requests=(*self.requests, "remove"),
+            faults=(*self.faults, "fill_kubo"),
+            faults_s=min(self.faults_s, 80),  # The calm phase takes time, too.
+            request_pause_s=max(self.request_pause_s, 2),
+            garbage_pause_s=rng.choice([self.garbage_pause_s, 1000]),
         )
 
     @staticmethod

@@ -6,7 +6,7 @@ import inspect
 import logging
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
 from contextvars import ContextVar
 from functools import cache
@@ -17,6 +17,7 @@ from unittest.mock import patch
 import trio
 
 from node.content.moves import Moves
+from node.content.upkeep.garbage_collection import GarbageCollection
 from node.tracker.tracker import IPFSTracker
 from raft_over_libp2p import DataFolder
 from raft_over_libp2p.oplog import OpFSM
@@ -28,8 +29,12 @@ if TYPE_CHECKING:
 
 CURRENT: ContextVar[Process | None] = ContextVar("process", default=None)
 """The process to which the current task belongs."""
+UNATTENDED_SINCE: ContextVar[float | None] = ContextVar("collection", default=None)
+"""When the automatic collection began that the current task runs."""
 _SEGMENT_BYTES = 8192
 _THREAD_S = 0.02
+PROBE_BYTES = 300
+"""The size of a member's probe of a full disk. It is that of two or three files."""
 _TINY_LIMITS = {
     "node.limits.SLOW_PINS": 1,
     "node.tracker.limits.QUEUE_MEMORY_PINS": 1,
@@ -74,6 +79,20 @@ def _report_difference(_check: object, name: str, index: int, **_: object) -> No
     if not process.has_crashed:
         text = f"the digests of {process.machine} and {name} differ at {index}"
         process.machine.cluster.journal.fail("no false alarm", text)
+
+
+def _reporting(collect: Callable[..., Awaitable[object]]) -> Callable[..., Awaitable[object]]:
+    async def collect_and_report(*arguments: object, **options: object) -> object:
+        machine, token = CURRENT.get().machine, UNATTENDED_SINCE.set(trio.current_time())
+        machine.cluster.journal.note(machine, "begins a collection by itself")
+        if machine.cluster.on_collection:
+            machine.cluster.on_collection()
+        try:
+            return await collect(*arguments, **options)
+        finally:
+            UNATTENDED_SINCE.reset(token)
+
+    return collect_and_report
 
 
 def _time_ns() -> int:
@@ -135,7 +154,12 @@ def replaced(rng: Random, journal: Journal, *, has_tiny_limits: bool) -> Iterato
         "node.monitoring.digest_check.INTERVAL_S": 15,
         "node.content.moves.Moves.commit": commit_late,
         "node.tracker.tracker.IPFSTracker.recover": recover_and_report,
+        f"{GarbageCollection.__module__}.GarbageCollection.collect_unattended": _reporting(
+            GarbageCollection.collect_unattended
+        ),
         "node.member.DHT": _Idle,
+        "node.ipfs.disk.PROBE_BYTES": PROBE_BYTES,
+        "node.monitoring.ipfs_space.PROBE_BYTES": PROBE_BYTES,
         "raft_over_libp2p.oplog.OpFSM._apply": apply_and_report,
         "raft_over_libp2p.raft.driver.SystemRandom": lambda: rng,
         "raft_over_libp2p.raft.recover_cluster.token_bytes": rng.randbytes,

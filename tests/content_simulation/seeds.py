@@ -16,14 +16,18 @@ from tests.content_simulation import final_checks, seams
 from tests.content_simulation.administrator import Administrator
 from tests.content_simulation.adopting_users import AdoptingUsers
 from tests.content_simulation.blockstore import DISK_BYTES
+from tests.content_simulation.calm_phase import CalmPhase
 from tests.content_simulation.cluster import Cluster
+from tests.content_simulation.collections_watch import CollectionsWatch
 from tests.content_simulation.harm import watch_kubo
 from tests.content_simulation.journal import Journal
 from tests.content_simulation.last_outages import LAST_OUTAGES
 from tests.content_simulation.nemesis import Nemesis
 from tests.content_simulation.patience import Patience
 from tests.content_simulation.profiles import Profile
+from tests.content_simulation.rebalances import rebalance_at_random
 from tests.content_simulation.rest import Rest
+from tests.content_simulation.space_checks import check_returns
 
 _FOUNDING_S = 15
 
@@ -34,6 +38,7 @@ def run_seed(seed: int, **fixed: object) -> Journal:
     Without ``fixed``, every fourth seed has a member with a store, every third one has tiny limits, and
     every fifth one keeps the pinset in memory. Four of seven have damaged blocks. In three of eleven,
     a member without a log restores copies. Three of seven have groups and difficult content.
+    Four of thirteen have limits, rebalances, automatic collections and a calm phase.
     """
     rng, journal = Random(seed), Journal()
     by_seed = {
@@ -48,6 +53,8 @@ def run_seed(seed: int, **fixed: object) -> Journal:
         profile = profile.with_healing(rng)
     if not fixed and seed % 7 < 3:
         profile = profile.with_hardships(rng)
+    if not fixed and seed % 13 % 3 == 1:
+        profile = profile.with_limits(rng)
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(rng, journal, profile, Path(folder))
         with seams.replaced(rng, journal, has_tiny_limits=profile.has_tiny_limits):
@@ -65,6 +72,7 @@ def try_seed(seed: int) -> str:
 async def _run(cluster: Cluster) -> None:
     journal, profile, nemesis = cluster.journal, cluster.profile, Nemesis(cluster)
     journal.note("run", "begins", profile)
+    watch = CollectionsWatch(cluster)
     with journal.scope:
         async with trio.open_nursery() as nursery:
             for machine in cluster.machines:
@@ -77,14 +85,16 @@ async def _run(cluster: Cluster) -> None:
                 nursery.start_soon(Patience(cluster).watch)
             until = _FOUNDING_S + profile.faults_s
             # A garbage collection would remove damaged blocks that the members have to replace.
-            nursery.start_soon(
-                nemesis.collect_garbage, until if profile.scrub_interval_s else math.inf
-            )
+            # In a calm phase, the members have to free the space themselves.
+            stops_collecting = profile.scrub_interval_s or profile.calm_steps
+            nursery.start_soon(nemesis.collect_garbage, until if stops_collecting else math.inf)
             await trio.sleep(_FOUNDING_S)
             with trio.move_on_at(until + profile.recovery_s) as waiting:
                 async with trio.open_nursery() as actors:
                     for actor in (AdoptingUsers(cluster), nemesis, Administrator(cluster)):
                         actors.start_soon(actor.run, until)
+                    if profile.limits:
+                        actors.start_soon(rebalance_at_random, cluster, until)
                 if profile.loses_member:
                     await Administrator(cluster).lose_member()
             journal.check(
@@ -93,9 +103,20 @@ async def _run(cluster: Cluster) -> None:
             if profile.last_outage:
                 await LAST_OUTAGES[profile.last_outage](cluster)
             journal.note("run", "has no more faults")
-            await final_checks.await_check(cluster, partial(final_checks.check_all, cluster))
+            await _calm_down(cluster, watch)
             if profile.rest_s:
                 cluster.is_resting = True
                 await Rest(cluster).wait()
             journal.note("run", "ends")
             journal.scope.cancel()
+
+
+async def _calm_down(cluster: Cluster, watch: CollectionsWatch) -> None:
+    cluster.calm_since = trio.current_time()
+    check_all = partial(final_checks.check_all, cluster)
+    await final_checks.await_check(cluster, check_all)
+    # A repair may still answer the last fault, and the member may then take its pin back.
+    check_returns(cluster, cluster.calm_since, allowed=1)
+    if cluster.profile.calm_steps:
+        await CalmPhase(cluster, watch).play()
+        await final_checks.await_check(cluster, check_all)

@@ -27,6 +27,7 @@ def config_of(profile: Profile, path: Path) -> NodeConfig:
     service.set(("ipfs_connector", "ipfshttp"), "pin_timeout", "20s")
     service.set(("consensus", "raft_node"), "scrub_interval", f"{profile.scrub_interval_s}s")
     service.set(("consensus", "raft_node"), "repair_after", f"{profile.repair_after_s}s")
+    service.set(("consensus", "raft_node"), "gc_watermark", profile.gc_watermark)
     service.write()
     config = load_config(folder, {})
     raft = replace(

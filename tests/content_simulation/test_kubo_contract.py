@@ -10,6 +10,7 @@ from contextlib import closing, contextmanager, suppress
 from hashlib import sha256
 from pathlib import Path
 from typing import Any, NamedTuple
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -31,7 +32,7 @@ from tests.content_simulation.blocks import (
     multipart,
     split,
 )
-from tests.content_simulation.blockstore import DAMAGES
+from tests.content_simulation.blockstore import DAMAGES, DISK_BYTES
 from tests.content_simulation.kubo import KuboModel
 from tests.content_simulation.kubo_client import KuboClient
 from tests.interop.conftest import go_binaries  # noqa: F401 - a fixture
@@ -64,6 +65,20 @@ class API:
             file.symlink_to("/proc/self/mem")  # A read at its start fails with EIO.
         elif (left := DAMAGES[kind](block)) is not None:
             file.write_bytes(left)
+
+    @contextmanager
+    def limited_to(self, limit_bytes: int) -> Iterator[None]:
+        """Set ``StorageMax`` of the running daemon for the duration of the block."""
+        kubo = self._kubo
+        if isinstance(kubo, KuboModel):
+            with patch.object(kubo, "limit_bytes", limit_bytes):
+                yield
+            return
+        kubo.run("config", "Datastore.StorageMax", f"{limit_bytes}B")
+        try:
+            yield
+        finally:
+            kubo.run("config", "Datastore.StorageMax", "10GB")
 
     def restart(self) -> None:
         if isinstance(self._kubo, KuboModel):
@@ -166,7 +181,7 @@ def small_and_large(
     """Two connected daemons. The first has space for the blocks of a few files."""
     if request.param == "model":
         small, large = _connected_models(monkeypatch)
-        small.max_bytes = 2000
+        small.max_bytes, small.limit_bytes = 2000, DISK_BYTES
         yield [small, large]
         return
     if missing := missing_for_namespaces():
@@ -451,6 +466,50 @@ async def test_daemon_reports_its_peers_and_its_size(pair: tuple[API, API], data
     assert [(await far.daemon.identity()).id] == list(map(str, await near.daemon.swarm_peers()))
 
 
+async def test_limit_refuses_neither_a_write_nor_a_pin(pair: tuple[API, API], data: bytes) -> None:
+    near, far = pair
+    wanted = await far.add(data[::-1])
+
+    with near.limited_to(10):
+        await near.add(data)
+        await near.ask("pin/add", wanted)
+        repo = await near.daemon.repo_stat()
+
+    assert repo.size_bytes > repo.max_bytes == 10
+
+
+async def test_last_progress_of_a_pin_counts_each_block_once(kubo: API, data: bytes) -> None:
+    content = data + data[:CHUNK_BYTES]
+    cid, blocks = await kubo.add(content), split(content)[1]
+
+    direct = await kubo.ask("pin/add", cid, progress="true", recursive="false")
+    *_, last, _ = await kubo.ask("pin/add", cid, progress="true")
+
+    assert not any(answer.get("Bytes") for answer in direct)
+    assert sum(map(len, blocks.values())) == last["Bytes"]
+
+
+async def test_pin_counts_an_emptied_block_with_no_bytes(kubo: API, data: bytes) -> None:
+    cid, blocks = await kubo.add(data), split(data)[1]
+    kubo.damage(next(iter(blocks)), "empty")
+
+    *_, last, _ = await kubo.ask("pin/add", cid, progress="true")
+
+    assert sum(map(len, blocks.values())) - CHUNK_BYTES == last["Bytes"]
+    await kubo.clear()
+
+
+async def test_probe_takes_space_until_a_collection(kubo: API) -> None:
+    before = await kubo.daemon.repo_stat()
+    with patch("node.ipfs.disk.PROBE_BYTES", 100_000):
+        cids = await kubo.daemon.probe_disk()
+
+    assert (await kubo.daemon.repo_stat()).size_bytes >= before.size_bytes + 100_000
+    assert not await kubo.daemon.absent_among(cids)
+    await kubo.ask("repo/gc")
+    assert set(cids) == set(await kubo.daemon.absent_among(cids))
+
+
 async def test_full_disk_refuses_new_blocks_and_keeps_its_pins(
     small_and_large: list[Any], data: bytes
 ) -> None:
@@ -469,6 +528,10 @@ async def test_full_disk_refuses_new_blocks_and_keeps_its_pins(
         with pytest.raises(IPFSError, match="no space left on device"):
             await small.daemon.pin(parse_cid(wanted), max_depth=-1)
         assert [] == await small.pins_of(wanted)
+        with pytest.raises(IPFSError, match="no space left on device"):
+            await small.daemon.probe_disk()
+        repo = await small.daemon.repo_stat()
+        assert repo.max_bytes - repo.size_bytes > DISK_BYTES / 2
 
         await small.ask("repo/gc")
         await small.daemon.pin(parse_cid(wanted), max_depth=-1)

@@ -76,6 +76,17 @@ def test_short_run_with_damaged_blocks_heals_and_repairs() -> None:
 
 
 @pytest.mark.slow
+def test_calm_phase_rebalances_and_frees_space() -> None:
+    fixed = _SHORT | {"faults_s": 0, "faults": (), "procedures": (), "kubo_s": 0.002}
+    calm = {"has_go_holder": False, "loses_member": False, "manners": ("alone",)}
+    journal = run_seed(0, **fixed, **calm, gc_watermark=50, calm_steps=("even_out", "await_space"))
+
+    assert journal.violation is None, "\n".join(journal.lines)
+    assert journal.events["rebalance moves"]
+    assert journal.events["frees space by itself"]
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_in_ci(1, range(3)))
 def test_overtaken_pin_keeps_the_holders_of_an_upload(seed: int) -> None:
     fixed = _SHORT | {"requests": ("overtake",), "faults_s": 140, "files": 40, "kubo_s": 0.002}
