@@ -214,16 +214,17 @@ class Confirmation:
     async def _wait_and_retry(self, holder: _Holder) -> None:
         for attempt, wait_s in enumerate(REPORT_WAITS_S):
             if attempt:
-                await self._retry(holder)
+                await self._retry(holder, is_last=attempt == len(REPORT_WAITS_S) - 1)
             await trio.sleep(wait_s + holder.recipient.transfer_s)
             with trio.move_on_at(self._began + MAX_VERIFY_S):
                 while holder.is_verifying:  # noqa: ASYNC110 - the holder is polled
                     await trio.sleep(REPORT_WAITS_S[0])
 
-    async def _retry(self, holder: _Holder) -> None:
+    async def _retry(self, holder: _Holder, *, is_last: bool = False) -> None:
         if holder.peer != self._own:
             await self._delivery.probe(holder.recipient)
-            if not (holder.recipient.has_blocks and holder.reports(QUEUED)):
+            # A queued pin may wait for a collection. The holder then takes blocks only after its end.
+            if is_last or not (holder.recipient.has_blocks and holder.reports(QUEUED)):
                 send = partial(self._delivery.send_again, holder.recipient)
                 await send_after_collection(send, self._collection_s)
         with suppress(*CALL_FAILED):
