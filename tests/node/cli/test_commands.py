@@ -77,7 +77,7 @@ def imports_of(*arguments):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("command", ["status", f"pin add {CID_V0}"])
+@pytest.mark.parametrize("command", ["status", "usage", f"pin add {CID_V0}"])
 def test_short_commands_leave_out_the_large_libraries(command, tmp_path):
     folder = str(tmp_path / "p")
     imports_of("-c", folder, "init", "--api-listen", f"/unix{tmp_path}/api.sock")
