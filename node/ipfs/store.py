@@ -173,13 +173,14 @@ class StoreConnector(IPFSDaemon):
 
     async def _run(self, cid: bytes, change: _Change) -> None:
         try:
-            with change.scope, self.disk.watching("pin/add", {}), _as_ipfs_error():
+            with change.scope, _as_ipfs_error():
                 await (self._store.pin if change.is_pin else self._store.unpin)(cid_text(cid))
                 change.error = ""
             if change.error:
                 logger.warning("the peer stops, but the store still works on %s", cid_text(cid))
         except IPFSError as error:
             change.error = str(error)
+            self.disk.note_error(change.error)
         finally:
             del self._changes[cid]
             self._places[change.is_pin].release()

@@ -62,6 +62,7 @@ class IPFSSpace:
     flag: Path | None = None
     """The file that exists while this peer's IPFS disk is full."""
     totals: Callable[[], SizeTotals | None] = lambda: None
+    failed_pins: Callable[[], int] = int
     collects: Callable[[], bool] = bool
     """Tells whether this peer's automatic garbage collection can run."""
     on_change: Callable[[], None] = lambda: None
@@ -117,7 +118,12 @@ class IPFSSpace:
             return ""
         if self._ipfs.is_store:
             return STORE_FULL
-        return advice(self.report(peer), is_disk_full=self.is_disk_full, collects=self.collects())
+        return advice(
+            self.report(peer),
+            is_disk_full=self.is_disk_full,
+            collects=self.collects(),
+            failed_pins=self.failed_pins(),
+        )
 
     def report(self, peer: PeerID, *, is_store: bool = False) -> SpaceReport:
         """Return the latest measurement of ``peer``. A store tells neither its size nor a limit."""

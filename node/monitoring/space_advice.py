@@ -21,11 +21,13 @@ _MUCH_UNPINNED: Final = 0.1
 """The share of a repository that makes a collection the first step."""
 
 
-def advice(space: SpaceReport, *, is_disk_full: bool, collects: bool) -> str:
+def advice(space: SpaceReport, *, is_disk_full: bool, collects: bool, failed_pins: int = 0) -> str:
     """Return the problem of a full member. ``collects`` tells that its automatic collection can run."""
     used_bytes = space.used_bytes or 0
     unpinned_bytes = used_bytes - (space.pinned_bytes or 0)
-    if space.unsized_pins != 0 or unpinned_bytes <= _MUCH_UNPINNED * used_bytes:
+    # A failed pin has no size, and its blocks are not pinned.
+    is_known = space.unsized_pins is not None and space.unsized_pins <= failed_pins
+    if not is_known or unpinned_bytes <= _MUCH_UNPINNED * used_bytes:
         return DISK_FULL if is_disk_full else LIMIT_REACHED
     if is_disk_full:  # The disk may fill below the watermark of the automatic collection.
         return f"{DISK_IS_FULL}, {_UNPINNED}; run `raft-node ipfs gc`, or free other space"

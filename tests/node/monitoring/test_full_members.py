@@ -89,7 +89,9 @@ async def test_refused_pin_is_retried_when_there_is_room(
     source, full = cluster.machines
     with full_disk(full):
         file = await _fail_pin(cluster, source, full)
+        full.kubo.add_blocks(File("garbage").blocks)
         await trio.sleep(80)
+        assert "not pinned" in (await _seen_by(source, full))["problem"]
 
     if is_recovered:
         assert (await source.request("POST /pins/recover")).is_success
