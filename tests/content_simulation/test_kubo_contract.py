@@ -129,6 +129,11 @@ class API:
             if pin["Cid"] == cid
         ]
 
+    async def tells_bytes(self) -> bool:
+        """Tell whether the progress of a pin has ``Bytes``, as it has since Kubo 0.40."""
+        [identity] = await self.ask("id")
+        return int(identity["AgentVersion"].split(".")[1]) >= 40
+
     async def is_complete(self, cid: str) -> bool:
         refs = await self.ask("refs", cid, recursive="true", offline="true")
         return not any(ref["Err"] for ref in refs)
@@ -486,7 +491,7 @@ async def test_last_progress_of_a_pin_counts_each_block_once(kubo: API, data: by
     *_, last, _ = await kubo.ask("pin/add", cid, progress="true")
 
     assert not any(answer.get("Bytes") for answer in direct)
-    assert sum(map(len, blocks.values())) == last["Bytes"]
+    assert sum(map(len, blocks.values())) * await kubo.tells_bytes() == last.get("Bytes", 0)
 
 
 async def test_pin_counts_an_emptied_block_with_no_bytes(kubo: API, data: bytes) -> None:
@@ -495,7 +500,8 @@ async def test_pin_counts_an_emptied_block_with_no_bytes(kubo: API, data: bytes)
 
     *_, last, _ = await kubo.ask("pin/add", cid, progress="true")
 
-    assert sum(map(len, blocks.values())) - CHUNK_BYTES == last["Bytes"]
+    size_bytes = sum(map(len, blocks.values())) - CHUNK_BYTES
+    assert size_bytes * await kubo.tells_bytes() == last.get("Bytes", 0)
     await kubo.clear()
 
 
