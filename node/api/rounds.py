@@ -47,7 +47,7 @@ class Step(NamedTuple):
 
 def with_missing_room(text: str, missing_bytes: int) -> str:
     """Return ``text``, and how much room the members lack if they lack any."""
-    return f"{text}; {size_text(missing_bytes)} of room is missing" if missing_bytes else text
+    return f"{text}; up to {size_text(missing_bytes)} of room is missing" if missing_bytes else text
 
 
 async def checked_lines(lines: AsyncGenerator[Line, None]) -> AsyncGenerator[Line, None]:

@@ -125,7 +125,7 @@ class UpkeepCalls(Calls):
         arguments are those of :meth:`drain`.
 
         Raises:
-            Unfinished: pins are stuck, or the wait failed. Call this again to continue.
+            Unfinished: pins are stuck, a member lacks room for its share, or the wait failed.
             Unavailable: a holder is down, or another rebalance runs.
             Unsupported: only daemons of Go, or of release 0.4 or older, answer.
 
@@ -134,6 +134,9 @@ class UpkeepCalls(Calls):
         last = await self._move(Round("rebalance", dry_run), on_progress, stall_s, timeout_s)
         if not dry_run and not last.is_done:
             raise _unfinished("some pins are not moved", last)
+        if not dry_run and last.missing_bytes:
+            text = with_missing_room("a member cannot get its share", last.missing_bytes)
+            raise Unfinished(text, last)
         return last
 
     async def verify(

@@ -26,7 +26,8 @@ def rebalance_command(options: Options, *, dry_run: bool, stall_timeout: float |
 
     The space returns with `raft-node ipfs gc`, or by itself with the setting gc_watermark.
 
-    Exit code 1 if pins are stuck. If this command is interrupted, run it again on any member.
+    Exit code 1 if pins are stuck, or if a member lacks room for its share. If this command is
+    interrupted, run it again on any member.
     """
     method, stall_s = ("GET", 0.0) if dry_run else ("POST", stall_timeout)
     advice = "" if dry_run else ". Run this command again to continue"
@@ -53,6 +54,9 @@ def rebalance_command(options: Options, *, dry_run: bool, stall_timeout: float |
     if left := last["stuck" if dry_run else "unfinished"]:
         text = with_missing_room(f"{count_of(left)} not moved", last["missing_bytes"])
         raise NodeError(text + advice)
+    if last["missing_bytes"]:
+        text = with_missing_room("a member cannot get its share", last["missing_bytes"])
+        raise NodeError(f"{text}. Run `raft-node ipfs gc` or add a member, and then run this again")
 
 
 def _print_result(last: Line, *, is_dry_run: bool, has_waited: bool) -> None:

@@ -23,9 +23,10 @@ _Sizes: TypeAlias = Annotated[
 
 
 class SizesRequest(Struct, frozen=True, kw_only=True):
-    """With ``wait_s``, the member measures the unknown sizes, and waits that long for them."""
+    """With ``measures``, the member measures the unknown sizes. It waits up to ``wait_s`` for them."""
 
     cids: Annotated[list[bytes], Meta(max_length=MAX_SIZED_PINS)]
+    measures: bool = False
     wait_s: Annotated[float, Meta(ge=0, le=MAX_MEASURING_S)] = 0.0
 
 

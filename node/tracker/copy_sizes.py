@@ -115,24 +115,25 @@ class CopySizes:
         """Return the CIDs and sizes of the ``count`` largest copies. Raises ``StorageError``."""
         return self._record.largest(count)
 
-    async def of(self, cids: Sequence[bytes], *, wait_s: float) -> tuple[dict[bytes, int], bool]:
+    async def of(
+        self, cids: Sequence[bytes], *, measures: bool = False, wait_s: float = 0
+    ) -> tuple[dict[bytes, int], bool]:
         """Return the known sizes of a page of ``cids``, and whether some are still being measured.
 
-        With ``wait_s``, unknown sizes are measured now, and this waits that long for them. Raises
-        ``StorageError``.
+        With ``measures``, the unknown sizes are measured next. This waits up to ``wait_s`` for requested
+        sizes. Raises ``StorageError``.
         """
         self._share.catch_up()
-        is_pending = False
-        if wait_s and self.tasks and not self._outage():
+        if measures and not self._outage():
             unknown = await self._unknown(cids, is_requested=True)
             for cid in unknown[: max(0, _MAX_WAITING_PINS - len(self._requested))]:
                 self._requested.setdefault(cid, trio.Event())
                 self._is_requested.set()
                 self._worker.wake()
-            with trio.move_on_after(wait_s) as waiting:
-                for measured in [self._requested[cid] for cid in unknown if cid in self._requested]:
-                    await measured.wait()
-            is_pending = waiting.cancelled_caught
+        with trio.move_on_after(wait_s):
+            for measured in [self._requested[cid] for cid in cids if cid in self._requested]:
+                await measured.wait()
+        is_pending = any(cid in self._requested for cid in cids)
         return await self._known(cids), is_pending
 
     async def _known(self, cids: Sequence[bytes]) -> dict[bytes, int]:

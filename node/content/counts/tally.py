@@ -140,7 +140,7 @@ class Tally:
 
     def _note_movable(self, placement: Placement) -> None:
         holders, members = placement.allocations, self._movable.keys()
-        if not (placement.is_meta or placement.is_everywhere or has_surplus(placement)):
+        if len(holders) == placement.replication_factor_max and not placement.is_meta:
             for source in members & holders:
                 others = (members - self._movable[source]).difference(holders)
                 allowed = partial(self._candidates.keeps_spread, holders, source)

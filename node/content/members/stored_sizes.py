@@ -6,12 +6,13 @@ size on all its holders, so one answer is enough.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import AsyncGenerator, Collection, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Final, NamedTuple
 
 import trio
+from msgspec.structs import replace
 
 from keys.peer_id import PeerID
 from node import limits
@@ -43,8 +44,8 @@ class Sizes(NamedTuple):
     """What the holders have told about a batch of pins. Members are multihashes."""
 
     by_cid: dict[bytes, int]
-    is_pending: bool
-    """Whether a holder still measures one of the other pins."""
+    skipped: frozenset[bytes]
+    """The members that are not to be asked."""
     failed: set[bytes]
     unable: set[bytes]
     """The holders that never tell sizes."""
@@ -71,23 +72,24 @@ class StoredSizes:
 
         return STORED_SIZES.handler(sizes) | LARGEST_COPIES.handler(largest)
 
-    async def of(
-        self, pins: Sequence[Pin], *, measures: bool, without: Collection[bytes] = ()
-    ) -> Sizes:
-        """Return the sizes of a batch of ``pins``. The members ``without`` are not asked.
-
-        With ``measures``, the holders measure the sizes that none of them knows, and get a moment for that.
-        """
-        found = Sizes({}, is_pending=False, failed=set(), unable=set())
-        own = self._consensus.peer_id
-        members = [peer for peer in self._consensus.peers() if peer.multihash not in without]
-        await self._ask_holders(pins, [own] if own in members else [], found, wait_s=0)
-        await self._ask_holders(pins, [peer for peer in members if peer != own], found, wait_s=0)
-        # The holders take turns, so that only one of them reads a copy.
-        for peer in sorted(members, key=lambda peer: peer != own) if measures else ():
-            if await self._ask_holders(pins, [peer], found, wait_s=MAX_MEASURING_S):
-                return found._replace(is_pending=True)
+    async def of(self, pins: Sequence[Pin], *, without: Collection[bytes] = ()) -> Sizes:
+        """Return the known sizes of a batch of ``pins``. The members ``without`` are not asked."""
+        found = Sizes({}, skipped=frozenset(without), failed=set(), unable=set())
+        own, request = self._consensus.peer_id, SizesRequest(cids=[])
+        await self._ask_holders(pins, [own], found, request)
+        await self._ask_holders(pins, self._consensus.peers(), found, request)
         return found
+
+    async def measure(self, pins: Sequence[Pin], found: Sizes) -> AsyncGenerator[None]:
+        """Have the holders measure the ``pins`` that ``found`` lacks, and add them. Yield during long waits.
+
+        The holders take turns, so that only one of them reads a whole copy. Each tries once.
+        """
+        for peer in sorted(self._consensus.peers(), key=lambda p: p != self._consensus.peer_id):
+            request = SizesRequest(cids=[], measures=True, wait_s=MAX_MEASURING_S)
+            while await self._ask_holders(pins, [peer], found, request):
+                request = replace(request, measures=False)
+                yield
 
     async def telling(self) -> set[bytes]:
         """Return the multihashes of the members that tell sizes now."""
@@ -95,14 +97,14 @@ class StoredSizes:
         return {peer.multihash for peer in successes(await ask_all(self._consensus.peers(), ask))}
 
     async def _ask_holders(
-        self, pins: Sequence[Pin], members: Sequence[PeerID], found: Sizes, *, wait_s: float
+        self, pins: Sequence[Pin], members: Sequence[PeerID], found: Sizes, request: SizesRequest
     ) -> bool:
         """Add to ``found`` what ``members`` tell about the other pins. Tell whether one still measures."""
         unknown = [pin for pin in pins if pin.cid not in found.by_cid]
         requests = {
-            peer: SizesRequest(cids=cids, wait_s=wait_s)
+            peer: replace(request, cids=cids)
             for peer in members
-            if peer.multihash not in found.failed | found.unable
+            if peer.multihash not in found.skipped | found.failed | found.unable
             and (cids := [pin.cid for pin in unknown if is_holder(peer, pin)])
         }
         answers = await ask_all(requests, lambda peer: self._ask(peer, requests[peer]))
@@ -123,7 +125,9 @@ class StoredSizes:
             return await STORED_SIZES.call(self._client, peer, request, timeout_s=timeout_s)
         if not (self._own and self._own.tasks):
             raise MethodMissing("this peer measures no copies", ErrorType.SERVER)
-        sizes, is_pending = await self._own.of(request.cids, wait_s=request.wait_s)
+        sizes, is_pending = await self._own.of(
+            request.cids, measures=request.measures, wait_s=request.wait_s
+        )
         return SizesReply(sizes=sizes, is_pending=is_pending)
 
     async def largest(self) -> list[tuple[bytes, int]]:

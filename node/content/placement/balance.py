@@ -13,7 +13,7 @@ because that falls only after a garbage collection. Invariants:
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Final
@@ -74,25 +74,47 @@ class Balance:
         return 0 if self.is_even else round(sum(max(lack, 0) for lack in lacks))
 
     def move(
-        self, holders: Sequence[bytes], size_bytes: int, pin: Callable[[], Pin], *, is_direct: bool
+        self,
+        holders: Sequence[bytes],
+        size_bytes: int,
+        pin: Callable[[], Pin],
+        *,
+        is_direct: bool,
+        old: Collection[bytes] = (),
     ) -> list[bytes] | None:
         """Move one copy of a pin if that helps, and return its new holders. Raises ``NotEnoughPeers``.
 
         A direct move goes from above the mean to below it, and overshoots neither tolerance. Other moves may
-        make further ones necessary, so try them only if no direct move is left.
+        make further ones necessary, so try them only if no direct move is left. The ``old`` holders of the
+        pin still have their copies, so they need no room.
         """
         sources = sorted(self.limits.keys() & holders, key=lambda m: (-self._fill(m), m))
         others = sorted(self.limits.keys() - holders, key=lambda m: (self._fill(m), m))
         for source in sources:
-            targets = [t for t in others if self._helps(source, t, size_bytes, is_direct=is_direct)]
-            if targets and (
-                target := self._first_allowed(source, targets, holders, size_bytes, pin)
-            ):
+            rest = [each for each in holders if each != source]
+            targets = [
+                each
+                for each in others
+                if self._helps(source, each, size_bytes, is_direct=is_direct)
+                and self._candidates.keeps_spread(holders, source, each)
+                and not self._untelling.issuperset([*rest, each])
+                and (each in old or self._takes(each, size_bytes))
+            ]
+            if targets and self._candidates.rank:
+                accepted = self._candidates.rank(pin(), rest, targets)
+                targets = [each for each in targets if each in accepted]
+            for target in targets:
                 self.loads[source] -= size_bytes
                 self.loads[target] += size_bytes
-                self._room.book([target], size_bytes)
-                return [*(each for each in holders if each != source), target]
+                self._room.book({target}.difference(old), size_bytes)
+                return [*rest, target]
         return None
+
+    def _takes(self, member: bytes, size_bytes: int) -> bool:
+        if not self._room.fits(member, size_bytes):
+            self._cramped.add(member)
+            return False
+        return member in self._candidates.able
 
     def _helps(self, source: bytes, target: bytes, size_bytes: int, *, is_direct: bool) -> bool:
         def fills(moved_bytes: float) -> tuple[float, float]:
@@ -103,25 +125,10 @@ class Balance:
         (high, low), halfway, after = fills(0), fills(size_bytes / 2), fills(size_bytes)
         if not size_bytes or halfway[0] <= halfway[1]:
             return False
+        least, most = (1 - TOLERANCE) * self._mean, (1 + TOLERANCE) * self._mean
         if is_direct:
-            least, most = (1 - TOLERANCE) * self._mean, (1 + TOLERANCE) * self._mean
             return high > self._mean > low and after[0] >= least and after[1] <= most
-        return high > (1 + TOLERANCE) * low
-
-    def _first_allowed(
-        self,
-        source: bytes,
-        targets: Iterable[bytes],
-        holders: Sequence[bytes],
-        size_bytes: int,
-        pin: Callable[[], Pin],
-    ) -> bytes | None:
-        candidates, rest = self._candidates, [each for each in holders if each != source]
-        targets = [each for each in targets if not self._untelling.issuperset([*rest, each])]
-        targets = [each for each in targets if candidates.keeps_spread(holders, source, each)]
-        self._cramped.update(each for each in targets if not self._room.fits(each, size_bytes))
-        targets = [t for t in targets if t in candidates.able and self._room.fits(t, size_bytes)]
-        if targets and candidates.rank:
-            accepted = candidates.rank(pin(), rest, targets)
-            targets = [each for each in targets if each in accepted]
-        return next(iter(targets), None)
+        # A source that falls too low needs other pins, for which it has no room until its next collection.
+        # So it may fall that low only for a target that lacks a whole pin.
+        is_needless = after[0] < least <= high and after[1] > self._mean
+        return high > (1 + TOLERANCE) * low and not is_needless

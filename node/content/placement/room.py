@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final
 
 from node.content.placement.allocation import Metrics
+from node.ipfs.blocks import RepoStat
 
 FREE_SPACE: Final = "freespace"
 """The metric whose weight is the free space in bytes."""
@@ -25,10 +26,19 @@ class Room:
     free_bytes: dict[bytes, int] = field(default_factory=dict)
     booked_bytes: Counter[bytes] = field(default_factory=Counter)
     unsized_pins: Counter[bytes] = field(default_factory=Counter)
+    roomy: frozenset[bytes] = frozenset()
+    """They have room for all blocks of the other members. Pins can share blocks, so their sizes may add up
+    to much more."""
 
     def copy(self) -> Room:
         """Return a room for plans that may not be carried out."""
-        return Room(self.free_bytes, self.booked_bytes.copy(), self.unsized_pins.copy())
+        return Room(self.free_bytes, self.booked_bytes.copy(), self.unsized_pins.copy(), self.roomy)
+
+    def measure(self, repos: Mapping[bytes, RepoStat], *, has_all: bool) -> None:
+        """Take the free space from ``repos``. With ``has_all``, no other member provides blocks."""
+        used_bytes = sum(repo.size_bytes for repo in repos.values())
+        self.free_bytes |= {m: repo.max_bytes - repo.size_bytes for m, repo in repos.items()}
+        self.roomy = frozenset(m for m in repos if has_all and repos[m].max_bytes > used_bytes)
 
     def left_bytes(self, member: bytes) -> float:
         """Return the space that is not booked. It is infinite if the free space is not known."""
@@ -36,7 +46,7 @@ class Room:
 
     def fits(self, member: bytes, size_bytes: int | None) -> bool:
         """Tell whether a pin leaves ``member`` within its limit. One of unknown size needs some space."""
-        return self.left_bytes(member) >= (size_bytes or 1)
+        return member in self.roomy or self.left_bytes(member) >= (size_bytes or 1)
 
     def book(self, members: Iterable[bytes], size_bytes: int | None) -> None:
         """Count a pin that ``members`` are to fetch."""

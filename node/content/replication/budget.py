@@ -2,11 +2,14 @@
 
 The free space is measured once, when the first copy needs a place. From then on, each new copy counts with
 its size. The sum is not corrected as copies arrive, because nobody knows which bytes have arrived.
+Pins can share blocks, so the sum may be too high. A command therefore takes a new budget when all its copies
+have arrived.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
+from contextlib import aclosing
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -18,13 +21,15 @@ from node.content.members.member_trackers import MemberTrackers
 from node.content.members.stored_sizes import StoredSizes
 from node.content.placement.planner import Candidates, Plan
 from node.content.placement.room import FREE_SPACE, Room
+from node.ipfs.blocks import RepoStat
 from node.rpc.asking import ask_all
+from node.rpc.stored_sizes import MAX_MEASURING_S
 from pinstate.pin import Pin
 
 REPO_STAT_S: Final = 1.0
 """For a member to tell its free space. After this time, its latest metric counts."""
 MEASURING_S: Final = 10.0
-"""The total wait for sizes that the holders do not know yet. They measure only if space is short."""
+"""The most time for long waits while holders measure sizes. They measure only if space is short."""
 
 
 @dataclass(eq=False, repr=False)
@@ -40,7 +45,11 @@ class Budget:
         self.counts_arrivals = True
         """Whether the copies that holders are fetching already are still to be booked. Clear this after
         one pass over the pins."""
-        self._used_bytes: int | None = None
+        self.has_placed = False
+        """Whether copies of known size were booked. Only then may a new budget have more room."""
+        self.is_awaited = False
+        """Whether such a copy was on its way in any plan since the caller cleared this."""
+        self._is_measured = False
         self._measuring_s = MEASURING_S
         self._silent: set[bytes] = set()
 
@@ -56,7 +65,8 @@ class Budget:
         The ``failed`` members are not asked for sizes. Pass the plans that are carried out to :meth:`book`.
         """
         open_ = {d.old.cid for d in drafts if d.new != d.old or d.has_too_few_holders}
-        sized = [d.old for d in drafts if d.old.cid in open_ or self._arriving(d)]
+        watches = self.counts_arrivals or bool(candidates.able - self._room.roomy)
+        sized = [d.old for d in drafts if d.old.cid in open_ or (watches and d.is_fetching)]
         if open_:
             await self._measure(candidates)
         sizes = await self._sizes_of(sized, candidates, failed) if sized else {}
@@ -78,6 +88,8 @@ class Budget:
         for plan in plans:
             self._room.book(self._arriving(plan), plan.size_bytes or 0)
             self._room.book(plan.added, plan.size_bytes)
+            if plan.size_bytes and (plan.added or plan.is_fetching):
+                self.has_placed = self.is_awaited = True
 
     def _arriving(self, plan: Plan) -> frozenset[bytes]:
         """Return the earlier holders of ``plan`` whose fetch is not booked yet."""
@@ -85,19 +97,19 @@ class Budget:
 
     async def _measure(self, candidates: Candidates) -> None:
         """Learn the free space of the members, unless it is known."""
-        free = self._room.free_bytes
-        if self._used_bytes is None:
-            with trio.move_on_after(REPO_STAT_S):
-                self._used_bytes = 0
-                await ask_all(self._connected(), self._measure_one)
+        repos: dict[bytes, RepoStat] = {}
+
+        async def ask(peer: PeerID) -> None:
+            repos[peer.multihash] = await self._trackers.repo_stat(peer)
+
+        if not self._is_measured:
+            with trio.move_on_after(REPO_STAT_S) as waiting:
+                await ask_all(self._connected(), ask)
+            self._room.measure(repos, has_all=not waiting.cancelled_caught)
+            self._is_measured = True
         for member, metric in candidates.metrics.get(FREE_SPACE, {}).items():
             if member in candidates.able:
-                free.setdefault(member, metric.weight)
-
-    async def _measure_one(self, peer: PeerID) -> None:
-        stat = await self._trackers.repo_stat(peer)
-        self._room.free_bytes[peer.multihash] = stat.max_bytes - stat.size_bytes
-        self._used_bytes = (self._used_bytes or 0) + stat.size_bytes
+                self._room.free_bytes.setdefault(member, metric.weight)
 
     def _connected(self) -> list[PeerID]:
         links, own = self._consensus.status().links, self._consensus.peer_id
@@ -109,12 +121,14 @@ class Budget:
     ) -> dict[bytes, int]:
         """Return the known sizes of a batch of ``pins``. The ``failed`` members are not asked."""
         absent = set(candidates.members) - {peer.multihash for peer in self._connected()}
-        is_short = any(self._room.left_bytes(m) < (self._used_bytes or 0) for m in candidates.able)
-        while True:
-            began, measures = trio.current_time(), is_short and self._measuring_s > 0
-            without = absent.union(failed, self._silent)
-            found = await self._sizes.of(pins, measures=measures, without=without)
-            self._silent |= found.failed | found.unable
-            if not found.is_pending:
-                return found.by_cid
-            self._measuring_s -= trio.current_time() - began
+        found = await self._sizes.of(pins, without=absent.union(failed, self._silent))
+        if self._is_measured and self._measuring_s > 0 and candidates.able - self._room.roomy:
+            began = trio.current_time()
+            async with aclosing(self._sizes.measure(pins, found)) as waits:
+                async for _ in waits:
+                    if trio.current_time() - began >= self._measuring_s:
+                        break
+            if (took_s := trio.current_time() - began) >= MAX_MEASURING_S:
+                self._measuring_s -= took_s
+        self._silent |= found.failed | found.unable
+        return found.by_cid

@@ -268,7 +268,7 @@ class Drain:
                 overtaken.append(plan.old)  # Another member has just finished this move.
             else:
                 progress.without_copy += not plan.copies
-                _count_unfinished(plan, peer, known.inquiry, progress)
+                _count_unfinished(plan, peer, known, progress)
         if overtaken:
             stored += await self._move(round_, overtaken, trio.current_time() + SETTLE_S)
         return stored
@@ -305,11 +305,11 @@ def _sort(
     return stored, moving
 
 
-def _count_unfinished(plan: Plan, peer: PeerID, inquiry: Inquiry, progress: Progress) -> None:
-    pin = plan.new
+def _count_unfinished(plan: Plan, peer: PeerID, known: KnownCopies, progress: Progress) -> None:
+    pin, inquiry = plan.new, known.inquiry
     others = [holder for holder in pin.allocations or () if holder != peer.multihash]
     if plan.has_too_few_holders or plan.allocator_error:
-        progress.add_unplaced(plan, is_waiting=plan.is_fetching)
+        progress.add_unplaced(plan, known.budget, is_waiting=plan.is_fetching)
     elif not plan.is_fetching and inquiry.distinct(plan.holders) != plan.holders:
         progress.add(pin, SHARED, is_stuck=True, is_waiting=False)
     elif not is_holder(peer, pin):

@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from node.content.cluster_pins import ClusterPins
-from node.content.members.holders import Inquiry
 from node.content.placement.copy_rules import needed_copies
 from node.content.placement.planner import Goal, Plan
+from node.content.replication.known_copies import KnownCopies
 from node.content.replication.progress import (
     NO_COPY,
     NOT_STORED,
@@ -74,7 +74,7 @@ class Repair:
                     )
                     changed = planned | finished
                 progress.changed += len(changed)
-                self._count(plans, known.inquiry, shrinking - changed, progress)
+                self._count(plans, known, shrinking - changed, progress)
                 rounds.note(progress)
                 yield progress
         await progress.complete(self._status)
@@ -82,9 +82,9 @@ class Repair:
         yield progress
 
     def _count(
-        self, plans: Sequence[Plan], inquiry: Inquiry, unverified: set[bytes], progress: Progress
+        self, plans: Sequence[Plan], known: KnownCopies, unverified: set[bytes], progress: Progress
     ) -> None:
-        candidates = self._reconciler.candidates()
+        candidates, inquiry = self._reconciler.candidates(), known.inquiry
         # A member that takes no new pins still stores those for everywhere.
         storing = frozenset(candidates.members) - inquiry.without_ipfs
         for plan in plans:
@@ -93,7 +93,7 @@ class Repair:
             lacking = holders - plan.copies
             progress.without_copy += not plan.copies
             if plan.allocator_error or len(holders) < needed_copies(pin):
-                progress.add_unplaced(plan, is_waiting=bool(lacking))
+                progress.add_unplaced(plan, known.budget, is_waiting=bool(lacking))
             elif pin.is_everywhere and lacking and lacking <= inquiry.failed - candidates.able:
                 progress.add(pin, MEMBER_DOWN, is_stuck=True, is_waiting=False)
             elif lacking:

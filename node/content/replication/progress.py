@@ -111,11 +111,12 @@ class Progress:
         if unfinished.count <= MAX_EXAMPLES:
             unfinished.examples[pin.cid_text] = ""
 
-    def add_unplaced(self, plan: Plan, *, is_waiting: bool) -> None:
+    def add_unplaced(self, plan: Plan, budget: Budget, *, is_waiting: bool) -> None:
         """Count a pin that has too few holders, or whose allocator has failed."""
         reason = NO_ROOM if plan.copies_without_room else TOO_FEW
         reason = ALLOCATOR_FAILED if plan.allocator_error else reason
         self.missing_bytes += plan.missing_bytes
+        is_waiting |= bool(plan.copies_without_room) and budget.has_placed
         self.add(plan.new, reason, is_stuck=True, is_waiting=is_waiting)
 
     async def complete(self, cluster: ClusterStatus) -> None:
@@ -156,9 +157,10 @@ class Rounds:
 
     def budget(self, create: Callable[[], Budget]) -> Budget:
         """Return the budget of the command. Call this once in each round, after :meth:`begin`."""
-        if self._budget:
-            self._budget.counts_arrivals = False
-        self._budget = self._budget or create()
+        if self._budget and (self._budget.is_awaited or not self._budget.has_placed):
+            self._budget.counts_arrivals = self._budget.is_awaited = False
+        else:
+            self._budget = create()
         return self._budget
 
     def note(self, progress: Progress) -> None:

@@ -57,6 +57,7 @@ _POLL_S: Final = 0.25
 _MAX_POLL_S: Final = 2.0
 
 NOT_BEGUN: Final = "the move waits until earlier moves have finished"
+FAILED: Final = "a holder has failed to store the content; see `pin status CID`"
 LACKS_COPY: Final = "a holder is down or lacks its copy; run `pin repair --wait` first"
 TAKES_NO_PINS: Final = "the chosen member takes no new pins any more; repeat the rebalance"
 
@@ -117,6 +118,10 @@ class Rebalance:
                 async with aclosing(steps):
                     async for _ in steps:
                         yield progress
+            if plan.short_pins:
+                short = f"pins with fewer holders than their maximum stay: {plan.short_pins}"
+                warnings = (progress.warning, f"{short}; run `pin repair` first")
+                progress.warning = ". ".join(filter(None, warnings))
             await _count(plan, progress, is_dry_run=is_dry_run)
             if not is_dry_run:
                 patience_s = max(PATIENCE_S, trio.current_time() - began)
@@ -216,16 +221,14 @@ class _Mover:
 
     async def _begin(self, moves: Sequence[Move]) -> None:
         """Commit the new holders. A pin that a user has changed meanwhile stays as it is."""
-        began, progress, pins = trio.current_time(), self._progress, []
-        await look_up(state := await self._pins.latest_state(), [move.cid for move in moves])
-        for move in moves:
-            pin = state.get(move.cid)
-            if move.new == move.old:
-                self._running[move.cid] = _Running(move.size_bytes, None)
-            elif pin and not pin.is_everywhere and pin.allocations == move.old:
-                pins.append(pin)
-        by_cid = {move.cid: move for move in moves}
-        copies = await self._known.of(pins)
+        began, progress, by_cid = trio.current_time(), self._progress, {m.cid: m for m in moves}
+        await look_up(state := await self._pins.latest_state(), by_cid)
+        pins = [pin for pin in map(state.get, by_cid) if pin and not pin.is_everywhere]
+        earlier = [p for p in pins if by_cid[p.cid].new == by_cid[p.cid].old and has_surplus(p)]
+        pins = [p for p in pins if by_cid[p.cid].new != p.allocations == by_cid[p.cid].old]
+        copies = await self._known.of([*earlier, *pins])
+        for pin in earlier:
+            self._await(pin, by_cid[pin.cid])
         plans = [self._plan(pin, by_cid[pin.cid], copies[pin.cid]) for pin in pins]
         applied = await self._reconciler.apply([plan for plan in plans if plan], self._known)
         for move in moves:
@@ -235,6 +238,13 @@ class _Mover:
                 progress.changed_bytes += move.size_bytes
         self._end(sum(move.cid not in self._running for move in moves))
         await rest(began)
+
+    def _await(self, pin: Pin, move: Move) -> None:
+        """Wait for a move of an earlier round, unless it has failed. That must not hold up the others."""
+        if any(info.error for peer, info in self._known.lacks(pin).items() if peer in move.new):
+            self._progress.add(pin, FAILED, is_stuck=True, is_waiting=False)
+        else:
+            self._running[pin.cid] = _Running(move.size_bytes, None)
 
     def _plan(self, pin: Pin, move: Move, copies: frozenset[bytes]) -> Plan | None:
         """Return the plan of ``move``, or count the pin as stuck."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
+from contextlib import aclosing
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -64,13 +65,17 @@ class RebalancePlan:
         self.before = Counter[bytes]()
         """The allocated bytes of each member."""
         self.after = Counter[bytes]()
+        self.short_pins = 0
+        """The pins that cannot move, because they have fewer holders than their maximum."""
         self._state = state
         self._candidates = candidates
         self._repos = repos
         self._members = sorted(candidates.members)
         self._numbers = {member: number for number, member in enumerate(self._members)}
-        self._room = Room({m: repo.max_bytes - repo.size_bytes for m, repo in repos.items()})
+        self._room = Room()
+        self._room.measure(repos, has_all=True)
         self._room.free_bytes |= dict.fromkeys(candidates.full, 0)
+        self._room.roomy -= candidates.full
         self._untelling = frozenset[bytes]()
         self._hiding: set[bytes] = set()
         """The members that hold pins of unknown size, and cannot measure them."""
@@ -86,8 +91,10 @@ class RebalancePlan:
         """Get the size of each pin, and yield after each batch and during each wait."""
         self._untelling = unable = frozenset(self._members) - await sizes.telling()
         async for pins in reading(self._state, progress.batches(self._state.unordered())):
-            while (found := await sizes.of(pins, measures=True, without=unable)).is_pending:
-                yield
+            found = await sizes.of(pins, without=unable)
+            async with aclosing(sizes.measure(pins, found)) as waits:
+                async for _ in waits:
+                    yield
             if found.failed:
                 raise ProposalRefused("a holder has stopped answering; nothing was moved")
             for pin in pins:
@@ -109,7 +116,11 @@ class RebalancePlan:
             holders = self._staying(pin)
             for member in holders:
                 self.before[member] += size_bytes
-            if not pin.is_everywhere and all(member in self._numbers for member in holders):
+            if pin.is_everywhere:
+                continue
+            if sum(member in self._numbers for member in holders) < pin.replication_factor_max:
+                self.short_pins += 1  # A further holder would stay beside the old ones.
+            else:
                 numbers = self._encode(holders)
                 rows.append(
                     (pin.cid, size_bytes, numbers, numbers, 0 if has_surplus(pin) else None)
@@ -151,7 +162,9 @@ class RebalancePlan:
         rows = []
         for row, move in page:
             pin = partial(self._pin, move.cid)
-            if new := balance.move(move.new, move.size_bytes, pin, is_direct=is_direct):
+            if new := balance.move(
+                move.new, move.size_bytes, pin, is_direct=is_direct, old=move.old
+            ):
                 copies = len(set(new).difference(move.old))
                 rows.append((self._encode(new if copies else move.old), copies or None, row))
         self._table.write("UPDATE pins SET new = ?, copies = ? WHERE rowid = ?", rows)

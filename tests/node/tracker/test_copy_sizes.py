@@ -91,7 +91,7 @@ async def test_request_does_not_wait_for_the_background(autojump_clock, tmp_path
     async with holder(tmp_path, daemon_of(Kubo(0)), pins=[PIN, dead]) as peer:
         sizes = peer.tracker.sizes
         assert ({}, False) == await sizes.of([ROOT, dead.cid], wait_s=0)
-        assert ({ROOT: SIZE}, False) == await sizes.of([ROOT, dead.cid], wait_s=1)
+        assert ({ROOT: SIZE}, False) == await sizes.of([ROOT, dead.cid], measures=True, wait_s=1)
 
 
 async def test_damaged_copy_has_no_size_and_is_not_read_again_until_it_is_verified(
@@ -139,4 +139,15 @@ async def test_request_measures_a_copy_whose_pin_was_just_written_again(
     kubo.pins[ROOT] = KuboPin("recursive", "mine")
     async with holder(tmp_path, daemon_of(kubo)) as peer:
         peer.consensus.pin(PIN.replace(name="moved"))
-        assert ({ROOT: SIZE}, False) == await peer.tracker.sizes.of([ROOT], wait_s=1)
+        assert ({ROOT: SIZE}, False) == await peer.tracker.sizes.of([ROOT], measures=True, wait_s=1)
+
+
+async def test_further_waits_do_not_read_an_incomplete_copy_again(autojump_clock, tmp_path) -> None:
+    kubo = Kubo(0)
+    kubo.pins[ROOT] = KuboPin("recursive", "mine")
+    async with holder(tmp_path, daemon_of(kubo)) as peer:
+        kubo.damage(LEAVES[-1], "missing")
+        kubo.step_s = 0.3
+        assert ({}, True) == await peer.tracker.sizes.of([ROOT], measures=True, wait_s=1)
+        assert ({}, False) == await peer.tracker.sizes.of([ROOT], wait_s=600)
+        assert ({}, False) == await peer.tracker.sizes.of([ROOT], wait_s=0.1)

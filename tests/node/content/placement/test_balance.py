@@ -51,8 +51,8 @@ class Cluster:
         for passes in count():
             assert passes < 16
             moves = 0
-            for size, held in self.pins:
-                if new := self.balance.move(held, size, Pin, is_direct=is_direct):
+            for (size, held), old in zip(self.pins, before, strict=True):
+                if new := self.balance.move(held, size, Pin, is_direct=is_direct, old=old):
                     held[:], moves = new, moves + 1
             if not (moves or is_direct):
                 break
@@ -119,3 +119,12 @@ def test_member_with_garbage_gets_only_what_fits_and_the_rest_is_missing() -> No
 def test_pins_of_unknown_size_keep_copies_away_but_move_none() -> None:
     pins = pins_on(b"a", 50) + pins_on(b"b", 10)
     assert 0 == Cluster({A: 1000, B: 1000}, pins, hidden={B: 900}).rebalance()
+
+
+def test_full_member_does_not_fall_so_low_that_it_needs_pins_after_its_collection() -> None:
+    pins = pins_on(b"a", 1, size=1) + pins_on(b"a", 12, size=500)
+    cluster = Cluster({A: 5_500, B: 300_000}, pins, free={A: 0})
+    cluster.rebalance()
+    assert (500, 0) == (cluster.loads()[A], cluster.balance.missing_bytes)
+    cluster.free = {}
+    assert 0 == cluster.rebalance()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from contextlib import aclosing
+from dataclasses import replace
 
 import pytest
 
@@ -11,9 +12,10 @@ from keys.peer_id import PeerID
 from node.content.placement.allocation import NotEnoughPeers
 from node.content.replication import rebalance as rebalancing
 from node.content.replication.progress import BATCH_PINS, NO_ROOM, NOT_STORED, Progress
-from node.content.replication.rebalance import LACKS_COPY, NOT_BEGUN
+from node.content.replication.rebalance import FAILED, LACKS_COPY, NOT_BEGUN
 from node.ipfs.daemon import RepoStat
 from node.rpc.peer_description import IPFSDescription
+from node.tracker.interface import TrackerStatus
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import ProposalRefused
@@ -32,11 +34,13 @@ def pins_on(*holders: PeerID, count: int, least: int = 0) -> list[Pin]:
     return [pin_on(*holders, least=least, cid=raw_sha256_cid(b"%d" % n)) for n in range(count)]
 
 
-def sized(pins: list[Pin], free: dict[PeerID, int], lacking: tuple[PeerID, ...] = ()) -> Member:
+def sized(pins: list[Pin], limits: dict[PeerID, int], lacking: tuple[PeerID, ...] = ()) -> Member:
     """Return a member whose ``pins`` have 10 bytes each."""
     member = member_with(*pins, lacking=lacking)
     member.sizes = {pin.cid: 10 for pin in pins}
-    member.repos = {peer: RepoStat(size_bytes=0, max_bytes=n) for peer, n in free.items()}
+    used = Counter(PeerID(peer) for pin in pins for peer in pin.allocations)
+    for peer in (OWN, OTHER, THIRD):
+        member.repos[peer] = RepoStat(size_bytes=10 * used[peer], max_bytes=limits.get(peer, 10**6))
     return member
 
 
@@ -73,6 +77,30 @@ async def test_no_round_of_a_drain_takes_a_member_above_its_limit(autojump_clock
 
         assert {OWN: 100, OTHER: 50, THIRD: 150} == staying(member)
         assert (150, 1500) == (progress.reasons[NO_ROOM].count, progress.missing_bytes)
+
+
+@pytest.mark.parametrize("used_bytes", [12, 100])
+async def test_pins_that_share_their_blocks_are_drained_by_one_command(
+    autojump_clock, used_bytes: int
+) -> None:
+    """The targets have room for two whole pins each, but a moved pin adds nothing to their size."""
+    member = sized(pins_on(THIRD, count=30), {OWN: 25, OTHER: 25})
+    member.repos[THIRD] = RepoStat(size_bytes=used_bytes, max_bytes=1000)
+    command, rounds = drain_of(member), 1
+    progress = await last_of(command.run_round(THIRD, retries=True, timeout_s=5))
+    while progress.waiting:
+        progress, rounds = await last_of(command.run_round(THIRD, timeout_s=5)), rounds + 1
+    assert (True, used_bytes < 25) == (progress.is_done, rounds <= 2)
+
+
+async def test_drain_without_room_ends(autojump_clock) -> None:
+    member = sized(pins_on(THIRD, count=30), {OWN: 25, OTHER: 25})
+    command = drain_of(member)
+    progress = await last_of(command.run_round(THIRD, retries=True, timeout_s=5))
+    member.repos |= dict.fromkeys((OWN, OTHER), RepoStat(size_bytes=20, max_bytes=25))
+    for _ in range(2):
+        progress = await last_of(command.run_round(THIRD, timeout_s=5))
+    assert (0, 26, 260) == (progress.waiting, progress.stuck, progress.missing_bytes)
 
 
 @pytest.mark.parametrize("is_dry_run", [False, True])
@@ -198,3 +226,27 @@ async def test_pin_keeps_a_holder_that_tells_its_size(autojump_clock, holders, m
     member = sized(pins_on(*holders, count=30), EQUAL)
     await rebalance(member)
     assert moves == (OWN in staying(member))
+
+
+async def test_pin_below_its_maximum_gets_no_copy_that_would_only_be_added(autojump_clock) -> None:
+    pins = [pin.replace(replication_factor_max=3) for pin in pins_on(OTHER, THIRD, count=30)]
+    progress = await rebalance(member := sized(pins, EQUAL))
+    assert ([], True) == (member.consensus.committed, "pin repair" in progress.warning)
+
+
+async def test_failed_move_holds_up_no_other(autojump_clock, monkeypatch) -> None:
+    monkeypatch.setattr(rebalancing, "MAX_MOVING_BYTES", 10)
+    stuck, *others = pins_on(OTHER, THIRD, count=32)
+    stuck = stuck.replace(allocations=[OTHER.multihash, OWN.multihash, THIRD.multihash])
+    member = sized([stuck, *others], EQUAL)
+    status = member.tracker.status
+
+    async def with_error(cid: bytes):
+        info = await status(cid)
+        return (
+            replace(info, status=TrackerStatus.PIN_ERROR, error="bad") if cid == stuck.cid else info
+        )
+
+    member.tracker.status = with_error
+    progress = await rebalance(member)
+    assert (19, 0, 1) == (progress.changed, progress.waiting, progress.reasons[FAILED].count)
