@@ -41,6 +41,8 @@ class DiskProbe:
             ipfs.disk.is_full = True
         self._pause_s = 0.0
         self._paused_at = self._succeeded_at = -math.inf
+        self._relapses = 0
+        """How often in a row a store was full again soon after a probe. Its probes store no block."""
         self._garbage: list[bytes] = []
         """The blocks of successful probes that the daemon may still have."""
 
@@ -61,6 +63,8 @@ class DiskProbe:
         if self._was_full:
             logger.warning("the IPFS disk is full, so this member takes no new pins")
             is_relapse = now - self._succeeded_at < PAUSES.longest_s
+            if self._ipfs.is_store:
+                self._relapses = self._relapses + 1 if is_relapse else 0
             self._paused_at, self._pause_s = now, PAUSES.after(self._pause_s if is_relapse else 0)
         else:
             logger.info("the IPFS disk has room again")
@@ -82,11 +86,10 @@ class DiskProbe:
             self._paused_at, self._pause_s = trio.current_time(), PAUSES.after(self._pause_s)
 
     async def _may_write(self) -> bool:
-        if len(self._garbage) < _FREE_PROBES:
-            return True
-        gone = await self._ipfs.absent_among(self._garbage)
-        self._garbage = [cid for cid in self._garbage if cid not in gone]
-        excess = len(self._garbage) - _FREE_PROBES
+        if len(self._garbage) >= _FREE_PROBES:
+            gone = await self._ipfs.absent_among(self._garbage)
+            self._garbage = [cid for cid in self._garbage if cid not in gone]
+        excess = max(len(self._garbage), self._relapses) - _FREE_PROBES
         waited_s = trio.current_time() - self._succeeded_at
         return excess < 0 or waited_s >= PAUSES.longest_s * 2.0**excess
 

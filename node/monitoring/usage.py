@@ -29,7 +29,7 @@ _SUMMED: Final = (
     "limit_bytes", "used_bytes", "pinned_bytes", "other_bytes", "free_bytes", "unsized_pins",
 )  # fmt: skip
 _ESTIMATE: Final = (
-    "Other is an estimate of garbage and of the operator's own pins. Pins can share blocks, so removing "
+    "OTHER estimates garbage and pins that the cluster did not make. Pins can share blocks, so removing "
     "a pin may free less than its size"
 )
 

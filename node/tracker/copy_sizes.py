@@ -13,7 +13,7 @@ other copy is read once in the background. Invariants:
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from itertools import islice
@@ -145,7 +145,8 @@ class CopySizes:
     async def _unknown(self, cids: Sequence[bytes], *, is_requested: bool) -> list[bytes]:
         """Return those of ``cids`` that may have a whole copy, but have no size.
 
-        Each write of a stored pin queues it again. So a request leaves out only the pins that are stuck.
+        Background reads skip each queued pin. A request skips only the pins that have failed or lack their
+        root, because a stored pin is queued again after each write.
         """
         copies = self._owned_pins.histories.record.copies_among(cids)
         copies -= {
@@ -219,9 +220,17 @@ class CopySizes:
         told = {cid: self._told.pop(cid) for cid in cids if cid in self._told}
         unknown = await self._unknown(cids, is_requested=is_requested)
         sizes = {c: Size(told[c]) for c in unknown if c in told and self._is_recursive(c)}
-        await self._record.store(sizes)
+        await self._store(sizes)
         for group in batched([cid for cid in unknown if cid not in sizes], _GROUP_PINS):
             await self._read_group(group)
+
+    async def _store(self, sizes: Mapping[bytes, Size]) -> None:
+        """Record ``sizes``. After a failure they stay in memory, so that no copy is read again."""
+        try:
+            await self._record.store(sizes)
+        except StorageError:
+            self._told |= {cid: size.size_bytes for cid, size in sizes.items() if size.is_recursive}
+            raise
 
     async def _read_group(self, cids: Collection[bytes]) -> None:
         """Read and record the sizes of ``cids``. Raises ``IPFSUnavailable``, but no error of one copy."""
@@ -234,12 +243,12 @@ class CopySizes:
                 async with self._guard.reading(*group):
                     found = await self._ipfs.sizes_of_small(group)
                 sizes = {cid: Size(size_bytes) for cid, size_bytes in found.items()}
-        await self._record.store(sizes)
+        await self._store(sizes)
         for cid in [cid for cid in modes if cid not in sizes]:
             with suppress_unless_outage():
                 async with self._guard.reading(cid):
                     size = await self._read(cid, is_recursive=modes[cid])
-                await self._record.store({cid: size})
+                await self._store({cid: size})
         await self._rest()
 
     async def _read(self, cid: bytes, *, is_recursive: bool) -> Size:

@@ -66,7 +66,7 @@ async def _store_on(*holders: Machine, data: bytes = b"content") -> bytes:
     return cid
 
 
-@scenario(has_transfers=True, **_ALL_TASKS)
+@scenario(has_transfers=True, gc_watermark=90, **_ALL_TASKS)
 async def test_status_and_manual_list_each_task_of_a_member_once(cluster: Cluster) -> None:
     machine, made, init = cluster.machines[0], [], BackgroundTask.__init__
 

@@ -7,7 +7,8 @@ because that falls only after a garbage collection. Invariants:
 2. Each move lowers the sum of fill times bytes over all members. So no series of moves leads back to an
    earlier state, and the moves end. They depend only on the allocations, so a second run finds none.
 3. No move crowds a group, exceeds a member's room, or goes to a member that a program's allocator refuses.
-4. A pin keeps a holder that tells its size. Otherwise the next run would count differently.
+4. At least one holder of each pin still reports sizes after a move. Otherwise the next run would not count
+   that pin.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ class Balance:
     _candidates: Candidates
     _room: Room
     _hidden: Mapping[bytes, int] = field(default_factory=dict)
-    """Estimates for the pins of unknown size. They keep copies away from a member, but move none off it."""
+    """Each member's estimated bytes in pins of unknown size. They count only when it is to get a copy."""
     _untelling: frozenset[bytes] = frozenset()
     """The members that tell no sizes."""
 

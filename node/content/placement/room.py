@@ -59,8 +59,8 @@ class Room:
     def weighed(self, metrics: Metrics) -> Metrics:
         """Return ``metrics`` with the space that is left as the weight of ``FREE_SPACE``.
 
-        Each pin of unknown size raises the divisor of that weight. If each pin goes to the greatest weight,
-        the members get such pins in proportion to their space.
+        That space is divided by 1 + the member's new pins of unknown size. Each pin goes to the greatest
+        weight, so the members get such pins in proportion to their space.
         """
         if FREE_SPACE not in metrics:
             return metrics

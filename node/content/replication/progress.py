@@ -111,6 +111,10 @@ class Progress:
         if unfinished.count <= MAX_EXAMPLES:
             unfinished.examples[pin.cid_text] = ""
 
+    def warn(self, text: str) -> None:
+        """Add a sentence to ``warning``."""
+        self.warning = f"{self.warning}. {text}" if self.warning else text
+
     def add_unplaced(self, plan: Plan, budget: Budget, *, is_waiting: bool) -> None:
         """Count a pin that has too few holders, or whose allocator has failed."""
         reason = NO_ROOM if plan.copies_without_room else TOO_FEW

@@ -119,9 +119,10 @@ class Rebalance:
                     async for _ in steps:
                         yield progress
             if plan.short_pins:
-                short = f"pins with fewer holders than their maximum stay: {plan.short_pins}"
-                warnings = (progress.warning, f"{short}; run `pin repair` first")
-                progress.warning = ". ".join(filter(None, warnings))
+                progress.warn(
+                    f"pins with fewer holders than their maximum stay ({plan.short_pins}); "
+                    "run `pin repair` first"
+                )
             await _count(plan, progress, is_dry_run=is_dry_run)
             if not is_dry_run:
                 patience_s = max(PATIENCE_S, trio.current_time() - began)
@@ -147,19 +148,26 @@ class Rebalance:
                     f"the holder {self._directory.name_of(peer)} is down ({reason_of(error)}); "
                     "start or remove it before a rebalance"
                 )
-        repos, left_out = successes(answers), {}
+        repos, full = successes(answers), self._reconciler.candidates().full
+        taking_part = {}
         for peer in answers:
+            name = self._directory.name_of(peer)
             if reason := self._why_left_out(peer, repos):
-                left_out[peer] = f"{self._directory.name_of(peer)} {reason}"
-        progress.warning = f"left out: {'; '.join(left_out.values())}" if left_out else ""
-        return {peer.multihash: repo for peer, repo in repos.items() if peer not in left_out}
+                progress.warn(f"{name} takes no part, because it {reason}")
+                continue
+            taking_part[peer.multihash] = repo = repos[peer]
+            if peer.multihash in full and repo.size_bytes < repo.max_bytes:
+                progress.warn(
+                    f"the disk of {name} is full; lower its StorageMax, which decides its share"
+                )
+        return taking_part
 
     def _why_left_out(self, peer: PeerID, repos: Mapping[PeerID, RepoStat]) -> str:
         if (repo := repos.get(peer)) is None:
             return "is down, or has no IPFS daemon"
         ipfs_ids = {each: self._directory.latest(each).ipfs.id for each in repos}
         if ipfs_ids[peer] == str(peer) or not repo.max_bytes:  # A store has the ID of its member.
-            return "tells no limit"
+            return "has a store or an IPFS daemon that reports no limit"
         if ipfs_ids[peer] and Counter(ipfs_ids.values())[ipfs_ids[peer]] > 1:
             return "shares its IPFS daemon"
         candidates = self._reconciler.candidates()

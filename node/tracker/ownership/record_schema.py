@@ -96,7 +96,8 @@ _SETUP: Final = """
     CREATE TRIGGER IF NOT EXISTS borrowed_removed AFTER DELETE ON borrowed BEGIN
         DELETE FROM ceded WHERE cid = old.cid;
     END;
-    -- node.tracker.ownership.size_record describes the next two tables. The mirror of "sizes" sorts by size.
+    -- node.tracker.ownership.size_record describes the next two tables.
+    -- "bytes" is the first column, so the index "sizes_mirror" of _add_mirrors finds the largest copies.
     CREATE TABLE IF NOT EXISTS sizes (
         bytes INTEGER, cid BLOB PRIMARY KEY, is_recursive INTEGER
     ) WITHOUT ROWID;

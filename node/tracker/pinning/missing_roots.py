@@ -132,13 +132,14 @@ class MissingRoots:
     def hurry(self) -> None:
         """Begin a round with short pauses, because a user has asked for it."""
         self._turn, self._next_round_at, self._is_hurried = -1, -math.inf, True
-        self.skip_pauses()
+        self._searches.skip_pauses()
         self._rounds.wake()
         self._ipfs.disk.hurry()
 
-    def skip_pauses(self) -> None:
-        """Repeat the failed searches now."""
-        self._searches.skip_pauses()
+    def retry_refused(self) -> None:
+        """Repeat the failed searches now, if a full disk has failed them."""
+        if self._searches.consecutive_failures and lacks_space(self._searches.last_error):
+            self._searches.skip_pauses()
 
     # -- the daemon's network
 

@@ -276,7 +276,7 @@ class Scheduler:
 
     async def _retry_refused(self) -> None:
         """Queue the operations that a full disk has failed. Other failed ones keep their pauses."""
-        self.roots.skip_pauses()
+        self.roots.retry_refused()
         turn = -1
         # An operation that fails again returns to the end of the lane.
         for _ in range(0, self._operations.parked_in(_FAILED), PAGE_PINS):

@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -269,6 +270,22 @@ async def test_store_is_full_from_a_refused_pin_until_it_has_free_space(
         store.free = 100
         await trio.sleep(PAUSES.longest_s)
         assert not space.is_full
+
+
+async def test_store_that_refuses_the_same_pin_gets_it_ever_more_rarely(
+    autojump_clock, nursery
+) -> None:
+    refuse = AsyncMock(side_effect=OSError(errno.ENOSPC, "No space left on device"))
+    store = SimpleNamespace(pin=refuse, free_bytes=AsyncMock(return_value=10**9), verify=None)
+    async with StoreConnector.open_store(store, replace(CONFIG, node_multiaddr=""), OWN) as ipfs:
+        nursery.start_soon(run_all, IPFSSpace(OWN, None, ipfs).tasks)
+        with trio.move_on_after(3600):
+            while True:
+                if not ipfs.disk.is_full:
+                    with pytest.raises(IPFSError):
+                        await ipfs.pin(CID, max_depth=-1)
+                await trio.sleep(1)
+    assert 5 < refuse.call_count < 15
 
 
 # -- measurements

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import sqlite3
 from contextlib import closing
+from unittest.mock import patch
 
 import pytest
 import trio
 
 from node.tracker import copy_sizes
-from node.tracker.ownership.size_record import SizeTotals
+from node.tracker.ownership.size_record import SizeRecord, SizeTotals
 from pinstate.pin import PinMode
+from raft_over_libp2p.errors import DiskFull
 from tests.content_simulation.blocks import split
 from tests.content_simulation.kubo import KuboPin
 from tests.node.tracker.integrity.test_healer import (
@@ -151,3 +153,23 @@ async def test_further_waits_do_not_read_an_incomplete_copy_again(autojump_clock
         assert ({}, True) == await peer.tracker.sizes.of([ROOT], measures=True, wait_s=1)
         assert ({}, False) == await peer.tracker.sizes.of([ROOT], wait_s=600)
         assert ({}, False) == await peer.tracker.sizes.of([ROOT], wait_s=0.1)
+
+
+async def test_copy_is_read_once_although_its_size_cannot_be_recorded(
+    autojump_clock, tmp_path
+) -> None:
+    kubo = Kubo(0)
+    kubo.pins[ROOT] = KuboPin("recursive", "mine")
+    async with holder(tmp_path, daemon_of(kubo)) as peer:
+
+        async def refuse(_record: object, sizes: dict) -> None:
+            if sizes:
+                raise DiskFull("no space")
+
+        with patch.object(SizeRecord, "store", refuse):
+            await trio.sleep(300)
+        await trio.sleep(60)
+        assert (MEASURED, len(BLOCKS)) == (
+            peer.tracker.sizes.totals,
+            kubo.commands.count("block/get"),
+        )

@@ -250,3 +250,9 @@ async def test_failed_move_holds_up_no_other(autojump_clock, monkeypatch) -> Non
     member.tracker.status = with_error
     progress = await rebalance(member)
     assert (19, 0, 1) == (progress.changed, progress.waiting, progress.reasons[FAILED].count)
+
+
+async def test_disk_that_is_full_below_its_limit_gets_a_warning(autojump_clock) -> None:
+    member = sized(pins_on(OTHER, THIRD, count=30), EQUAL)
+    member.monitor.full = {THIRD}
+    assert "lower its StorageMax" in (await rebalance(member)).warning
