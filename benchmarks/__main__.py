@@ -16,6 +16,7 @@ from benchmarks.parts import (
     many,
     raft,
     read,
+    rebalance,
     relay,
     until_held,
     verify,
@@ -25,7 +26,7 @@ from benchmarks.runner import run
 
 _MODULES = (
     *(until_held, backlog, far, many, background, commands, large_pinset, verify, read, relay),
-    *(raft, http, failover, catch_up, wide),
+    *(rebalance, raft, http, failover, catch_up, wide),
 )
 _OPTIONAL = (until_held.TENFOLD, backlog.TENFOLD, large_pinset.TENFOLD)
 PARTS = [*(module.PART for module in _MODULES), *_OPTIONAL]
