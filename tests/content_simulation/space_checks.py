@@ -73,7 +73,8 @@ def check_even(cluster: Cluster, before: list[Pin], sizes_before: Mapping[Machin
     """Check that no move could help a member that is more than a tenth and one pin away from its share.
 
     A store tells no limit, so it has no share. Each arrived pin takes room with its whole size, because no
-    member knows which blocks pins share. A pin keeps one holder that knows its size.
+    member knows which blocks pins share. A pin keeps one holder that knows its size. A pin with fewer
+    holders than its maximum cannot move, because its old holder would be no surplus.
     """
     members = [machine for machine in cluster.machines if not machine.has_store]
     pins, limits = list(cluster.pinset.state.list()), {m: m.kubo.limit_bytes for m in members}
@@ -94,6 +95,7 @@ def check_even(cluster: Cluster, before: list[Pin], sizes_before: Mapping[Machin
             holders, half = holders_of(cluster, pin), size_of(pin) / 2
             groups = Counter(m.group for m in holders if m is not source)
             may_move = source in holders and target not in holders and size_of(pin) <= room
+            may_move &= len(holders) >= pin.replication_factor_max
             may_move &= any(m.can_verify for m in (*holders, target) if m is not source)
             helps = (loads[source] - half) * limits[target] > (loads[target] + half) * limits[
                 source
