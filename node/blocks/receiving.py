@@ -24,7 +24,7 @@ All served streams together then buffer 16 MiB."""
 async def store_blocks(ipfs: IPFSDaemon, arguments: AsyncIterator[bytes]) -> None:
     """Store the blocks of content that is added at another peer."""
     with ipfs.activity.putting():
-        async with aclosing(_batches_of_blocks(arguments)) as batches:
+        async with ipfs.gate.receiving(), aclosing(_batches_of_blocks(arguments)) as batches:
             async for blocks in batches:
                 await ipfs.put_blocks(blocks)
                 ipfs.activity.stored(len(blocks), sum(len(data) for _, data in blocks))

@@ -11,11 +11,13 @@ from unittest.mock import patch
 import pytest
 import trio
 
+from node.blocks.sending import Parcel, send_parcels
 from node.content.placement.metric_store import MetricStore
 from node.content.status.surveyor import Surveyor
 from node.content.upkeep.automatic_collection import QUIET_S
 from node.content.upkeep.garbage_collection import GarbageCollection
 from node.errors import IPFSError
+from node.ipfs.repo_info import encode_block
 from node.tracker.integrity.healer import Healer
 from node.tracker.tracker import IPFSTracker
 from node.work.task import BackgroundTask
@@ -445,3 +447,94 @@ async def test_long_overlapping_uploads_delay_the_collection_only_for_a_while(cl
             nursery.start_soon(slow_upload)
             await trio.sleep(25)
         assert 1 == len(watch.collections)
+
+
+@pytest.mark.parametrize("collection_s", [20, 120])
+@scenario(size=3, **_CALM)
+async def test_uploads_wait_for_a_holder_that_collects(cluster: Cluster, collection_s: int):
+    taker, _, holder = cluster.machines
+    watch = await watched(holder)
+    holder.kubo.collection_s = collection_s
+    await leave_garbage(holder)
+    await watch.until_collection()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(upload, holder, File("own"), holder)
+        for number in range(12):
+            nursery.start_soon(upload, taker, File(str(number)), holder)
+            await trio.sleep(0.5)
+        assert File("garbage").blocks == holder.kubo.blocks
+
+
+@scenario(**_CALM)
+async def test_uploads_whose_blocks_are_collected_before_the_commit_send_them_again(
+    cluster: Cluster,
+) -> None:
+    taker, holder = cluster.machines
+    watch = await watched(holder)
+    holder.kubo.collection_s = 120
+    commit, is_collecting, delays_s = taker.backend.pins.pin, trio.Event(), iter(range(16))
+
+    async def commit_late(*arguments, **options):
+        await is_collecting.wait()
+        await trio.sleep(next(delays_s))  # The later pins are queued behind the first ones.
+        return await commit(*arguments, **options)
+
+    await leave_garbage(holder)
+    watch.on_collection = is_collecting.set
+    with patch.object(taker.backend.pins, "pin", commit_late):
+        async with trio.open_nursery() as nursery:
+            for number in range(16):
+                nursery.start_soon(upload, taker, File(str(number)), holder)
+
+
+@pytest.mark.parametrize("pushes_after_s", [None, 5])
+@scenario(**_CALM)
+async def test_upload_of_a_go_member_that_is_acknowledged_is_not_lost(
+    cluster: Cluster, pushes_after_s: int | None
+) -> None:
+    """Go pushes the blocks, commits the pin, and answers. It keeps no copy."""
+    go, holder = cluster.machines
+    watch = await watched(holder)
+    go.backend.directory.version = "1.1.6"
+    await trio.sleep(20)
+    holder.kubo.collection_s, file = 10, File("of go")
+
+    async def push() -> None:
+        blocks = [encode_block(cid, data) for cid, data in file.blocks.items()]
+        await send_parcels(go.backend.rpc, holder.peer, [Parcel(blocks, lambda: None)])
+
+    await leave_garbage(holder)
+    if pushes_after_s is None:  # The blocks arrive just before the collection.
+        while holder.backend.ipfs.gate._uploads.is_open:
+            await push()
+            await trio.sleep(1)
+        await trio.sleep(20)
+    else:
+        await watch.until_collection()
+        await trio.sleep(pushes_after_s)
+        await push()
+    await pin(go, file.cid, holder)
+    await trio.sleep(WITHIN_S)
+
+    assert watch.collections
+    assert file.blocks == holder.kubo.blocks
+
+
+@scenario(**_CALM)
+async def test_failed_uploads_are_collected_on_the_taker_and_on_the_holder(cluster: Cluster):
+    taker, holder = cluster.machines
+    await watched(taker)
+    watch = await watched(holder)
+    await upload(holder, kept := File("kept"), holder)
+    await upload(taker, also_kept := File("also"), taker, holder)
+    await trio.sleep(_NEVER_S)
+    assert [] == watch.collections
+
+    with patch.object(taker.backend.pins, "pin", side_effect=IPFSError("no commit")):
+        reply = await taker.request(f"{ADD}&{options_for(holder)}", body_of(file := File("failed")))
+    assert (False, True) == (reply.is_success, file.is_on(holder))
+    await trio.sleep(WITHIN_S)
+
+    assert also_kept.blocks == taker.kubo.blocks
+    assert kept.blocks | also_kept.blocks == holder.kubo.blocks
