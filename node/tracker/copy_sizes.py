@@ -218,10 +218,13 @@ class CopySizes:
 
     async def _measure(self, cids: Sequence[bytes], *, is_requested: bool = False) -> None:
         told = {cid: self._told.pop(cid) for cid in cids if cid in self._told}
-        unknown = await self._unknown(cids, is_requested=is_requested)
-        sizes = {c: Size(told[c]) for c in unknown if c in told and self._is_recursive(c)}
-        await self._store(sizes)
-        for group in batched([cid for cid in unknown if cid not in sizes], _GROUP_PINS):
+        # A told size replaces a recorded one. A pin counts an emptied block as 0 bytes, and healing
+        # corrects that.
+        known = await self._known(list(told))
+        await self._store(
+            {c: Size(n) for c, n in told.items() if n != known.get(c) and self._is_recursive(c)}
+        )
+        for group in batched(await self._unknown(cids, is_requested=is_requested), _GROUP_PINS):
             await self._read_group(group)
 
     async def _store(self, sizes: Mapping[bytes, Size]) -> None:

@@ -173,3 +173,13 @@ async def test_copy_is_read_once_although_its_size_cannot_be_recorded(
             peer.tracker.sizes.totals,
             kubo.commands.count("block/get"),
         )
+
+
+async def test_verification_corrects_a_wrong_size(autojump_clock, tmp_path) -> None:
+    async with holder(tmp_path, daemon_of(Kubo(0))) as peer:
+        peer.tracker.sizes.note_size(ROOT, SIZE - 8)  # A pin has met an emptied block.
+        await trio.sleep(60)
+        assert SIZE - 8 == peer.tracker.sizes.totals.pinned_bytes
+        await peer.verify()
+        await trio.sleep(60)
+        assert MEASURED == peer.tracker.sizes.totals
