@@ -1,0 +1,130 @@
+"""The story of docs/capacity.md, with real daemons and real Kubo."""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import httpx
+import pytest
+
+from tests.interop.go_build import build_ipfs
+from tests.interop.kubo import Kubo
+from tests.system.daemons import Daemon, made_peers
+
+pytestmark = [pytest.mark.go, pytest.mark.timeout(480)]
+
+LIMIT_BYTES, FILE_BYTES = 8_000_000, 200_000
+
+
+@pytest.fixture
+def kubos(go_binaries: Callable[[str], Path], tmp_path: Path) -> Iterator[list[Kubo]]:
+    with ExitStack() as stack:
+        kubos = [Kubo(build_ipfs(), tmp_path / f"kubo-{number}") for number in range(4)]
+        for kubo in kubos:
+            kubo.run("config", "Datastore.StorageMax", f"{LIMIT_BYTES}B")
+            stack.callback(kubo.kill)
+            kubo.start()
+        yield kubos
+
+
+def until(holds: Callable[[], object], within_s: float = 60) -> None:
+    deadline = time.monotonic() + within_s
+    while not holds():
+        assert time.monotonic() < deadline
+        time.sleep(0.5)
+
+
+def output_of(daemon: Daemon, *arguments: str) -> dict:
+    done = daemon.command(*arguments, "--json")
+    assert 0 == done.returncode, done.stderr
+    return json.loads(done.stdout if "usage" in arguments else done.stdout.splitlines()[-1])
+
+
+def used_bytes(kubo: Kubo) -> int:
+    return kubo.post("repo/stat")["RepoSize"]
+
+
+@dataclass
+class User:
+    """Uploads through the first three members in turn."""
+
+    daemons: list[Daemon]
+    http: httpx.Client
+    files: dict[str, bytes] = field(default_factory=dict)
+
+    def upload(self) -> bool:
+        url, content = self.daemons[len(self.files) % 3].url, os.urandom(FILE_BYTES)
+        request = f"{url}/add?replication=2&stream-channels=false"
+        if (answer := self.http.post(request, files={"file": content})).is_success:
+            self.files[answer.json()[0]["cid"]] = content
+        return answer.is_success
+
+    def overview(self) -> dict:
+        return self.http.get("/raft/overview").json()
+
+    def fill(self) -> None:
+        """Upload until fewer than two members have room."""
+        until(self.upload)
+        while sum(member["ipfs"] == "full" for member in self.overview()["members"]) < 2:
+            assert len(self.files) < 2 * LIMIT_BYTES / FILE_BYTES
+            self.upload()
+            time.sleep(0.1)
+
+
+def test_full_cluster_takes_uploads_again_after_it_has_grown(kubos, tmp_path: Path) -> None:
+    ipfs = tuple(kubo.api_multiaddr for kubo in kubos)
+    with made_peers(tmp_path, 4, founders=3, ipfs=ipfs) as daemons, daemons[0].http() as http:
+        first, new, user = daemons[0], daemons[3], User(daemons, http)
+        upload, overview, files = user.upload, user.overview, user.files
+        for daemon in daemons:
+            with daemon.settings() as service:
+                service["informer"]["disk"]["metric_ttl"] = "4s"
+            daemon.start()
+        for daemon in daemons[:3]:
+            daemon.wait_until(lambda status: status["leader"])
+
+        # Three members fill up.
+        for _ in range(2):  # The first time, the temporary copies of the uploads take much space.
+            assert 0 == first.command("ipfs", "gc").returncode
+            user.fill()
+        until(lambda: not upload())
+        until(lambda: output_of(first, "usage")["total"]["unsized_pins"] == 0)
+        usage = output_of(first, "usage")
+        assert 1 <= usage["total"]["pinned_bytes"] / (2 * FILE_BYTES * len(files)) < 1.05
+        assert {pin["cid"] for pin in usage["largest"]} <= files.keys()
+
+        # The operator turns the collection on, and adds a member.
+        for daemon in daemons[:3]:
+            with daemon.settings() as service:
+                service["consensus"]["raft_node"]["gc_watermark"] = 85
+            daemon.stop()
+            daemon.start()
+            daemon.wait_until(lambda status: status["leader"])
+        assert 0 == first.command("peers", "add", new.multiaddr).returncode
+        until(lambda: "pin rebalance" in " ".join(overview()["notes"]))
+        until(lambda: not output_of(first, "pin", "rebalance", "--dry-run")["warning"])
+
+        shares = output_of(first, "pin", "rebalance")["shares"]
+
+        mean = sum(share["after_bytes"] for share in shares) / 4
+        assert all(abs(share["after_bytes"] - mean) <= mean / 10 for share in shares), shares
+        assert 0 == output_of(new, "pin", "rebalance")["changed"]
+
+        # The space returns without a command.
+        until(lambda: max(map(used_bytes, kubos)) < 0.95 * LIMIT_BYTES, 180)
+        until(lambda: all(member["ipfs"] == "ok" for member in overview()["members"]))
+        until(upload)
+        assert "pin rebalance" not in " ".join(overview()["notes"])
+
+        for kubo in kubos:
+            kubo.collect_garbage()
+        for cid, content in files.items():
+            assert content == http.get(f"/ipfs/{cid}").content
+            reads = [kubo._request("cat", {"arg": cid, "offline": "true"}) for kubo in kubos]
+            assert sum(read.content == content for read in reads) >= 2
