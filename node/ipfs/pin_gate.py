@@ -64,7 +64,7 @@ class Leavings(Flag):
 
 
 class _Lane(Generic[T]):
-    """The running calls of one kind, and whether new ones may begin."""
+    """Tracks running calls, such as all pins or all uploads, and can make new ones wait."""
 
     def __init__(self) -> None:
         self.calls: dict[T, None] = {}
@@ -194,7 +194,7 @@ class PinGate:
 
     @contextmanager
     def collecting(self) -> Iterator[None]:
-        """Forget the present ``leavings``, unless the block fails. It collects the garbage."""
+        """Wrap a garbage collection: clear ``leavings``, and restore them if the collection fails."""
         before, self.leavings = self.leavings, Leavings(0)
         with self._on_failure(before):
             yield
@@ -234,7 +234,7 @@ class PinGate:
 
     @asynccontextmanager
     async def copies_kept(self) -> AsyncIterator[float]:
-        """Keep all moved copies during the block. Yield when the last one was given up.
+        """Keep all moved copies during the block. Yield the time at which this peer last unpinned one.
 
         Raises:
             DaemonBusy: a running unpin has not ended in time.

@@ -569,8 +569,8 @@ FAULTS = (
     _fault(
         "an automatic collection has no guard",
         "content.upkeep.garbage_collection:GarbageCollection.collect_unattended",
-        "await self._find_risks(until, settle_s=patience_s)",
-        "_Risks()",
+        "self._collect(own, risks)",
+        "self._collect(own, _Risks())",
         "our garbage collection keeps the last block",
         world=_healing(
             "pin_rare_file",

@@ -23,7 +23,7 @@ from node.tracker.tracker import IPFSTracker
 from node.work.task import BackgroundTask
 from tests.content_simulation.cluster import Cluster
 from tests.content_simulation.machine import Machine
-from tests.content_simulation.stage import File, options_for, pin, scenario
+from tests.content_simulation.stage import File, lone_block, options_for, pin, scenario
 from tests.content_simulation.test_garbage import stored
 from tests.content_simulation.test_shared_uploads import ADD, before_commands, body_of
 
@@ -538,3 +538,47 @@ async def test_failed_uploads_are_collected_on_the_taker_and_on_the_holder(clust
 
     assert also_kept.blocks == taker.kubo.blocks
     assert kept.blocks | also_kept.blocks == holder.kubo.blocks
+
+
+@scenario(**_CALM)
+async def test_pin_that_is_made_while_the_collection_waits_keeps_its_blocks(cluster: Cluster):
+    other, member = cluster.machines
+    await watched(member)
+    await pin(other, lone_block(b"nobody has this"), other)  # The collection waits for this pin.
+    file = await leave_garbage(member)
+    with spy(GarbageCollection, "_settle") as settle, trio.fail_after(WITHIN_S):
+        while not settle.called:  # noqa: ASYNC110 - the mock clock makes this cheap
+            await trio.sleep(0.5)
+    await trio.sleep(2)
+    await pin(other, file.cid, other)
+    await trio.sleep(_NEVER_S)
+    assert file.is_on(member)
+
+
+@scenario(**_CALM)
+async def test_steady_removals_do_not_have_all_copies_read_again_and_again(cluster: Cluster):
+    _, member = cluster.machines
+    watch = await watched(member)
+    [leaf, *_] = (await stored(File("kept"), member)).leaves
+    await trio.sleep(20)
+    reads = member.kubo.reads[leaf]
+    for number in range(3):
+        await leave_garbage(member, str(number))
+        await watch.until_collection()
+        await trio.sleep(5)
+    assert reads + 1 == member.kubo.reads[leaf]
+
+
+@scenario(**_CALM)
+async def test_collections_that_follow_no_unpin_become_rare(cluster: Cluster) -> None:
+    _, member = cluster.machines
+    watch = await watched(member)
+    for number in range(30):
+        member.kubo.add_blocks(File(str(number)).blocks)
+        with pytest.raises(IPFSError):
+            async with member.backend.ipfs.gate.uploading():
+                raise IPFSError("the disk has refused the rest")
+        await trio.sleep(20)
+    assert [True, True] == [
+        b - a > 120 * 2**n for n, (a, b) in enumerate(pairwise(watch.collections))
+    ]

@@ -6,6 +6,7 @@ Invariants:
    full. The repository's size is read only while garbage is expected.
 2. Garbage is expected after an unpin, also one before a restart. It is also expected after a failed upload,
    and after pushes that no pin accounts for. After a collection that freed little, only an unpin counts.
+   The pauses between collections without an unpin grow.
 3. A collection keeps all guards of ``GarbageCollection``, and ends no pause of a failed pin or of healing.
 4. No collection begins within ``QUIET_S`` after this peer gave up a moved copy, because the new copy may not
    be on disk yet. The same time passes after a start of this peer, and between two collections.
@@ -67,7 +68,12 @@ _PATIENCE: Final = Backoff(10.0, 240.0)
 _REST_FACTOR: Final = 4
 """An attempt that took longer than ``QUIET_S`` is followed by a pause of this many times its duration."""
 _VERIFY_PAUSE_S: Final = 3600.0
-"""A verification that runs out of time goes on in the background. No other is begun for this time."""
+"""The copies are verified before a collection, but at most once in this time."""
+_MAX_VERIFIED_BYTES: Final = 2**30
+"""A larger repository cannot be verified before each collection, so it relies on the scrub."""
+_UNPROMPTED_PAUSES: Final = Backoff(120.0, 86_400.0)
+"""The pauses between collections that follow no unpin. A pin that is too large for the disk would otherwise
+be fetched and collected again and again."""
 _LITTLE: Final = 0.01
 """A collection has freed little if it removed at most this share of the repository."""
 _BLOCK_BYTES: Final = 256 * 1024
@@ -100,7 +106,9 @@ class AutomaticCollection:
         self.tasks: tuple[BackgroundTask, ...] = ()
         self._gate = self._ipfs.gate
         self._blocking: Mapping[bytes, str] = {}
-        self._has_freed_little = self._has_failed = False
+        self._has_failed = False
+        self._unprompted_at, self._unprompted_s = -math.inf, 0.0
+        """When a collection may be due although no pin was removed, and the latest pause until then."""
         self._stat = RepoStat(size_bytes=0, max_bytes=0)
         self._pause_s = 0.0
         self._retry_at = self._verify_at = self._measure_at = -math.inf
@@ -157,7 +165,8 @@ class AutomaticCollection:
 
     async def _is_due(self) -> bool:
         leavings = self._gate.leavings
-        if not (Leavings.UNPIN in leavings or (leavings and not self._has_freed_little)):
+        may_be_unprompted = leavings and trio.current_time() >= self._unprompted_at
+        if not (Leavings.UNPIN in leavings or may_be_unprompted):
             return False
         if trio.current_time() >= self._measure_at:
             self._stat = await self._trackers.repo_stat(self._consensus.peer_id)
@@ -211,8 +220,10 @@ class AutomaticCollection:
         began, self._has_failed = trio.current_time(), True
         self._pause_s, patience_s = _PAUSES.after(self._pause_s), _PATIENCE.after(self._pause_s)
         try:
-            if began >= self._verify_at and not await self._garbage.verify_own_copies():
+            if began >= self._verify_at and self._stat.size_bytes <= _MAX_VERIFIED_BYTES:
+                await self._garbage.verify_own_copies()
                 self._verify_at = began + _VERIFY_PAUSE_S
+            follows_unpin = Leavings.UNPIN in self._gate.leavings
             result = await self._garbage.collect_unattended(patience_s)
             if isinstance(result, Refusal) and result.pins:
                 self._has_failed = False
@@ -220,19 +231,21 @@ class AutomaticCollection:
             elif result.error:
                 raise TaskFailed(result.error)
             else:
-                self._note_collected(len(result.removed))
+                self._note_collected(len(result.removed), follows_unpin=follows_unpin)
         finally:
             took_s = trio.current_time() - began
             rest_s = _REST_FACTOR * took_s if took_s > QUIET_S else 0
             self._retry_at = trio.current_time() + max(self._pause_s, rest_s)
 
-    def _note_collected(self, blocks: int) -> None:
+    def _note_collected(self, blocks: int, *, follows_unpin: bool) -> None:
         is_counted = blocks < MAX_LISTED_GARBAGE
         count = f"{blocks}" if is_counted else f"at least {MAX_LISTED_GARBAGE}"
         logger.info("the automatic garbage collection has removed %s blocks", count)
         little_bytes = _LITTLE * self._stat.size_bytes
-        self._has_freed_little = is_counted and blocks * _BLOCK_BYTES <= little_bytes
-        self._quiet_from = trio.current_time()
+        has_freed_little = is_counted and blocks * _BLOCK_BYTES <= little_bytes
+        self._unprompted_s = 0 if follows_unpin else _UNPROMPTED_PAUSES.after(self._unprompted_s)
+        self._quiet_from = now = trio.current_time()
+        self._unprompted_at = math.inf if has_freed_little else now + self._unprompted_s
         self._forget_attempts()
         self._mark()
 

@@ -83,6 +83,8 @@ RESTORE_S: Final = 120.0
 MAX_EXPOSED_PINS: Final = 1000
 MAX_RESTORING_PINS: Final = 256
 """Of the pins that one member has yet to restore, the first ones stand for all."""
+LAST_SETTLE_S: Final = 2.0
+"""An unattended collection surveys again after a longer wait, and then waits only this long."""
 COMMIT_S: Final = 2.0
 """For the pin that follows pushed blocks to be committed. A later pin gets its blocks again."""
 FOREIGN_COMMIT_S: Final = 30.0
@@ -112,6 +114,11 @@ class _Risk(NamedTuple):
     members: frozenset[PeerID]
     """The members on which a collection could harm it."""
     is_exposed: bool
+
+    @property
+    def forbids_collection(self) -> bool:
+        """Whether no member can prove that it lacks all blocks of the pin."""
+        return self.is_exposed and not is_one_block(self.pin)
 
 
 @dataclass(slots=True)
@@ -177,17 +184,21 @@ class GarbageCollection:
         async with self._ipfs.gate.uploads_held(patience_s=patience_s, commit_s=commit_s):
             await self._consensus.wait_for_sync(timeout_s=limits.TRACKER_SYNC_S)
             until = max(until, trio.current_time() + SETTLE_S)
-            return await self._collect(own, await self._find_risks(until, settle_s=patience_s))
+            surveyed_at = trio.current_time()
+            risks = await self._find_risks(until, settle_s=patience_s, member=own)
+            is_refused = any(risk.forbids_collection for risk in risks.by_cid.values())
+            if not is_refused and trio.current_time() > surveyed_at + LAST_SETTLE_S:
+                # Meanwhile a user may have pinned content of which only this daemon has the blocks.
+                await self._consensus.wait_for_sync(timeout_s=limits.TRACKER_SYNC_S)
+                until = trio.current_time() + LAST_SETTLE_S
+                risks = await self._find_risks(until, settle_s=LAST_SETTLE_S, member=own)
+            return await self._collect(own, risks)
 
-    async def verify_own_copies(self) -> bool:
-        """Verify the copies that show no error, and tell whether the time was enough.
-
-        Raises ``RaftError`` and ``IPFSError``.
-        """
+    async def verify_own_copies(self) -> None:
+        """Verify the copies that show no error, for ``VERIFY_S``. Raises ``RaftError`` and ``IPFSError``."""
         await self._consensus.wait_for_sync(timeout_s=limits.TRACKER_SYNC_S)
-        with trio.move_on_after(VERIFY_S) as verifying, suppress(trio.TooSlowError):
+        with trio.move_on_after(VERIFY_S), suppress(trio.TooSlowError):
             await self._verify(self._consensus.peer_id, spares_failed=True)
-        return not verifying.cancelled_caught
 
     async def still_blocking(self, pins: Mapping[bytes, str]) -> dict[bytes, str]:
         """Return the ``pins`` of this peer's ``Refusal``, without the first ones whose risk has ended.
@@ -216,9 +227,14 @@ class GarbageCollection:
             await ask_all(self._consensus.peers() if verifies else (), self._verify)
         return await self._find_risks(trio.current_time() + RESTORE_S, settle_s=SETTLE_S)
 
-    async def _find_risks(self, until: float, *, settle_s: float) -> _Risks:
+    async def _find_risks(
+        self, until: float, *, settle_s: float, member: PeerID | None = None
+    ) -> _Risks:
+        """Return the risks that remain after a wait. With ``member``, only that one is to collect."""
         while True:
             risks = await self._survey()
+            if member:
+                risks.by_cid = {c: r for c, r in risks.by_cid.items() if member in r.members}
             count = len(risks.by_cid)
             await self._settle(risks, until, settle_s)
             has_more = risks.has_more_exposed or risks.has_more_restoring
@@ -352,7 +368,7 @@ class GarbageCollection:
         if failure := risks.failures.get(peer):
             return self._result(peer, error=f"nothing was collected: {failure}")
         own = {cid: risk for cid, risk in risks.by_cid.items() if peer in risk.members}
-        blocking = [cid for cid, r in own.items() if r.is_exposed and not is_one_block(r.pin)]
+        blocking = [cid for cid, r in own.items() if r.forbids_collection]
         if risks.has_more_exposed:
             blocking = list(own)
         elif not blocking:
