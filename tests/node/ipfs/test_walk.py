@@ -33,6 +33,7 @@ class Proxy:
         self.decoded = b""
         self.can_pipeline = True
         self.apart, self.hang_ups, self.is_connected = self, 0, True
+        self.post_each = None
         self.ipfs = IPFSDaemon(self, CONFIG)
 
     def _body(self, command: str, query) -> bytes | None:

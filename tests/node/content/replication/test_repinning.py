@@ -31,8 +31,15 @@ from tests.node.content.upkeep_rig import (
 from tests.node.watched_pins import WatchedPins
 
 
-async def test_pins_of_a_silent_member_are_moved_soon(autojump_clock) -> None:
+def roomiest() -> Member:
+    """Return a member that has so much more space than the others that it gets all moved pins."""
     member = Member()
+    member.monitor.space[OWN] = 1000
+    return member
+
+
+async def test_pins_of_a_silent_member_are_moved_soon(autojump_clock) -> None:
+    member = roomiest()
     ours, theirs = nearest_to(OWN_ID), nearest_to(THIRD_ID)
 
     async with upkeep(member, *(held_by(OTHER_ID, cid) for cid in ours + theirs)):
@@ -163,7 +170,7 @@ async def test_pins_stay_when_their_holder_returns_meanwhile(autojump_clock, mon
 
 
 async def test_pins_of_a_removed_member_are_moved(autojump_clock) -> None:
-    member = Member()
+    member = roomiest()
     member.consensus.members = [OWN, OTHER, THIRD, FOURTH]
     ours = nearest_to(OWN_ID)
 
@@ -175,7 +182,7 @@ async def test_pins_of_a_removed_member_are_moved(autojump_clock) -> None:
 
 
 async def test_all_pins_of_a_member_are_moved_before_its_removal(autojump_clock) -> None:
-    member = Member()
+    member = roomiest()
     pins = [held_by((OWN_ID, OTHER_ID)[n % 2], cid) for n, cid in enumerate(CIDS)]
 
     async with upkeep(member, *pins) as content:

@@ -18,6 +18,13 @@ async def finding(
     return found[cid(name)].finding
 
 
+async def until_measured(peer: Peer) -> None:
+    """Wait for the read that finds the size of the only copy, and leave it out of :func:`reads`."""
+    await peer.until_idle()
+    await peer.until(lambda: peer.tracker.sizes.totals.sized_pins)
+    peer.ipfs.commands.clear()
+
+
 def reads(peer: Peer) -> int:
     return sum(command.startswith("block/get") for command in peer.ipfs.commands)
 
@@ -96,7 +103,7 @@ async def test_callers_share_a_verification_only_if_it_is_young_enough(
 ) -> None:
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_pinned("a")
-        await peer.until_idle()
+        await until_measured(peer)
         peer.ipfs.export_s[cid("a")] = 10
         assert Finding.PENDING == await finding(peer, "a", wait_s=3)
         assert Finding.WHOLE == await finding(peer, "a", max_age_s=3.1)
@@ -201,7 +208,7 @@ async def test_suspect_copy_counts_if_its_store_turns_out_unable_to_verify(
     tmp_path, autojump_clock
 ) -> None:
     async with running(tmp_path, pin("a")) as peer:
-        await peer.until_idle()
+        await until_measured(peer)
         await peer.tracker.owned_pins.note_lost([cid("a")])
         peer.tracker._ipfs.can_verify = False
         await trio.sleep(5)
