@@ -30,7 +30,7 @@ from node.ipfs.walk import Leaves
 from node.pinset.stored_state import look_up
 from node.tracker.integrity.crash_guard import CrashGuard
 from node.tracker.ownership.owned_pins import OwnedPins
-from node.tracker.ownership.size_record import COPY_TABLES, Size, SizeRecord, SizeTotals
+from node.tracker.ownership.size_record import COPY_TABLES, Size, SizeTotals
 from node.tracker.pinning.operation_queue import Operations
 from node.tracker.share import Share
 from node.work.batches import batched
@@ -65,7 +65,7 @@ class CopySizes:
     _outage: Callable[[], str]
 
     def __post_init__(self) -> None:
-        self._record = SizeRecord(lambda: self._owned_pins.histories.record)
+        self._record = self._owned_pins.sizes
         self._new: dict[bytes, None] = {}
         """The copies that were stored or read since the last step, and may lack a size."""
         self._told: dict[bytes, int] = {}

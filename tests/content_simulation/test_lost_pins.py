@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest.mock import patch
+
 import pytest
 import trio
 
@@ -56,7 +58,8 @@ async def test_lost_pins_with_altered_blocks_are_healed(
 async def test_new_pins_are_not_verified_although_their_first_batch_fails(cluster: Cluster) -> None:
     cids, holder = provide(cluster, 20), cluster.machines[1]
 
-    with counted(holder) as calls:
+    # The reads that find the sizes of the new pins must come later.
+    with counted(holder) as calls, patch("node.tracker.copy_sizes.QUIET_S", 20):
         await pin_at_once(holder, cids)
         await trio.sleep(5)
 

@@ -20,6 +20,7 @@ COPY_TABLES: Final = ("pins", "borrowed")
 """The tables that list this peer's copies."""
 _TOTALS: Final = """SELECT bytes, sized, pins + borrowed - sized, (SELECT ifnull(max(bytes), 0) FROM sizes)
     FROM size_totals, totals"""
+_DELETE: Final = "DELETE FROM sizes WHERE cid IN ({cids})"
 _ADD: Final = """INSERT INTO sizes SELECT * FROM (VALUES {rows}) WHERE
     EXISTS (SELECT * FROM pins WHERE cid = column2) OR EXISTS (SELECT * FROM borrowed WHERE cid = column2)"""
 
@@ -59,6 +60,8 @@ class SizeRecord:
 
     def among(self, cids: Sequence[bytes]) -> dict[bytes, Size]:
         """Return the known sizes of ``cids``."""
+        if not cids:
+            return {}
         query = f"SELECT cid, bytes, is_recursive FROM sizes WHERE cid IN ({marks(len(cids))})"
         return {cid: Size(*size) for cid, *size in self._record().read(query, *cids)}
 
@@ -70,10 +73,15 @@ class SizeRecord:
         )
         return self._record().read(query, cid, limits.RECORD_PAGE_PINS)
 
+    async def forget(self, cids: Sequence[bytes]) -> None:
+        """Delete the sizes of copies that the IPFS daemon has lost."""
+        if sized := list(self.among(cids)):
+            await self._record().write(*for_each(_DELETE, (), sized))
+
     async def store(self, sizes: Mapping[bytes, Size]) -> None:
         """Write the ``sizes`` of those CIDs that still have a copy."""
         if sizes:
             values = [value for cid, (n, mode) in sizes.items() for value in (n, cid, mode)]
-            delete = for_each("DELETE FROM sizes WHERE cid IN ({cids})", (), list(sizes))
+            delete = for_each(_DELETE, (), list(sizes))
             add = _ADD.format(rows=marks(len(sizes), "(?, ?, ?)"))
             await self._record().write_all([delete, (add, values)])

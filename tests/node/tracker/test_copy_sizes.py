@@ -183,3 +183,14 @@ async def test_verification_corrects_a_wrong_size(autojump_clock, tmp_path) -> N
         await peer.verify()
         await trio.sleep(60)
         assert MEASURED == peer.tracker.sizes.totals
+
+
+async def test_copy_that_the_daemon_has_lost_does_not_count(autojump_clock, tmp_path) -> None:
+    kubo = Kubo(0)
+    async with holder(tmp_path, daemon_of(kubo)) as peer:
+        await trio.sleep(60)
+        kubo.pins.clear()
+        kubo.damage(ROOT, "missing")
+        kubo.restart()
+        await trio.sleep(60)
+        assert SizeTotals(0, 0, 1, 0) == peer.tracker.sizes.totals
