@@ -65,7 +65,7 @@ class CopySizes:
     _outage: Callable[[], str]
 
     def __post_init__(self) -> None:
-        self._record = self._owned_pins.sizes
+        self._record = self._owned_pins.histories.sizes
         self._new: dict[bytes, None] = {}
         """The copies that were stored or read since the last step, and may lack a size."""
         self._told: dict[bytes, int] = {}

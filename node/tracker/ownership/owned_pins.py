@@ -38,7 +38,6 @@ from node.tracker.ownership.adoption import find_copy, fits
 from node.tracker.ownership.damage_marks import DamageMarks
 from node.tracker.ownership.pin_record import Entry, PinRecord
 from node.tracker.ownership.pinset_histories import PinsetHistories, mode_of
-from node.tracker.ownership.size_record import SizeRecord
 from node.tracker.scratch import CidTable
 from pinstate.cid import cid_text
 from pinstate.pin import DEPTH_OF_MODE, Pin, PinMode
@@ -71,7 +70,6 @@ class OwnedPins:
     def __post_init__(self) -> None:
         self._holds, self._borrowed = self.histories.holds, self.histories.borrowed
         self.gate = self._ipfs.gate
-        self.sizes = SizeRecord(lambda: self._record)
         self.on_change: Callable[[bytes], None] = lambda _cid: None
         """Called with a CID whose pin on the daemon was made or removed."""
         self.made: OrderedDict[bytes, None] = OrderedDict()
@@ -181,8 +179,7 @@ class OwnedPins:
         """Let a page of pins that the daemon has lost count again only after a verification."""
         if self._ipfs.can_verify:
             await self.damage.suspect(cids)
-        with suppress(StorageError):  # A size that is too high must not keep a pin from being made.
-            await self.sizes.forget(cids)
+        await self.histories.sizes.forget(cids)
 
     async def _note_absent(self, cids: Sequence[bytes]) -> None:
         """Find the lost pins among ``cids``, which the daemon lacks. Call this before they are recorded."""

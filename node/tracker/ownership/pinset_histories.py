@@ -25,6 +25,7 @@ from node.pinset.scratch_tables import marks
 from node.pinset.stored_state import look_up
 from node.tracker.ownership.borrowed_pins import BorrowedPins
 from node.tracker.ownership.pin_record import Entry, PinRecord
+from node.tracker.ownership.size_record import SizeRecord
 from pinstate.pin import Pin, PinMode
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NoState, StorageError
@@ -64,6 +65,7 @@ class PinsetHistories:
         self.borrowed = BorrowedPins(
             lambda: self.record, self._pinset, self._consensus.peer_id, self._review
         )
+        self.sizes = SizeRecord(lambda: self.record)
         self._open_record: PinRecord | None = None
         self._is_entering = trio.Lock()
         self.first_pinset: PinState | None = None

@@ -9,12 +9,14 @@ copy, and keep the totals. So the totals also stay right while an earlier releas
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from node import limits
 from node.pinset.scratch_tables import marks
 from node.tracker.ownership.pin_record import PinRecord, for_each
+from raft_over_libp2p.errors import StorageError
 
 COPY_TABLES: Final = ("pins", "borrowed")
 """The tables that list this peer's copies."""
@@ -74,9 +76,13 @@ class SizeRecord:
         return self._record().read(query, cid, limits.RECORD_PAGE_PINS)
 
     async def forget(self, cids: Sequence[bytes]) -> None:
-        """Delete the sizes of copies that the IPFS daemon has lost."""
-        if sized := list(self.among(cids)):
-            await self._record().write(*for_each(_DELETE, (), sized))
+        """Delete the sizes of copies that the IPFS daemon has lost.
+
+        This raises nothing, because a wrong total must not keep these pins from being made again.
+        """
+        with suppress(StorageError):
+            if sized := list(self.among(cids)):
+                await self._record().write(*for_each(_DELETE, (), sized))
 
     async def store(self, sizes: Mapping[bytes, Size]) -> None:
         """Write the ``sizes`` of those CIDs that still have a copy."""

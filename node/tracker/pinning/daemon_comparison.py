@@ -196,9 +196,10 @@ class DaemonComparisons:
         pace = Pace(self._consensus.raft)
         await self._list_daemon(comparison, pace)
         async for page, modes, last in reading(state, _side_by_side(state, comparison.listed)):
-            wanted = self._compare_page(comparison, page, modes)
+            wanted, absent = self._compare_page(comparison, page, modes)
             await pace.rest()
             if comparison.repairs:
+                await self._histories.sizes.forget(absent)
                 held = partial(comparison.maybe_held, modes)
                 await self._histories.sort(
                     after, last, first, wanted=wanted, listed=modes, held=held
@@ -229,8 +230,11 @@ class DaemonComparisons:
 
     def _compare_page(
         self, comparison: Comparison, page: _Page, modes: Mapping[bytes, int]
-    ) -> Collection[bytes]:
-        """Compare a page of the pinset. For a repair, return its CIDs that this peer must store."""
+    ) -> tuple[Collection[bytes], list[bytes]]:
+        """Compare a page of the pinset.
+
+        For a repair, return its CIDs that this peer must store, and those of them that the daemon lacks.
+        """
         operations = self._operations.among([cid for cid, _ in page])
         recursive, direct = int(PinMode.RECURSIVE), int(PinMode.DIRECT)
         if not comparison.repairs:  # Most pins need not be decoded.
@@ -243,6 +247,7 @@ class DaemonComparisons:
         }
         touched = comparison.touched.among(list(lacking | operations.keys()))
         missing = sorted(lacking - touched - operations.keys())
+        absent = sorted(lacking - touched - modes.keys())
         lacking |= touched
         if comparison.repairs:
             comparison.missing += len(missing)
@@ -258,7 +263,7 @@ class DaemonComparisons:
             elif comparison.repairs and not (operation.may_kill_daemon and cid in lacking):
                 # The pinset may have changed since the comparison began.
                 self._scheduler.plan(cid, self._share.wanted(cid), keeps_error=cid in lacking)
-        return ours
+        return ours, absent
 
     def _note_held(self, cid: bytes, *, was_held: bool, is_held: bool) -> None:
         if is_held != was_held and (operation := self._operations.get(cid)):
