@@ -195,6 +195,7 @@ class CalmPhase(Users):
         kubo.collect_garbage()
         kubo.max_bytes, refusals = kubo.size_bytes + self._rng.choice([0, 100]), kubo.refusals
         self._journal.note(full, "has a full Kubo")
+        pinned = set(kubo.pins)
         cluster.is_disturbed = True
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.upload, self._files.pop())
@@ -204,6 +205,8 @@ class CalmPhase(Users):
             for look in range(looks):
                 await trio.sleep(_LOOK_EVERY_S)
                 free_bytes = await self._free_bytes(full)
+                if pinned - kubo.pins.keys():  # The next automatic collection makes real room.
+                    break
                 self._journal.check(not free_bytes, FULL, f"{full} has {free_bytes} free bytes")
                 if look == restart:
                     full.crash()

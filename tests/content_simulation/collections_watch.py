@@ -37,6 +37,7 @@ class CollectionsWatch:
         self._journal = cluster.journal
         self.unpinned_at: dict[Machine, dict[bytes, float]] = defaultdict(dict)
         self._gave_up_at: dict[Machine, float] = defaultdict(lambda: -math.inf)
+        self._refusals: dict[Machine, int] = {}
         self._latest: dict[Process, float] = {}
         """When the latest complete collection of each process began."""
         for machine in cluster.machines:
@@ -82,13 +83,14 @@ class CollectionsWatch:
                 )
 
     def _check_reason(self, machine: Machine, since: float) -> None:
-        """Check that a block was written or a pin removed since the last collection of this process."""
+        """Check that a block was written or refused, or a pin removed, since the last collection of this process."""
         if not machine.process:
             return
         changes = [*self.unpinned_at[machine].values(), *machine.kubo.stored_at.values()]
         latest = self._latest.get(machine.process, -math.inf)
+        refusals, self._refusals[machine] = self._refusals.get(machine, 0), machine.kubo.refusals
         self._journal.check(
-            latest <= max([self._cluster.calm_since, *changes]),
+            latest <= max([self._cluster.calm_since, *changes]) or refusals < machine.kubo.refusals,
             RESTS,
             f"{machine} collects again, although nothing has changed since {latest:.1f}",
         )

@@ -28,10 +28,13 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
+import trio
+
 from node import limits
 from node.consensus import Consensus
 from node.pinset.holders import stays_holder
 from node.pinset.scratch_tables import marks
+from node.pinset.stored_state import look_up
 from node.tracker.limits import PAGE_PINS
 from node.tracker.ownership.pinset_histories import PinsetHistories
 from node.tracker.share import Share
@@ -50,6 +53,7 @@ _GAP_S: Final = 3.0
 """A longer time between two successful checks is an absence."""
 _MAX_UNSAVED_PINS: Final = 65_536
 _CEDE: Final = "INSERT OR IGNORE INTO ceded SELECT cid FROM copies WHERE cid IN ({})"
+_PAGE: Final = "SELECT cid FROM ceded WHERE cid > ? ORDER BY cid LIMIT ?"
 _UNCEDE: Final = "DELETE FROM ceded WHERE cid IN ({})"
 
 
@@ -72,6 +76,7 @@ class Absences:
         """Whether a member that this peer cannot reach may be moving its pins away."""
         self._unsaved: dict[bytes, bool] = {}
         """The changes that are not in the table ``ceded`` yet: True adds the CID, and False removes it."""
+        self._must_review = True
         self._saver = Worker("ceded-pins", self._save, queue_length=self._unsaved.__len__)
         self.tasks = (Worker("presence", self._check, interval_s=_CHECK_S), self._saver)
 
@@ -109,6 +114,8 @@ class Absences:
             return  # This peer replays its log.
         if ops is None:
             self._note_missed()
+            self._must_review = True
+            self._saver.wake()
             return
         latest: dict[bytes, Pin] = {}
         try:
@@ -189,7 +196,21 @@ class Absences:
         else:
             self._note_missed()
 
+    async def _review(self) -> None:
+        """Clear the mark of each ceded copy that this peer is to keep again. It has missed that write."""
+        after = b""
+        while page := [cid for (cid,) in self._histories.record.read(_PAGE, after, PAGE_PINS)]:
+            await look_up(self._share.catch_up(), page)
+            for pin in filter(None, map(self._share.catch_up().get, page)):
+                if self._stays(pin):
+                    self._set(pin.cid, is_ceded=False)
+            after = page[-1]
+            await trio.lowlevel.checkpoint()
+
     async def _save(self) -> None:
+        if self._must_review:
+            await self._review()
+            self._must_review = False
         while page := dict(islice(self._unsaved.items(), PAGE_PINS)):
             for is_ceded, statement in ((True, _CEDE), (False, _UNCEDE)):
                 if cids := [cid for cid in page if page[cid] == is_ceded]:

@@ -18,6 +18,7 @@ from pinstate.log_op import LogOp
 from pinstate.pin import Pin, PinMode
 from raft_over_libp2p.errors import ProposalRefused
 from tests.node.cluster_fakes import OTHER, OWN
+from tests.node.tracker_rig import cid, on_other_peer, pin, running
 
 CID = raw_sha256_cid(b"")
 
@@ -101,3 +102,16 @@ async def test_copy_is_no_longer_ceded_when_the_peer_is_to_keep_it(
     peer.write(by_user=False)
 
     assert await peer.may_take_back()
+
+
+async def test_copy_that_came_back_during_a_restart_is_no_longer_ceded(autojump_clock, tmp_path):
+    async with running(tmp_path, pin("back"), pin("away")) as peer:
+        await peer.until_pinned("back", "away")
+        record = peer.tracker.owned_pins.histories.record
+        await record.write("INSERT INTO ceded VALUES (?), (?)", (cid("back"), cid("away")))
+    moved = on_other_peer(pin("away"))
+    async with running(tmp_path, pin("back"), moved, ipfs=peer.ipfs) as peer:
+        peer.holders.lacking.update(moved.allocations)
+        await trio.sleep(30)
+        record = peer.tracker.owned_pins.histories.record
+        assert [(cid("away"),)] == record.read("SELECT cid FROM ceded")
