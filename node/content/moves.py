@@ -7,13 +7,16 @@ A Go holder unpins as soon as it is no longer allocated. So these invariants hol
 2. The allocations name the staying holders first. Those beyond ``replication_factor_max`` are leaving.
    So a move is stored in the pinset, and any member can finish it.
 3. Each commit depends on the pin being unchanged, and keeps its time and options.
+4. While a member may run Go, entries with different allocations rarely follow each other closely. Go decodes
+   all entries into one object, so its tracker may take the allocations of a later entry for a pin's own.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import product, takewhile
+from typing import Final
 
 import trio
 
@@ -29,6 +32,9 @@ from node.content.placement.room import FREE_SPACE, Room
 from node.pinset.holders import is_holder
 from pinstate.pin import Pin
 
+_BETWEEN_GROUPS_S: Final = 0.1
+"""For a Go member to apply the entries so far. A follower learns of a commit after about 50 ms."""
+
 
 @dataclass(eq=False, repr=False)
 class Moves:
@@ -40,6 +46,8 @@ class Moves:
     _allocate_by: Sequence[str]
     """The metrics that a peer needs to be allocated content."""
     _rank: Rank | None = None
+    _has_other_release: Callable[[], bool] = bool
+    """Tells whether a member may run Go."""
 
     def __post_init__(self) -> None:
         self._new_pins = Room()
@@ -85,7 +93,8 @@ class Moves:
         if len(chosen) > pin.replication_factor_max:  # Those that cannot hold content are to leave.
             able = (candidates.able | candidates.full).intersection(members) - excluded
             chosen = tuple(peer for peer in chosen if peer in able)
-        self._new_pins.book(set(chosen).difference(current), None)
+        if not self._has_other_release():
+            self._new_pins.book(set(chosen).difference(current), None)
         return self.with_old_holders(pin.replace(allocations=chosen), stored)
 
     def _weighed(self, metrics: Metrics) -> Metrics:
@@ -106,8 +115,18 @@ class Moves:
 
     async def commit(self, changes: Sequence[tuple[Pin, Pin | None]]) -> list[bool]:
         """Replace or remove stored pins, and tell for each whether it was still unchanged."""
-        if not changes:
-            return []
+        groups: dict[object, list[int]] = {}
+        are_apart = self._has_other_release()
+        for place, (_, new) in enumerate(changes):
+            groups.setdefault(are_apart and new and new.allocations, []).append(place)
+        done: dict[int, bool] = {}
+        for places in groups.values():
+            if done:
+                await trio.sleep(_BETWEEN_GROUPS_S)
+            done.update(zip(places, await self._log([changes[n] for n in places]), strict=True))
+        return [done[place] for place in range(len(changes))]
+
+    async def _log(self, changes: Sequence[tuple[Pin, Pin | None]]) -> list[bool]:
         return await self._consensus.log_if_unchanged(
             changes, timeout_s=limits.BACKGROUND_OPERATION_S
         )

@@ -12,6 +12,7 @@ import trio
 from node.config.folder import Folder
 from node.config.settings import ClusterConfig
 from node.consensus import Consensus
+from node.consensus.services import VERSION
 from node.content.cluster_pins import ClusterPins
 from node.content.counts.counter import CopyCounter
 from node.content.counts.repair_queue import RepairQueue
@@ -97,7 +98,13 @@ class ContentParts:
         )
         self.outcomes = Outcomes(status, surveyor)
         queue = RepairQueue(consensus, config.repair_after_s, scratch) if may_write else None
-        self.moves = moves = Moves(consensus, monitor, holders, allocate_by, rank)
+
+        def has_other_release() -> bool:
+            return any(directory.latest(p).version not in {"", VERSION} for p in consensus.peers())
+
+        self.moves = moves = Moves(
+            consensus, monitor, holders, allocate_by, rank, has_other_release
+        )
         self.counter = CopyCounter(
             consensus,
             trackers,

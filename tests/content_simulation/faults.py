@@ -258,7 +258,7 @@ FAULTS = (
     ),
     _fault(
         "a duty writes a pin that has changed",
-        "content.moves:Moves.commit",
+        "content.moves:Moves._log",
         "changes, timeout_s",
         "[(self._consensus.state().get(o.cid) or o, n) for o, n in changes], timeout_s",
         *_UNDONE,

@@ -39,7 +39,7 @@ from node.content.replication.progress import (
     Progress,
     Rounds,
 )
-from node.content.replication.reconciler import LACKING, Reconciler
+from node.content.replication.reconciler import LACKING, LOST, Reconciler
 from node.content.status.cluster_status import ClusterStatus
 from node.pinset.holders import is_holder
 from node.pinset.stored_state import reading
@@ -255,7 +255,7 @@ class Drain:
             if is_settled or trio.current_time() >= settled_at:
                 break
             await trio.sleep(_POLL_S)
-        retried = LACKING if retries else None
+        retried = LACKING if retries else LOST
         applied = await self._reconciler.apply(
             moving, known, retried=retried, leaving=leaving, began=checks.began
         )

@@ -23,7 +23,7 @@ from node.content.replication.progress import (
     Progress,
     Rounds,
 )
-from node.content.replication.reconciler import LACKING, Reconciler
+from node.content.replication.reconciler import LACKING, LOST, Reconciler
 from node.content.status.cluster_status import ClusterStatus
 from node.pinset.stored_state import reading
 
@@ -57,7 +57,7 @@ class Repair:
         progress = Progress(total=len(state))
         rounds = Rounds() if is_dry_run else self._rounds
         began = rounds.begin(is_first=retries)
-        retried = LACKING if retries else None
+        retried = LACKING if retries else LOST
         budget = rounds.budget(self._reconciler.budget)
         async with aclosing(self._reconciler.known_copies(budget)) as known:
             await known.survey(len(state))

@@ -35,7 +35,7 @@ from node.content.replication.progress import (
     Unfinished,
 )
 from node.content.replication.rebalance_plan import Move, RebalancePlan
-from node.content.replication.reconciler import Reconciler
+from node.content.replication.reconciler import LOST, Reconciler
 from node.content.status.cluster_status import ClusterStatus
 from node.ipfs.blocks import RepoStat
 from node.peers.directory import Directory
@@ -238,7 +238,8 @@ class _Mover:
         for pin in earlier:
             self._await(pin, by_cid[pin.cid])
         plans = [self._plan(pin, by_cid[pin.cid], copies[pin.cid]) for pin in pins]
-        applied = await self._reconciler.apply([plan for plan in plans if plan], self._known)
+        plans += [Plan(p, p, frozenset(by_cid[p.cid].new), copies[p.cid]) for p in earlier]
+        applied = await self._reconciler.apply(list(filter(None, plans)), self._known, retried=LOST)
         for move in moves:
             if move.cid in applied.planned:
                 self._running[move.cid] = _Running(move.size_bytes, trio.current_time())
@@ -249,7 +250,8 @@ class _Mover:
 
     def _await(self, pin: Pin, move: Move) -> None:
         """Wait for a move of an earlier round, unless it has failed. That must not hold up the others."""
-        if any(info.error for peer, info in self._known.lacks(pin).items() if peer in move.new):
+        lacks = [info for peer, info in self._known.lacks(pin).items() if peer in move.new]
+        if any(info.error and info.status is not LOST for info in lacks):
             self._progress.add(pin, FAILED, is_stuck=True, is_waiting=False)
         else:
             self._running[pin.cid] = _Running(move.size_bytes, None)

@@ -37,6 +37,8 @@ from pinstate.state import PinState
 
 LACKING: Final = ~TrackerStatus.PINNED
 """The statuses of a holder without a copy."""
+LOST: Final = TrackerStatus.UNEXPECTEDLY_UNPINNED
+"""The status of a holder that does not fetch its copy. A Go member may overlook a new allocation."""
 _TOO_FEW: Final = "lost a holder, and too few other peers can hold content"
 _NO_ROOM: Final = "lost a holder, and no other peer has room"
 
