@@ -7,8 +7,9 @@ A Go holder unpins as soon as it is no longer allocated. So these invariants hol
 2. The allocations name the staying holders first. Those beyond ``replication_factor_max`` are leaving.
    So a move is stored in the pinset, and any member can finish it.
 3. Each commit depends on the pin being unchanged, and keeps its time and options.
-4. While a member may run Go, entries with different allocations rarely follow each other closely. Go decodes
-   all entries into one object, so its tracker may take the allocations of a later entry for a pin's own.
+4. Under a Go leader, entries with different allocations rarely follow each other closely. A Go member decodes
+   such entries into one list, so its tracker may take the allocations of a later entry for a pin's own.
+   A Python leader's entries reset that list (``pin_msgpack.encode_every_field``).
 """
 
 from __future__ import annotations
@@ -46,8 +47,8 @@ class Moves:
     _allocate_by: Sequence[str]
     """The metrics that a peer needs to be allocated content."""
     _rank: Rank | None = None
-    _has_other_release: Callable[[], bool] = bool
-    """Tells whether a member may run Go."""
+    _may_go_lead: Callable[[], bool] = bool
+    """Tells whether the leader is not known to run this release."""
 
     def __post_init__(self) -> None:
         self._new_pins = Room()
@@ -93,7 +94,7 @@ class Moves:
         if len(chosen) > pin.replication_factor_max:  # Those that cannot hold content are to leave.
             able = (candidates.able | candidates.full).intersection(members) - excluded
             chosen = tuple(peer for peer in chosen if peer in able)
-        if not self._has_other_release():
+        if not self._may_go_lead():
             self._new_pins.book(set(chosen).difference(current), None)
         return self.with_old_holders(pin.replace(allocations=chosen), stored)
 
@@ -116,7 +117,7 @@ class Moves:
     async def commit(self, changes: Sequence[tuple[Pin, Pin | None]]) -> list[bool]:
         """Replace or remove stored pins, and tell for each whether it was still unchanged."""
         groups: dict[object, list[int]] = {}
-        are_apart = self._has_other_release()
+        are_apart = self._may_go_lead()
         for place, (_, new) in enumerate(changes):
             groups.setdefault(are_apart and new and new.allocations, []).append(place)
         done: dict[int, bool] = {}

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import trio
 
+from keys.peer_id import PeerID
 from node.config.folder import Folder
 from node.config.settings import ClusterConfig
 from node.consensus import Consensus
@@ -99,12 +100,13 @@ class ContentParts:
         self.outcomes = Outcomes(status, surveyor)
         queue = RepairQueue(consensus, config.repair_after_s, scratch) if may_write else None
 
-        def has_other_release() -> bool:
-            return any(directory.latest(p).version not in {"", VERSION} for p in consensus.peers())
+        def may_go_lead() -> bool:
+            leader = consensus.raft.leader()
+            if leader is None or consensus.raft.is_leader:
+                return leader is None
+            return directory.latest(PeerID.parse(leader)).version != VERSION
 
-        self.moves = moves = Moves(
-            consensus, monitor, holders, allocate_by, rank, has_other_release
-        )
+        self.moves = moves = Moves(consensus, monitor, holders, allocate_by, rank, may_go_lead)
         self.counter = CopyCounter(
             consensus,
             trackers,

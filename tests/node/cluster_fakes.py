@@ -94,6 +94,8 @@ class Consensus(FakeConsensus):
     def raft(self) -> object:
         return SimpleNamespace(
             current_term=1,
+            is_leader=not self.leader_is_go,
+            leader=lambda: str(OTHER if self.leader_is_go else OWN),
             applied_index=self.applied,
             read_index=self._read_index,
             may_apply_soon=lambda cid: cid in (self.unseen or ()),

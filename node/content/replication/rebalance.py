@@ -85,11 +85,7 @@ class Rebalance:
         self._turn = trio.Semaphore(1)
 
     async def run_round(
-        self,
-        *,
-        is_dry_run: bool = False,
-        retries: bool = True,  # noqa: ARG002 - as in ``Repair``; a rebalance retries no fetch
-        timeout_s: float,
+        self, *, is_dry_run: bool = False, timeout_s: float
     ) -> AsyncGenerator[Progress]:
         """Plan and make the moves, and yield the progress. Raises ``RaftError`` and ``NotEnoughPeers``.
 

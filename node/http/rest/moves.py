@@ -82,8 +82,12 @@ class MoveHandlers:
         self, kind: _Kind, query: Mapping[str, str], timeout_s: float, *, is_dry_run: bool
     ) -> AsyncGenerator[list[JSONObject]]:
         """Return the lines of one round of a repair or a rebalance."""
-        mover = self._content.repair if kind == "repair" else self._content.rebalance
-        steps = mover.run_round(is_dry_run=is_dry_run, retries=_retries(query), timeout_s=timeout_s)
+        if kind == "repair":
+            steps = self._content.repair.run_round(
+                is_dry_run=is_dry_run, retries=_retries(query), timeout_s=timeout_s
+            )
+        else:
+            steps = self._content.rebalance.run_round(is_dry_run=is_dry_run, timeout_s=timeout_s)
         return _lines(steps, _to_json)
 
 

@@ -15,7 +15,7 @@ from node.content.replication import rebalance as rebalancing
 from node.content.replication.progress import BATCH_PINS, NO_ROOM, NOT_STORED, Progress
 from node.content.replication.rebalance import FAILED, LACKS_COPY, NOT_BEGUN
 from node.ipfs.daemon import RepoStat
-from node.rpc.peer_description import IPFSDescription, PeerDescription
+from node.rpc.peer_description import IPFSDescription
 from node.tracker.interface import TrackerStatus
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
@@ -259,10 +259,13 @@ async def test_disk_that_is_full_below_its_limit_gets_a_warning(autojump_clock) 
     assert "lower its StorageMax" in (await rebalance(member)).warning
 
 
-async def test_moves_to_different_members_are_committed_apart_beside_go(autojump_clock) -> None:
+@pytest.mark.parametrize(("leader_is_go", "kinds_per_commit"), [(True, [1, 1]), (False, [2])])
+async def test_moves_to_different_members_are_committed_apart_under_a_go_leader(
+    autojump_clock, leader_is_go: bool, kinds_per_commit: list[int]
+) -> None:
     member = member_with(*pins_on(THIRD, count=50))
-    member.directory.latest = lambda peer: PeerDescription(id=str(peer), version="1.1.6")
+    member.consensus.leader_is_go = leader_is_go
     log = member.consensus.log_if_unchanged = AsyncMock(wraps=member.consensus.log_if_unchanged)
     await drain(member)
     kinds = [{new.allocations for _, new in call.args[0]} for call in log.call_args_list]
-    assert [1, 1] == list(map(len, kinds))
+    assert kinds_per_commit == list(map(len, kinds))
