@@ -522,10 +522,8 @@ paths:
       summary: Move copies until the members are evenly filled
       description: >-
         Python only. One request is one round. `checked` grows while unknown sizes are measured, and then `waiting`
-        falls while copies move. The round ends early if the moves stall. Repeat it with `retry=false` while pins
-        are `waiting`.
+        falls while copies move. The round ends early if the moves stall. Repeat it while pins are `waiting`.
       parameters:
-        - {$ref: "#/components/parameters/retry"}
         - {$ref: "#/components/parameters/timeout"}
       responses: &rebalanceResponses
         "200": {$ref: "#/components/responses/Round"}
@@ -538,9 +536,8 @@ paths:
       operationId: planRebalance
       tags: [Content]
       summary: Count what a rebalance would move
-      description: Python only. It moves nothing, so `retry` has no effect.
+      description: Python only. It moves nothing.
       parameters:
-        - {$ref: "#/components/parameters/retry"}
         - {$ref: "#/components/parameters/timeout"}
       responses: *rebalanceResponses
   /raft/verify:

@@ -6,8 +6,9 @@
   same for a rebalance.
 
 Each line of a round is a :class:`node.content.replication.progress.Progress` with the counts so far. The
-last one has ``is_complete``, or is an ``error`` with its ``outcome``. Repeat a round until ``is_done``,
-with ``?retry=false``, so that holders do not begin their fetches again. IPFS Cluster has no such paths.
+last one has ``is_complete``, or is an ``error`` with its ``outcome``. Repeat a round until ``is_done``.
+Repeat a drain or a repair with ``?retry=false``, so that holders do not begin their fetches again.
+IPFS Cluster has no such paths.
 """
 
 from __future__ import annotations
