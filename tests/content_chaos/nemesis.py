@@ -198,6 +198,8 @@ class Nemesis:
 
     def _bring_back(self, machine: Machine) -> None:
         if not machine.is_gone:
+            if machine in self.short_until and machine.site.has_own_disk and not machine.is_kubo_up:
+                self.restore_space(machine)  # Kubo cannot start on a full disk.
             machine.start()
             self._journal.write("started", str(machine))
         elif self._remove(machine):
