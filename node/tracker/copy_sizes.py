@@ -87,6 +87,11 @@ class CopySizes:
         self._changed_at = trio.current_time()
         self._add(cid)
 
+    def note_found(self, cids: Sequence[bytes]) -> None:
+        """Note copies that a comparison with the daemon has added to the record."""
+        for cid in cids:
+            self._add(cid)
+
     def note_size(self, cid: bytes, size_bytes: int) -> None:
         """Note the size of the whole DAG of ``cid``, which need not be a copy."""
         if self._add(cid):
@@ -257,9 +262,11 @@ class CopySizes:
     async def _read(self, cid: bytes, *, is_recursive: bool) -> Size:
         size_bytes = 0
         async with aclosing(self._ipfs.walk(cid, Leaves.READ)) as visits:
-            async for _, found in visits:
+            async for block, found in visits:
                 if isinstance(found, Flaw):
                     raise IPFSError(f"a block {found}")
+                if not (found or await self._ipfs.is_intact(block, found)):
+                    raise IPFSError("a block is empty")  # A power cut can empty a file.
                 size_bytes += len(found)
                 if not is_recursive:
                     break

@@ -118,7 +118,7 @@ class IPFSTracker:
         self.sizes = CopySizes(
             ipfs, owned_pins, share, operations, verifier.guard, lambda: statuses.outage
         )
-        ipfs.on_size = self.sizes.note_size
+        ipfs.on_size, histories.on_found = self.sizes.note_size, self.sizes.note_found
         scheduler.on_success = self._note_success
         scheduler.on_failure = healer.failed_pins.note_failure
         self._watch.on_stop += [self.scrub.note_stop, healer.note_stop]

@@ -51,8 +51,11 @@ class BorrowedPins:
             return bool(self._record().read("SELECT 1 FROM borrowed WHERE cid = ?", cid))
         return False
 
-    async def add(self, cids: Sequence[bytes]) -> None:
-        """List those of ``cids`` that this peer holds without a pin of its own. The daemon has pinned all."""
+    async def add(self, cids: Sequence[bytes]) -> list[bytes]:
+        """List those of ``cids`` that this peer holds without a pin of its own. Return the new entries.
+
+        The daemon has pinned all of ``cids``.
+        """
         with suppress(StorageError):
             known = self._record().copies_among(cids)
             if new := await self._staying([cid for cid in cids if cid not in known]):
@@ -62,6 +65,8 @@ class BorrowedPins:
                 with trio.CancelScope(shield=True):
                     staying = set(await self._staying(new))
                     await self.give_back([cid for cid in new if cid not in staying])
+                    return [cid for cid in new if cid in staying]
+        return []
 
     async def _staying(self, cids: Sequence[bytes]) -> list[bytes]:
         """Return those of a page of ``cids`` that this peer holds, and is not leaving."""

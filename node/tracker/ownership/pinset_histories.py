@@ -66,6 +66,8 @@ class PinsetHistories:
             lambda: self.record, self._pinset, self._consensus.peer_id, self._review
         )
         self.sizes = SizeRecord(lambda: self.record)
+        self.on_found: Callable[[Sequence[bytes]], None] = lambda _cids: None
+        """Called with pins of the daemon that the record may have lacked until now."""
         self._open_record: PinRecord | None = None
         self._is_entering = trio.Lock()
         self.first_pinset: PinState | None = None
@@ -130,7 +132,11 @@ class PinsetHistories:
 
     async def search(self, named_pins: Sequence[tuple[bytes, str]]) -> None:
         """Record those of a page of the daemon's pins that have this peer's name."""
-        await self.record.add_found([cid for cid, name in named_pins if name == self.pin_name])
+        await self._add_found([cid for cid, name in named_pins if name == self.pin_name])
+
+    async def _add_found(self, cids: Sequence[bytes]) -> None:
+        await self.record.add_found(cids)
+        self.on_found(cids)
 
     async def search_forgotten(self, cids: Sequence[bytes]) -> None:
         """Record those of a page of the daemon's pins that this peer had removed, and that have its name.
@@ -146,7 +152,7 @@ class PinsetHistories:
             except IPFSError:  # A denylist may name this CID.
                 continue
             if held and held.name == self.pin_name:
-                await self.record.add_found([cid])
+                await self._add_found([cid])
             elif held:  # The pin is the operator's, so the next comparison need not ask again.
                 await self.record.write("DELETE FROM forgotten WHERE cid = ?", (cid,))
 
@@ -187,7 +193,7 @@ class PinsetHistories:
             if after == last:
                 break
             await trio.lowlevel.checkpoint()
-        await self.borrowed.add(sorted(cid for cid in unrecorded if cid in listed))
+        self.on_found(await self.borrowed.add(sorted(cid for cid in unrecorded if cid in listed)))
 
     async def release_first_pinset(self) -> None:
         """Let the recorded pins of the first pinset join now, because the daemon cannot be compared.

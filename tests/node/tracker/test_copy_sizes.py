@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
-from contextlib import closing
+from contextlib import aclosing, closing
 from unittest.mock import patch
 
 import pytest
@@ -75,6 +75,33 @@ async def test_old_copies_are_read_once_after_an_upgrade(
             assert (MEASURED, reads) == (peer.tracker.sizes.totals, "block/get" in kubo.commands)
 
 
+@pytest.mark.parametrize("is_operators", [False, True])
+async def test_copies_that_a_late_comparison_finds_get_their_sizes(
+    autojump_clock, tmp_path, is_operators: bool
+) -> None:
+    kubo = Kubo(0)
+    async with holder(tmp_path, daemon_of(kubo)):
+        await trio.sleep(1)
+    if is_operators:
+        kubo.pins[ROOT] = KuboPin("recursive", "mine")
+    for path in tmp_path.glob("pins*"):
+        path.unlink()
+
+    daemon = daemon_of(kubo)
+    pin_pages = daemon.pin_pages
+
+    async def late_pages(*arguments, **options):
+        await trio.sleep(2 * copy_sizes.QUIET_S)
+        async with aclosing(pin_pages(*arguments, **options)) as pages:
+            async for page in pages:
+                yield page
+
+    daemon.pin_pages = late_pages
+    async with holder(tmp_path, daemon) as peer:
+        await trio.sleep(120)
+        assert MEASURED == peer.tracker.sizes.totals
+
+
 async def test_size_follows_the_mode_and_ends_with_the_copy(autojump_clock, tmp_path) -> None:
     direct = PIN.replace(mode=PinMode.DIRECT, max_depth=0)
     async with holder(tmp_path, daemon_of(Kubo(0)), pins=[direct]) as peer:
@@ -96,13 +123,14 @@ async def test_request_does_not_wait_for_the_background(autojump_clock, tmp_path
         assert ({ROOT: SIZE}, False) == await sizes.of([ROOT, dead.cid], measures=True, wait_s=1)
 
 
+@pytest.mark.parametrize("kind", ["missing", "empty"])
 async def test_damaged_copy_has_no_size_and_is_not_read_again_until_it_is_verified(
-    autojump_clock, tmp_path
+    autojump_clock, tmp_path, kind: str
 ) -> None:
     kubo = Kubo(0)
     kubo.pins[ROOT] = KuboPin("recursive", "mine")
     async with holder(tmp_path, daemon_of(kubo), daemon_of(Kubo(1))) as peer:
-        kubo.damage(LEAVES[2], "missing")
+        kubo.damage(LEAVES[2], kind)
         await trio.sleep(60)
         kubo.commands.clear()
         await trio.sleep(600)
