@@ -189,6 +189,18 @@ async def test_interrupted_rebalance_lets_the_next_one_begin(autojump_clock) -> 
     assert (await last_of(command.run_round(timeout_s=5))).is_done
 
 
+async def test_round_waits_for_the_moves_that_another_round_began_first(autojump_clock) -> None:
+    member = sized(pins_on(OTHER, THIRD, count=30), EQUAL, lacking=(OWN,))
+    late = member.content().rebalance.run_round(timeout_s=5)
+    await anext(late)  # This round plans with the pinset as it is now.
+    begun = (await rebalance(member)).changed
+
+    progress = await last_of(late)
+
+    assert begun > 0
+    assert (0, begun, False) == (progress.changed, progress.waiting, progress.is_done)
+
+
 async def test_rebalance_does_not_start_while_a_holder_is_down(autojump_clock) -> None:
     member = sized(pins_on(OTHER, THIRD, count=30), EQUAL)
     member.monitor.silent.add(THIRD)
