@@ -97,6 +97,10 @@ class CopySizes:
         if self._add(cid):
             self._told[cid] = size_bytes
 
+    def note_stop(self) -> None:
+        """Forget the sizes that are not recorded yet. The daemon may return without these copies."""
+        self._told.clear()
+
     def _add(self, cid: bytes) -> bool:
         if len(self._new) >= _MAX_WAITING_PINS:
             self._must_search_again = True

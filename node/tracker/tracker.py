@@ -121,7 +121,7 @@ class IPFSTracker:
         ipfs.on_size, histories.on_found = self.sizes.note_size, self.sizes.note_found
         scheduler.on_success = self._note_success
         scheduler.on_failure = healer.failed_pins.note_failure
-        self._watch.on_stop += [self.scrub.note_stop, healer.note_stop]
+        self._watch.on_stop += [self.scrub.note_stop, healer.note_stop, self.sizes.note_stop]
         self._watch.on_stop += [verifier.forget_all, owned_pins.made.clear]
         self._opened = AsyncExitStack()
         self._start = Worker("tracker-start", self._prepare, errors=(), retry=STEADY_RETRY)

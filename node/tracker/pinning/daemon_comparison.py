@@ -233,7 +233,8 @@ class DaemonComparisons:
     ) -> tuple[Collection[bytes], list[bytes]]:
         """Compare a page of the pinset.
 
-        For a repair, return its CIDs that this peer must store, and those of them that the daemon lacks.
+        For a repair, return its CIDs that this peer must store, and the CIDs of the copies that the daemon
+        lacks. These include copies that wait for their new holders.
         """
         operations = self._operations.among([cid for cid, _ in page])
         recursive, direct = int(PinMode.RECURSIVE), int(PinMode.DIRECT)
@@ -247,7 +248,7 @@ class DaemonComparisons:
         }
         touched = comparison.touched.among(list(lacking | operations.keys()))
         missing = sorted(lacking - touched - operations.keys())
-        absent = sorted(lacking - touched - modes.keys())
+        absent = sorted((lacking | operations.keys()) - touched - modes.keys())
         lacking |= touched
         if comparison.repairs:
             comparison.missing += len(missing)

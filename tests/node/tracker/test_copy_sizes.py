@@ -11,6 +11,7 @@ import trio
 
 from node.tracker import copy_sizes
 from node.tracker.ownership.size_record import SizeRecord, SizeTotals
+from pinstate.cid import raw_sha256_cid
 from pinstate.pin import PinMode
 from raft_over_libp2p.errors import DiskFull
 from tests.content_simulation.blocks import split
@@ -222,3 +223,42 @@ async def test_copy_that_the_daemon_has_lost_does_not_count(autojump_clock, tmp_
         kubo.restart()
         await trio.sleep(60)
         assert SizeTotals(0, 0, 1, 0) == peer.tracker.sizes.totals
+
+
+async def test_size_of_a_copy_that_is_lost_before_it_is_recorded_does_not_count(
+    autojump_clock, tmp_path
+) -> None:
+    kubo = Kubo(0)
+    async with holder(tmp_path, daemon_of(kubo)) as peer:
+        peer.tracker.sizes.note_size(ROOT, SIZE)
+        kubo.pins.clear()
+        kubo.damage(ROOT, "missing")
+        kubo.restart()
+        for _ in range(60):  # Other pins put off the recording.
+            peer.tracker.sizes.note_change(LEAVES[0])
+            await trio.sleep(1)
+        assert SizeTotals(0, 0, 1, 0) == peer.tracker.sizes.totals
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+async def test_lost_copy_that_waited_for_its_new_holder_does_not_count(
+    autojump_clock, tmp_path, restarts: bool
+) -> None:
+    kubo, absent_member = Kubo(0), raw_sha256_cid(b"a member that is down")[2:]
+    moved = PIN.replace(
+        allocations=[absent_member], replication_factor_min=1, replication_factor_max=1
+    )
+    async with holder(tmp_path, daemon_of(kubo)) as peer:
+        await trio.sleep(60)
+        peer.consensus.pin(moved)
+        await trio.sleep(60)
+        assert MEASURED == peer.tracker.sizes.totals
+        kubo.pins.clear()
+        kubo.damage(ROOT, "missing")
+        if not restarts:
+            kubo.restart()
+            await trio.sleep(60)
+            assert 0 == peer.tracker.sizes.totals.pinned_bytes
+    async with holder(tmp_path, daemon_of(kubo), pins=[moved]) as peer:
+        await trio.sleep(60)
+        assert 0 == peer.tracker.sizes.totals.pinned_bytes
