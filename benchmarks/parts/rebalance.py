@@ -34,7 +34,7 @@ _DRAIN: Final = "Drain"
 _MOVED_PINS: Final = 600
 _SHARE: Final = (1 - TOLERANCE) * 2 / 3
 """The part of all pins that a rebalance gives to an empty third member, with two copies of each."""
-_LIMIT_S: Final = 900.0
+_LIMIT_S: Final = 1800.0
 
 
 def _command(daemon: Daemon, *arguments: str) -> int:
@@ -127,7 +127,7 @@ def _measure(plan: Plan, results: Results) -> None:
         with content_cluster(OURS, has_default_intervals=True) as cluster:
             _move(cluster, name, moves, results)
     if plan.has_step("memory"):
-        small, large = (_peak_mb(plan.pins // part, moves, results) for part in (50, 5))
+        small, large = (_peak_mb(plan.pins // part, moves, results) for part in (10, 1))
         if small and large:
             growth = Metric("ten times the pinset", "factor of the memory", (Goal("<=", 1.1),))
             results.add(growth, OURS, large / small)
