@@ -135,6 +135,12 @@ class PinGate:
         """The time since pins were last paused."""
         return trio.current_time() - self._opened_at if self._pins.is_open else 0
 
+    @property
+    def uploaded_at(self) -> float:
+        """When an upload or a push last stored blocks. That is now while one runs."""
+        lanes = (self._uploads, self._pushes)
+        return max(trio.current_time() if lane.calls else lane.ended_at for lane in lanes)
+
     @contextmanager
     def pinning(self, cids: Sequence[bytes]) -> Iterator[None]:
         """List ``cids`` as unfinished during the block, which calls :meth:`attempt`."""

@@ -4,7 +4,7 @@ The IPFS daemon tells the size at the end of a single pin, and a verification re
 other copy is read once in the background. Invariants:
 
 1. A size comes from all blocks of the copy, and never from the sizes that its root states.
-2. Background reads rest while pins are being made. The copies that a member asks for come first.
+2. Background reads rest during pins and uploads. The copies that a member asks for come first.
 3. A copy that cannot be read stays without a size. It is read again only on request, after a start, or when
    it is stored again. So this task comes to rest.
 4. Memory is bounded. If too many new copies wait, a search of the record finds them later.
@@ -39,10 +39,10 @@ from raft_over_libp2p.errors import StorageError
 
 QUIET_S: Final = 3.0
 """Background reads begin when no pin was made or removed for this time."""
-REST_FACTOR: Final = 3
-"""After a background read, the task rests this many times as long."""
+REST_FACTOR: Final = 19
+"""After a background read, the task rests this many times as long. So it takes 5 % of the time."""
 BUSY_REST_FACTOR: Final = 50
-"""The same while pins are being made."""
+"""The same while pins are being made, or uploads run."""
 _MAX_WAIT_S: Final = 30.0
 """A steady stream of pins delays the first read by at most this time."""
 _MAX_REST_S: Final = 5.0
@@ -283,7 +283,8 @@ class CopySizes:
         """Rest in proportion to the work since the last rest, unless a member waits for a size."""
         now = trio.current_time()
         if (worked_s := now - self._rested_at) >= _WORK_S:
-            factor = BUSY_REST_FACTOR if now < self._changed_at + QUIET_S else REST_FACTOR
+            busy_at = max(self._changed_at, self._ipfs.gate.uploaded_at)
+            factor = BUSY_REST_FACTOR if now < busy_at + QUIET_S else REST_FACTOR
             with trio.move_on_after(min(factor * worked_s, _MAX_REST_S)):
                 await self._is_requested.wait()
             self._rested_at = trio.current_time()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
-from contextlib import aclosing, closing
+from contextlib import aclosing, closing, nullcontext
 from unittest.mock import patch
 
 import pytest
@@ -114,6 +114,35 @@ async def test_size_follows_the_mode_and_ends_with_the_copy(autojump_clock, tmp_
         peer.consensus.unpin(PIN)
         await trio.sleep(60)
         assert SizeTotals(0, 0, 0, 0) == peer.tracker.sizes.totals
+
+
+@pytest.mark.parametrize("work", ["uploading", "receiving"])
+async def test_background_reads_slow_down_during_an_upload(
+    autojump_clock, tmp_path, work: str
+) -> None:
+    async def seconds_to_measure(folder, *, is_busy: bool) -> int:
+        contents = files(8 * copy_sizes._GROUP_PINS)
+        kubo = Kubo(0, {cid: data for blocks in contents.values() for cid, data in blocks.items()})
+        kubo.pins |= dict.fromkeys(contents, KuboPin("recursive", "mine"))
+        daemon, pins, seconds = daemon_of(kubo), [PIN.replace(cid=root) for root in contents], 0
+
+        async def slow_read(roots):
+            await trio.sleep(0.06)
+            return dict.fromkeys(roots, 1)
+
+        daemon.sizes_of_small = slow_read
+        folder.mkdir()
+        async with (
+            holder(folder, daemon, pins=pins) as peer,
+            getattr(daemon.gate, work)() if is_busy else nullcontext(),
+        ):
+            while peer.tracker.sizes.totals.sized_pins < len(pins) and seconds < 600:
+                await trio.sleep(1)
+                seconds += 1
+        return seconds
+
+    idle_s = await seconds_to_measure(tmp_path / "idle", is_busy=False)
+    assert 1.5 * idle_s < await seconds_to_measure(tmp_path / "busy", is_busy=True) < 600
 
 
 async def test_request_does_not_wait_for_the_background(autojump_clock, tmp_path) -> None:
