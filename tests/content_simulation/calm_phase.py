@@ -240,5 +240,10 @@ class CalmPhase(Users):
             await asked.request(f"POST /raft/drain/{leaving.peer}?retry={retries}")
             await trio.sleep(_LOOK_EVERY_S)
         space_checks.check_limits(cluster, sizes)
+        if all(m.group != leaving.group for m in cluster.machines if m is not leaving):
+            # The drain of a group's only member takes each moved pin out of that group.
+            for pin in self._pinset.state.list():
+                if not is_allocated(leaving, pin):
+                    cluster.groups_before_outage.get(pin.cid, set()).discard(leaving.group)
         await upkeep.cancel_drain(cluster, leaving)
         lift_limits(cluster)

@@ -118,7 +118,5 @@ async def _calm_down(cluster: Cluster, watch: CollectionsWatch) -> None:
     # A repair may still answer the last fault, and the member may then take its pin back.
     check_returns(cluster, cluster.calm_since, allowed=1)
     if cluster.profile.calm_steps:
-        if "drain_tightly" in cluster.profile.calm_steps:
-            cluster.groups_before_outage = {}  # A drain may empty the only member of a group.
         await CalmPhase(cluster, watch).play()
         await final_checks.await_check(cluster, check_all)
