@@ -35,6 +35,7 @@ from node.tracker.pinning.operation_queue import Operations
 from node.tracker.share import Share
 from node.work.batches import batched
 from node.work.worker import Worker
+from pinstate.pin import PinMode
 from raft_over_libp2p.errors import StorageError
 
 QUIET_S: Final = 3.0
@@ -168,8 +169,10 @@ class CopySizes:
         return [cid for cid in stored if cid not in known]
 
     def _is_recursive(self, cid: bytes) -> bool:
-        pin = self._share.state.get(cid)
-        return pin is None or bool(pin.max_depth)
+        if pin := self._share.state.get(cid):
+            return bool(pin.max_depth)
+        entry = self._owned_pins.histories.record.get(cid)  # The pinset does not have a leftover.
+        return entry is None or entry.mode != PinMode.DIRECT
 
     # -- measuring
 

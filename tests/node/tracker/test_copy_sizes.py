@@ -145,6 +145,17 @@ async def test_background_reads_slow_down_during_an_upload(
     assert 1.5 * idle_s < await seconds_to_measure(tmp_path / "busy", is_busy=True) < 600
 
 
+async def test_direct_leftover_has_the_size_of_its_root(autojump_clock, tmp_path) -> None:
+    kubo, direct = Kubo(0), PIN.replace(mode=PinMode.DIRECT, max_depth=0)
+    async with holder(tmp_path, daemon_of(kubo), pins=[direct]):
+        await trio.sleep(1)
+    with closing(sqlite3.connect(tmp_path / "pins")) as record:
+        record.executescript("UPDATE pins SET history = history - 1")
+    async with holder(tmp_path, daemon_of(kubo), pins=()) as peer:
+        await trio.sleep(60)
+        assert len(BLOCKS[ROOT]) == peer.tracker.sizes.totals.pinned_bytes
+
+
 async def test_request_does_not_wait_for_the_background(autojump_clock, tmp_path) -> None:
     dead = pin("nobody has this")
     async with holder(tmp_path, daemon_of(Kubo(0)), pins=[PIN, dead]) as peer:
