@@ -48,7 +48,7 @@ class Moves:
     """The metrics that a peer needs to be allocated content."""
     _rank: Rank | None = None
     _may_go_lead: Callable[[], bool] = bool
-    """Tells whether the leader is not known to run this release."""
+    """Returns False only if the Raft leader is known to run this release."""
 
     def __post_init__(self) -> None:
         self._new_pins = Room()

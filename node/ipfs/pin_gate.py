@@ -137,7 +137,7 @@ class PinGate:
 
     @property
     def uploaded_at(self) -> float:
-        """When an upload or a push last stored blocks. That is now while one runs."""
+        """The time at which the last upload or block transfer to this peer ended; now if one is running."""
         lanes = (self._uploads, self._pushes)
         return max(trio.current_time() if lane.calls else lane.ended_at for lane in lanes)
 

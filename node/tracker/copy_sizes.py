@@ -41,9 +41,9 @@ from raft_over_libp2p.errors import StorageError
 QUIET_S: Final = 3.0
 """Background reads begin when no pin was made or removed for this time."""
 REST_FACTOR: Final = 19
-"""After a background read, the task rests this many times as long. So it takes 5 % of the time."""
+"""After a background read, the task rests this many times as long, but at most ``_MAX_REST_S``."""
 BUSY_REST_FACTOR: Final = 50
-"""The same while pins are being made, or uploads run."""
+"""Replaces ``REST_FACTOR`` while this peer makes pins or stores uploads."""
 _MAX_WAIT_S: Final = 30.0
 """A steady stream of pins delays the first read by at most this time."""
 _MAX_REST_S: Final = 5.0
@@ -89,7 +89,7 @@ class CopySizes:
         self._add(cid)
 
     def note_found(self, cids: Sequence[bytes]) -> None:
-        """Note copies that a comparison with the daemon has added to the record."""
+        """Queue ``cids`` for measuring. The IPFS daemon had these pins before this peer recorded them."""
         for cid in cids:
             self._add(cid)
 

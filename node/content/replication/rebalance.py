@@ -241,7 +241,7 @@ class _Mover:
                 self._running[move.cid] = _Running(move.size_bytes, trio.current_time())
                 progress.changed += 1
                 progress.changed_bytes += move.size_bytes
-        # Another member's round may have begun a move first. This round is done only when that has ended.
+        # A rebalance on another member may have begun to move some of these pins. Wait for those moves.
         missed = [move.cid for move in moves if move.new != move.old]
         for pin in await self._moving([cid for cid in missed if cid not in self._running]):
             if pin.allocations != by_cid[pin.cid].old:
