@@ -12,6 +12,7 @@ from node.consensus import Consensus
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
 from node.tracker.interface import PinInfo, TrackerStatus
+from pinstate.cid import cid_text
 from pinstate.log_op import LogOpType
 from pinstate.pin import Pin
 from pinstate.state import PinState
@@ -37,7 +38,7 @@ class GoTracker:
         self._machine = machine
         self._state = PinState()
         self._fetching: dict[bytes, trio.CancelScope] = {}
-        self._failed: set[bytes] = set()
+        self._errors: dict[bytes, str] = {}
 
     async def run(self) -> None:
         async with trio.open_nursery() as nursery:
@@ -70,9 +71,10 @@ class GoTracker:
         try:
             with scope:
                 await self._ipfs.pin(pin.cid, max_depth=pin.max_depth, progress=lambda _: None)
-            self._failed.discard(pin.cid)
-        except IPFSError:
-            self._failed.add(pin.cid)
+            self._errors.pop(pin.cid, None)
+        except IPFSError as error:
+            request = f"pin/add?arg={cid_text(pin.cid)}"
+            self._errors[pin.cid] = f"IPFS error ({request}). Code: 500. Message: {error}"
         if not scope.cancel_called:
             del self._fetching[pin.cid]
 
@@ -85,9 +87,14 @@ class GoTracker:
         elif stores(self._machine, pin):
             status = TrackerStatus.PINNED
         else:
-            status = TrackerStatus.PIN_ERROR if cid in self._failed else TrackerStatus.PINNING
+            status = TrackerStatus.PIN_ERROR if cid in self._errors else TrackerStatus.PINNING
         return PinInfo(
-            cid=cid, status=status, since=time.time_ns(), peer=self._machine.peer, pin=pin or Pin()
+            cid=cid,
+            status=status,
+            since=time.time_ns(),
+            peer=self._machine.peer,
+            pin=pin or Pin(),
+            error=self._errors[cid] if status is TrackerStatus.PIN_ERROR else "",
         )
 
     async def status_all(self, wanted: TrackerStatus | None = None) -> AsyncIterator[PinInfo]:

@@ -25,3 +25,17 @@ async def test_pin_that_fails_at_a_bad_sector_gets_another_holder(
     await trio.sleep(60)
 
     assert [good, spare] == [machine for machine in cluster.machines if cid in machine.kubo.pins]
+
+
+@scenario(size=3, has_go_holder=True)
+async def test_go_holder_whose_pin_fails_at_a_bad_sector_is_replaced(cluster: Cluster) -> None:
+    cid = File("frail").cid
+    good, spare, go = cluster.machines
+    for machine in cluster.machines:
+        machine.kubo.add_blocks(BLOCKS[cid])
+    cluster.damage.cause(go, next(iter(BLOCKS[cid])), "bad sector")
+
+    await pin(good, cid, good, go)
+    await trio.sleep(60)
+
+    assert [good, spare] == [machine for machine in cluster.machines if cid in machine.kubo.pins]

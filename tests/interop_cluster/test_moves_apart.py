@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.interop.test_kubo_healing import file_of
 from tests.interop_cluster.cluster import Cluster, Member, apart, open_cluster
 
 pytestmark = pytest.mark.ipfs_cluster
@@ -82,6 +83,20 @@ def test_repair_fills_an_emptied_kubo(cluster: Cluster, tmp_path: Path) -> None:
     assert 0 == done.returncode, done.stderr
     cluster.wait_until(lambda: emptied.holds(cid), "the emptied holder has the file")
     assert can_read(emptied, {cid: text})
+
+
+def test_go_holder_with_a_bad_sector_is_replaced(cluster: Cluster, tmp_path: Path) -> None:
+    whole, spare, go = cluster.members
+    cid, text = new_file(whole, tmp_path, 0)
+    go.kubo.run("add", "--pin=false", str(tmp_path / "file"))
+    root = file_of(go.kubo, cid)
+    root.unlink()
+    root.symlink_to("/proc/self/mem")  # Address 0 is not mapped, so a read fails with EIO.
+
+    allocate(whole, cid, whole, go)
+
+    cluster.wait_until(lambda: spare.holds(cid), "another member has the file")
+    assert can_read(spare, {cid: text})
 
 
 def test_drain_brings_many_pins_to_the_others(cluster: Cluster) -> None:

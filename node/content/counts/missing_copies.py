@@ -10,12 +10,11 @@ from collections.abc import Iterable, Iterator, Reversible, Sequence
 from typing import Final, NamedTuple
 
 from node.content.members.member_trackers import SILENCE_PER_PIN_S
-from node.content.placement.copy_rules import FAILED, FETCHING, is_outage
+from node.content.placement.copy_rules import FAILED, FETCHING, is_outage, is_unhealable
 from node.content.status.status_table import Reports, StatusTable
 from node.content.status.survey_result import Surveyed
 from node.content.status.survey_round import Plan
 from node.tracker.interface import TrackerStatus
-from node.tracker.verification import UNHEALABLE
 from node.work.batches import batched
 
 _BATCH_PINS: Final = 64
@@ -77,12 +76,12 @@ class MissingCopies:
 
     def _lack(self, cid: bytes, reports: Reports) -> Lack:
         members = fetching = 0
-        is_unhealable = False
+        needs_holder = False
         for number, report in reports.items():
             _, status, _, error, _, _ = report
             is_unknown = status == _CLUSTER_ERROR and is_outage(self.members[number].info(*report))
             if status != _PINNED and not is_unknown:
                 members |= 1 << number
                 fetching |= 1 << number if status & _FETCHING and not error else 0
-            is_unhealable |= error.startswith(UNHEALABLE)
-        return Lack(cid, members, fetching, is_unhealable)
+            needs_holder |= is_unhealable(error)
+        return Lack(cid, members, fetching, needs_holder)
