@@ -188,7 +188,6 @@ class PinsetHistories:
                         gone.append(entry.cid)
                 await self._join(joining)
                 await self.record.remove_earlier(gone)
-                await self.sizes.forget([cid for cid in cids if cid not in on_daemon])
                 for cid in cids:
                     self._review(cid)
             if after == last:

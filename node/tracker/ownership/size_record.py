@@ -8,7 +8,7 @@ copy, and keep the totals. So the totals also stay right while an earlier releas
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, NamedTuple
@@ -83,6 +83,17 @@ class SizeRecord:
         with suppress(StorageError):
             if sized := list(self.among(cids)):
                 await self._record().write(*for_each(_DELETE, (), sized))
+
+    async def forget_lost(
+        self, after: bytes, last: bytes, held: Callable[[Sequence[bytes]], Container[bytes]]
+    ) -> None:
+        """Do :meth:`forget` for a range of CIDs, except for those that ``held`` returns."""
+        query = "SELECT cid FROM sizes WHERE cid > ? AND cid <= ? ORDER BY cid LIMIT ?"
+        with suppress(StorageError):
+            while rows := self._record().read(query, after, last, limits.RECORD_PAGE_PINS):
+                cids = [cid for (cid,) in rows]
+                after, kept = cids[-1], held(cids)
+                await self.forget([cid for cid in cids if cid not in kept])
 
     async def store(self, sizes: Mapping[bytes, Size]) -> None:
         """Write the ``sizes`` of those CIDs that still have a copy."""

@@ -71,7 +71,7 @@ class Comparison:
 
     def maybe_held(self, modes: Mapping[bytes, int], cids: Sequence[bytes]) -> Container[bytes]:
         """Return those of ``cids`` that the daemon may have pinned. ``modes`` is its list for them."""
-        return modes.keys() | self.touched.among(cids)
+        return modes.keys() | self.touched.among([cid for cid in cids if cid not in modes])
 
 
 @dataclass(eq=False, repr=False)
@@ -196,11 +196,13 @@ class DaemonComparisons:
         pace = Pace(self._consensus.raft)
         await self._list_daemon(comparison, pace)
         async for page, modes, last in reading(state, _side_by_side(state, comparison.listed)):
-            wanted, absent = self._compare_page(comparison, page, modes)
+            held = partial(comparison.maybe_held, modes)
+            if comparison.repairs:
+                # The sizes go before the missing pins are queued, because a queued pin counts as held.
+                await self._histories.sizes.forget_lost(after, last, held)
+            wanted = self._compare_page(comparison, page, modes)
             await pace.rest()
             if comparison.repairs:
-                await self._histories.sizes.forget(absent)
-                held = partial(comparison.maybe_held, modes)
                 await self._histories.sort(
                     after, last, first, wanted=wanted, listed=modes, held=held
                 )
@@ -230,12 +232,8 @@ class DaemonComparisons:
 
     def _compare_page(
         self, comparison: Comparison, page: _Page, modes: Mapping[bytes, int]
-    ) -> tuple[Collection[bytes], list[bytes]]:
-        """Compare a page of the pinset.
-
-        For a repair, return its CIDs that this peer must store, and the CIDs of the copies that the daemon
-        lacks. These include copies that wait for their new holders.
-        """
+    ) -> Collection[bytes]:
+        """Compare a page of the pinset. For a repair, return its CIDs that this peer must store."""
         operations = self._operations.among([cid for cid, _ in page])
         recursive, direct = int(PinMode.RECURSIVE), int(PinMode.DIRECT)
         if not comparison.repairs:  # Most pins need not be decoded.
@@ -248,7 +246,6 @@ class DaemonComparisons:
         }
         touched = comparison.touched.among(list(lacking | operations.keys()))
         missing = sorted(lacking - touched - operations.keys())
-        absent = sorted((lacking | operations.keys()) - touched - modes.keys())
         lacking |= touched
         if comparison.repairs:
             comparison.missing += len(missing)
@@ -264,7 +261,7 @@ class DaemonComparisons:
             elif comparison.repairs and not (operation.may_kill_daemon and cid in lacking):
                 # The pinset may have changed since the comparison began.
                 self._scheduler.plan(cid, self._share.wanted(cid), keeps_error=cid in lacking)
-        return ours, absent
+        return ours
 
     def _note_held(self, cid: bytes, *, was_held: bool, is_held: bool) -> None:
         if is_held != was_held and (operation := self._operations.get(cid)):
