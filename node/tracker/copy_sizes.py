@@ -39,13 +39,13 @@ from pinstate.pin import PinMode
 from raft_over_libp2p.errors import StorageError
 
 QUIET_S: Final = 3.0
-"""Background reads begin when no pin was made or removed for this time."""
+"""Background reads begin when this peer has stored no upload, and made or removed no pin, for this time."""
 REST_FACTOR: Final = 19
 """After a background read, the task rests this many times as long, but at most ``_MAX_REST_S``."""
-BUSY_REST_FACTOR: Final = 50
-"""Replaces ``REST_FACTOR`` while this peer makes pins or stores uploads."""
+BUSY_REST_FACTOR: Final = 200
+"""Pins and uploads prolong a rest up to this factor."""
 _MAX_WAIT_S: Final = 30.0
-"""A steady stream of pins delays the first read by at most this time."""
+"""A steady stream of pins or uploads delays a read by at most this time."""
 _MAX_REST_S: Final = 5.0
 _WORK_S: Final = 0.05
 """The reading between two rests."""
@@ -193,7 +193,7 @@ class CopySizes:
                 await self._measure(cids, is_requested=True)
             finally:
                 self._end_requests(cids)
-        elif (wait_s := min(self._changed_at + QUIET_S, self._idle_until + _MAX_WAIT_S) - now) > 0:
+        elif (wait_s := min(self._quiet_at, self._idle_until + _MAX_WAIT_S) - now) > 0:
             return wait_s
         elif cids := list(islice(self._new, limits.RECORD_PAGE_PINS)):
             await self._measure_new(cids)
@@ -282,12 +282,18 @@ class CopySizes:
                     return Size(self._told[cid])
         return Size(size_bytes, is_recursive)
 
+    @property
+    def _quiet_at(self) -> float:
+        return max(self._changed_at, self._ipfs.gate.uploaded_at) + QUIET_S
+
     async def _rest(self) -> None:
         """Rest in proportion to the work since the last rest, unless a member waits for a size."""
         now = trio.current_time()
         if (worked_s := now - self._rested_at) >= _WORK_S:
-            busy_at = max(self._changed_at, self._ipfs.gate.uploaded_at)
-            factor = BUSY_REST_FACTOR if now < busy_at + QUIET_S else REST_FACTOR
-            with trio.move_on_after(min(factor * worked_s, _MAX_REST_S)):
-                await self._is_requested.wait()
+            until = now + min(REST_FACTOR * worked_s, _MAX_REST_S)
+            latest = now + min(BUSY_REST_FACTOR * worked_s, _MAX_WAIT_S)
+            while trio.current_time() < until and not self._is_requested.is_set():
+                with trio.move_on_at(until):
+                    await self._is_requested.wait()
+                until = min(self._quiet_at, latest)
             self._rested_at = trio.current_time()

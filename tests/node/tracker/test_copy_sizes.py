@@ -142,7 +142,7 @@ async def test_background_reads_slow_down_during_an_upload(
         return seconds
 
     idle_s = await seconds_to_measure(tmp_path / "idle", is_busy=False)
-    assert 1.5 * idle_s < await seconds_to_measure(tmp_path / "busy", is_busy=True) < 600
+    assert 5 * idle_s < await seconds_to_measure(tmp_path / "busy", is_busy=True) < 600
 
 
 async def test_direct_leftover_has_the_size_of_its_root(autojump_clock, tmp_path) -> None:
