@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -24,6 +25,8 @@ class Activity:
     put_errors: int = 0
     blocks: int = 0
     block_bytes: int = 0
+    progressed_at: float = -math.inf
+    """When the daemon last reported more blocks of a running pin, on trio's clock."""
 
     @contextmanager
     def pinning(self, mode: PinMode) -> Iterator[None]:

@@ -223,8 +223,9 @@ class IPFSDaemon(IntegrityCommands):
                         arrived = int(answer.get("Progress", 0))
                         size_bytes = int(answer.get("Bytes", size_bytes))  # since Kubo 0.40
                     if arrived > blocks:
-                        blocks, stalled_at = arrived, trio.current_time() + limits.STALLED_PIN_S
-                        waiting.deadline = trio.current_time() + timeout_s
+                        self.activity.progressed_at = now = trio.current_time()
+                        blocks, stalled_at = arrived, now + limits.STALLED_PIN_S
+                        waiting.deadline = now + timeout_s
                     elif is_unchecked and trio.current_time() > stalled_at:
                         # Only the root is read offline. The daemon searches for other missing blocks.
                         is_unchecked = False

@@ -39,7 +39,7 @@ from pinstate.pin import PinMode
 from raft_over_libp2p.errors import StorageError
 
 QUIET_S: Final = 3.0
-"""Background reads begin when this peer has stored no upload, and made or removed no pin, for this time."""
+"""Background reads begin when no upload, pin or unpin of this peer has made progress for this time."""
 REST_FACTOR: Final = 19
 """After a background read, the task rests this many times as long, but at most ``_MAX_REST_S``."""
 BUSY_REST_FACTOR: Final = 200
@@ -284,7 +284,8 @@ class CopySizes:
 
     @property
     def _quiet_at(self) -> float:
-        return max(self._changed_at, self._ipfs.gate.uploaded_at) + QUIET_S
+        ipfs = self._ipfs
+        return max(self._changed_at, ipfs.gate.uploaded_at, ipfs.activity.progressed_at) + QUIET_S
 
     async def _rest(self) -> None:
         """Rest in proportion to the work since the last rest, unless a member waits for a size."""

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import sqlite3
-from contextlib import aclosing, closing, nullcontext
+from contextlib import aclosing, asynccontextmanager, closing, nullcontext
 from unittest.mock import patch
 
 import pytest
 import trio
+import trio.testing
 
 from node.tracker import copy_sizes
 from node.tracker.ownership.size_record import SizeRecord, SizeTotals
@@ -143,6 +144,32 @@ async def test_background_reads_slow_down_during_an_upload(
 
     idle_s = await seconds_to_measure(tmp_path / "idle", is_busy=False)
     assert 5 * idle_s < await seconds_to_measure(tmp_path / "busy", is_busy=True) < 600
+
+
+@pytest.mark.parametrize("is_dead", [False, True])
+async def test_background_reads_wait_only_for_a_pin_that_gets_blocks(
+    autojump_clock, tmp_path, is_dead: bool
+) -> None:
+    daemon, other = daemon_of(Kubo(0)), pin("a large file")
+    async with holder(tmp_path, daemon) as peer, trio.open_nursery() as nursery:
+
+        @asynccontextmanager
+        async def slow_pin(*_, **__):
+            async def answers():
+                for blocks in range(60):
+                    yield {"Progress": 0 if is_dead else blocks}
+                    await trio.sleep(0.5)
+
+            async with aclosing(answers()) as each:
+                yield each
+
+        await trio.sleep(1)
+        with patch.object(daemon._http, "post", slow_pin):
+            nursery.start_soon(daemon._add_pin, other.cid, {"recursive": "true"}, lambda _: None)
+            await trio.testing.wait_all_tasks_blocked()
+        await trio.sleep(2 * copy_sizes.QUIET_S)
+        assert is_dead == peer.tracker.sizes.totals.sized_pins
+        nursery.cancel_scope.cancel()
 
 
 async def test_direct_leftover_has_the_size_of_its_root(autojump_clock, tmp_path) -> None:
