@@ -10,6 +10,7 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
 from typing import Final
 
+from keys.peer_id import PeerID
 from node.ipfs.daemon import IPFSDaemon
 from node.rpc.wire import decode_object, read_map
 from pinstate import go_msgpack
@@ -21,13 +22,24 @@ _PUT_BYTES: Final = 512 * 1024
 All served streams together then buffer 16 MiB."""
 
 
-async def store_blocks(ipfs: IPFSDaemon, arguments: AsyncIterator[bytes]) -> None:
-    """Store the blocks of content that is added at another peer."""
+async def store_blocks(
+    ipfs: IPFSDaemon, arguments: AsyncIterator[bytes], *, go_sender: PeerID | None = None
+) -> None:
+    """Store the blocks of content that is added at another peer.
+
+    With ``go_sender``, an automatic collection waits for the pin of these blocks.
+    """
+    # Go's importer sends the root as one of its last two blocks. A CAR usually has it first or last.
+    possible_roots: list[bytes] = []
     with ipfs.activity.putting():
         async with ipfs.gate.receiving(), aclosing(_batches_of_blocks(arguments)) as batches:
             async for blocks in batches:
                 await ipfs.put_blocks(blocks)
                 ipfs.activity.stored(len(blocks), sum(len(data) for _, data in blocks))
+                possible_roots += (cid for cid, _ in blocks)
+                del possible_roots[1:-2]
+            if go_sender and possible_roots:
+                ipfs.gate.awaited_pins.note_upload(go_sender, possible_roots)
 
 
 async def _batches_of_blocks(

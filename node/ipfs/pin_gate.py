@@ -29,6 +29,7 @@ from typing import Final, Generic, TypeVar
 import trio
 
 from node.errors import IPFSError
+from node.ipfs.awaited_pins import AwaitedPins
 
 T = TypeVar("T")
 
@@ -118,6 +119,7 @@ class PinGate:
         """What may have left garbage since the last collection."""
         self.on_unpin: Callable[[], None] = lambda: None
         """Called before and after this peer removes pins."""
+        self.awaited_pins = AwaitedPins()
         self._turn = trio.Semaphore(1)
         self._pins, self._uploads = _Lane[trio.CancelScope](), _Lane[object]()
         self._pushes, self._releases = _Lane[object](), _Lane[object]()

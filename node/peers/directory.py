@@ -37,6 +37,8 @@ _PAUSES: Final = Backoff(1.0, 15.0)
 IPFS Cluster's peers publish their metrics."""
 _ASK_NAME_AGAIN_S: Final = 0.25
 _WORD: Final = re.compile(r"`[^`]*`|[\w/]+")
+_SINCE_RELEASE_0_4: Final = re.compile(r"0\.(?!1\.)")
+"""Releases 0.1 to 0.3 all describe themselves as 0.1.0, and IPFS Cluster as 1.x."""
 MAX_FORMER_NAMES: Final = 256
 """Removed members whose names are kept, because events still mention them."""
 
@@ -108,6 +110,11 @@ class Directory:
     def latest(self, peer: PeerID) -> PeerDescription:
         """Return what ``peer`` answered when it was last asked; only its ID if it was not."""
         return self._latest.get(peer) or PeerDescription(id=str(peer))
+
+    def keeps_uploads(self, peer: PeerID) -> bool:
+        """Tell whether ``peer`` is known to keep a copy of each upload until the holders have pinned it."""
+        version = self.latest(peer).version
+        return version == self.version or bool(_SINCE_RELEASE_0_4.match(version))
 
     def name_of(self, peer: PeerID) -> str:
         """Return the name of ``peer``, with the end of its ID if the name is not known or not unique."""

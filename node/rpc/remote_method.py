@@ -120,12 +120,12 @@ class SinkMethod(ServiceID):
             await anext(replies, None)
 
     def stream_handler(
-        self, serve: Callable[[AsyncIterator[bytes]], Awaitable[object]]
+        self, serve: Callable[[PeerID, AsyncIterator[bytes]], Awaitable[object]]
     ) -> dict[str, StreamingMethod]:
         """Return an entry for the streams of an ``RpcServer``."""
 
-        async def handle(_caller: PeerID, arguments: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-            await serve(arguments)
+        async def handle(caller: PeerID, arguments: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+            await serve(caller, arguments)
             return
             yield  # A streaming method has to be an async generator.
 

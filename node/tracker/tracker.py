@@ -391,6 +391,8 @@ class IPFSTracker:
                 self.owned_pins.note_write(op.subject.cid)
                 wanted[op.subject.cid] = op.subject if is_wanted else None
         self._scheduler.plan_changed(wanted)
+        pinned = (op.subject.cid for op in change.ops if op.type == LogOpType.PIN)
+        self._ipfs.gate.awaited_pins.note_pins(pinned)
 
     def _review(self, cid: bytes) -> None:
         self._catch_up()

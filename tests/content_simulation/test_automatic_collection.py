@@ -17,6 +17,7 @@ from node.content.status.surveyor import Surveyor
 from node.content.upkeep.automatic_collection import QUIET_S
 from node.content.upkeep.garbage_collection import GarbageCollection
 from node.errors import IPFSError
+from node.ipfs import awaited_pins
 from node.ipfs.repo_info import encode_block
 from node.tracker.integrity.healer import Healer
 from node.tracker.tracker import IPFSTracker
@@ -488,37 +489,78 @@ async def test_uploads_whose_blocks_are_collected_before_the_commit_send_them_ag
                 nursery.start_soon(upload, taker, File(str(number)), holder)
 
 
-@pytest.mark.parametrize("pushes_after_s", [None, 5])
+async def push(sender: Machine, file: File, holder: Machine) -> None:
+    blocks = [encode_block(cid, data) for cid, data in file.blocks.items()]
+    await send_parcels(sender.backend.rpc, holder.peer, [Parcel(blocks, lambda: None)])
+
+
+async def announce(machine: Machine, version: str) -> None:
+    machine.backend.directory.version = version
+    await trio.sleep(20)
+
+
+@pytest.mark.parametrize(("pushes_after_s", "commit_s"), [(None, 20), (None, 120), (5, 0)])
 @scenario(**_CALM)
 async def test_upload_of_a_go_member_that_is_acknowledged_is_not_lost(
-    cluster: Cluster, pushes_after_s: int | None
+    cluster: Cluster, pushes_after_s: int | None, commit_s: int
 ) -> None:
     """Go pushes the blocks, commits the pin, and answers. It keeps no copy."""
     go, holder = cluster.machines
     watch = await watched(holder)
-    go.backend.directory.version = "1.1.6"
-    await trio.sleep(20)
+    await announce(go, "1.1.6")
     holder.kubo.collection_s, file = 10, File("of go")
-
-    async def push() -> None:
-        blocks = [encode_block(cid, data) for cid, data in file.blocks.items()]
-        await send_parcels(go.backend.rpc, holder.peer, [Parcel(blocks, lambda: None)])
 
     await leave_garbage(holder)
     if pushes_after_s is None:  # The blocks arrive just before the collection.
         while holder.backend.ipfs.gate._uploads.is_open:
-            await push()
+            await push(go, file, holder)
             await trio.sleep(1)
-        await trio.sleep(20)
     else:
         await watch.until_collection()
         await trio.sleep(pushes_after_s)
-        await push()
+        await push(go, file, holder)
+    await trio.sleep(commit_s)
     await pin(go, file.cid, holder)
     await trio.sleep(WITHIN_S)
 
     assert watch.collections
     assert file.blocks == holder.kubo.blocks
+
+
+@scenario(**_CALM)
+async def test_upload_of_a_go_member_without_a_pin_holds_it_back_for_a_while(cluster: Cluster):
+    go, holder = cluster.machines
+    watch = await watched(holder)
+    await announce(go, "1.1.6")
+    await push(go, aborted := File("aborted"), holder)
+    await trio.sleep(40)
+
+    await leave_garbage(holder)
+    await trio.sleep(_NEVER_S)
+    assert f"an upload through {go} has no pin yet" in obstacle_of(holder)
+    assert ([], 0) == (watch.collections, task_of(holder).total_failures)
+
+    with patch.object(awaited_pins, "AWAITED_S", 0):
+        await trio.sleep(WITHIN_S)
+    assert (False, "") == (aborted.is_on(holder), obstacle_of(holder))
+
+
+@pytest.mark.parametrize("version", ["1.1.6", "0.4.0"])
+@scenario(**_CALM)
+async def test_blocks_that_await_no_pin_do_not_delay_it(cluster: Cluster, version: str) -> None:
+    """The pin of the Go member has come and gone. The member of 0.4 has its own copy."""
+    sender, holder = cluster.machines
+    watch = await watched(holder)
+    await announce(sender, "")
+    await push(sender, file := File("sent"), holder)
+    await announce(sender, version)
+
+    if version == "0.4.0":
+        await leave_garbage(holder)
+    else:
+        await remove(sender, await stored(file, holder))
+
+    await watch.until_collection()
 
 
 @scenario(**_CALM)

@@ -73,6 +73,9 @@ class FakeContent:
     def latest(self, peer: PeerID) -> PeerDescription:
         return PeerDescription(id=str(peer))
 
+    def keeps_uploads(self, peer: PeerID) -> bool:
+        return False
+
     async def describe_self(self) -> PeerDescription:
         return self.descriptions[0]
 

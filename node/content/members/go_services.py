@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from functools import partial
 from typing import Final, TypeVar
 
 import trio
@@ -68,8 +67,12 @@ class ContentServices:
             | CLUSTER_PEERS.stream_handler(self._peers)
             | STATUS_ALL.stream_handler(self._status_all)
             | RECOVER_ALL.stream_handler(lambda _: self._tracker.recover_all())
-            | BLOCK_STREAM.stream_handler(partial(store_blocks, self._ipfs))
+            | BLOCK_STREAM.stream_handler(self._store_blocks)
         )
+
+    async def _store_blocks(self, sender: PeerID, blocks: AsyncIterator[bytes]) -> None:
+        may_be_go = not self._directory.keeps_uploads(sender)
+        await store_blocks(self._ipfs, blocks, go_sender=sender if may_be_go else None)
 
     async def _status(self, cid: bytes) -> PinInfo:
         return await self._tracker.status(cid)

@@ -16,6 +16,7 @@ Invariants:
 6. While pins hold a collection back, only these pins are asked about. The next survey follows when none
    of them is at risk any more. The pauses between unsuccessful attempts grow.
 7. A member that shares its IPFS daemon does not collect. It could not pause the other member's pins.
+8. No collection runs while an upload through a Go member awaits its pin: see ``AwaitedPins``.
 """
 
 from __future__ import annotations
@@ -152,6 +153,9 @@ class AutomaticCollection:
         self._note_blocking(await self._garbage.still_blocking(self._blocking))
         if self._blocking:
             return _BLOCKED_CHECK_S
+        if reason := self._garbage.late_upload():
+            self.obstacle = f"{_HELD_BACK} {reason}"
+            return None
         if trio.current_time() >= self._retry_at:
             await trio.sleep(_random_s(_GATHER_S))
             async with self._gate.copies_kept() as moved_at:
@@ -225,7 +229,7 @@ class AutomaticCollection:
                 self._verify_at = began + _VERIFY_PAUSE_S
             follows_unpin = Leavings.UNPIN in self._gate.leavings
             result = await self._garbage.collect_unattended(patience_s)
-            if isinstance(result, Refusal) and result.pins:
+            if isinstance(result, Refusal) and (result.pins or self._garbage.late_upload()):
                 self._has_failed = False
                 self._note_blocking(result.pins)
             elif result.error:

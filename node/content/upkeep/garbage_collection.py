@@ -48,6 +48,7 @@ from node.content.placement.copy_rules import (
 from node.content.status.survey_result import Survey
 from node.content.status.surveyor import Surveyor
 from node.errors import IPFSError
+from node.ipfs.awaited_pins import AWAITED_S, Upload
 from node.ipfs.daemon import IPFSDaemon, RemovedBlock
 from node.ipfs.pin_gate import DaemonBusy
 from node.ipfs.repo_info import REPO_GC, REPO_GC_UNLESS, PeerGarbage
@@ -87,8 +88,8 @@ LAST_SETTLE_S: Final = 2.0
 """An unattended collection surveys again after a longer wait, and then waits only this long."""
 COMMIT_S: Final = 2.0
 """For the pin that follows pushed blocks to be committed. A later pin gets its blocks again."""
-FOREIGN_COMMIT_S: Final = 30.0
-"""The same while a member may run Go, which keeps no copy of an upload, and cannot send it again."""
+GO_COMMIT_S: Final = 30.0
+"""How long other uploads are held for the pin of an upload through Go. Then the collection is put off."""
 _BATCH_PINS: Final = 32
 _PAUSES: Final = Backoff(0.1, 2.0)
 _NAMED_PINS: Final = 5
@@ -176,12 +177,12 @@ class GarbageCollection:
 
         Running uploads and unfinished pins get ``patience_s``. Raises ``RaftError`` and ``IPFSError``.
         """
-        own, directory = self._consensus.peer_id, self._directory
-        others = [directory.latest(peer) for peer in self._consensus.peers() if peer != own]
-        is_alike = all(other.version == directory.version for other in others)
-        commit_s = COMMIT_S if is_alike else FOREIGN_COMMIT_S
-        until = trio.current_time() + patience_s
-        async with self._ipfs.gate.uploads_held(patience_s=patience_s, commit_s=commit_s):
+        own, until = self._consensus.peer_id, trio.current_time() + patience_s
+        async with self._ipfs.gate.uploads_held(patience_s=patience_s, commit_s=COMMIT_S):
+            while self._go_uploads():
+                if reason := self.late_upload():
+                    return self._refusal(own, reason)
+                await trio.sleep(_PAUSES.first_s)
             await self._consensus.wait_for_sync(timeout_s=limits.TRACKER_SYNC_S)
             until = max(until, trio.current_time() + SETTLE_S)
             surveyed_at = trio.current_time()
@@ -193,6 +194,21 @@ class GarbageCollection:
                 until = trio.current_time() + LAST_SETTLE_S
                 risks = await self._find_risks(until, settle_s=LAST_SETTLE_S, member=own)
             return await self._collect(own, risks)
+
+    def late_upload(self) -> str:
+        """Describe an upload through Go that has had no pin for ``GO_COMMIT_S``, or return nothing."""
+        for sender, _, ended_at in self._go_uploads():
+            if trio.current_time() >= ended_at + GO_COMMIT_S:
+                return (
+                    f"an upload through {self._directory.name_of(sender)} has no pin yet; "
+                    f"its blocks are kept for up to {AWAITED_S / 60:g} minutes"
+                )
+        return ""
+
+    def _go_uploads(self) -> list[Upload]:
+        # The version of a Python member may have been unknown when it sent its blocks.
+        uploads = self._ipfs.gate.awaited_pins.uploads()
+        return [upload for upload in uploads if not self._directory.keeps_uploads(upload.sender)]
 
     async def verify_own_copies(self) -> None:
         """Verify the copies that show no error, for ``VERIFY_S``. Raises ``RaftError`` and ``IPFSError``."""

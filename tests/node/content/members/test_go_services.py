@@ -144,6 +144,8 @@ async def test_blocks_that_a_go_peer_adds_are_stored_with_their_cids() -> None:
     _, *arguments = (msgpack.unpackb(one, raw=True) for one in _objects(request))
     assert [(argument[b"c"], argument[b"d"]) for argument in arguments] == content.blocks
     assert 4 == len(content.blocks)
+    [upload] = content.gate.awaited_pins.uploads()
+    assert [content.blocks[place][0] for place in (0, 2, 3)] == upload.possible_roots
 
 
 @dataclass
