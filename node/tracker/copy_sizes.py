@@ -44,6 +44,9 @@ REST_FACTOR: Final = 19
 """After a background read, the task rests this many times as long, but at most ``_MAX_REST_S``."""
 BUSY_REST_FACTOR: Final = 200
 """Pins and uploads prolong a rest up to this factor."""
+BUSY_S: Final = 10.0
+"""A pin or an upload prolongs a rest by this time. A holder cannot see that another member imports the next
+upload."""
 _MAX_WAIT_S: Final = 30.0
 """A steady stream of pins or uploads delays a read by at most this time."""
 _MAX_REST_S: Final = 5.0
@@ -193,7 +196,7 @@ class CopySizes:
                 await self._measure(cids, is_requested=True)
             finally:
                 self._end_requests(cids)
-        elif (wait_s := min(self._quiet_at, self._idle_until + _MAX_WAIT_S) - now) > 0:
+        elif (wait_s := min(self._busy_at + QUIET_S, self._idle_until + _MAX_WAIT_S) - now) > 0:
             return wait_s
         elif cids := list(islice(self._new, limits.RECORD_PAGE_PINS)):
             await self._measure_new(cids)
@@ -229,6 +232,11 @@ class CopySizes:
             del self._cursors[table]
 
     async def _measure(self, cids: Sequence[bytes], *, is_requested: bool = False) -> None:
+        await self._store_told(cids)
+        for group in batched(await self._unknown(cids, is_requested=is_requested), _GROUP_PINS):
+            await self._read_group(group)
+
+    async def _store_told(self, cids: Sequence[bytes]) -> None:
         told = {cid: self._told.pop(cid) for cid in cids if cid in self._told}
         # A told size replaces a recorded one. A pin counts an emptied block as 0 bytes, and healing
         # corrects that.
@@ -236,8 +244,6 @@ class CopySizes:
         await self._store(
             {c: Size(n) for c, n in told.items() if n != known.get(c) and self._is_recursive(c)}
         )
-        for group in batched(await self._unknown(cids, is_requested=is_requested), _GROUP_PINS):
-            await self._read_group(group)
 
     async def _store(self, sizes: Mapping[bytes, Size]) -> None:
         """Record ``sizes``. After a failure they stay in memory, so that no copy is read again."""
@@ -263,10 +269,11 @@ class CopySizes:
             with suppress_unless_outage():
                 async with self._guard.reading(cid):
                     size = await self._read(cid, is_recursive=modes[cid])
-                await self._store({cid: size})
+                await self._store({cid: size} if size else {})
         await self._rest()
 
-    async def _read(self, cid: bytes, *, is_recursive: bool) -> Size:
+    async def _read(self, cid: bytes, *, is_recursive: bool) -> Size | None:
+        """Return None if the copy was removed meanwhile, or if a verification has told its size."""
         size_bytes = 0
         async with aclosing(self._ipfs.walk(cid, Leaves.READ)) as visits:
             async for block, found in visits:
@@ -277,18 +284,23 @@ class CopySizes:
                 size_bytes += len(found)
                 if not is_recursive:
                     break
-                await self._rest()
-                if cid in self._told:  # A verification has overtaken this paced read.
-                    return Size(self._told[cid])
+                if await self._rest():
+                    # This read may take hours, so the sizes that are told meanwhile do not wait for it.
+                    await self._store_told(list(islice(self._told, limits.RECORD_PAGE_PINS)))
+                    if not await self._unknown([cid], is_requested=True):
+                        return None
         return Size(size_bytes, is_recursive)
 
     @property
-    def _quiet_at(self) -> float:
+    def _busy_at(self) -> float:
         ipfs = self._ipfs
-        return max(self._changed_at, ipfs.gate.uploaded_at, ipfs.activity.progressed_at) + QUIET_S
+        return max(self._changed_at, ipfs.gate.uploaded_at, ipfs.activity.progressed_at)
 
-    async def _rest(self) -> None:
-        """Rest in proportion to the work since the last rest, unless a member waits for a size."""
+    async def _rest(self) -> bool:
+        """Rest in proportion to the work since the last rest, unless a member waits for a size.
+
+        Return whether a rest was due.
+        """
         now = trio.current_time()
         if (worked_s := now - self._rested_at) >= _WORK_S:
             until = now + min(REST_FACTOR * worked_s, _MAX_REST_S)
@@ -296,5 +308,6 @@ class CopySizes:
             while trio.current_time() < until and not self._is_requested.is_set():
                 with trio.move_on_at(until):
                     await self._is_requested.wait()
-                until = min(self._quiet_at, latest)
+                until = min(self._busy_at + BUSY_S, latest)
             self._rested_at = trio.current_time()
+        return worked_s >= _WORK_S

@@ -329,3 +329,27 @@ async def test_lost_copy_that_waited_for_its_new_holder_does_not_count(
     async with holder(tmp_path, daemon_of(kubo), pins=[moved]) as peer:
         await trio.sleep(60)
         assert 0 == peer.tracker.sizes.totals.pinned_bytes
+
+
+async def test_long_read_delays_no_told_size_and_ends_with_its_pin(autojump_clock, tmp_path):
+    root, blocks = split(b"a new file")
+    kubo, source = Kubo(0), Kubo(1, blocks)
+    kubo.pins[ROOT], kubo.peers = KuboPin("recursive", "mine"), [source]
+    daemon, read_at = daemon_of(kubo), []
+
+    async def endless_walk(*_):
+        while True:
+            await trio.sleep(0.06)
+            read_at.append(trio.current_time())
+            yield ROOT, b"a block"
+
+    daemon.walk = endless_walk
+    async with holder(tmp_path, daemon) as peer:
+        await trio.sleep(20)
+        peer.consensus.pin(PIN.replace(cid=root, origins=[b"\x04\x7f\x00\x00\x01"]))
+        await trio.sleep(20)
+        assert [root] == [cid for cid, _ in peer.tracker.sizes.largest(5)]
+
+        peer.consensus.unpin(PIN)
+        await trio.sleep(60)
+        assert read_at[-1] < trio.current_time() - 40
