@@ -338,7 +338,7 @@ class Member:
         return self._space.is_full and not (self._cordon.is_draining or self._ipfs.recent.error)
 
     def _collects_garbage(self) -> bool:
-        return self._content.collector.is_enabled and not self._content.collector.obstacle
+        return self._content.collector.will_collect
 
     def _serve_rpc(self) -> None:
         consensus, tracker, describe = self._consensus, self._tracker, self._directory.describe_peer

@@ -59,6 +59,8 @@ class Leavings(Flag):
     """The events that may leave blocks without a pin."""
 
     UNPIN = auto()
+    PASSED_UPLOAD = auto()
+    """This peer has unpinned its temporary copy of an upload for other holders."""
     FAILED_UPLOAD = auto()
     PUSH = auto()
     """Another member has sent blocks. Usually a pin follows."""
@@ -68,7 +70,8 @@ class _Lane(Generic[T]):
     """Tracks running calls, such as all pins or all uploads, and can make new ones wait."""
 
     def __init__(self) -> None:
-        self.calls: dict[T, None] = {}
+        self.calls: dict[T, float] = {}
+        """When each running call began."""
         self.ended_at = -math.inf
         """When a call last ended."""
         self._closers = 0
@@ -80,7 +83,7 @@ class _Lane(Generic[T]):
 
     @contextmanager
     def running(self, call: T) -> Iterator[None]:
-        self.calls[call] = None
+        self.calls[call] = trio.current_time()
         try:
             yield
         finally:
@@ -186,9 +189,12 @@ class PinGate:
         The block begins when the running ones have ended, and ``commit_s`` after the last push.
 
         Raises:
-            DaemonBusy: they have not ended within ``patience_s``.
+            DaemonBusy: one has run for ``patience_s`` already, or they have not ended within that time.
 
         """
+        began = min([math.inf, *self._uploads.calls.values(), *self._pushes.calls.values()])
+        if trio.current_time() - began > patience_s:  # The others would probably wait in vain.
+            raise DaemonBusy(f"{_UPLOAD_RUNS}; try again later")
         with self._uploads.closed():
             # The uploads of two collecting members may need each other's daemons, so pushes go on here.
             deadline = trio.current_time() + patience_s
@@ -218,17 +224,17 @@ class PinGate:
     # -- unpins
 
     @contextmanager
-    def unpinning(self, *, is_moved: bool) -> Iterator[None]:
+    def unpinning(self, leavings: Leavings, *, is_moved: bool) -> Iterator[None]:
         """Note the unpins of the block, even if it fails. With ``is_moved``, check ``keeps_copies`` first."""
-        self._note_unpin()
+        self._note_unpin(leavings)
         try:
             with self._releases.running(object()) if is_moved else nullcontext():
                 yield
         finally:
-            self._note_unpin()  # A collection may have begun meanwhile.
+            self._note_unpin(leavings)  # A collection may have begun meanwhile.
 
-    def _note_unpin(self) -> None:
-        self.leavings |= Leavings.UNPIN
+    def _note_unpin(self, leavings: Leavings) -> None:
+        self.leavings |= leavings
         self.on_unpin()
 
     @property

@@ -64,7 +64,7 @@ class IPFSSpace:
     totals: Callable[[], SizeTotals | None] = lambda: None
     failed_pins: Callable[[], int] = int
     collects: Callable[[], bool] = bool
-    """Tells whether this peer's automatic garbage collection can run."""
+    """Tells whether this peer's automatic garbage collection is about to run."""
     on_change: Callable[[], None] = lambda: None
     """Called when this peer may have become full."""
 

@@ -22,7 +22,7 @@ _MUCH_UNPINNED: Final = 0.1
 
 
 def advice(space: SpaceReport, *, is_disk_full: bool, collects: bool, failed_pins: int = 0) -> str:
-    """Return the problem of a full member. ``collects`` tells that its automatic collection can run."""
+    """Return the problem of a full member. ``collects`` tells that its automatic collection is due."""
     used_bytes = space.used_bytes or 0
     unpinned_bytes = used_bytes - (space.pinned_bytes or 0)
     # A failed pin has no size, and its blocks are not pinned.

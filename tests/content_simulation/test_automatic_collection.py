@@ -14,6 +14,7 @@ import trio
 from node.blocks.sending import Parcel, send_parcels
 from node.content.placement.metric_store import MetricStore
 from node.content.status.surveyor import Surveyor
+from node.content.upkeep import automatic_collection
 from node.content.upkeep.automatic_collection import QUIET_S
 from node.content.upkeep.garbage_collection import GarbageCollection
 from node.errors import IPFSError
@@ -21,6 +22,7 @@ from node.ipfs import awaited_pins
 from node.ipfs.repo_info import encode_block
 from node.tracker.integrity.healer import Healer
 from node.tracker.tracker import IPFSTracker
+from node.work.backoff import Backoff
 from node.work.task import BackgroundTask
 from tests.content_simulation.cluster import Cluster
 from tests.content_simulation.machine import Machine
@@ -624,3 +626,71 @@ async def test_collections_that_follow_no_unpin_become_rare(cluster: Cluster) ->
     assert [True, True] == [
         b - a > 120 * 2**n for n, (a, b) in enumerate(pairwise(watch.collections))
     ]
+
+
+@scenario(**_CALM)
+async def test_uploads_repeat_a_collection_that_freed_little_only_when_they_add_up(
+    cluster: Cluster,
+):
+    holder, taker = cluster.machines
+    watch = await watched(taker)
+    for number in range(10):
+        await stored(File(f"kept {number}"), taker)
+
+    with patch.multiple(automatic_collection, _BLOCK_BYTES=1, _LITTLE=0.3):
+        for number in range(2):
+            await upload(taker, File(f"rare {number}"), holder)
+            await trio.sleep(_NEVER_S)
+        assert 1 == len(watch.collections)
+
+        for number in range(5):
+            await upload(taker, File(f"many {number}"), holder)
+        await watch.until_collection()
+
+
+async def longest_wait_s(member: Machine, within_s: float) -> float:
+    """Return how long the automatic collection has held an upload at most."""
+    waits_s, until = [], trio.current_time() + within_s
+    while (began := trio.current_time()) < until:
+        async with member.backend.ipfs.gate.uploading():
+            waits_s.append(trio.current_time() - began)
+        await trio.sleep(1)
+    return max(waits_s)
+
+
+@scenario(**_CALM)
+async def test_one_long_upload_does_not_stall_the_others(cluster: Cluster) -> None:
+    _, member = cluster.machines
+    await watched(member)
+    await leave_garbage(member)
+
+    async with member.backend.ipfs.gate.uploading():
+        assert await longest_wait_s(member, 150) < 1
+
+
+@scenario(**_CALM)
+async def test_pin_without_a_copy_stalls_uploads_only_briefly(cluster: Cluster) -> None:
+    other, member = cluster.machines
+    await watched(member)
+    await pin(other, File("dead").cid, other)
+    await leave_garbage(member)
+
+    with patch.object(automatic_collection, "_PATIENCE", Backoff(60, 60)):  # as in a later attempt
+        assert 0 < await longest_wait_s(member, WITHIN_S) < 15
+
+
+@scenario(**_CALM)
+async def test_full_member_advises_to_wait_only_for_a_collection_that_comes(cluster: Cluster):
+    _, member = cluster.machines
+    await watched(member)
+    file = await stored(File("pinned"), member)
+    member.kubo.add_blocks(File("of the operator").blocks)
+    member.kubo.limit_bytes = member.kubo.size_bytes
+
+    async def problems() -> str:
+        await trio.sleep(10)
+        return str((await member.request("GET /raft/overview")).objects[0]["problems"])
+
+    assert "not pinned; run `raft-node ipfs gc`" in await problems()
+    await remove(member, file)
+    assert "not pinned; wait for the automatic collection" in await problems()

@@ -6,6 +6,7 @@ Invariants:
    full. The repository's size is read only while garbage is expected.
 2. Garbage is expected after an unpin, also one before a restart. It is also expected after a failed upload,
    and after pushes that no pin accounts for. After a collection that freed little, only an unpin counts.
+   The temporary copy of an upload then counts only if the repository has grown by more than a little.
    The pauses between collections without an unpin grow.
 3. A collection keeps all guards of ``GarbageCollection``, and ends no pause of a failed pin or of healing.
 4. No collection begins within ``QUIET_S`` after this peer gave up a moved copy, because the new copy may not
@@ -81,6 +82,7 @@ _BLOCK_BYTES: Final = 256 * 1024
 """The assumed size of a removed block. The size of a pebble repository does not fall at once."""
 _UNPINNED_SHARE: Final = 0.05
 """Pushes count as garbage if the repository exceeds the size of its pins by this share."""
+_UNPINS: Final = Leavings.UNPIN | Leavings.PASSED_UPLOAD
 _NAMED_PINS: Final = 3
 _HELD_BACK: Final = "the automatic garbage collection waits, because"
 
@@ -111,6 +113,8 @@ class AutomaticCollection:
         self._unprompted_at, self._unprompted_s = -math.inf, 0.0
         """When a collection may be due although no pin was removed, and the latest pause until then."""
         self._stat = RepoStat(size_bytes=0, max_bytes=0)
+        self._worthwhile_bytes = 0.0
+        """The size of the repository from which the temporary copies of uploads are worth a collection."""
         self._pause_s = 0.0
         self._retry_at = self._verify_at = self._measure_at = -math.inf
         self._quiet_from: float | None = None
@@ -137,6 +141,13 @@ class AutomaticCollection:
     def is_enabled(self) -> bool:
         """Whether this peer collects its garbage by itself."""
         return bool(self.tasks)
+
+    @property
+    def will_collect(self) -> bool:
+        """Whether this peer is about to collect, as far as it is above its watermark."""
+        return (
+            self.is_enabled and not (self.obstacle or self._has_failed) and self._expects_garbage()
+        )
 
     async def _step(self) -> float | None:
         if self._quiet_from is None:
@@ -170,15 +181,23 @@ class AutomaticCollection:
     async def _is_due(self) -> bool:
         leavings = self._gate.leavings
         may_be_unprompted = leavings and trio.current_time() >= self._unprompted_at
-        if not (Leavings.UNPIN in leavings or may_be_unprompted):
+        if not (leavings & _UNPINS or may_be_unprompted):
             return False
         if trio.current_time() >= self._measure_at:
             self._stat = await self._trackers.repo_stat(self._consensus.peer_id)
             self._measure_at = trio.current_time() + MEASURE_S
-        if leavings == Leavings.PUSH and not self._has_unpinned_bytes():
+        if not self._expects_garbage():
             return False
         is_above = 0 < self._stat.max_bytes * self.watermark <= self._stat.size_bytes * 100
         return is_above or self._consensus.peer_id in self._monitor.full_peers()
+
+    def _expects_garbage(self) -> bool:
+        leavings, has_grown = self._gate.leavings, self._stat.size_bytes >= self._worthwhile_bytes
+        if Leavings.UNPIN in leavings or (Leavings.PASSED_UPLOAD in leavings and has_grown):
+            return True
+        if not leavings or trio.current_time() < self._unprompted_at:
+            return False
+        return leavings != Leavings.PUSH or self._has_unpinned_bytes()
 
     def _has_unpinned_bytes(self) -> bool:
         totals = self._tracker.sizes.totals if self._tracker else None
@@ -206,7 +225,7 @@ class AutomaticCollection:
         self._quiet_from = began
 
     def _mark(self) -> None:
-        if self.marker and Leavings.UNPIN not in self._gate.leavings:
+        if self.marker and not self._gate.leavings & _UNPINS:
             self._is_marked = True
             with suppress(OSError):  # Without the file, the next start collects once more.
                 self.marker.touch(mode=0o600)
@@ -227,7 +246,7 @@ class AutomaticCollection:
             if began >= self._verify_at and self._stat.size_bytes <= _MAX_VERIFIED_BYTES:
                 await self._garbage.verify_own_copies()
                 self._verify_at = began + _VERIFY_PAUSE_S
-            follows_unpin = Leavings.UNPIN in self._gate.leavings
+            follows_unpin = bool(self._gate.leavings & _UNPINS)
             result = await self._garbage.collect_unattended(patience_s)
             if isinstance(result, Refusal) and (result.pins or self._garbage.late_upload()):
                 self._has_failed = False
@@ -247,6 +266,7 @@ class AutomaticCollection:
         logger.info("the automatic garbage collection has removed %s blocks", count)
         little_bytes = _LITTLE * self._stat.size_bytes
         has_freed_little = is_counted and blocks * _BLOCK_BYTES <= little_bytes
+        self._worthwhile_bytes = self._stat.size_bytes + little_bytes if has_freed_little else 0
         self._unprompted_s = 0 if follows_unpin else _UNPROMPTED_PAUSES.after(self._unprompted_s)
         self._quiet_from = now = trio.current_time()
         self._unprompted_at = math.inf if has_freed_little else now + self._unprompted_s
@@ -264,7 +284,7 @@ class AutomaticCollection:
             more = f" and {len(pins) - len(named)} more" if len(pins) > len(named) else ""
             self.obstacle = (
                 f"{_HELD_BACK} it could delete blocks of {', '.join(named)}{more}; "
-                "get these pins stored, or remove them with `raft-node pin rm`"
+                "`raft-node pin status CID` shows why; use `raft-node pin rm` only for pins you do not need"
             )
 
 

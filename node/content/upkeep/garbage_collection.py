@@ -175,7 +175,8 @@ class GarbageCollection:
     async def collect_unattended(self, patience_s: float) -> PeerGarbage:
         """Collect on this peer. New uploads wait meanwhile, also those that send blocks to this peer.
 
-        Running uploads and unfinished pins get ``patience_s``. Raises ``RaftError`` and ``IPFSError``.
+        Running uploads and this peer's unfinished pins get ``patience_s``. Exposed pins may never be stored,
+        so they get only ``SETTLE_S``. Raises ``RaftError`` and ``IPFSError``.
         """
         own, until = self._consensus.peer_id, trio.current_time() + patience_s
         async with self._ipfs.gate.uploads_held(patience_s=patience_s, commit_s=COMMIT_S):
@@ -184,9 +185,10 @@ class GarbageCollection:
                     return self._refusal(own, reason)
                 await trio.sleep(_PAUSES.first_s)
             await self._consensus.wait_for_sync(timeout_s=limits.TRACKER_SYNC_S)
-            until = max(until, trio.current_time() + SETTLE_S)
             surveyed_at = trio.current_time()
-            risks = await self._find_risks(until, settle_s=patience_s, member=own)
+            risks = await self._find_risks(surveyed_at + SETTLE_S, settle_s=SETTLE_S, member=own)
+            if not any(risk.is_exposed for risk in risks.by_cid.values()):
+                await self._settle(risks, until, patience_s)
             is_refused = any(risk.forbids_collection for risk in risks.by_cid.values())
             if not is_refused and trio.current_time() > surveyed_at + LAST_SETTLE_S:
                 # Meanwhile a user may have pinned content of which only this daemon has the blocks.

@@ -32,6 +32,7 @@ import trio
 from node import limits
 from node.errors import IPFSError
 from node.ipfs.daemon import HeldPin, IPFSDaemon
+from node.ipfs.pin_gate import Leavings
 from node.pinlist.owner_mark import NAME_PREFIX
 from node.tracker.limits import BATCH_S
 from node.tracker.ownership.adoption import find_copy, fits
@@ -320,8 +321,11 @@ class OwnedPins:
         self, pins: Sequence[tuple[Entry, HeldPin | None]], *, is_moved: bool = False
     ) -> None:
         ours = [entry.cid for entry, held in pins if held and _is_ours(entry, held)]
+        # A move or a removal is a write, which takes the pin out of ``made``.
+        are_uploads = is_moved and all(entry.cid in self.made for entry, _ in pins)
+        leavings = Leavings.PASSED_UPLOAD if are_uploads else Leavings.UNPIN
         # A pin that was never finished leaves blocks, too.
-        with self.gate.unpinning(is_moved=is_moved) if pins else nullcontext():
+        with self.gate.unpinning(leavings, is_moved=is_moved) if pins else nullcontext():
             if ours:
                 await self._ipfs.unpin(*ours)
         cids = [entry.cid for entry, _ in pins]
