@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 import trio
-from msgspec import structs
+from msgspec import UNSET, structs
 
 from node.api.sizes import NO_LIMIT_BYTES
 from node.api.usage_results import LargePin, MemberUsage, Space, Usage
@@ -52,6 +52,10 @@ async def gather_usage(overview: Overview, sizes: StoredSizes, consensus: Consen
     async with trio.open_nursery() as nursery:
         nursery.start_soon(find_largest)
         body = await overview.gather()
+    counts = overview.content.counts()
+    for view in body["members"]:
+        if counts and counts.allocated is not UNSET and view.get("unsized_pins") is None:
+            view["unsized_pins"] = counts.allocated.get(view["id"])  # It has told no size at all.
     return usage_of(body["members"], None if body["pins"]["total"] is None else largest)
 
 
@@ -138,8 +142,8 @@ def _notes(views: Sequence[MemberView], daemons: Sequence[Sequence[MemberView]])
         yield f"{_names(members)}: {reason}"
     if count := sum(view.get("unsized_pins") or 0 for view in views):
         yield (
-            f"Copies of unknown size: {count}. They are not stored or not measured yet, and their blocks "
-            "count as other"
+            f"Copies of unknown size: {count}. They are not stored or not measured yet, or their holder "
+            "tells no sizes. Their blocks do not count as pinned"
         )
     for sharing in daemons:
         if len(sharing) > 1:

@@ -51,6 +51,8 @@ class CopyCounts(msgspec.Struct, frozen=True, kw_only=True):
     The keys are the IDs of all members, and each number is the position of a key. The field is unset with a
     program's allocator, and if release 0.4 or an older one counted.
     """
+    allocated: dict[str, _Count] | msgspec.UnsetType = msgspec.UNSET
+    """The number of pins that each member is to hold, by its ID. Unset if 0.4 or an older release counted."""
     unknown_members: dict[str, str] = msgspec.field(default_factory=dict)
     """Why members did not tell, by their IDs."""
     holders: tuple[str, ...] = ()

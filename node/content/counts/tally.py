@@ -72,7 +72,7 @@ class Tally:
 
         The caller syncs before it takes the ``later`` version, because members may have been ahead.
         """
-        found = Counter[_Condition]()
+        found, allocated = Counter[_Condition](), Counter[bytes]()
         async for changes in reading(later.state, changed_pins(asked, later)):
             for old, new in changes:
                 if old and not old.is_meta:
@@ -83,6 +83,8 @@ class Tally:
         async for counts in reading(asked.state, placements.count(asked)):
             for placement, count in counts:
                 found[self._condition(placement)] += count
+                holders = self._missing.bits if placement.is_everywhere else placement.allocations
+                allocated.update(dict.fromkeys(holders, 0 if placement.is_meta else count))
                 if count > 0:
                     self._note_movable(placement)
             await self._pace.rest()
@@ -105,6 +107,7 @@ class Tally:
                 spreadable=sum(n for each, n in older.items() if each.is_spreadable),
             ),
             movable=UNSET if self._candidates.rank else self._movable_by_id(),
+            allocated={str(m.peer): allocated[m.peer.multihash] for m in members},
             unknown_members={
                 str(m.peer): m.failure[:_MAX_REASON_CHARS] for m in members if m.failure
             },

@@ -104,6 +104,7 @@ async def _gather(state: object) -> Any:
         return [(parse_cid(CID_V1), 9), (parse_cid(CID_V0), 5)]
 
     peer = SimpleNamespace(gather=gather, largest=largest, state=state)
+    peer.content = SimpleNamespace(counts=lambda: None)
     return await gather_usage(peer, peer, peer)
 
 
