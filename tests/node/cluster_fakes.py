@@ -177,6 +177,7 @@ class Directory:
     """Knows the names of the members, and the IPFS daemons of some."""
 
     ipfs: dict[PeerID, IPFSDescription] = field(default_factory=dict)
+    version: str = "0.5.0"
 
     def latest(self, peer: PeerID) -> PeerDescription:
         return PeerDescription(

@@ -46,8 +46,8 @@ class Balance:
 
     @cached_property
     def _mean(self) -> float:
-        total_bytes = sum(self.loads[each] + self._hidden.get(each, 0) for each in self.limits)
-        return total_bytes / (sum(self.limits.values()) or 1)
+        # The hidden bytes include garbage, which each move adds. Counting them would start further moves.
+        return sum(self.loads[each] for each in self.limits) / (sum(self.limits.values()) or 1)
 
     def _fill(self, member: bytes, added_bytes: float = 0, *, as_target: bool = False) -> float:
         hidden_bytes = self._hidden.get(member, 0) if as_target else 0

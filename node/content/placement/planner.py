@@ -165,8 +165,9 @@ def plan(
         return _take_back(pin, copies, candidates, goal.returning)
     allocated, most = pin.allocations or (), max(1, pin.replication_factor_max)
     usable = able | copies | goal.spared.difference(unhealable)
-    # A surplus holder returns only if it takes pins. Otherwise a repair would reverse a drain.
-    surplus = sorted((p for p in allocated[most:] if p in able), key=lambda p: p not in copies)
+    # A surplus holder returns only if it takes pins or is merely full. So no repair reverses a drain.
+    willing = able | (candidates.full & copies)
+    surplus = sorted((p for p in allocated[most:] if p in willing), key=lambda p: p not in copies)
     holders = list(dict.fromkeys([*(p for p in allocated[:most] if p in usable), *surplus]))[:most]
     error = ""
     try:

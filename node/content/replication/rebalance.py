@@ -167,7 +167,11 @@ class Rebalance:
         if ipfs_ids[peer] and Counter(ipfs_ids.values())[ipfs_ids[peer]] > 1:
             return "shares its IPFS daemon"
         candidates = self._reconciler.candidates()
-        is_full = peer.multihash in candidates.full or repo.size_bytes >= repo.max_bytes
+        is_full = (
+            peer.multihash in candidates.full
+        )  # A drained member does not report itself as full.
+        if self._directory.latest(peer).version != self._directory.version:
+            is_full |= repo.size_bytes >= repo.max_bytes
         return "" if is_full or peer.multihash in candidates.able else "takes no new pins"
 
 

@@ -78,7 +78,7 @@ class RebalancePlan:
         self._room.roomy -= candidates.full
         self._untelling = frozenset[bytes]()
         self._hiding: set[bytes] = set()
-        """The members that hold pins of unknown size, and cannot measure them."""
+        """The members that hold pins which none of their holders can measure."""
         self._table = ScratchTables(_SCHEMA, folder)
 
     async def aclose(self) -> None:
@@ -100,7 +100,9 @@ class RebalancePlan:
             for pin in pins:
                 if pin.cid not in found.by_cid:
                     progress.unsized += 1
-                    self._hiding |= unable.intersection(self._staying(pin))
+                    # If a holder has tried in vain to measure the pin, it is probably stored nowhere.
+                    if unable.issuperset(holders := self._staying(pin)):
+                        self._hiding.update(holders)
             self._add([(pin, found.by_cid[pin.cid]) for pin in pins if pin.cid in found.by_cid])
             await pace.rest()
             yield
