@@ -174,7 +174,7 @@ class Member:
             self._ipfs,
             flag=config.folder.path / _FULL_DISK_FILE,
             totals=lambda: tracker.sizes.totals if isinstance(tracker, IPFSTracker) else None,
-            failed_pins=lambda: tracker.failures[0],
+            unstored_pins=lambda: tracker.failures[0] + len(tracker.pinning),
             collects=self._collects_garbage,
         )
         informer = Informer(

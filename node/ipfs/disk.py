@@ -23,6 +23,8 @@ _NO_SPACE: Final = re.compile(
     "no space left on device|quota exceeded|not enough space on the disk|disk is full",
     re.IGNORECASE,
 )
+_JOURNAL: Final = re.compile(r"datastore[/\\]\d+\.log: ")
+"""The journal of Kubo's LevelDB, which holds the pins. After one failed write, it repeats that error."""
 _WRITES: Final = frozenset({"add", "block/put", "dag/import", "dag/put", "pin/add", "pin/update"})
 
 
@@ -37,6 +39,8 @@ class Disk:
     def __init__(self) -> None:
         self.is_full = False
         """Set by a refused write. Only a successful probe clears it."""
+        self.needs_restart = False
+        """Whether the daemon refuses all pins and unpins until its next start, even with free space."""
         self.has_grown = False
         """Whether a command may have stored blocks since the latest measurement."""
         self.wants_probe = False
@@ -52,6 +56,7 @@ class Disk:
         if not lacks_space(error) or lacks_space(request):  # An error may quote its request.
             return False
         self.is_full = True
+        self.needs_restart |= bool(_JOURNAL.search(error))
         self.on_change()
         return True
 
@@ -70,6 +75,9 @@ class Disk:
             if self.note_error(str(error), str(query)) and DISK_IS_FULL not in str(error):
                 error.args = (f"{DISK_IS_FULL}: {error}",)
             raise
+        else:
+            if command in {"pin/add", "pin/rm"}:  # A proxy may have hidden the restart.
+                self.needs_restart = False
         finally:
             if command == "repo/gc":
                 self.collections += 1

@@ -4,6 +4,7 @@
 2. A successful probe stays until the next garbage collection. ``block/rm`` would pause all pins.
 3. After ``_FREE_PROBES`` such blocks, each further one doubles the pause. A collection ends that pause.
 4. Only a full disk is probed. So pins that nobody provides cause no probe.
+5. A daemon that needs a restart is not probed. It would store the block, but still refuse each pin.
 """
 
 from __future__ import annotations
@@ -41,6 +42,8 @@ class DiskProbe:
             ipfs.disk.is_full = True
         self._pause_s = 0.0
         self._paused_at = self._succeeded_at = -math.inf
+        self._restarts = 0
+        """``IPFSDaemon.restarts`` when the disk became full, or at the latest probe."""
         self._relapses = 0
         """How often in a row a store was full again soon after a probe. Its probes store no block."""
         self._garbage: list[bytes] = []
@@ -62,6 +65,7 @@ class DiskProbe:
         self._was_full, now = not self._was_full, trio.current_time()
         if self._was_full:
             logger.warning("the IPFS disk is full, so this member takes no new pins")
+            self._restarts = self._ipfs.restarts
             is_relapse = now - self._succeeded_at < PAUSES.longest_s
             if self._ipfs.is_store:
                 self._relapses = self._relapses + 1 if is_relapse else 0
@@ -86,6 +90,10 @@ class DiskProbe:
             self._paused_at, self._pause_s = trio.current_time(), PAUSES.after(self._pause_s)
 
     async def _may_write(self) -> bool:
+        if self._restarts != self._ipfs.restarts:
+            self._restarts, self._ipfs.disk.needs_restart = self._ipfs.restarts, False
+        if self._ipfs.disk.needs_restart:
+            return False
         if len(self._garbage) >= _FREE_PROBES:
             gone = await self._ipfs.absent_among(self._garbage)
             self._garbage = [cid for cid in self._garbage if cid not in gone]

@@ -26,7 +26,13 @@ from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon, RepoStat
 from node.ipfs.disk import PROBE_BYTES, lacks_space
 from node.monitoring.disk_probe import DiskProbe
-from node.monitoring.space_advice import INFERRED_DISK_FULL, LIMIT_REACHED, STORE_FULL, advice
+from node.monitoring.space_advice import (
+    INFERRED_DISK_FULL,
+    LIMIT_REACHED,
+    NEEDS_RESTART,
+    STORE_FULL,
+    advice,
+)
 from node.rpc.errors import CALL_FAILED
 from node.rpc.peer_report import MAX_BYTES, SpaceReport
 from node.tracker.interface import TrackerStatus
@@ -62,7 +68,7 @@ class IPFSSpace:
     flag: Path | None = None
     """The file that exists while this peer's IPFS disk is full."""
     totals: Callable[[], SizeTotals | None] = lambda: None
-    failed_pins: Callable[[], int] = int
+    unstored_pins: Callable[[], int] = int
     collects: Callable[[], bool] = bool
     """Tells whether this peer's automatic garbage collection is about to run."""
     on_change: Callable[[], None] = lambda: None
@@ -118,11 +124,13 @@ class IPFSSpace:
             return ""
         if self._ipfs.is_store:
             return STORE_FULL
+        if self._ipfs.disk.needs_restart:
+            return NEEDS_RESTART
         return advice(
             self.report(peer),
             is_disk_full=self.is_disk_full,
             collects=self.collects(),
-            failed_pins=self.failed_pins(),
+            unstored_pins=self.unstored_pins(),
         )
 
     def report(self, peer: PeerID, *, is_store: bool = False) -> SpaceReport:

@@ -39,6 +39,7 @@ from node.monitoring.peer_report import NOT_READY, longest_round_trip_s, member_
 from node.monitoring.pinset_overview import pinset_problems, pinset_views
 from node.monitoring.raft_monitor import RaftMonitor
 from node.monitoring.relayed import relayed_notes, relayed_views
+from node.monitoring.space_advice import LIMIT_REACHED, LIMIT_REACHED_IN_0_4
 from node.monitoring.survival import spread_notes
 from node.monitoring.task_status import failing_tasks, task_problems
 from node.monitoring.timeout_advice import timeout_advice
@@ -396,7 +397,7 @@ class Overview:
         if error := (content and content.ipfs_error) or ipfs.error:
             return "down", error
         if why_full := content.why_full if content else self.content.space.why_full(peer):
-            return "full", why_full
+            return "full", LIMIT_REACHED if why_full == LIMIT_REACHED_IN_0_4 else why_full
         # A Go member describes itself only after its IPFS daemon has answered.
         if report is None and "did not answer in time" in self._directory.latest(peer).error:
             return None, "it did not describe itself in time; check whether its IPFS daemon hangs"

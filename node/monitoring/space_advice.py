@@ -15,18 +15,27 @@ _UNPINNED: Final = "but much of it is not pinned"
 LIMIT_REACHED: Final = f"IPFS is full; {_GROW}, raise StorageMax, or {_SHRINK}"
 DISK_FULL: Final = f"{DISK_IS_FULL}; free space, {_GROW}, or {_SHRINK}"
 STORE_FULL: Final = f"the store is full; free space, {_GROW}, or remove pins; see `raft-node usage`"
+NEEDS_RESTART: Final = (
+    f"{DISK_IS_FULL}, or was; free space, and then restart Kubo, which changes no pin until then"
+)
+LIMIT_REACHED_IN_0_4: Final = "IPFS is full; raise Datastore.StorageMax, or remove pins"
+"""The advice of release 0.4 and older ones. Removing pins alone frees nothing."""
 INFERRED_DISK_FULL: Final = f"{DISK_IS_FULL}; free space, then `raft-node pin recover`"
 """For a Go member, which does not probe its disk."""
 _MUCH_UNPINNED: Final = 0.1
 """The share of a repository that makes a collection the first step."""
 
 
-def advice(space: SpaceReport, *, is_disk_full: bool, collects: bool, failed_pins: int = 0) -> str:
+def advice(
+    space: SpaceReport, *, is_disk_full: bool, collects: bool, unstored_pins: int = 0
+) -> str:
     """Return the problem of a full member. ``collects`` tells that its automatic collection is due."""
     used_bytes = space.used_bytes or 0
     unpinned_bytes = used_bytes - (space.pinned_bytes or 0)
-    # A failed pin has no size, and its blocks are not pinned.
-    is_known = space.unsized_pins is not None and space.unsized_pins <= failed_pins
+    # A failed or running pin has no size, and its blocks are not pinned.
+    is_known = space.unsized_pins is not None and space.unsized_pins <= unstored_pins
+    if collects and not (is_known or is_disk_full):
+        return "IPFS is full; wait for the automatic collection, or run `raft-node ipfs gc`"
     if not is_known or unpinned_bytes <= _MUCH_UNPINNED * used_bytes:
         return DISK_FULL if is_disk_full else LIMIT_REACHED
     if is_disk_full:  # The disk may fill below the watermark of the automatic collection.

@@ -162,6 +162,16 @@ async def test_own_full_ipfs_daemon_is_shown(
     assert is_disk_full == (fitting in body["problems"])
 
 
+async def test_full_member_of_release_0_4_gets_advice_that_frees_space() -> None:
+    why_full = "IPFS is full; raise Datastore.StorageMax, or remove pins"
+    content = ContentReport(why_full=why_full, leftovers=0, is_draining=False)
+    report = PeerReport(has_ipfs=True, is_disk_full=False, leader=None, content=content)
+
+    body = await _gather(Client({(OTHER, "Cluster.Report"): encode_report(report)}))
+
+    assert "`raft-node ipfs gc`" in body["members"][1]["problem"]
+
+
 async def test_obstacle_of_the_automatic_collection_is_a_problem_of_its_member() -> None:
     content = ContentReport(why_full="", leftovers=0, is_draining=False, gc_obstacle="theirs")
     report = PeerReport(has_ipfs=True, is_disk_full=False, leader=None, content=content)

@@ -108,6 +108,21 @@ async def test_refusal_inside_a_streamed_answer_makes_the_member_full(autojump_c
         assert space.is_full
 
 
+async def test_kubo_whose_journal_has_failed_is_full_until_its_restart(autojump_clock) -> None:
+    async with measured() as (kubo, ipfs, space):
+        await ipfs.identity()
+        ipfs.disk.note_error("pin: write /ipfs/datastore/000003.log: no space left on device")
+        await trio.sleep(5 * PAUSES.longest_s)
+        assert "restart Kubo" in space.why_full(OWN)
+
+        kubo.stop()
+        await trio.sleep(1)
+        kubo.is_down = False
+        await ipfs.identity()
+        await trio.sleep(PAUSES.longest_s + 1)
+        assert not space.is_full
+
+
 async def test_error_that_quotes_a_path_is_no_refusal(autojump_clock) -> None:
     async def resolve(query: dict, _body: bytes) -> AsyncIterator[dict]:
         raise Refused(f"no link named {query['arg'][0]}")
@@ -382,6 +397,7 @@ async def test_limit_is_noticed_soon_after_a_write(autojump_clock) -> None:
         (95, 0, False, True, "`raft-node pin rebalance`, raise StorageMax, or remove pins and run"),
         (95, 0, True, False, "free space, add a member"),
         (10, 1, False, False, "add a member"),
+        (10, 1, False, True, "wait for the automatic collection"),
         (None, None, False, False, "add a member"),
     ],
 )
