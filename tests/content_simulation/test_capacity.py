@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
+from node.content.replication.rebalance import UNDONE
 from tests.content_simulation.cluster import Cluster
 from tests.content_simulation.machine import Machine
 from tests.content_simulation.rebalances import rebalance
@@ -55,7 +56,27 @@ async def test_second_run_moves_nothing_beside_a_dead_pin_of_go(cluster: Cluster
 
     assert (await rebalance(first))["changed"]
     await trio.sleep(20)
-    assert 0 == (await rebalance(first))["changed"]
+    second = await rebalance(first)
+    assert 0 == second["changed"]
+    assert (dead_copies == 1) == (f"{go} may be fuller than shown" in second["warning"])
+
+
+@scenario(size=2)
+async def test_move_that_is_undone_is_not_reported_as_done(cluster: Cluster) -> None:
+    old, new = cluster.machines
+    files = await store_files(2, old)
+    new.kubo.limit_bytes, new.kubo.max_bytes = old.kubo.max_bytes, 1
+
+    async def repair_soon() -> None:
+        await trio.sleep(15)
+        await old.request("POST /raft/repair")
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(repair_soon)
+        result = await rebalance(old)
+
+    assert (False, [UNDONE]) == (result["is_done"], list(result["reasons"]))
+    assert all(file.cid in old.kubo.pins for file in files)
 
 
 @scenario(size=3)

@@ -57,7 +57,10 @@ _POLL_S: Final = 0.25
 _MAX_POLL_S: Final = 2.0
 
 NOT_BEGUN: Final = "the move waits until earlier moves have finished"
-FAILED: Final = "a holder has failed to store the content; see `pin status CID`"
+FAILED: Final = (
+    "a holder has failed to store the content; see `pin status CID`, or run `pin repair`"
+)
+UNDONE: Final = "a repair or a user has given the pin back to its old holders"
 LACKS_COPY: Final = "a holder is down or lacks its copy; run `pin repair --wait` first"
 TAKES_NO_PINS: Final = "the chosen member takes no new pins any more; repeat the rebalance"
 
@@ -66,6 +69,8 @@ class _Running(NamedTuple):
     size_bytes: int
     began: float | None
     """None for a move of an earlier round, whose verifications must not begin anew."""
+    old: frozenset[bytes] = frozenset()
+    """The holders before a move of this round."""
 
 
 @dataclass(eq=False, repr=False)
@@ -118,6 +123,13 @@ class Rebalance:
                 progress.warn(
                     f"pins with fewer holders than their maximum stay ({plan.short_pins}); "
                     "run `pin repair` first"
+                )
+            if names := sorted(
+                self._directory.name_of(PeerID(m)) for m in plan.hiding & repos.keys()
+            ):
+                progress.warn(
+                    f"{', '.join(names)} may be fuller than shown, because no holder of some pins tells "
+                    "sizes; upgrade such a member, or drain it"
                 )
             await _count(plan, progress, is_dry_run=is_dry_run)
             if not is_dry_run:
@@ -242,7 +254,9 @@ class _Mover:
         applied = await self._reconciler.apply(list(filter(None, plans)), self._known, retried=LOST)
         for move in moves:
             if move.cid in applied.planned:
-                self._running[move.cid] = _Running(move.size_bytes, trio.current_time())
+                self._running[move.cid] = _Running(
+                    move.size_bytes, trio.current_time(), frozenset(move.old)
+                )
                 progress.changed += 1
                 progress.changed_bytes += move.size_bytes
         # A rebalance on another member may have begun to move some of these pins. Wait for those moves.
@@ -282,10 +296,17 @@ class _Mover:
         own = [pin for pin in moving if pin.cid in began]
         finished = {pin.cid for pin in await self._reconciler.finish_moves(own, began)}
         unfinished = {pin.cid for pin in moving} - finished
+        await look_up(state := await self._pins.latest_state(), cids)
         for cid in cids:  # The unfinished moves go to the end, so that they hold up no others.
             running = self._running.pop(cid)
             if cid in unfinished:
                 self._running[cid] = running
+            elif (
+                running.old
+                and (pin := state.get(cid))
+                and running.old == set(pin.allocations or ())
+            ):
+                self._progress.add(pin, UNDONE, is_stuck=True, is_waiting=False)
         self._end(count - len(self._running))
         return len(self._running) < count
 

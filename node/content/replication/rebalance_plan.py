@@ -77,7 +77,7 @@ class RebalancePlan:
         self._room.free_bytes |= dict.fromkeys(candidates.full, 0)
         self._room.roomy -= candidates.full
         self._untelling = frozenset[bytes]()
-        self._hiding: set[bytes] = set()
+        self.hiding: set[bytes] = set()
         """The members that hold pins which none of their holders can measure."""
         self._table = ScratchTables(_SCHEMA, folder)
 
@@ -102,7 +102,7 @@ class RebalancePlan:
                     progress.unsized += 1
                     # If a holder has tried in vain to measure the pin, it is probably stored nowhere.
                     if unable.issuperset(holders := self._staying(pin)):
-                        self._hiding.update(holders)
+                        self.hiding.update(holders)
             self._add([(pin, found.by_cid[pin.cid]) for pin in pins if pin.cid in found.by_cid])
             await pace.rest()
             yield
@@ -137,7 +137,7 @@ class RebalancePlan:
         limits = {member: repo.max_bytes for member, repo in self._repos.items()}
         hidden = {
             member: max(0, self._repos[member].size_bytes - self.before[member])
-            for member in self._hiding.intersection(self._repos)
+            for member in self.hiding.intersection(self._repos)
         }
         balance = Balance(limits, self.after, self._candidates, self._room, hidden, self._untelling)
         is_direct, line_at = True, trio.current_time() + _LINE_S
