@@ -629,7 +629,7 @@ async def test_collections_that_follow_no_unpin_become_rare(cluster: Cluster) ->
 
 
 @scenario(**_CALM)
-async def test_uploads_repeat_a_collection_that_freed_little_only_when_they_add_up(
+async def test_small_uploads_cause_a_collection_only_when_they_add_up(
     cluster: Cluster,
 ):
     holder, taker = cluster.machines
@@ -637,11 +637,11 @@ async def test_uploads_repeat_a_collection_that_freed_little_only_when_they_add_
     for number in range(10):
         await stored(File(f"kept {number}"), taker)
 
-    with patch.multiple(automatic_collection, _BLOCK_BYTES=1, _LITTLE=0.3):
+    with patch.object(automatic_collection, "_LITTLE", 0.3):
         for number in range(2):
             await upload(taker, File(f"rare {number}"), holder)
-            await trio.sleep(_NEVER_S)
-        assert 1 == len(watch.collections)
+        await trio.sleep(_NEVER_S)
+        assert [] == watch.collections
 
         for number in range(5):
             await upload(taker, File(f"many {number}"), holder)
@@ -694,3 +694,20 @@ async def test_full_member_advises_to_wait_only_for_a_collection_that_comes(clus
     assert "not pinned; run `raft-node ipfs gc`" in await problems()
     await remove(member, file)
     assert "not pinned; wait for the automatic collection" in await problems()
+
+
+@scenario(**_CALM)
+async def test_status_says_that_a_stream_of_slow_pins_holds_it_back(cluster: Cluster) -> None:
+    other, member = cluster.machines
+    watch = await watched(member)
+    await leave_garbage(member)
+    files, obstacles = [File(str(number)) for number in range(40)], []
+
+    for fetched, new in pairwise(files):
+        await pin(other, new.cid, other)
+        await trio.sleep(5)
+        other.kubo.add_blocks(fetched.blocks)
+        obstacles.append(obstacle_of(member))
+
+    assert ([], True) == (watch.collections, all(obstacles[-12:]))
+    assert any("attempts found unfinished pins" in text for text in obstacles)

@@ -6,7 +6,7 @@ Invariants:
    full. The repository's size is read only while garbage is expected.
 2. Garbage is expected after an unpin, also one before a restart. It is also expected after a failed upload,
    and after pushes that no pin accounts for. After a collection that freed little, only an unpin counts.
-   The temporary copy of an upload then counts only if the repository has grown by more than a little.
+   The temporary copies of uploads count when they add up to more than a little, or after an hour.
    The pauses between collections without an unpin grow.
 3. A collection keeps all guards of ``GarbageCollection``, and ends no pause of a failed pin or of healing.
 4. No collection begins within ``QUIET_S`` after this peer gave up a moved copy, because the new copy may not
@@ -78,6 +78,8 @@ _UNPROMPTED_PAUSES: Final = Backoff(120.0, 86_400.0)
 be fetched and collected again and again."""
 _LITTLE: Final = 0.01
 """A collection has freed little if it removed at most this share of the repository."""
+_SMALL_UPLOADS_S: Final = 3600.0
+"""The temporary copies of small uploads cause at most one collection in this time."""
 _BLOCK_BYTES: Final = 256 * 1024
 """The assumed size of a removed block. The size of a pebble repository does not fall at once."""
 _UNPINNED_SHARE: Final = 0.05
@@ -113,8 +115,9 @@ class AutomaticCollection:
         self._unprompted_at, self._unprompted_s = -math.inf, 0.0
         """When a collection may be due although no pin was removed, and the latest pause until then."""
         self._stat = RepoStat(size_bytes=0, max_bytes=0)
-        self._worthwhile_bytes = 0.0
-        """The size of the repository from which the temporary copies of uploads are worth a collection."""
+        self._uploaded_bytes = (0, 0)
+        """``Activity.block_bytes`` at the last two collections. The last one kept the recent uploads."""
+        self._blocked_attempts, self._last_blocker = 0, b""
         self._pause_s = 0.0
         self._retry_at = self._verify_at = self._measure_at = -math.inf
         self._quiet_from: float | None = None
@@ -165,7 +168,7 @@ class AutomaticCollection:
         if self._blocking:
             return _BLOCKED_CHECK_S
         if reason := self._garbage.late_upload():
-            self.obstacle = f"{_HELD_BACK} {reason}"
+            self.obstacle = f"{_HELD_BACK} {reason}, but `raft-node ipfs gc` would delete them"
             return None
         if trio.current_time() >= self._retry_at:
             await trio.sleep(_random_s(_GATHER_S))
@@ -192,12 +195,21 @@ class AutomaticCollection:
         return is_above or self._consensus.peer_id in self._monitor.full_peers()
 
     def _expects_garbage(self) -> bool:
-        leavings, has_grown = self._gate.leavings, self._stat.size_bytes >= self._worthwhile_bytes
-        if Leavings.UNPIN in leavings or (Leavings.PASSED_UPLOAD in leavings and has_grown):
+        if self._ipfs.disk.needs_restart and self._unprompted_at == math.inf:
+            return False  # The unpins since the last collection have failed.
+        leavings = self._gate.leavings
+        if not self._have_uploads_added_up():
+            leavings &= ~Leavings.PASSED_UPLOAD
+        if leavings & _UNPINS:
             return True
         if not leavings or trio.current_time() < self._unprompted_at:
             return False
         return leavings != Leavings.PUSH or self._has_unpinned_bytes()
+
+    def _have_uploads_added_up(self) -> bool:
+        size_bytes = self._ipfs.activity.block_bytes - self._uploaded_bytes[0]
+        waited_s = trio.current_time() - (self._quiet_from or 0)
+        return size_bytes > _LITTLE * self._stat.size_bytes or waited_s >= _SMALL_UPLOADS_S
 
     def _has_unpinned_bytes(self) -> bool:
         totals = self._tracker.sizes.totals if self._tracker else None
@@ -250,6 +262,7 @@ class AutomaticCollection:
             result = await self._garbage.collect_unattended(patience_s)
             if isinstance(result, Refusal) and (result.pins or self._garbage.late_upload()):
                 self._has_failed = False
+                self._blocked_attempts += bool(result.pins)
                 self._note_blocking(result.pins)
             elif result.error:
                 raise TaskFailed(result.error)
@@ -266,7 +279,7 @@ class AutomaticCollection:
         logger.info("the automatic garbage collection has removed %s blocks", count)
         little_bytes = _LITTLE * self._stat.size_bytes
         has_freed_little = is_counted and blocks * _BLOCK_BYTES <= little_bytes
-        self._worthwhile_bytes = self._stat.size_bytes + little_bytes if has_freed_little else 0
+        self._uploaded_bytes = self._uploaded_bytes[1], self._ipfs.activity.block_bytes
         self._unprompted_s = 0 if follows_unpin else _UNPROMPTED_PAUSES.after(self._unprompted_s)
         self._quiet_from = now = trio.current_time()
         self._unprompted_at = math.inf if has_freed_little else now + self._unprompted_s
@@ -274,17 +287,23 @@ class AutomaticCollection:
         self._mark()
 
     def _forget_attempts(self) -> None:
-        self._has_failed, self._pause_s = False, 0.0
+        self._has_failed, self._pause_s, self._blocked_attempts = False, 0.0, 0
         self._note_blocking({})
 
     def _note_blocking(self, pins: Mapping[bytes, str]) -> None:
         self._blocking, self.obstacle = pins, ""
         if pins:
+            self._last_blocker = next(iter(pins))
             named = [f"{cid_text(cid)} ({pins[cid]})" for cid in islice(pins, _NAMED_PINS)]
             more = f" and {len(pins) - len(named)} more" if len(pins) > len(named) else ""
             self.obstacle = (
                 f"{_HELD_BACK} it could delete blocks of {', '.join(named)}{more}; "
                 "`raft-node pin status CID` shows why; use `raft-node pin rm` only for pins you do not need"
+            )
+        elif self._blocked_attempts > 1:
+            self.obstacle = (
+                f"{_HELD_BACK} its last {self._blocked_attempts} attempts found unfinished pins, such as "
+                f"{cid_text(self._last_blocker)}; add no pins until it has run"
             )
 
 
