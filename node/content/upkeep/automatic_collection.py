@@ -147,10 +147,9 @@ class AutomaticCollection:
 
     @property
     def will_collect(self) -> bool:
-        """Whether this peer is about to collect, as far as it is above its watermark."""
-        return (
-            self.is_enabled and not (self.obstacle or self._has_failed) and self._expects_garbage()
-        )
+        """Whether this peer is about to collect, provided that it is above its watermark."""
+        can_run = self.is_enabled and not (self.obstacle or self._has_failed)
+        return can_run and self._expects_garbage(self._gate.leavings)
 
     async def _step(self) -> float | None:
         if self._quiet_from is None:
@@ -189,15 +188,14 @@ class AutomaticCollection:
         if trio.current_time() >= self._measure_at:
             self._stat = await self._trackers.repo_stat(self._consensus.peer_id)
             self._measure_at = trio.current_time() + MEASURE_S
-        if not self._expects_garbage():
+        if not self._expects_garbage(leavings):
             return False
         is_above = 0 < self._stat.max_bytes * self.watermark <= self._stat.size_bytes * 100
         return is_above or self._consensus.peer_id in self._monitor.full_peers()
 
-    def _expects_garbage(self) -> bool:
+    def _expects_garbage(self, leavings: Leavings) -> bool:
         if self._ipfs.disk.needs_restart and self._unprompted_at == math.inf:
             return False  # The unpins since the last collection have failed.
-        leavings = self._gate.leavings
         if not self._have_uploads_added_up():
             leavings &= ~Leavings.PASSED_UPLOAD
         if leavings & _UNPINS:
