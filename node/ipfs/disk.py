@@ -24,7 +24,7 @@ _NO_SPACE: Final = re.compile(
     re.IGNORECASE,
 )
 _JOURNAL: Final = re.compile(r"datastore[/\\]\d+\.log: ")
-"""The journal of Kubo's LevelDB, which holds the pins. After one failed write, it repeats that error."""
+"""Matches a failed write to the journal of Kubo's LevelDB. Kubo then changes no pin until it restarts."""
 _WRITES: Final = frozenset({"add", "block/put", "dag/import", "dag/put", "pin/add", "pin/update"})
 
 

@@ -189,7 +189,7 @@ class PinGate:
         The block begins when the running ones have ended, and ``commit_s`` after the last push.
 
         Raises:
-            DaemonBusy: one has run for ``patience_s`` already, or they have not ended within that time.
+            DaemonBusy: an upload or a push is older than ``patience_s``, or does not end within that time.
 
         """
         began = min([math.inf, *self._uploads.calls.values(), *self._pushes.calls.values()])

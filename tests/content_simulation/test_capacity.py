@@ -12,7 +12,7 @@ from tests.content_simulation.rebalances import rebalance
 from tests.content_simulation.stage import File, pin, scenario
 
 _METRICS_S = 35
-"""All members know of a new limit after this time."""
+"""The time in which the metrics tell all members of a changed ``StorageMax``."""
 
 
 async def store_files(count: int, *holders: Machine) -> list[File]:

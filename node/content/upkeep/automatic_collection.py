@@ -6,7 +6,7 @@ Invariants:
    full. The repository's size is read only while garbage is expected.
 2. Garbage is expected after an unpin, also one before a restart. It is also expected after a failed upload,
    and after pushes that no pin accounts for. After a collection that freed little, only an unpin counts.
-   The temporary copies of uploads count when they add up to more than a little, or after an hour.
+   Unpinned copies of uploads cause a collection when they exceed 1 % of the repository, or after an hour.
    The pauses between collections without an unpin grow.
 3. A collection keeps all guards of ``GarbageCollection``, and ends no pause of a failed pin or of healing.
 4. No collection begins within ``QUIET_S`` after this peer gave up a moved copy, because the new copy may not

@@ -1,4 +1,4 @@
-"""An upload is awaited until its pin comes, with limits on time and memory."""
+"""A holder remembers a Go upload until its pin is committed, with limits on time and memory."""
 
 from __future__ import annotations
 
