@@ -561,7 +561,7 @@ FAULTS = (
     _fault(
         "a collection needs no garbage",
         f"{_COLLECTION}._is_due",
-        "self._gate.leavings",
+        "self._leavings",
         "Leavings.UNPIN",
         rest.CHECK,
         world=_calm("await_space", "stay_idle", gc_watermark=50),

@@ -179,9 +179,8 @@ class Rebalance:
         if ipfs_ids[peer] and Counter(ipfs_ids.values())[ipfs_ids[peer]] > 1:
             return "shares its IPFS daemon"
         candidates = self._reconciler.candidates()
-        is_full = (
-            peer.multihash in candidates.full
-        )  # A drained member does not report itself as full.
+        # A member of this release tells when it is full, unless it is drained. Others tell only their size.
+        is_full = peer.multihash in candidates.full
         if self._directory.latest(peer).version != self._directory.version:
             is_full |= repo.size_bytes >= repo.max_bytes
         return "" if is_full or peer.multihash in candidates.able else "takes no new pins"
@@ -242,8 +241,7 @@ class _Mover:
     async def _begin(self, moves: Sequence[Move]) -> None:
         """Commit the new holders. A pin that a user has changed meanwhile stays as it is."""
         began, progress, by_cid = trio.current_time(), self._progress, {m.cid: m for m in moves}
-        await look_up(state := await self._pins.latest_state(), by_cid)
-        pins = [pin for pin in map(state.get, by_cid) if pin and not pin.is_everywhere]
+        pins = [pin for pin in await self._latest(list(by_cid)) if not pin.is_everywhere]
         earlier = [p for p in pins if by_cid[p.cid].new == by_cid[p.cid].old and has_surplus(p)]
         pins = [p for p in pins if by_cid[p.cid].new != p.allocations == by_cid[p.cid].old]
         copies = await self._known.of([*earlier, *pins])
@@ -296,23 +294,22 @@ class _Mover:
         own = [pin for pin in moving if pin.cid in began]
         finished = {pin.cid for pin in await self._reconciler.finish_moves(own, began)}
         unfinished = {pin.cid for pin in moving} - finished
-        await look_up(state := await self._pins.latest_state(), cids)
+        for pin in await self._latest([cid for cid in cids if cid not in unfinished]):
+            if pin.allocations and self._running[pin.cid].old == set(pin.allocations):
+                self._progress.add(pin, UNDONE, is_stuck=True, is_waiting=False)
         for cid in cids:  # The unfinished moves go to the end, so that they hold up no others.
             running = self._running.pop(cid)
             if cid in unfinished:
                 self._running[cid] = running
-            elif (
-                running.old
-                and (pin := state.get(cid))
-                and running.old == set(pin.allocations or ())
-            ):
-                self._progress.add(pin, UNDONE, is_stuck=True, is_waiting=False)
         self._end(count - len(self._running))
         return len(self._running) < count
 
     async def _moving(self, cids: Sequence[bytes]) -> list[Pin]:
+        return list(filter(has_surplus, await self._latest(cids)))
+
+    async def _latest(self, cids: Sequence[bytes]) -> list[Pin]:
         await look_up(state := await self._pins.latest_state(), cids)
-        return [pin for pin in map(state.get, cids) if pin and has_surplus(pin)]
+        return list(filter(None, map(state.get, cids)))
 
     def _end(self, count: int) -> None:
         self._progress.waiting -= count

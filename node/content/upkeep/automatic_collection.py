@@ -149,7 +149,7 @@ class AutomaticCollection:
     def will_collect(self) -> bool:
         """Whether this peer is about to collect, provided that it is above its watermark."""
         can_run = self.is_enabled and not (self.obstacle or self._has_failed)
-        return can_run and self._expects_garbage(self._gate.leavings)
+        return can_run and self._expects_garbage(self._leavings)
 
     async def _step(self) -> float | None:
         if self._quiet_from is None:
@@ -180,10 +180,14 @@ class AutomaticCollection:
 
     # -- whether to collect
 
-    async def _is_due(self) -> bool:
+    @property
+    def _leavings(self) -> Leavings:
+        """The events that may cause a collection now. Only unpins count before ``_unprompted_at``."""
         leavings = self._gate.leavings
-        may_be_unprompted = leavings and trio.current_time() >= self._unprompted_at
-        if not (leavings & _UNPINS or may_be_unprompted):
+        return leavings if trio.current_time() >= self._unprompted_at else leavings & _UNPINS
+
+    async def _is_due(self) -> bool:
+        if not (leavings := self._leavings):
             return False
         if trio.current_time() >= self._measure_at:
             self._stat = await self._trackers.repo_stat(self._consensus.peer_id)
@@ -198,11 +202,7 @@ class AutomaticCollection:
             return False  # The unpins since the last collection have failed.
         if not self._have_uploads_added_up():
             leavings &= ~Leavings.PASSED_UPLOAD
-        if leavings & _UNPINS:
-            return True
-        if not leavings or trio.current_time() < self._unprompted_at:
-            return False
-        return leavings != Leavings.PUSH or self._has_unpinned_bytes()
+        return self._has_unpinned_bytes() if leavings == Leavings.PUSH else bool(leavings)
 
     def _have_uploads_added_up(self) -> bool:
         size_bytes = self._ipfs.activity.block_bytes - self._uploaded_bytes[0]
