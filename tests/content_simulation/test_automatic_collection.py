@@ -648,6 +648,21 @@ async def test_small_uploads_cause_a_collection_only_when_they_add_up(
         await watch.until_collection()
 
 
+@scenario(**_CALM)
+async def test_one_small_upload_is_collected_after_a_long_wait(cluster: Cluster) -> None:
+    holder, taker = cluster.machines
+    watch = await watched(taker)
+
+    with patch.multiple(automatic_collection, _LITTLE=10, _SMALL_UPLOADS_S=_NEVER_S + 50):
+        await upload(taker, file := File("small"), holder)
+        await trio.sleep(_NEVER_S)
+        assert file.is_on(taker)
+
+        await watch.until_collection()
+        await trio.sleep(5)
+        assert (False, True) == (file.is_on(taker), file.is_on(holder))
+
+
 async def longest_wait_s(member: Machine, within_s: float) -> float:
     """Return how long the automatic collection has held an upload at most."""
     waits_s, until = [], trio.current_time() + within_s

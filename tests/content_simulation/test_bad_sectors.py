@@ -7,7 +7,18 @@ import trio
 
 from tests.content_simulation.cluster import Cluster
 from tests.content_simulation.journal import BLOCKS
+from tests.content_simulation.machine import Machine
 from tests.content_simulation.stage import File, lone_block, pin, scenario
+
+
+async def holders_after_bad_sector(cid: bytes, good: Machine, bad: Machine) -> list[Machine]:
+    cluster = good.cluster
+    for machine in cluster.machines:
+        machine.kubo.add_blocks(BLOCKS[cid])
+    cluster.damage.cause(bad, next(iter(BLOCKS[cid])), "bad sector")
+    await pin(good, cid, good, bad)
+    await trio.sleep(60)
+    return [machine for machine in cluster.machines if cid in machine.kubo.pins]
 
 
 @pytest.mark.parametrize("is_one_block", [False, True])
@@ -17,25 +28,12 @@ async def test_pin_that_fails_at_a_bad_sector_gets_another_holder(
 ) -> None:
     cid = lone_block(b"frail") if is_one_block else File("frail").cid
     good, bad, spare = cluster.machines
-    for machine in cluster.machines:
-        machine.kubo.add_blocks(BLOCKS[cid])
-    cluster.damage.cause(bad, next(iter(BLOCKS[cid])), "bad sector")
 
-    await pin(good, cid, good, bad)
-    await trio.sleep(60)
-
-    assert [good, spare] == [machine for machine in cluster.machines if cid in machine.kubo.pins]
+    assert [good, spare] == await holders_after_bad_sector(cid, good, bad)
 
 
 @scenario(size=3, has_go_holder=True)
 async def test_go_holder_whose_pin_fails_at_a_bad_sector_is_replaced(cluster: Cluster) -> None:
-    cid = File("frail").cid
     good, spare, go = cluster.machines
-    for machine in cluster.machines:
-        machine.kubo.add_blocks(BLOCKS[cid])
-    cluster.damage.cause(go, next(iter(BLOCKS[cid])), "bad sector")
 
-    await pin(good, cid, good, go)
-    await trio.sleep(60)
-
-    assert [good, spare] == [machine for machine in cluster.machines if cid in machine.kubo.pins]
+    assert [good, spare] == await holders_after_bad_sector(File("frail").cid, good, go)

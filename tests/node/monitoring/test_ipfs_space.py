@@ -31,6 +31,7 @@ from tests.node.tracker_rig import pin, running
 OWN = PeerID.parse(A)
 CID = raw_sha256_cid(b"data")
 NO_SPACE = "write /ipfs/blocks/.temp/temp-1: no space left on device"
+JOURNAL_FAILED = "pin: write /ipfs/datastore/000003.log: no space left on device"
 
 
 @pytest.fixture(autouse=True)
@@ -111,7 +112,7 @@ async def test_refusal_inside_a_streamed_answer_makes_the_member_full(autojump_c
 async def test_kubo_whose_journal_has_failed_is_full_until_its_restart(autojump_clock) -> None:
     async with measured() as (kubo, ipfs, space):
         await ipfs.identity()
-        ipfs.disk.note_error("pin: write /ipfs/datastore/000003.log: no space left on device")
+        ipfs.disk.note_error(JOURNAL_FAILED)
         await trio.sleep(5 * PAUSES.longest_s)
         assert "restart Kubo" in space.why_full(OWN)
 
@@ -119,6 +120,18 @@ async def test_kubo_whose_journal_has_failed_is_full_until_its_restart(autojump_
         await trio.sleep(1)
         kubo.is_down = False
         await ipfs.identity()
+        await trio.sleep(PAUSES.longest_s + 1)
+        assert not space.is_full
+
+
+async def test_successful_pin_shows_a_restart_that_a_proxy_has_hidden(autojump_clock) -> None:
+    async with measured() as (_, ipfs, space):
+        await ipfs.identity()
+        ipfs.disk.note_error(JOURNAL_FAILED)
+        await trio.sleep(PAUSES.longest_s + 1)
+        assert space.is_full
+
+        await ipfs.pin(CID, max_depth=-1)
         await trio.sleep(PAUSES.longest_s + 1)
         assert not space.is_full
 
