@@ -189,7 +189,7 @@ class PinGate:
         The block begins when the running ones have ended, and ``commit_s`` after the last push.
 
         Raises:
-            DaemonBusy: an upload or a push is older than ``patience_s``, or does not end within that time.
+            DaemonBusy: an upload, or a transfer of blocks from another member, outlasts ``patience_s``.
 
         """
         began = min([math.inf, *self._uploads.calls.values(), *self._pushes.calls.values()])

@@ -12,7 +12,7 @@ from tests.content_simulation.rebalances import rebalance
 from tests.content_simulation.stage import File, pin, scenario
 
 _METRICS_S = 35
-"""The time in which the metrics tell all members of a changed ``StorageMax``."""
+"""How long a change of one member's ``StorageMax`` takes to reach all other members."""
 
 
 async def store_files(count: int, *holders: Machine) -> list[File]:

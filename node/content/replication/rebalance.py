@@ -179,7 +179,7 @@ class Rebalance:
         if ipfs_ids[peer] and Counter(ipfs_ids.values())[ipfs_ids[peer]] > 1:
             return "shares its IPFS daemon"
         candidates = self._reconciler.candidates()
-        # A member of this release tells when it is full, unless it is drained. Others tell only their size.
+        # Go and older releases do not announce that they are full, so compare their size with their limit.
         is_full = peer.multihash in candidates.full
         if self._directory.latest(peer).version != self._directory.version:
             is_full |= repo.size_bytes >= repo.max_bytes

@@ -182,7 +182,7 @@ class AutomaticCollection:
 
     @property
     def _leavings(self) -> Leavings:
-        """The events that may cause a collection now. Only unpins count before ``_unprompted_at``."""
+        """The events that may have left garbage. During the backoff after a collection, only unpins count."""
         leavings = self._gate.leavings
         return leavings if trio.current_time() >= self._unprompted_at else leavings & _UNPINS
 
