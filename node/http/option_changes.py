@@ -29,20 +29,20 @@ class OptionChanges:
     def __init__(self, backend: Backend, request: Request) -> None:
         self._pins = backend.pins
         self._query = request.query_params
-        self._keeps = request.scope["path"].startswith(KEEP_OPTIONS_PATH)
+        self.keeps = request.scope["path"].startswith(KEEP_OPTIONS_PATH)
         self._reports = flag(self._query, SHOW_REPLACED)
         self._stored: dict[bytes, Pin | None] = {}
 
     async def prepare(self, timeout_s: float) -> Amend | None:
         """Return the function for ``ClusterPins.pin``, if the request needs one. Raises ``RaftError``."""
-        if self._keeps:  # A Go leader would not refuse a write that is based on an old pinset.
+        if self.keeps:  # A Go leader would not refuse a write that is based on an old pinset.
             self._pins.check_may_write()
             await self._pins.latest_state(timeout_s=timeout_s)
-        return self._amend if self._keeps or self._reports else None
+        return self._amend if self.keeps or self._reports else None
 
     def _amend(self, pin: Pin, stored: Pin | None) -> Pin:
         self._stored[pin.cid] = stored
-        if not (stored and self._keeps):
+        if not (stored and self.keeps):
             return pin
         now_ns = time.time_ns()
         try:
@@ -71,7 +71,7 @@ class OptionChanges:
         self, write: Callable[..., Awaitable[Pin]], pin: Pin, timeout_s: float
     ) -> JSONObject:
         """Give ``pin`` to ``write``, and return the body of the response."""
-        if self._keeps and pin.pin_update:
+        if self.keeps and pin.pin_update:
             raise APIError(400, "pin-update takes the options of another pin, and cannot keep any")
         deadline = trio.current_time() + timeout_s
         amend = await self.prepare(timeout_s)

@@ -164,11 +164,15 @@ class PinGate:
         await self._pins.until_open()
         return False
 
+    async def until_uploads_may_run(self) -> None:
+        """Wait while a collection holds new uploads. Raises ``DaemonBusy``."""
+        with _in_time(self.upload_wait_s, COLLECTING):
+            await self._uploads.until_open()
+
     @asynccontextmanager
     async def uploading(self) -> AsyncIterator[None]:
         """Protect the unpinned blocks of an upload during the block. Raises ``DaemonBusy``."""
-        with _in_time(self.upload_wait_s, COLLECTING):
-            await self._uploads.until_open()
+        await self.until_uploads_may_run()
         with self._uploads.running(object()), self._on_failure(Leavings.FAILED_UPLOAD):
             yield
 

@@ -433,6 +433,28 @@ async def test_member_that_shares_its_kubo_does_not_collect(cluster: Cluster) ->
 # -- uploads
 
 
+@pytest.mark.parametrize("makes_room", [True, False])
+@scenario(**_CALM)
+async def test_upload_through_a_full_member_waits_for_its_collection(
+    cluster: Cluster, makes_room: bool
+) -> None:
+    _, member = cluster.machines
+    watch, new = await watched(member), File("new")
+    kept, gone = [await stored(File(name), member) for name in ("kept", "gone")]
+    member.kubo.limit_bytes = member.kubo.size_bytes if makes_room else 1
+    member.kubo.collection_s = 20
+    await trio.sleep(20)
+    await remove(member, gone)
+    await watch.until_collection()
+    assert member.peer in member.backend.monitor.full_peers()
+
+    with trio.fail_after(30):
+        reply = await member.request(f"{ADD}&replication=2", body_of(new))
+
+    assert (makes_room, makes_room) == (reply.is_success, new.is_on(member))
+    assert (True, False) == (kept.is_on(member), gone.is_on(member))
+
+
 @scenario(**_CALM)
 async def test_long_overlapping_uploads_delay_the_collection_only_for_a_while(cluster: Cluster):
     _, member = cluster.machines

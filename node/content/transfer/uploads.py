@@ -41,7 +41,7 @@ from node.consensus import Consensus
 from node.content.cluster_pins import Amend, ClusterPins, PinConflict
 from node.content.members.member_trackers import MemberTrackers
 from node.content.moves import Moves
-from node.content.placement.allocation import CannotAllocate, NotEnoughPeers
+from node.content.placement.allocation import CannotAllocate, NotEnoughPeers, choose_allocations
 from node.content.placement.copy_rules import is_version_of
 from node.content.transfer.confirmation import Confirmation, send_after_collection
 from node.content.transfer.delivery import Delivery, TooFewCopies
@@ -62,6 +62,8 @@ PAGE_BYTES: Final = 4 * 1024 * 1024
 """The roots of one request are stored in pages. A page ends when this much of it is in memory."""
 _RELEASE_S: Final = 5.0
 """For the tracker to remove the temporary pin of a failed upload."""
+_NEW_ROOM_S: Final = 5.0
+"""How long an upload waits for the metrics to show the room that a garbage collection has made."""
 _FAILED: Final = (CannotAllocate, PinConflict, TooFewCopies, IPFSError, RaftError)
 
 _log = logging.getLogger(__name__)
@@ -94,6 +96,26 @@ class Uploads:
     _ipfs: IPFSDaemon
     _groups: CallGroups
     _delivery_of: Callable[[UploadContent], Delivery]
+
+    async def check_room(self, options: Pin) -> None:
+        """Raise ``NotEnoughPeers`` if a member is full, and the others are too few for a new pin.
+
+        Call this before an upload's blocks are imported. Otherwise refused uploads fill this peer's disk.
+        The check waits for this peer's garbage collection, and raises ``DaemonBusy`` if that takes too long.
+        """
+        gate = self._ipfs.gate
+        await gate.until_uploads_may_run()
+        deadline = trio.current_time() - gate.open_for_s + _NEW_ROOM_S
+        while (candidates := self._moves.candidates()).full:
+            try:
+                choose_allocations(options, (), candidates.metrics, excluded=candidates.full)
+            except NotEnoughPeers:
+                if trio.current_time() >= deadline:
+                    _log.warning("an upload was refused, because too few members have room")
+                    raise
+                await trio.sleep(_NEW_ROOM_S / 50)
+            else:
+                return
 
     async def store(
         self,

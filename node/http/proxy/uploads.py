@@ -93,6 +93,7 @@ class UploadCommands:
         unpinned = command.changed({"pin": "false", "encoding": "json", "enc": None, "local": None})
         lines: list[JSONObject] = []
         roots: dict[bytes, None] = {}
+        await self._uploads.check_room(pin)
         async with self._ipfs.gate.uploading():
             async with aclosing(
                 self._run(command.name, dict(unpinned.options), request)

@@ -56,6 +56,9 @@ class Uploader:
         A line of progress has ``name``, ``bytes`` and a null ``cid``. A number that is zero is omitted.
         """
         self._pins.check_may_write()
+        # An upload with --keep-options may heal a stored pin, which needs no new holder.
+        if not (changes and changes.keeps):
+            await self._uploads.check_room(request.pin)
         car = CarBlocks(self._ipfs, self._scratch_folder)
         held = HeldLines[tuple[int, JSONObject]](self._scratch_folder)
         items: AsyncGenerator[Imported | Progress]

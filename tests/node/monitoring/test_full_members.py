@@ -18,6 +18,7 @@ from node.tracker.interface import TrackerStatus
 from tests.content_simulation.cluster import Cluster
 from tests.content_simulation.machine import Machine
 from tests.content_simulation.stage import File, pin, scenario
+from tests.content_simulation.test_shared_uploads import ADD, body_of
 
 _RARE_RETRIES = {"pin_recover_interval_s": 7200}
 
@@ -160,3 +161,32 @@ async def test_status_advises_a_collection_after_the_pins_are_removed(cluster: C
     assert (await asked.request("POST /ipfs/gc")).is_success
     await trio.sleep(2)
     assert _takes_pins(asked, full)
+
+
+@pytest.mark.parametrize("options", ["", "local=true", "no-pin=true", "show-replaced=true"])
+@scenario()
+async def test_upload_without_room_stores_no_block(cluster: Cluster, options: str) -> None:
+    asked, full = cluster.machines
+    full.kubo.max_bytes = 0
+    await trio.sleep(20)
+
+    reply = await asked.request(f"{ADD}&replication=2&{options}", body_of(File("new")))
+
+    assert b"not enough peers" in reply.body
+    assert 0 == asked.kubo.size_bytes
+    assert not asked.backend.ipfs.gate.leavings
+
+
+@scenario()
+async def test_full_members_take_uploads_that_need_no_allocation(cluster: Cluster) -> None:
+    asked, _ = cluster.machines
+    held, new = File("held"), File("new")
+    assert (await asked.request(f"{ADD}&replication=2", body_of(held))).is_success
+    for machine in cluster.machines:
+        machine.kubo.limit_bytes = 1
+    await trio.sleep(20)
+    assert all(_says_full(asked, machine) for machine in cluster.machines)
+
+    keeping = ADD.replace("/add", "/raft/keep-options/add")
+    assert (await asked.request(f"{keeping}&replication=2", body_of(held))).is_success
+    assert (await asked.request(f"{ADD}&replication=-1", body_of(new))).is_success

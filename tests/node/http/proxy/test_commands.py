@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from trio.testing import MockClock
@@ -286,6 +287,17 @@ async def test_put_with_a_cut_body_pins_nothing(rig: Rig) -> None:
     answer = await rig.ask("block/put?pin=true", headers=FORM, body=form(b"hello")[:-9])
 
     assert (400, {}) == (answer.status, pinset(rig))
+
+
+@pytest.mark.parametrize("command", ["add", "block/put", "dag/put"])
+async def test_upload_without_room_does_not_reach_the_daemon(rig: Rig, command: str) -> None:
+    rig.member.monitor.full = {OTHER, THIRD}
+
+    with patch.object(rig.member, "add", wraps=rig.member.add) as add:
+        answer = await rig.upload(f"{command}?pin=true&replication=2")
+
+    add.assert_not_called()
+    assert b"not enough peers" in answer.body
 
 
 async def test_stat_says_how_many_members_are_in_its_sum(
