@@ -55,12 +55,17 @@ class User:
     """Uploads through the first three members in turn."""
 
     daemons: list[Daemon]
+    kubos: list[Kubo]
     http: httpx.Client
     files: dict[str, bytes] = field(default_factory=dict)
 
+    @property
+    def url(self) -> str:
+        return self.daemons[len(self.files) % 3].url
+
     def upload(self) -> bool:
-        url, content = self.daemons[len(self.files) % 3].url, os.urandom(FILE_BYTES)
-        request = f"{url}/add?replication=2&stream-channels=false"
+        content = os.urandom(FILE_BYTES)
+        request = f"{self.url}/add?replication=2&stream-channels=false"
         if (answer := self.http.post(request, files={"file": content})).is_success:
             self.files[answer.json()[0]["cid"]] = content
         return answer.is_success
@@ -69,18 +74,38 @@ class User:
         return self.http.get("/raft/overview").json()
 
     def fill(self) -> None:
-        """Upload until fewer than two members have room."""
-        until(self.upload)
-        while sum(member["ipfs"] == "full" for member in self.overview()["members"]) < 2:
+        """Upload until fewer than two members have room.
+
+        Members measure their size only every few seconds. Each upload waits until the full members are
+        known, because a fast machine would otherwise fill them far beyond their limits.
+        """
+        while not self.is_cluster_full():
             assert len(self.files) < 2 * LIMIT_BYTES / FILE_BYTES
-            self.upload()
-            time.sleep(0.1)
+            until(lambda: self.is_cluster_full() or (self.knows_full_members() and self.upload()))
+        until(lambda: self.count_copies() == 2 * len(self.files))  # The temporary pins are gone.
+        until(self.knows_full_members)
+
+    def count_copies(self) -> int:
+        pinned = (kubo.post("pin/ls").get("Keys", {}) for kubo in self.kubos)
+        return sum(cid in self.files for cids in pinned for cid in cids)
+
+    def is_cluster_full(self) -> bool:
+        return len(self.members_with_room()) < 2
+
+    def members_with_room(self) -> set[str]:
+        members = zip(self.daemons[:3], self.kubos, strict=False)
+        return {daemon.peer_id for daemon, kubo in members if used_bytes(kubo) < LIMIT_BYTES}
+
+    def knows_full_members(self) -> bool:
+        """Tell whether the member that takes the next upload knows which members have room."""
+        metrics = self.http.get(f"{self.url}/monitor/metrics/freespace").json()
+        return self.members_with_room() == {metric["peer"] for metric in metrics}
 
 
 def test_full_cluster_takes_uploads_again_after_it_has_grown(kubos, tmp_path: Path) -> None:
     ipfs = tuple(kubo.api_multiaddr for kubo in kubos)
     with made_peers(tmp_path, 4, founders=3, ipfs=ipfs) as daemons, daemons[0].http() as http:
-        first, new, user = daemons[0], daemons[3], User(daemons, http)
+        first, new, user = daemons[0], daemons[3], User(daemons, kubos, http)
         upload, overview, files = user.upload, user.overview, user.files
         for daemon in daemons:
             with daemon.settings() as service:
@@ -93,7 +118,10 @@ def test_full_cluster_takes_uploads_again_after_it_has_grown(kubos, tmp_path: Pa
         for _ in range(2):  # The first time, the temporary copies of the uploads take much space.
             assert 0 == first.command("ipfs", "gc").returncode
             user.fill()
-        until(lambda: not upload())
+        until(lambda: sum(member["ipfs"] == "full" for member in overview()["members"]) >= 2)
+        before_bytes = sum(map(used_bytes, kubos))
+        assert not any(upload() for _ in range(5))
+        assert sum(map(used_bytes, kubos)) - before_bytes < FILE_BYTES
         until(lambda: output_of(first, "usage")["total"]["unsized_pins"] == 0)
         usage = output_of(first, "usage")
         assert 1 <= usage["total"]["pinned_bytes"] / (2 * FILE_BYTES * len(files)) < 1.05
