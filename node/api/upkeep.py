@@ -132,11 +132,11 @@ class UpkeepCalls(Calls):
         """
         stall_s = 0 if dry_run else checked_seconds("stall_timeout_s", stall_timeout_s)
         last = await self._move(Round("rebalance", dry_run), on_progress, stall_s, timeout_s)
-        if not dry_run and not last.is_done:
-            raise _unfinished("some pins are not moved", last)
-        if not dry_run and last.missing_bytes:
+        if not dry_run and last.missing_bytes and not last.unfinished:
             text = with_missing_room("a member cannot get its share", last.missing_bytes)
             raise Unfinished(text, last)
+        if not dry_run and not last.is_done:
+            raise _unfinished("some pins are not moved", last)
         return last
 
     async def verify(

@@ -58,7 +58,7 @@ class MoveProgress(Result, frozen=True, kw_only=True):
     is_complete: bool
     """The round has ended."""
     is_done: bool
-    """The round has ended, and no pin is unfinished."""
+    """The round has ended, and no further one is needed."""
 
 
 class Unfinished(ClusterError):

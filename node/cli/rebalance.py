@@ -69,14 +69,15 @@ def _print_result(last: Line, *, is_dry_run: bool, has_waited: bool) -> None:
         )
         for share in sorted(last["shares"], key=lambda share: share["name"])
     ]
-    after = "pinned after" if last["is_done"] else "planned"
+    has_arrived = not last["unfinished"]
+    after = "pinned after" if has_arrived else "planned"
     columns = ("member", "limit", "pinned before", "fill", after, "fill")
     print_fitted(columns, rows, right=columns[1:])
     if rows:
         click.echo()
-    verb = "would move" if is_dry_run else "moved" if last["is_done"] else "began to move"
+    verb = "would move" if is_dry_run else "moved" if has_arrived else "began to move"
     moved = f"{count_of(last['changed'])}, {size_text(last['changed_bytes'])}"
-    has_finished = has_waited and last["is_done"] and not is_dry_run
+    has_finished = has_waited and has_arrived and not is_dry_run
     without_new = "only pins that were already on their way" if has_finished else "nothing"
     fields = {verb: moved if last["changed"] else without_new}
     if last["unsized"]:

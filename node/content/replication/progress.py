@@ -91,7 +91,9 @@ class Progress:
     @property
     def is_done(self) -> bool:
         """Whether the round has ended, and no further one is needed."""
-        return self.is_complete and not self.unfinished
+        # A moved copy takes less room than planned if its new holder already had some of its blocks.
+        may_move_more = self.changed_bytes and self.missing_bytes
+        return self.is_complete and not (self.unfinished or may_move_more)
 
     def batches(self, pins: Iterator[Pin]) -> Iterator[list[Pin]]:
         """Yield ``pins`` in batches and count them. The root of a sharded file has no content of its own."""

@@ -158,6 +158,17 @@ async def test_rebalance_does_what_its_dry_run_says_and_then_rests(autojump_cloc
     assert 0 == (await rebalance(member)).changed
 
 
+async def test_rebalance_that_lacks_room_is_not_done_while_it_moves_pins(autojump_clock) -> None:
+    """The garbage of the new holder includes the blocks of the first pins that it gets."""
+    member, rounds = sized(pins_on(OTHER, THIRD, count=30), dict.fromkeys(EQUAL, 400)), []
+    for used_bytes in (350, 350, 400):
+        member.repos[OWN] = RepoStat(size_bytes=used_bytes, max_bytes=400)
+        progress = await rebalance(member)
+        rounds.append((progress.changed, progress.missing_bytes, progress.is_done))
+
+    assert [(5, 150, False), (5, 100, False), (0, 100, True)] == rounds
+
+
 async def test_few_moves_are_on_their_way_and_a_later_round_continues(
     autojump_clock, monkeypatch
 ) -> None:
