@@ -165,7 +165,7 @@ class PinGate:
         return False
 
     async def until_uploads_may_run(self) -> None:
-        """Wait while a collection holds new uploads. Raises ``DaemonBusy``."""
+        """Wait until no garbage collection blocks uploads. Raises ``DaemonBusy`` after ``upload_wait_s``."""
         with _in_time(self.upload_wait_s, COLLECTING):
             await self._uploads.until_open()
 

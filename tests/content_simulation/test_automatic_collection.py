@@ -572,7 +572,7 @@ async def test_upload_of_a_go_member_without_a_pin_holds_it_back_for_a_while(clu
 @pytest.mark.parametrize("version", ["1.1.6", "0.4.0"])
 @scenario(**_CALM)
 async def test_blocks_that_await_no_pin_do_not_delay_it(cluster: Cluster, version: str) -> None:
-    """An upload does not delay garbage collection if its pin has come, or if its sender keeps a copy."""
+    """Garbage collection does not wait for an upload whose pin is committed or whose sender has a copy."""
     sender, holder = cluster.machines
     watch = await watched(holder)
     await announce(sender, "")

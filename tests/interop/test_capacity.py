@@ -76,7 +76,7 @@ class User:
     def fill(self) -> None:
         """Upload until fewer than two members have room.
 
-        Members measure their size only every few seconds. Each upload waits until the full members are
+        Members measure their repositories only every few seconds. Each upload waits until the full members are
         known, because a fast machine would otherwise fill them far beyond their limits.
         """
         while not self.is_cluster_full():

@@ -56,7 +56,7 @@ class Uploader:
         A line of progress has ``name``, ``bytes`` and a null ``cid``. A number that is zero is omitted.
         """
         self._pins.check_may_write()
-        # An upload with --keep-options may heal a stored pin, which needs no new holder.
+        # Users repair damaged copies with --keep-options, so that must work in a full cluster, too.
         if not (changes and changes.keeps):
             await self._uploads.check_room(request.pin)
         car = CarBlocks(self._ipfs, self._scratch_folder)
