@@ -227,6 +227,17 @@ def test_stuck_command_says_how_much_room_is_missing(
     assert "14.0 MB of room is missing" in ran.err
 
 
+def test_rebalance_without_room_fails_after_its_moves(run: Run, daemon: FakeDaemon) -> None:
+    line = line_of(changed=1, changed_bytes=10, missing_bytes=2000) | {"is_done": False}
+    daemon.answers["POST /raft/rebalance"] = ndjson(line)
+
+    ran = run("--host", daemon.url, "pin", "rebalance")
+
+    assert 1 == ran.code
+    assert "moved" in ran.out
+    assert "a member cannot get its share" in ran.err
+
+
 def test_repair_works_with_the_lines_of_release_0_4(run: Run, daemon: FakeDaemon) -> None:
     new = {"changed_bytes", "missing_bytes", "unsized", "shares"}
     line = line_of(unfinished=2, stuck=2)

@@ -32,6 +32,15 @@ def test_stuck_rebalance_says_how_much_room_is_missing(connect: Connect, other: 
     assert 2000 == client.rebalance(dry_run=True).missing_bytes
 
 
+def test_rebalance_without_room_fails_after_its_moves(connect: Connect, other: FakeDaemon) -> None:
+    line = line_of(changed=1, changed_bytes=10, missing_bytes=2000) | {"is_done": False}
+    other.answers["POST /raft/rebalance"] = ndjson(line)
+    other.answers["GET /raft/status"] = ndjson({"pins": 5})
+
+    with pytest.raises(Unfinished, match="a member cannot get its share"):
+        connect(other.url).rebalance()
+
+
 @pytest.mark.parametrize("method", ["usage", "rebalance"])
 def test_go_daemon_is_unsupported(connect: Connect, other: FakeDaemon, method: str) -> None:
     with pytest.raises(Unsupported, match="Go peer"):
