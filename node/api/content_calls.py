@@ -235,7 +235,10 @@ def check_is_file(path: ContentPath, kind: str) -> None:
     """Raise InvalidRequest unless ``kind`` is that of a file."""
     if kind != FILE:
         what = "a folder" if kind == FOLDER else "a symbolic link"
-        raise InvalidRequest(f"{path} is {what}, not a file. List it with ls, or download it")
+        raise InvalidRequest(
+            f"{path} is {what}, not a file. List it with ls, or download it: "
+            f"`raft-node get` saves it as it is, and `raft-node get --car` saves its DAG"
+        )
 
 
 def _path_of(path: object) -> ContentPath:

@@ -81,8 +81,13 @@ def ls_command(options: Options, *, path: str) -> None:
     is_flag=True,
     help="Replace existing files. An existing folder keeps its other entries.",
 )
+@click.option(
+    "--car",
+    is_flag=True,
+    help="Save the DAG as one CAR file, also if it is no file or folder. The default TARGET ends with .car.",
+)
 @api_options
-def get_command(options: Options, *, path: str, target: str | None, force: bool) -> None:
+def get_command(options: Options, *, path: str, target: str | None, force: bool, car: bool) -> None:
     """Save the file or folder at PATH.
 
     PATH is CID, CID/a/b or /ipfs/CID/a/b, and the CID must be pinned. Nothing gets its final name
@@ -92,7 +97,7 @@ def get_command(options: Options, *, path: str, target: str | None, force: bool)
     if target == "-":
         raise click.UsageError("use `raft-node cat` for standard output, or -o ./- for that name")
     if target is None:
-        target = path.rstrip("/").rpartition("/")[2]
+        target = path.rstrip("/").rpartition("/")[2] + (".car" if car else "")
     with options.client() as client, _stopping_on_signals() as ignore_signals, _progress() as show:
 
         def progress(done_bytes: int, total_bytes: int | None) -> None:
@@ -102,7 +107,7 @@ def get_command(options: Options, *, path: str, target: str | None, force: bool)
 
         timeout_s = client.timeout_s if options.timeout else None
         download = _Content(client).download(
-            path, target, force=force, progress=progress, timeout_s=timeout_s
+            path, target, force=force, car=car, progress=progress, timeout_s=timeout_s
         )
         saved = str(run_now(download))
     answer = {"path": str(place), "saved": saved}
