@@ -60,7 +60,11 @@ class HTTPContent(ContentCalls):
     ) -> AsyncGenerator[ContentHead | bytes, None]:
         transfer, breach = _Transfer(request), None
         # Without a format, the caller wants a file. A folder's list would read a block of each entry.
-        query = {"format": request.format} if request.format else {"entries": "false"}
+        query: dict[str, str] = (
+            {"format": request.format} if request.format else {"entries": "false"}
+        )
+        if request.format == "car":  # The blocks of the path would tell the names beside the item.
+            query["export"] = "true"
         left_s = head_s
         while True:
             call = Call(

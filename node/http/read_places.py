@@ -2,11 +2,13 @@
 
 Invariants:
 
-1. At most ``MAX_READS`` reads run, which bounds their memory. Others wait in the order of their arrival.
+1. At most ``MAX_READS`` reads run. Others wait in the order of their arrival.
 2. Running and waiting reads together use at most half of the server's connections.
 3. A read waits at most ``MAX_WAIT_S``.
-4. While a read waits, a client that takes nothing for ``STALLED_S`` loses its place. Otherwise the
-   server's longer limit for stalled clients applies.
+4. While a read waits, a client that is slower than ``MIN_BYTES_PER_S`` loses its place. Otherwise only
+   the server's limit for stalled clients applies.
+5. Buffers on the way hide how much a client has taken. So it counts as too slow only ``STALLED_S`` after
+   a client with that speed would have taken all that was sent.
 """
 
 from __future__ import annotations
@@ -18,12 +20,20 @@ from typing import Final
 
 import trio
 
+from node import limits
 from node.api.content_request import TOO_MANY_READS
 from node.http.errors import RETRY_SOON, APIError
 
 MAX_READS: Final = 16
 MAX_WAIT_S: Final = 30.0
 STALLED_S: Final = 5.0
+MIN_BYTES_PER_S: Final = 16 * 1024
+
+
+def taken_at(before: float, size_bytes: int) -> float:
+    """Return when the slowest allowed client has taken more bytes. It has all earlier ones at ``before``."""
+    now = trio.current_time()
+    return min(max(before, now) + size_bytes / MIN_BYTES_PER_S, now + limits.STALLED_CLIENT_S)
 
 
 class ReadPlaces:
@@ -33,7 +43,7 @@ class ReadPlaces:
         self._places = trio.CapacityLimiter(MAX_READS)
         self._waiting = 0
         self._sending: dict[trio.CancelScope, float] = {}
-        """The reads that wait for their clients, and since when."""
+        """The reads that wait for their clients, and when each client should have taken its bytes."""
 
     @asynccontextmanager
     async def place(self, max_connections: int) -> AsyncIterator[None]:
@@ -49,10 +59,10 @@ class ReadPlaces:
             self._places.release()
 
     @contextmanager
-    def sending(self) -> Iterator[trio.CancelScope]:
-        """Cancel the block if the client stalls in it while another read waits."""
+    def sending(self, due_at: float) -> Iterator[trio.CancelScope]:
+        """Cancel the block if it lasts ``STALLED_S`` beyond ``due_at`` while another read waits."""
         with trio.CancelScope() as scope:
-            self._sending[scope] = trio.current_time()
+            self._sending[scope] = due_at
             self._set_deadline(scope)
             try:
                 yield scope

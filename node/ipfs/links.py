@@ -14,15 +14,15 @@ from node.ipfs.git_links import GIT_RAW, git_links
 from pinstate.cid import check_cid_bytes, parse_cid, read_varint
 
 RAW: Final = 0x55
-_DAG_CBOR, _DAG_JOSE, _DAG_JSON = 0x71, 0x85, 0x0129
+DAG_CBOR, _DAG_JOSE, DAG_JSON = 0x71, 0x85, 0x0129
 _WITHOUT_LINKS: Final = frozenset({RAW, 0x51, 0x0200})
 """Raw data, plain CBOR and plain JSON."""
 _JSON_LINK: Final = re.compile(rb'\{\s*"(?:\\?/|\\u002[fF])"\s*:\s*("[^"]*")[\s,]*\}')
 _SIGNED: Final = re.compile(rb"\xa2\x67payload\x58(.)", re.DOTALL)
 """The usual start of a signed DAG-JOSE block, up to the length of its payload."""
 # Major types of CBOR (RFC 8949).
-_BYTES, _TEXT, _TAG = 2, 3, 6
-_CID_TAG: Final = 42
+BYTES, TEXT, LIST, MAP, TAG = 2, 3, 4, 5, 6
+CID_TAG: Final = 42
 _INDEFINITE: Final = 31
 _LONG_ARGUMENTS: Final = {24: 1, 25: 2, 26: 4, 27: 8}
 
@@ -38,11 +38,11 @@ def links_in_steps(cid: bytes, data: bytes) -> Iterator[bytes | None]:
     links: Iterator[bytes | None] = iter(())
     if codec == DAG_PB:
         links = link_cids(data)
-    elif codec == _DAG_CBOR:
+    elif codec == DAG_CBOR:
         links = _cbor_links(data)
     elif codec == _DAG_JOSE:
         links = _jose_links(data)
-    elif codec == _DAG_JSON:
+    elif codec == DAG_JSON:
         links = json_links(data)
     elif codec == GIT_RAW:
         links = git_links(data)
@@ -82,16 +82,20 @@ def _cbor_links(data: bytes) -> Iterator[bytes | None]:
     # The number of a tag may have leading zeros.
     position, follows_tag, last_tag = 0, False, max(map(data.rfind, (b"\xd8\x2a", b"\x00\x2a")))
     while position < len(data) and (follows_tag or position <= last_tag):
-        major_type, argument = divmod(data[position], 32)
-        start = position + 1
-        position = start + _LONG_ARGUMENTS.get(argument, 0)
-        if position > start:
-            argument = int.from_bytes(data[start:position])
-        elif argument == _INDEFINITE:  # The parts of such a string are items of their own.
-            argument = 0
-        if follows_tag and major_type == _BYTES:
+        major_type, argument, position = cbor_head(data, position)
+        argument = argument or 0  # The parts of a string without a length are items of their own.
+        if follows_tag and major_type == BYTES:
             yield data[position + 1 : position + argument]  # A zero byte comes first.
-        if major_type in {_BYTES, _TEXT}:
+        if major_type in {BYTES, TEXT}:
             position += argument
-        follows_tag = major_type == _TAG and argument == _CID_TAG
+        follows_tag = major_type == TAG and argument == CID_TAG
         yield None
+
+
+def cbor_head(data: bytes, position: int) -> tuple[int, int | None, int]:
+    """Return the major type of an item, its value or length if it states one, and where its head ends."""
+    major_type, argument = divmod(data[position], 32)
+    start = position + 1
+    if size_bytes := _LONG_ARGUMENTS.get(argument):
+        return major_type, int.from_bytes(data[start : start + size_bytes]), start + size_bytes
+    return major_type, None if argument == _INDEFINITE else argument, start

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
 from typing import Protocol
 
 from node.ipfs.dag_pb import Link
+from node.unixfs.memory import Share
+from node.unixfs.recent import FolderIndex, Recent, ServedLinks
 
 
 class Walk(Protocol):
@@ -20,12 +23,24 @@ class Walk(Protocol):
         ...
 
 
-class Blocks(Protocol):
-    """Gives one read its blocks."""
+class GetBlock(Protocol):
+    """Fetches a block."""
 
-    async def get(self, cid: bytes, walk: Walk | None = None) -> bytes:
+    async def __call__(self, cid: bytes, walk: Walk | None = None, /) -> bytes:
         """Return data that matches the hash in ``cid``, or raise an error that says why there is none.
 
         Identity CIDs work, too. The further blocks of ``walk`` may be read ahead, within a bound.
         """
         ...
+
+
+@dataclass(eq=False, repr=False)
+class Blocks:
+    """Gives one read its blocks and its memory. By default, the read shares nothing with others."""
+
+    get: GetBlock
+    memory: Share = field(default_factory=Share)
+    pinned: bytes = b""
+    """The root in the pinset below which the blocks lie."""
+    folders: Recent[FolderIndex] = field(default_factory=Recent)
+    served: Recent[ServedLinks] = field(default_factory=Recent)

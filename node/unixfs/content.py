@@ -1,4 +1,4 @@
-"""Opens a path below a root in one of its forms: as it is, as JSON, as a CAR or as a tar archive.
+"""Opens a path below a root in one of its forms: as it is, as JSON, as tar, as a CAR or as a raw block.
 
 Invariant: the last chunk is yielded only after every check has passed. So a read that fails is always
 shorter than its stated length, and a tar archive that fails has no end mark.
@@ -13,16 +13,17 @@ from typing import Final, Literal, TypeAlias
 
 from node.unixfs import tar
 from node.unixfs.blocks import Blocks
-from node.unixfs.dag import Dag, Item, ItemKind
-from node.unixfs.export import export
+from node.unixfs.dag import Dag, ItemKind
+from node.unixfs.export import Selection, export, note_links
 from node.unixfs.files import FileReader
-from node.unixfs.folders import resolve
 from node.unixfs.listing import listing
+from node.unixfs.paths import Resolved, resolve
 from pinstate.cid import cid_text
 
-Form: TypeAlias = Literal["bytes", "json", "car", "tar"]
+Form: TypeAlias = Literal["bytes", "json", "car", "tar", "raw"]
 """``bytes`` is the content of a file, or the target of a symbolic link."""
 
+WHOLE_DAG: Final = Selection()
 CHUNK_BYTES: Final = 128 * 1024
 """Smaller pieces are joined. Larger ones are passed on without a copy."""
 
@@ -36,35 +37,39 @@ class Content:
     """The last name of the path, or else the CID. The first entry of a tar archive has it."""
     length_bytes: int | None
     """The length of the whole form. None for JSON and CAR, and for the tar archive of a large tree."""
+    selection: Selection
+    """The blocks of a CAR."""
+    path: Resolved
     _blocks: Blocks
-    _item: Item
     _archive: tar.Archive
     has_entries: bool = True
     """Whether JSON lists the entries of a folder."""
 
     @property
     def cid(self) -> bytes:
-        return self._item.cid
+        return self.path.item.cid
 
     @property
     def kind(self) -> ItemKind:
-        return self._item.kind
+        return self.path.item.kind
 
     @property
     def stated_bytes(self) -> int:
         """The size of all blocks below the item, as its links state it. Nothing checks that."""
-        return sum(link.size_bytes for link in self._item.node.links)
+        return sum(link.size_bytes for link in self.path.item.node.links)
 
     def chunks(self, start: int = 0, stop: int | None = None) -> AsyncGenerator[bytes]:
         """Yield the content in chunks that are not empty. Call this once, and close the generator.
 
-        The offsets apply only to the form ``bytes``. Raises ``BadDag``, and the errors of ``Blocks``.
+        The offsets apply only to ``bytes`` and ``raw``. Raises ``BadDag``, and the errors of ``Blocks``.
         """
-        item, length_bytes = self._item, self.length_bytes or 0
+        item, length_bytes = self.path.item, self.length_bytes or 0
         if self.form == "json":
             return _joined(listing(Dag(self._blocks), item, has_entries=self.has_entries))
         if self.form == "car":
-            return _joined(export(Dag(self._blocks), item.cid))
+            return _joined(export(Dag(self._blocks), self.path, self.selection))
+        if self.form == "raw":
+            return _joined(_only(self.path.data[start:stop]))
         if self.form == "tar":
             return _joined(self._archive.pieces())
         stop = length_bytes if stop is None else min(stop, length_bytes)
@@ -74,7 +79,11 @@ class Content:
 
 @asynccontextmanager
 async def open_content(
-    blocks: Blocks, root: bytes, names: Sequence[bytes] = (), form: Form = "bytes"
+    blocks: Blocks,
+    root: bytes,
+    names: Sequence[bytes] = (),
+    form: Form = "bytes",
+    selection: Selection = WHOLE_DAG,
 ) -> AsyncIterator[Content]:
     """Open what ``names`` lead to from ``root``. A folder has no ``bytes``, and is opened as JSON instead.
 
@@ -85,18 +94,29 @@ async def open_content(
         BadDag: the DAG is malformed, exceeds a limit, or is no UnixFS although the form needs that.
 
     """
-    item = await resolve(Dag(blocks), root, names)
+    dag = Dag(blocks)
+    path = await resolve(dag, root, names, has_proof=selection.is_trustless)
+    item = path.item
     name = names[-1] if names and tar.is_plain_name(names[-1]) else cid_text(item.cid).encode()
     async with aclosing(tar.Archive(blocks, item, name)) as archive:
         length_bytes = None
-        if form != "car":
+        if form not in {"car", "raw"}:
             item.check_is_unixfs()
-        if form == "tar":
+        elif form == "raw" or selection.is_trustless:
+            # A client that has the block already takes no chunks, but may follow the links.
+            await note_links(dag, item.cid, path.data)
+        if form == "raw":
+            length_bytes = len(path.data)
+        elif form == "tar":
             length_bytes = await archive.measure()
         elif form == "bytes":
             length_bytes = item.size_bytes
             form = "json" if item.kind == "folder" else form
-        yield Content(form, name, length_bytes, blocks, item, archive)
+        yield Content(form, name, length_bytes, selection, path, blocks, archive)
+
+
+async def _only(piece: bytes) -> AsyncGenerator[bytes]:
+    yield piece
 
 
 async def _joined(pieces: AsyncGenerator[bytes]) -> AsyncGenerator[bytes]:

@@ -4,6 +4,7 @@ Anybody who may pin can choose every byte of a DAG. Invariants:
 
 1. Other tasks run after each block, and after every ``_STEPS_AT_ONCE`` fields of a block.
 2. The links that a read has yet to follow take about ``MAX_HELD_BYTES`` at most, however deep the DAG is.
+   They count against the budget of all reads, and so do the links of the block that was decoded last.
 3. The open cursors form a stack, and a walk reads only from the newest. So they tell what to read ahead.
 4. The walks in this package keep their own stacks, so the depth of a DAG costs no recursion.
 5. Recent small blocks are kept, within ``_KEPT_BYTES``. A DAG that expands without end repeats a few of
@@ -13,12 +14,10 @@ Anybody who may pin can choose every byte of a DAG. Invariants:
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
-from hashlib import blake2b
 from typing import Final, Literal, TypeAlias
-
-import trio
 
 from node.ipfs.blocks import codec_and_multihash
 from node.ipfs.dag_pb import DAG_PB, Kind, Link, Node, UnixFS, decode_in_steps
@@ -38,6 +37,7 @@ _LINK_BYTES: Final = 300
 _STEPS_AT_ONCE: Final = 512
 _KEPT_BYTES: Final = 512 * 1024
 _SMALL_BLOCK_BYTES: Final = 65 * 1024
+_USED_NUMBERS: Final[tuple[int, ...]] = (UnixFS.KIND, UnixFS.HASH, UnixFS.FANOUT)
 _KINDS: Final[dict[object, ItemKind]] = {
     Kind.RAW: "file",
     Kind.FILE: "file",
@@ -77,12 +77,12 @@ class Dag:
 
     def __init__(self, blocks: Blocks, follows: Collection[ItemKind] = ()) -> None:
         """``follows`` has the kinds of blocks below which the walk takes every link."""
-        self.later: deque[Sequence[Link]] = deque()
+        self.later: deque[Iterable[Link]] = deque()
         """The links that the walk will follow after those of its open cursors."""
-        self._blocks = blocks
+        self.blocks = blocks
         self._follows = follows
         self._cursors: dict[Cursor, None] = {}
-        self._held_bytes = 0
+        self._held_bytes = self._decoded_bytes = 0
         self._steps = 0
         self._kept: dict[bytes, bytes] = {}
         self._kept_bytes = 0
@@ -96,27 +96,37 @@ class Dag:
     async def links_below(self, cid: bytes, data: bytes) -> Sequence[Link]:
         if not self._follows or is_plain_leaf(cid, data):
             return ()
-        item = await self.decode(cid, data)
+        item = await self._decode(cid, data)
         return item.node.links if item.kind in self._follows else ()
 
-    async def item(self, cid: bytes) -> Item:
-        """Get and decode one block."""
-        await trio.lowlevel.checkpoint()
-        return await self.decode(cid, await self._blocks.get(cid))
+    async def block(self, cid: bytes) -> bytes:
+        """Return the data of the block that the walk comes to now."""
+        await self.blocks.memory.checkpoint()
+        if (data := self._kept.get(cid)) is None:
+            data = await self.blocks.get(cid, self)
+            self._keep(cid, data)
+        return data
 
     async def decode(self, cid: bytes, data: bytes) -> Item:
         """Decode a block. Its links are valid CIDs, and the sizes in a file's block agree with each other."""
+        item = await self._decode(cid, data)
+        before_bytes, self._decoded_bytes = self._decoded_bytes, memory_of(item.node.links)
+        self.blocks.memory.add(self._decoded_bytes - before_bytes)
+        return item
+
+    async def _decode(self, cid: bytes, data: bytes) -> Item:
         codec = codec_and_multihash(cid)[0]
         if codec == RAW:
             return Item(cid, "file", Node([], {}), data)
         if codec != DAG_PB:
             return Item(cid, "other", Node([], {}), problem=f"it has the codec {codec:#x}")
         try:
-            return _item_of(cid, await self._decode_node(data))
+            with self.scratch() as take:
+                return _item_of(cid, await self._decode_node(data, take))
         except ValueError as error:
             return Item(cid, "other", Node([], {}), problem=str(error))
 
-    async def _decode_node(self, data: bytes) -> Node:
+    async def _decode_node(self, data: bytes, take: Callable[[int], None]) -> Node:
         for steps, node in enumerate(decode_in_steps(data)):
             if node is not None and len(node.links) <= MAX_LINKS:
                 for link in node.links:
@@ -125,6 +135,8 @@ class Dag:
                 return node
             if steps > 2 * MAX_LINKS + _STEPS_AT_ONCE:  # A file has a size for each link.
                 break
+            if (steps + 1) % _STEPS_AT_ONCE == 0:
+                take(_STEPS_AT_ONCE * _LINK_BYTES)
             await self.step()
         raise ValueError(f"it has more than {MAX_LINKS:,} links")
 
@@ -132,7 +144,29 @@ class Dag:
         """Count a few microseconds of work, and let other tasks run now and then."""
         self._steps += 1
         if self._steps % _STEPS_AT_ONCE == 0:
-            await trio.lowlevel.checkpoint()
+            await self.blocks.memory.checkpoint()
+
+    @contextmanager
+    def scratch(self) -> Iterator[Callable[[int], None]]:
+        """Yield a function that counts memory until the ``with`` block ends."""
+        taken_bytes = 0
+
+        def take(size_bytes: int) -> None:
+            nonlocal taken_bytes
+            taken_bytes += size_bytes
+            self.blocks.memory.add(size_bytes)
+
+        try:
+            yield take
+        finally:
+            self.blocks.memory.add(-taken_bytes)
+
+    def hold(self, parent: bytes, size_bytes: int) -> None:
+        """Count memory that the walk keeps of the block ``parent``. A negative size returns memory."""
+        self._held_bytes += size_bytes
+        self.blocks.memory.add(size_bytes)
+        if self._held_bytes > MAX_HELD_BYTES:
+            raise BadDag(parent, "lies too deep: the blocks above it have too many links")
 
     def cursor(self, parent: bytes, links: Sequence[Link], other_bytes: int = 0) -> Cursor:
         """Begin to read ``links`` of the block ``parent``. Release the cursor at its end.
@@ -140,19 +174,13 @@ class Dag:
         ``other_bytes`` is what else the caller holds until then.
         """
         cursor = Cursor(links, other_bytes + _LINK_BYTES + memory_of(links))
-        self._held_bytes += cursor.held_bytes
-        if self._held_bytes > MAX_HELD_BYTES:
-            raise BadDag(parent, "lies too deep: the blocks above it have too many links")
+        self.hold(parent, cursor.held_bytes)
         self._cursors[cursor] = None
         return cursor
 
     async def next_block(self, cursor: Cursor) -> bytes:
         """Return the data of the next link of ``cursor``, which must have one."""
-        await trio.lowlevel.checkpoint()
-        cid = cursor.links[cursor.position].cid
-        if (data := self._kept.get(cid)) is None:
-            data = await self._blocks.get(cid, self)
-            self._keep(cid, data)
+        data = await self.block(cursor.links[cursor.position].cid)
         cursor.position += 1
         return data
 
@@ -171,7 +199,7 @@ class Dag:
 
     def release(self, cursor: Cursor) -> None:
         """Note that the caller no longer holds ``cursor``, which is at its end."""
-        self._held_bytes -= cursor.held_bytes
+        self.hold(b"", -cursor.held_bytes)
         del self._cursors[cursor]
 
 
@@ -193,11 +221,6 @@ def memory_of(links: Sequence[Link]) -> int:
     return sum(_LINK_BYTES + len(link.name) + len(link.cid) for link in links)
 
 
-def fingerprint(cid: bytes) -> bytes:
-    """Return a short key under which a walk can remember ``cid``. An inline CID can be very long."""
-    return blake2b(cid, digest_size=15).digest()
-
-
 def _item_of(cid: bytes, node: Node) -> Item:
     kind, data = _KINDS.get(node.fields.get(UnixFS.KIND)), node.fields.get(UnixFS.DATA, b"")
     if kind is None or not isinstance(data, bytes):
@@ -212,4 +235,8 @@ def _item_of(cid: bytes, node: Node) -> Item:
             raise ValueError(
                 f"it states {stated!r:.30} bytes, but its parts have {item.size_bytes}"
             )
-    return item
+    # A walk may hold many items, so each keeps only the fields that a reader uses.
+    numbers = {key: n for key in _USED_NUMBERS if isinstance(n := node.fields.get(key), int)}
+    return Item(
+        cid, kind, Node(node.links, numbers, node.block_bytes if kind == "file" else ()), data
+    )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from node.errors import IPFSUnavailable
 from pinstate.cid import cid_text
 
 _SHOWN_BYTES: Final = 100
@@ -13,16 +14,20 @@ class NoSuchPath(Exception):
     """A folder has no entry of that name, or the path continues below something that is no folder."""
 
 
+class NoMemory(IPFSUnavailable):
+    """Other reads hold the memory that this one needs. It may succeed later, or at another member."""
+
+
 class BadDag(Exception):
     """The DAG is malformed, exceeds a limit, or has no such form. No other member can read it either."""
 
     def __init__(self, cid: bytes, problem: str) -> None:
         """``problem`` continues a sentence whose subject is the block ``cid``."""
-        super().__init__(cid, problem)
+        super().__init__(cid[:_SHOWN_BYTES], problem)
 
     def __str__(self) -> str:
         cid, problem = self.args
-        return f"{cid_text(cid[:_SHOWN_BYTES])} {problem}"
+        return f"{cid_text(cid)} {problem}"
 
 
 def shown(name: bytes) -> str:

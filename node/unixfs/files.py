@@ -11,10 +11,11 @@ Invariants:
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Iterator
 from itertools import accumulate, pairwise
 from typing import Final, NamedTuple
 
+from node.ipfs.dag_pb import Link
 from node.unixfs.dag import Cursor, Dag, Item
 from node.unixfs.errors import BadDag
 
@@ -40,6 +41,14 @@ def check_length(cid: bytes, length_bytes: int) -> None:
     """Raise ``BadDag`` if a read of ``cid`` is too long."""
     if length_bytes > MAX_READ_BYTES:
         raise BadDag(cid, f"expands to more than {MAX_READ_BYTES >> 40} TiB, the limit of one read")
+
+
+def parts_within(file: Item, start: int, stop: int) -> Iterator[tuple[Link, int, int]]:
+    """Yield the links of ``file`` that a range needs, with the offsets at which their bytes begin and end."""
+    ends = accumulate(file.node.block_bytes, initial=len(file.data))
+    for link, (begin, end) in zip(file.node.links, pairwise(ends), strict=True):
+        if (begin < stop and end > start) or start <= begin == end <= stop:
+            yield link, begin, end
 
 
 class FileReader:
@@ -76,11 +85,9 @@ class FileReader:
 
     def _level(self, item: Item, offset: int, start: int, stop: int) -> _Level:
         links, spans = [], []
-        ends = accumulate(item.node.block_bytes, initial=offset + len(item.data))
-        for link, (begin, end) in zip(item.node.links, pairwise(ends), strict=True):
-            if (begin < stop and end > start) or start <= begin == end <= stop:
-                links.append(link)
-                spans.append((begin, end))
+        for link, begin, end in parts_within(item, start - offset, stop - offset):
+            links.append(link)
+            spans.append((offset + begin, offset + end))
         return _Level(self._dag.cursor(item.cid, links), spans)
 
     def _count(self, file: Item, size_bytes: int) -> None:

@@ -1,25 +1,25 @@
 """Finds and lists the entries of UnixFS folders, also of sharded ones (hash tries, HAMT).
 
-Invariants:
-
-1. A name is compared only with the names in a folder's blocks. ``..`` and ``/`` have no meaning, and no
-   symbolic link is followed. So a path leads only to blocks below its root.
-2. Each entry of a trie must lie where the hash of its name leads, and no shard below the root is empty.
-   So no name is listed twice, and a trie that uses one shard in two places is refused at its second use.
+Invariant: each entry of a trie must lie where the hash of its name leads, and no shard below the root is
+empty. So no name is listed twice, and a trie that uses one shard in two places is refused at its second use.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator
 from typing import Final, NamedTuple
 
+from node.ipfs.car import Block
 from node.ipfs.dag_pb import MURMUR3, NAME_HASH_BYTES, Kind, Link, UnixFS, hash_name
 from node.unixfs.dag import Dag, Item
-from node.unixfs.errors import BadDag, NoSuchPath, shown
+from node.unixfs.errors import BadDag, shown
+from node.unixfs.recent import FolderIndex, fingerprint
 
 _HASH_BITS: Final = 8 * NAME_HASH_BYTES
 _SLOT_BITS: Final[dict[object, int]] = {2**bits: bits for bits in range(3, 11)}
 """The bits of a hash that one shard uses, for each fanout that Kubo accepts."""
+_INDEXED_LINK_BYTES: Final = 120
+"""The memory of a link in a ``FolderIndex``, without its name and CID."""
 
 
 class _Place(NamedTuple):
@@ -28,8 +28,9 @@ class _Place(NamedTuple):
     bits: int = 0
     prefix: int = 0
 
-    def holds(self, name: bytes) -> bool:
-        return int.from_bytes(hash_name(name)) >> (_HASH_BITS - self.bits) == self.prefix
+    @classmethod
+    def of(cls, name: bytes, bits: int) -> _Place:
+        return cls(bits, int.from_bytes(hash_name(name)) >> (_HASH_BITS - bits))
 
 
 class _Contents(NamedTuple):
@@ -39,33 +40,50 @@ class _Contents(NamedTuple):
     shards: list[tuple[_Place, Link]]
 
 
-async def resolve(dag: Dag, root: bytes, names: Sequence[bytes]) -> Item:
-    """Return the item that ``names`` lead to from ``root``. Raises ``NoSuchPath`` and ``BadDag``."""
-    item = await dag.item(root)
-    for index, name in enumerate(names):
-        item.check_is_unixfs()
-        parent = shown(names[index - 1]) if index else "the root"
-        if item.kind != "folder":
-            raise NoSuchPath(f"there is no {shown(name)}, because {parent} is a {item.kind}")
-        cid = await _look_up(dag, item, name)
-        if cid is None:
-            raise NoSuchPath(f"{parent} has no entry {shown(name)}")
-        item = await dag.item(cid)
-    return item
+async def look_up(dag: Dag, folder: bytes, name: bytes) -> tuple[bytes | None, list[Block]]:
+    """Return the CID of the entry ``name`` if there is one, and the blocks of ``folder`` that show this.
+
+    There are no such blocks if ``folder`` is a file or a symbolic link. Raises ``BadDag``.
+    """
+    place, passed = _Place(), []
+    while index := await _index(dag, folder, place):
+        passed.append(Block(folder, index.data))
+        if name in index.entries:
+            if index.entries[name] is None:
+                raise BadDag(folder, f"has several entries with the name {shown(name)}")
+            return index.entries[name], passed
+        place = _Place.of(name, index.bits)
+        if not (folder := index.shards.get(place.prefix, b"")):
+            break
+    return None, passed
 
 
-async def _look_up(dag: Dag, folder: Item, name: bytes) -> bytes | None:
-    place = _Place()
-    while True:
-        entries, shards = await _contents(dag, folder, place)
-        if found := [entry.cid for entry in entries if entry.name == name]:
-            if len(found) > 1:
-                raise BadDag(folder.cid, f"has several entries with the name {shown(name)}")
-            return found[0]
-        below = next((shard for shard in shards if shard[0].holds(name)), None)
-        if below is None:
-            return None
-        place, folder = below[0], await dag.item(below[1].cid)
+async def _index(dag: Dag, cid: bytes, place: _Place) -> FolderIndex | None:
+    """Return the index of a folder's block, from an earlier read if possible."""
+    await dag.step()
+    if index := dag.blocks.folders.use(key := fingerprint(b"%d %d %b" % (*place, cid))):
+        return index
+    item = await dag.decode(cid, data := await dag.block(cid))
+    item.check_is_unixfs()
+    if item.kind != "folder" and not place.bits:
+        return None
+    links, shards = await _contents(dag, item, place)
+    entries: dict[bytes, bytes | None] = {}
+    for link in links:
+        entries[link.name] = None if link.name in entries else link.cid
+        await dag.step()
+    by_prefix = {below.prefix: link.cid for below, link in shards}
+    index = FolderIndex(data, entries, by_prefix, shards[0][0].bits if shards else 0)
+    dag.blocks.folders.keep(key, index, 2 * len(data) + _INDEXED_LINK_BYTES * len(item.node.links))
+    return index
+
+
+def shard_links(block: Item) -> list[Link]:
+    """Return the links from a folder's block to its further blocks. Raises ``BadDag``."""
+    if block.node.fields.get(UnixFS.KIND) == Kind.FOLDER:
+        return []
+    _, digits = _slot_size(block)
+    return [link for link in block.node.links if len(link.name) == digits]
 
 
 async def entries_by_block(dag: Dag, folder: Item) -> AsyncGenerator[list[Link]]:
@@ -88,22 +106,19 @@ async def entries_by_block(dag: Dag, folder: Item) -> AsyncGenerator[list[Link]]
 
 
 async def _contents(dag: Dag, block: Item, place: _Place) -> _Contents:
-    fields = block.node.fields
-    if fields.get(UnixFS.KIND) == Kind.FOLDER and not place.bits:
+    if block.node.fields.get(UnixFS.KIND) == Kind.FOLDER and not place.bits:
         return _Contents(block.node.links, [])
-    bits = _SLOT_BITS.get(fields.get(UnixFS.FANOUT))
-    if fields.get(UnixFS.KIND) != Kind.SHARD or fields.get(UnixFS.HASH) != MURMUR3 or not bits:
-        raise BadDag(block.cid, "is no shard of a folder, or has an unknown hash or fanout")
+    bits, digits = _slot_size(block)
     if place.bits + bits > _HASH_BITS:
         raise BadDag(block.cid, "lies too deep in a sharded folder")
     slots = _used_slots(block, 2**bits)
     if place.bits and not slots:
         raise BadDag(block.cid, "is an empty shard of a folder")
-    contents, digits = _Contents([], []), (bits + 3) // 4
+    contents = _Contents([], [])
     for slot, link in zip(slots, block.node.links, strict=True):
         below, name = _Place(place.bits + bits, place.prefix << bits | slot), link.name[digits:]
         if link.name[:digits].upper() != b"%0*X" % (digits, slot) or (
-            name and not below.holds(name)
+            name and below != _Place.of(name, below.bits)
         ):
             raise BadDag(block.cid, f"is a shard that has {shown(link.name)} in the wrong place")
         if name:
@@ -112,6 +127,15 @@ async def _contents(dag: Dag, block: Item, place: _Place) -> _Contents:
             contents.shards.append((below, link))
         await dag.step()
     return contents
+
+
+def _slot_size(shard: Item) -> tuple[int, int]:
+    """Return the bits of a hash that choose a slot, and the digits with which a link's name tells it."""
+    fields = shard.node.fields
+    bits = _SLOT_BITS.get(fields.get(UnixFS.FANOUT))
+    if fields.get(UnixFS.KIND) != Kind.SHARD or fields.get(UnixFS.HASH) != MURMUR3 or not bits:
+        raise BadDag(shard.cid, "is no shard of a folder, or has an unknown hash or fanout")
+    return bits, (bits + 3) // 4
 
 
 def _used_slots(shard: Item, fanout: int) -> list[int]:

@@ -10,7 +10,8 @@ Invariants:
    refuses a tree that breaks rule 2 or a limit. It skips each subtree that it has measured before, so a few
    blocks that expand to countless entries are refused at once, before any of these is written.
 4. The scout hands its blocks to the output, so only the start of a probed file is fetched twice. It pauses
-   when they take ``_SCOUTED_BYTES``. Such a tree has no known length, and may be refused midway.
+   when they take ``_SCOUTED_BYTES``, or earlier if other reads use the budget for reading ahead. The tree
+   then has no known length, and may be refused midway.
 5. The end mark follows only after the scout has accepted the whole tree.
 """
 
@@ -24,10 +25,12 @@ from typing import Final, NamedTuple, TypeAlias, TypeVar, cast
 
 from node.ipfs.dag_pb import Link, Node
 from node.unixfs.blocks import Blocks
-from node.unixfs.dag import Dag, Item, fingerprint, memory_of
+from node.unixfs.dag import Dag, Item, memory_of
 from node.unixfs.errors import BadDag, shown
 from node.unixfs.files import FileReader, check_length
 from node.unixfs.folders import entries_by_block
+from node.unixfs.memory import Share
+from node.unixfs.recent import fingerprint
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -42,7 +45,13 @@ ENTRIES_PER_LINK: Final = 100
 """Equal folders are stored once. A tree may expand to ``FREE_ENTRIES``, plus this many a stored link."""
 MAX_MEASURED_ENTRIES: Final = 20_000_000
 _REMEMBERED: Final = 50_000
+_SCARCE_REMEMBERED: Final = 2000
+"""The scout remembers this many subtrees while memory is scarce."""
+_REMEMBERED_BYTES: Final = 200
 _SCOUTED_BYTES: Final = 16 * 1024 * 1024
+_SCARCE_SCOUTED_BYTES: Final = 1024 * 1024
+"""The scout may always hold this much. Beyond it, the scout leaves ``_SPARED_BYTES`` of the budget free."""
+_SPARED_BYTES: Final = 12 * 1024 * 1024
 _ENTRY_BYTES: Final = 700
 """The memory of a scouted entry, without its path, data and links."""
 _RECORD_BYTES: Final = 512
@@ -65,27 +74,36 @@ class Archive:
     def __init__(self, blocks: Blocks, top: Item, name: bytes) -> None:
         self._scout, self._dag = Dag(blocks, ["folder"]), Dag(blocks, ["folder", "file"])
         self._files = FileReader(self._dag, 0)
-        self._tally = _Tally(top.cid)
+        self._tally = _Tally(top.cid, blocks.memory)
+        self._budget = blocks.memory.budget
         self._unscouted = _walk(self._scout, _Entry(name, top, 0), self._tally.add_if_known)
         self._scouted: deque[_Entry | _Repeat] = deque()
         self._scouted_bytes = 0
 
     async def aclose(self) -> None:
-        """End the scout's walk."""
+        """End the scout's walk, and return its memory."""
+        self._count_scouted(-self._scouted_bytes)
         await self._unscouted.aclose()
+
+    def _count_scouted(self, size_bytes: int) -> None:
+        self._scouted_bytes += size_bytes
+        self._budget.ahead_bytes -= size_bytes
 
     async def measure(self) -> int | None:
         """Walk ahead as far as memory allows. Return the archive's length if that was the whole tree."""
-        while self._scouted_bytes < _SCOUTED_BYTES:
+        while self._scouted_bytes < _SCOUTED_BYTES and (
+            self._scouted_bytes < _SCARCE_SCOUTED_BYTES or self._budget.ahead_bytes > _SPARED_BYTES
+        ):
             if (entry := await anext(self._unscouted, None)) is None:
                 return self._tally.length_bytes + len(_END)
             if isinstance(entry, _Entry):
                 self._tally.add(entry)
-                entry = entry._replace(item=_stripped(entry.item))
+                if entry.item.kind == "folder":  # The output needs no links of a folder.
+                    entry = entry._replace(item=Item(entry.item.cid, "folder", Node([], {})))
                 if entry.links:
                     await _probe(self._scout, entry.item)
             self._scouted.append(entry)
-            self._scouted_bytes += entry.memory_bytes
+            self._count_scouted(entry.memory_bytes)
             if entry.links:
                 self._dag.later.append(entry.links)
             self._files.total_bytes = self._tally.length_bytes
@@ -107,7 +125,7 @@ class Archive:
     async def _entries(self) -> AsyncGenerator[_Entry]:
         while await self.measure() is None or self._scouted:
             entry = self._scouted.popleft()
-            self._scouted_bytes -= entry.memory_bytes
+            self._count_scouted(-entry.memory_bytes)
             if entry.links:
                 self._dag.later.popleft()
             if isinstance(entry, _Entry):
@@ -119,13 +137,6 @@ class Archive:
             async with aclosing(_walk(self._dag, top, lambda *_: False)) as below:
                 async for each in below:
                     yield cast("_Entry", each)
-
-
-def _stripped(item: Item) -> Item:
-    """Return what the output needs of ``item``: no unknown fields, and no links of a folder."""
-    if item.kind == "folder":
-        return Item(item.cid, item.kind, Node([], {}))
-    return Item(item.cid, item.kind, Node(item.node.links, {}, item.node.block_bytes), item.data)
 
 
 async def _probe(dag: Dag, file: Item) -> None:
@@ -183,8 +194,9 @@ class _Subtree(NamedTuple):
 class _Tally:
     """Adds up the entries of a walk, and lets the walk skip those that were measured before."""
 
-    def __init__(self, root: bytes) -> None:
+    def __init__(self, root: bytes, memory: Share) -> None:
         self.length_bytes = 0
+        self._memory = memory
         self._root = root
         self._entries = self._visited = self._stored = 0
         """The entries of the archive, those that the walk came to, and those of distinct folders."""
@@ -198,7 +210,9 @@ class _Tally:
         """Come to the next entry. Return True if it was added from memory, with all below it."""
         while len(self._open) > depth:
             key, entries, length_bytes, _ = self._open.pop()
-            _remember(self._known, key, (self._entries - entries, self.length_bytes - length_bytes))
+            self._remember(
+                self._known, key, (self._entries - entries, self.length_bytes - length_bytes)
+            )
         self._visited += 1
         self._stored += self._open[-1].is_new
         if known := self._known.get((fingerprint(cid), len(path), depth)):
@@ -210,7 +224,7 @@ class _Tally:
         if item.node.links:
             cid = fingerprint(item.cid)
             is_new = cid not in self._counted
-            _remember(self._counted, cid, None)
+            self._remember(self._counted, cid, None)
             key = (cid, len(path), depth)
             self._open.append(_Subtree(key, self._entries, self.length_bytes, is_new))
         size_bytes = _data_bytes(item)
@@ -228,11 +242,13 @@ class _Tally:
             raise BadDag(self._root, f"has more than {MAX_MEASURED_ENTRIES:,} entries")
         check_length(self._root, self.length_bytes)
 
-
-def _remember(memory: dict[K, V], key: K, value: V) -> None:
-    if len(memory) == _REMEMBERED:
-        memory.clear()
-    memory[key] = value
+    def _remember(self, known: dict[K, V], key: K, value: V) -> None:
+        if (before := len(known)) >= (
+            _SCARCE_REMEMBERED if self._memory.is_scarce else _REMEMBERED
+        ):
+            known.clear()
+        known[key] = value
+        self._memory.add(_REMEMBERED_BYTES * (len(known) - before))
 
 
 async def _walk(

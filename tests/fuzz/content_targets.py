@@ -56,6 +56,10 @@ async def _unixfs(data: bytes) -> None:
 
 async def _export(data: bytes) -> None:
     blocks, root = _with(data[1:], (DAG_PB, 0x71, DAG_JSON)[sum(data[:1]) % 3])
+    with suppress(*_REFUSALS):
+        await blocks.read(root, b"0", b"a", form="raw")
+    with suppress(*_REFUSALS):
+        await blocks.read(root, form="car", scope="entity", entity_bytes=(5, -2), is_trustless=True)
     reader = CarReader()
     assert set(reader.feed(await blocks.read(root, form="car"))) <= blocks.data.items()
     reader.end()

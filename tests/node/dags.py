@@ -8,14 +8,17 @@ from contextlib import aclosing
 
 from node.errors import IPFSError
 from node.ipfs.dag_pb import DAG_PB, MURMUR3, Kind, Link, Node, UnixFS, encode_node, hash_name
+from node.unixfs.blocks import Blocks
 from node.unixfs.content import Form, open_content
+from node.unixfs.export import Selection
 from tests.node.cars import RAW, block
 
 
-class MemoryBlocks:
-    """Implements ``Blocks``. The methods that add a block return its CID."""
+class MemoryBlocks(Blocks):
+    """The methods that add a block return its CID."""
 
     def __init__(self) -> None:
+        super().__init__(self.get)
         self.data: dict[bytes, bytes] = {}
         self.fetched: list[bytes] = []
         self.stated: dict[bytes, int] = defaultdict(int)
@@ -75,10 +78,15 @@ class MemoryBlocks:
         return cid
 
     async def read(
-        self, root: bytes, *names: bytes, form: Form = "bytes", span: tuple[int, ...] = ()
+        self,
+        root: bytes,
+        *names: bytes,
+        form: Form = "bytes",
+        span: tuple[int, ...] = (),
+        **selection,
     ) -> bytes:
         async with (
-            open_content(self, root, names, form) as content,
+            open_content(self, root, names, form, Selection(**selection)) as content,
             aclosing(content.chunks(*span)) as chunks,
         ):
             data = b"".join([chunk async for chunk in chunks])

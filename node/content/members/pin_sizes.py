@@ -30,7 +30,7 @@ from node.rpc.client import RpcClient
 from node.rpc.errors import CALL_FAILED
 from node.rpc.pin_size import PIN_SIZE, SIZE_S, PinSize
 from node.rpc.remote_method import Method
-from node.unixfs.blocks import Walk
+from node.unixfs.blocks import Blocks, Walk
 from node.unixfs.dag import Dag, Item
 from pinstate.cid import parse_cid, raw_sha256_cid
 from pinstate.pin import Pin, PinMode, PinType
@@ -99,8 +99,8 @@ class PinSizes:
         if not self._ipfs.has_daemon:
             return PinSize()
         async with self._reads:
-            data = await _Stored(self._ipfs).get(cid)
-            root = await Dag(_Stored(self._ipfs)).decode(cid, data)
+            data = await self._stored(cid)
+            root = await Dag(Blocks(self._stored)).decode(cid, data)
         size_bytes = _stated_bytes(root, len(data))
         if size_bytes is not None and size_bytes > MAX_BLOCK_BYTES:
             repo = await self._ipfs.repo_stat()
@@ -108,14 +108,7 @@ class PinSizes:
                 size_bytes = None
         return PinSize(kind=root.kind, size_bytes=size_bytes, has_links=bool(root.node.links))
 
-
-class _Stored:
-    """The intact blocks of an IPFS daemon, as ``Blocks``."""
-
-    def __init__(self, ipfs: IPFSDaemon) -> None:
-        self._ipfs = ipfs
-
-    async def get(self, cid: bytes, walk: Walk | None = None) -> bytes:  # noqa: ARG002
+    async def _stored(self, cid: bytes, _walk: Walk | None = None) -> bytes:
         data = await self._ipfs.read_checked(cid)
         if not isinstance(data, bytes):
             raise IPFSError(f"the block {data}")

@@ -24,17 +24,19 @@ from typing import Final, TypeAlias
 import trio
 
 from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.car import MAX_BLOCK_BYTES
 from node.ipfs.dag_pb import Link
 from node.ipfs.hashes import inline_data
+from node.ipfs.links import RAW
 from node.rpc.blocks import FULL_REPLY_BYTES
 from node.unixfs.blocks import Walk
 from node.unixfs.dag import memory_of
+from node.unixfs.memory import Budget
 from raft_over_libp2p.errors import RaftError
 
 Fetch: TypeAlias = Callable[[Sequence[bytes]], Awaitable[list[bytes]]]
 """Returns the checked data of the first CIDs: at least one block, and about one full reply at most."""
 
-ALL_READS_BYTES: Final = 40 * FULL_REPLY_BYTES
 _AHEAD_BYTES: Final = 8 * FULL_REPLY_BYTES
 _AHEAD_LINKS: Final = 512
 _HELD_BYTES: Final = 2 * _AHEAD_BYTES
@@ -44,15 +46,9 @@ _MAX_BATCHES: Final = 8
 _MAX_BATCH_BLOCKS: Final = 64
 _USUAL_BLOCK_BYTES: Final = 257 * 1024
 """A leaf of the default chunker. A link that states more probably leads to a small block with links."""
+_RAW_PREFIX: Final = bytes([1, RAW])
 _ENTRY_BYTES: Final = 300
 """The memory of a held block, without its data and links."""
-
-
-@dataclass(slots=True)
-class Budget:
-    """The room for blocks that are read ahead. A batch that is larger than expected overdraws it."""
-
-    free_bytes: int
 
 
 @dataclass(slots=True)
@@ -102,7 +98,7 @@ class _Lane:
 
 
 class ReadAhead:
-    """The ``Blocks`` of one read. Its tasks run in ``tasks``, so no cancel scope spans a ``yield``."""
+    """Gets the blocks of one read. Its tasks run in ``tasks``, so no cancel scope spans a ``yield``."""
 
     def __init__(
         self,
@@ -117,7 +113,8 @@ class ReadAhead:
         self._tasks = tasks
         self._budget = shared
         self._lanes: dict[Walk | None, _Lane] = {}
-        self._batches: set[trio.CancelScope] = set()
+        self._batches: dict[trio.CancelScope, int] = {}
+        """The running batches, and what each is charged."""
         self._arrivals = trio.lowlevel.ParkingLot()
 
     async def get(self, cid: bytes, walk: Walk | None = None) -> bytes:
@@ -140,10 +137,11 @@ class ReadAhead:
     def close(self) -> None:
         """Stop all batches, and drop all blocks."""
         while self._batches:
-            self._batches.pop().cancel()
-            self._budget.free_bytes += FULL_REPLY_BYTES
+            scope, charged_bytes = self._batches.popitem()
+            scope.cancel()
+            self._budget.ahead_bytes += charged_bytes
         while self._lanes:
-            self._budget.free_bytes += self._lanes.popitem()[1].held_bytes
+            self._budget.ahead_bytes += self._lanes.popitem()[1].held_bytes
 
     def _fill(self, lane: _Lane, cid: bytes) -> None:
         """Drop the blocks that the reader has passed, and start batches. The reader wants ``cid`` now."""
@@ -153,10 +151,10 @@ class ReadAhead:
             if other not in links:
                 if held.is_taken or lane.held_bytes >= _HELD_BYTES:
                     self._drop(lane, other)
-            elif held.is_taken and other != cid and self._budget.free_bytes <= 0:
+            elif held.is_taken and other != cid and self._budget.ahead_bytes <= 0:
                 self._drop(lane, other)
         for batch, is_full in _missing(lane, links):
-            has_room = self._budget.free_bytes > 0
+            has_room = self._budget.ahead_bytes > 0
             if batch[0].cid == cid:
                 self._start(lane, batch if has_room else batch[:1])
             elif has_room and len(self._batches) < _MAX_BATCHES and (is_full or not is_cut_short):
@@ -170,8 +168,8 @@ class ReadAhead:
             self._tasks.start_soon(self._run, lane, links, scope)
         except RuntimeError:  # The nursery has ended with this peer.
             raise _stopped() from None
-        self._batches.add(scope)
-        self._budget.free_bytes -= FULL_REPLY_BYTES
+        self._batches[scope] = max(FULL_REPLY_BYTES, *map(lane.expected_bytes, links))
+        self._budget.ahead_bytes -= self._batches[scope]
         lane.requested.update(link.cid for link in links)
 
     async def _run(self, lane: _Lane, links: Sequence[Link], scope: trio.CancelScope) -> None:
@@ -184,8 +182,7 @@ class ReadAhead:
             found = [_Held(error)]
         finally:
             if scope in self._batches:
-                self._batches.remove(scope)
-                self._budget.free_bytes += FULL_REPLY_BYTES
+                self._budget.ahead_bytes += self._batches.pop(scope)
                 self._hold(lane, links, found)
 
     def _hold(self, lane: _Lane, links: Sequence[Link], found: Sequence[_Held]) -> None:
@@ -194,7 +191,7 @@ class ReadAhead:
         for link, held in zip(links, found, strict=False):
             lane.held[link.cid] = held
             lane.held_bytes += held.size_bytes
-            self._budget.free_bytes -= held.size_bytes
+            self._budget.ahead_bytes -= held.size_bytes
             if isinstance(held.found, bytes) and not _tells_size(link):
                 guessed.append(held.size_bytes)
         lane.guessed_bytes = max(guessed, default=lane.guessed_bytes)
@@ -205,7 +202,7 @@ class ReadAhead:
     def _drop(self, lane: _Lane, cid: bytes) -> None:
         size_bytes = lane.held.pop(cid).size_bytes
         lane.held_bytes -= size_bytes
-        self._budget.free_bytes += size_bytes
+        self._budget.ahead_bytes += size_bytes
 
 
 def _missing(lane: _Lane, links: dict[bytes, Link]) -> Iterator[tuple[list[Link], bool]]:
@@ -228,7 +225,8 @@ async def _examined(walk: Walk | None, cid: bytes, data: bytes) -> _Held:
 
 
 def _tells_size(link: Link) -> bool:
-    return 0 < link.size_bytes <= _USUAL_BLOCK_BYTES
+    is_raw = link.cid.startswith(_RAW_PREFIX)
+    return 0 < link.size_bytes <= (MAX_BLOCK_BYTES if is_raw else _USUAL_BLOCK_BYTES)
 
 
 def _share_of_batch(size_bytes: int) -> float:

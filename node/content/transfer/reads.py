@@ -2,7 +2,8 @@
 
 Invariants:
 
-1. A read begins only for a root in this peer's pinset. An expired pin counts until it is removed.
+1. A read begins only at a root in this peer's pinset, or at a link that was served below such a root.
+   Each read looks the root up, whatever earlier reads have kept. An expired pin counts until it is removed.
 2. ``NotPinned`` is raised only in sync with a leader. A root that this peer knows needs no leader.
 3. A direct pin covers only its root block.
 """
@@ -11,7 +12,8 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, closing, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import cache
 from typing import Final
 
 import trio
@@ -24,12 +26,14 @@ from node.consensus.interface import pinset_of
 from node.content.cluster_pins import NotPinned
 from node.content.members.member_trackers import MemberTrackers
 from node.content.status.shards import list_shards
-from node.content.transfer.read_ahead import ALL_READS_BYTES, Budget, ReadAhead
+from node.content.transfer.read_ahead import ReadAhead
 from node.content.transfer.read_repair import ReadRepair
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.blocks import cid_versions
 from node.ipfs.daemon import IPFSDaemon
 from node.unixfs.blocks import Blocks
+from node.unixfs.memory import Budget, Share
+from node.unixfs.recent import FolderIndex, Recent, ServedLinks, fingerprint
 from node.work.task import run_all
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
@@ -41,14 +45,16 @@ _TURN_S: Final = 60.0
 """A further read waits this long for another one to end."""
 _SYNC_S: Final = 5.0
 _MAX_NETWORK_SEARCHES: Final = 32
+_PROBE: Final = b"\x01\x55\x00\x00"
+"""``bafkqaaa``, the empty inline block. Clients ask for it to recognise a gateway, so it needs no pin."""
 
 
 class NotCovered(NotPinned):
-    """The block lies below the root of a direct pin."""
+    """No pin covers the block that a read asks for."""
 
-    def __init__(self, *_: object) -> None:
+    def __init__(self, message: str) -> None:
         super().__init__()
-        self.args = ("the pin is direct, so the cluster holds only its root block",)
+        self.args = (message,)
 
 
 @dataclass(eq=False, repr=False)
@@ -62,7 +68,9 @@ class HeldBlocks:
     _name_of: Callable[[PeerID], str]
 
     def __post_init__(self) -> None:
-        self.budget = Budget(ALL_READS_BYTES)
+        self.budget = Budget()
+        self._folders = Recent[FolderIndex]()
+        self._served = Recent[ServedLinks]()
         self._repair = ReadRepair(self._trackers)
         self.tasks = self._repair.tasks
         self._searches = trio.CapacityLimiter(_MAX_NETWORK_SEARCHES)
@@ -81,12 +89,13 @@ class HeldBlocks:
         """Yield the blocks for one read below ``root``. Their methods raise ``IPFSError``.
 
         Raises:
-            NotPinned: neither version of ``root`` is in the pinset.
+            NotPinned: neither version of ``root`` is in the pinset, or was served below a pin lately.
             NoLeader, ProposalRefused: this peer lacks the pin, but its pinset may be old.
             IPFSUnavailable: too many reads run.
 
         """
-        pins = await self._pins_of(root)
+        pins = [] if root == _PROBE else await self._pins_of(root)
+        pinned = pins[0].cid if pins else root
         with trio.move_on_after(_TURN_S) as waiting:
             await self._is_running.wait()
             await self._places.acquire()
@@ -97,13 +106,15 @@ class HeldBlocks:
 
             def check(cid: bytes) -> None:
                 if is_direct and cid not in cid_versions(root):
-                    raise NotCovered
+                    raise NotCovered("the pin is direct, so the cluster holds only its root block")
 
             for meta in [pin for pin in pins if pin.type == PinType.META]:
                 pins.remove(meta)
                 pins += await self._shards_of(meta)
             with self._reading(pins, check) as blocks:
-                yield blocks
+                # What other reads have kept would lead past the root block of a direct pin.
+                shared = replace(blocks, pinned=pinned, folders=self._folders, served=self._served)
+                yield blocks if is_direct else shared
         finally:
             self._places.release()
 
@@ -114,15 +125,20 @@ class HeldBlocks:
         search = ReadSearch(
             self._sources, self._ipfs, pins, self._searches, self._name_of, self._report
         )
-        with closing(ReadAhead(search.fetch, check, self._nursery, self.budget)) as blocks:
-            yield blocks
+        with (
+            closing(Share(self.budget)) as memory,
+            closing(ReadAhead(search.fetch, check, self._nursery, self.budget)) as ahead,
+        ):
+            yield Blocks(ahead.get, memory)
 
     def _report(self, holder: PeerID, cid: bytes) -> None:
         if (pin := self._get(cid)) and pin.type != PinType.META:
             self._repair.add(holder, cid)
 
     async def _pins_of(self, root: bytes) -> list[Pin]:
-        if not (pins := self._find(root)):
+        if all(map(_is_direct, pins := self._find(root))):
+            pins = self._pins_above(root) or pins
+        if not pins:
             try:  # Another member may just have acknowledged the pin.
                 await self._consensus.wait_for_sync(timeout_s=_SYNC_S)
             except NoLeader as error:
@@ -134,8 +150,20 @@ class HeldBlocks:
                 if not self._find(root):
                     raise
             if not (pins := self._find(root)):
-                raise NotPinned
+                raise NotCovered(
+                    f"{NotPinned()}. If {cid_text(root):.200} lies in a pinned folder, ask for "
+                    "ROOT/path: the CID of that pin, and then the names that `raft-node ls ROOT` shows"
+                )
         return pins
+
+    def _pins_above(self, cid: bytes) -> list[Pin]:
+        """Return the recursive pins of a root below which a link to ``cid`` was served."""
+        wanted, find = set(map(fingerprint, cid_versions(cid))), cache(self._find)
+        for key, (pinned, links) in self._served:
+            if not (links.isdisjoint(wanted) or all(map(_is_direct, find(pinned)))):
+                self._served.use(key)
+                return find(pinned)
+        return []
 
     def _get(self, cid: bytes) -> Pin | None:
         return pinset_of(self._consensus).get(cid)

@@ -1,5 +1,7 @@
 """``GET /ipfs/CID[/path]``: content that lies below a root in the pinset.
 
+Raw blocks and CARs follow https://specs.ipfs.tech/http-gateways/trustless-gateway/.
+
 Invariants:
 
 1. The status is sent with the first chunk, so an earlier failure is an error response with its reason.
@@ -18,7 +20,7 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import aclosing, asynccontextmanager, contextmanager
 from dataclasses import replace
 from typing import Final, NamedTuple
-from urllib.parse import quote, unquote_to_bytes
+from urllib.parse import quote, unquote_to_bytes, urlencode
 
 import trio
 from starlette.datastructures import Headers
@@ -27,13 +29,18 @@ from starlette.routing import Route
 from starlette.types import Receive, Scope, Send
 
 from node import limits
+from node.api.content_request import TOO_MANY_READS
+from node.content.cluster_pins import NotPinned
+from node.errors import IPFSError
 from node.escaping import escape_controls
 from node.http.backend import Backend
-from node.http.errors import EXPECTED_ERRORS, APIError, Failure, bad_request
-from node.http.read_places import ReadPlaces
-from node.unixfs.content import Content, Form, open_content
-from node.unixfs.dag import fingerprint
-from node.unixfs.errors import BadDag, NoSuchPath
+from node.http.content_formats import media_type, negotiate
+from node.http.errors import EXPECTED_ERRORS, RETRY_SOON, APIError, Failure, bad_request
+from node.http.read_places import ReadPlaces, taken_at
+from node.unixfs.content import WHOLE_DAG, Content, Form, open_content
+from node.unixfs.errors import BadDag, NoMemory, NoSuchPath
+from node.unixfs.export import Selection
+from node.unixfs.recent import fingerprint
 from pinstate.cid import cid_text, parse_cid
 from raft_over_libp2p.raft.single_error import single_error
 
@@ -46,18 +53,17 @@ _SECURITY_HEADERS: Final = {
     # A cache must ask each time, because a password or a pin can be removed.
     "cache-control": "private, no-cache",
 }
-_FORMATS: Final[dict[str | None, Form]] = {
-    None: "bytes",
-    "json": "json",
-    "car": "car",
-    "tar": "tar",
-}
-_MEDIA_TYPES: Final = {
-    "bytes": "application/octet-stream",
-    "json": "application/json",
-    "car": "application/vnd.ipld.car; version=1",
-    "tar": "application/x-tar",
-}
+_SUFFIXES: Final = {"bytes": "", "json": ".json", "tar": ".tar", "car": ".car", "raw": ".bin"}
+_AS_CAR: Final = (
+    ". `raft-node get --car CID` saves any DAG (car=True in Python, format=car over HTTP)"
+)
+_MIN_SEND_BYTES, _MAX_SEND_BYTES = 32 * 1024, 512 * 1024
+"""Chunks are cut, so that the time limits for a client do not depend on the size of the blocks.
+
+The first pieces are small, so that a client that takes nothing is noticed soon.
+"""
+_MAX_ROOTS_BYTES: Final = 4096
+"""A path whose CIDs take more has no header ``X-Ipfs-Roots``, because clients refuse long headers."""
 _RANGE: Final = re.compile(r"bytes=[ \t]*([0-9]{0,30})-([0-9]{0,30})", re.IGNORECASE)
 _UNSAFE_IN_NAME: Final = re.compile(r'[/\\:*?"<>|%]')
 _MAX_NAME_CHARS: Final = 200
@@ -87,7 +93,11 @@ class ContentHandlers:
 
     @asynccontextmanager
     async def open(
-        self, root: bytes, names: Sequence[bytes] = (), form: Form = "bytes"
+        self,
+        root: bytes,
+        names: Sequence[bytes] = (),
+        form: Form = "bytes",
+        selection: Selection = WHOLE_DAG,
     ) -> AsyncIterator[Content]:
         """Open what ``names`` lead to from the pinned ``root``, as ``open_content`` does.
 
@@ -97,13 +107,15 @@ class ContentHandlers:
             with single_error():
                 async with (
                     self._backend.held_blocks.below(root) as blocks,
-                    open_content(blocks, root, names, form) as content,
+                    open_content(blocks, root, names, form, selection) as content,
                 ):
                     yield content
         except NoSuchPath as error:
             raise APIError(404, str(error)) from error
         except BadDag as error:
-            raise APIError(422, str(error)) from error
+            raise APIError(422, f"{error}{'' if form in {'car', 'raw'} else _AS_CAR}") from error
+        except NoMemory as error:
+            raise APIError(503, f"{TOO_MANY_READS} ({error})", headers=RETRY_SOON) from error
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer a request (ASGI)."""
@@ -111,8 +123,8 @@ class ContentHandlers:
         max_connections = scope.get("state", {}).get("max_connections", limits.MAX_API_CONNECTIONS)
         try:
             root, names = _parse_path(scope["raw_path"])
-            form = _parse_format(request.query_params.get("format"))
-            async with self._places.place(max_connections), self.open(root, names, form) as opened:
+            opening = self.open(root, names, *negotiate(request))
+            async with self._places.place(max_connections), opening as opened:
                 content = replace(
                     opened, has_entries=request.query_params.get("entries") != "false"
                 )
@@ -125,27 +137,30 @@ class ContentHandlers:
                 _log.warning("the read of %s broke off: %s", path, reason)
                 return
             response = Failure.of(error).response()
+            is_absent = isinstance(error, NotPinned | IPFSError)
+            if is_absent and "only-if-cached" in request.headers.get("cache-control", "").lower():
+                response = Failure(412, str(error), "not-done").response()
             response.headers.update(_SECURITY_HEADERS)
             await response(scope, receive, send)
 
 
 class _Refusals:
-    """The latest reads that have met a bad DAG, by their item, their form and their end."""
+    """The latest reads that have met a bad DAG, by their item, their form, their selection and their end."""
 
     def __init__(self) -> None:
-        self._known: dict[object, tuple[float, str]] = {}
+        self._known: dict[object, tuple[float, tuple[bytes, str]]] = {}
 
     @contextmanager
     def remembering(self, content: Content, head: _Head) -> Iterator[None]:
         """Repeat the refusal of such a read. Otherwise run the block, and note its ``BadDag``."""
-        key = fingerprint(content.cid), content.form, head.span[1] or content.length_bytes
-        until, reason = self._known.get(key, (-math.inf, ""))
-        if trio.current_time() < until:
-            raise APIError(422, reason)
+        end = head.span[1] or content.length_bytes
+        key = fingerprint(content.cid), content.form, content.selection, end
+        if (known := self._known.get(key)) and trio.current_time() < known[0]:
+            raise BadDag(*known[1])
         try:
             yield
         except BadDag as error:
-            self._known[key] = trio.current_time() + _REFUSAL_S, str(error)
+            self._known[key] = trio.current_time() + _REFUSAL_S, error.args
             if len(self._known) > _MAX_REFUSALS:
                 del self._known[next(iter(self._known))]
             raise
@@ -157,13 +172,21 @@ class _Reply:
     def __init__(self, send: Send, places: ReadPlaces) -> None:
         self._send = send
         self._places = places
+        self._due_at = -math.inf
+        self._piece_bytes = _MIN_SEND_BYTES
         self.is_started = False
 
     async def send(self, content: Content, head: _Head, *, has_body: bool) -> None:
         if has_body and head.status != 304:  # noqa: PLR2004 - Not Modified
             async with aclosing(content.chunks(*head.span)) as chunks:
                 async for chunk in chunks:
-                    await self._send_part(head, chunk)
+                    start = 0
+                    while piece := chunk[start : start + self._piece_bytes]:
+                        await self._send_part(head, piece)
+                        start += len(piece)
+                        self._piece_bytes = min(
+                            self._piece_bytes + len(piece) // 8, _MAX_SEND_BYTES
+                        )
         await self._send_part(head, b"")
 
     async def _send_part(self, head: _Head, chunk: bytes) -> None:
@@ -174,12 +197,15 @@ class _Reply:
             await self._send(
                 {"type": "http.response.start", "status": head.status, "headers": headers}
             )
-        with self._places.sending() as scope:
+        self._due_at = taken_at(self._due_at, len(chunk))
+        with self._places.sending(self._due_at) as scope:
             await self._send(
                 {"type": "http.response.body", "body": chunk, "more_body": bool(chunk)}
             )
         if scope.cancelled_caught:
-            raise APIError(503, "the client stalled while other reads waited")
+            raise APIError(
+                503, "the client took less than 16 KiB a second while other reads waited"
+            )
 
 
 def _parse_path(raw_path: bytes) -> tuple[bytes, list[bytes]]:
@@ -194,30 +220,47 @@ def _parse_path(raw_path: bytes) -> tuple[bytes, list[bytes]]:
         return parse_cid(root.decode(errors="replace")), names
 
 
-def _parse_format(text: str | None) -> Form:
-    if text not in _FORMATS:
-        raise APIError(400, f"format is json, car or tar, not {text!r:.40}")
-    return _FORMATS[text]
+def _etag(content: Content) -> str:
+    variant = ".bare" if content.form == "json" and not content.has_entries else ""
+    proof = [block.cid for block in content.path.proof]
+    if proof or replace(content.selection, is_trustless=False) != WHOLE_DAG:
+        variant = "." + fingerprint(b"".join([*proof, repr(content.selection).encode()])).hex()
+    suffix = "" if content.form == "bytes" else f".{content.form}"
+    return f'"{cid_text(content.cid)}{variant}{suffix}"'
+
+
+def _gateway_headers(request: Request, content: Content) -> dict[str, str]:
+    """Return the headers that the specification adds to a raw block and to a CAR."""
+    path = quote(request.scope["raw_path"], safe="/%")
+    headers = {"x-ipfs-path": path, "accept-ranges": "none" if content.form == "car" else "bytes"}
+    if sum(map(len, content.path.roots)) <= _MAX_ROOTS_BYTES:
+        headers["x-ipfs-roots"] = ",".join(map(cid_text, content.path.roots))
+    query = {**request.query_params, "format": content.form}
+    if content.selection.has_duplicates is not None:
+        query["car-dups"] = "y" if content.selection.has_duplicates else "n"
+    if query != dict(request.query_params):
+        headers["content-location"] = f"{path}?{urlencode(query)}"
+    return headers
 
 
 def _head(request: Request, content: Content) -> _Head:
-    suffix = "" if content.form == "bytes" else f".{content.form}"
-    variant = ".bare" if content.form == "json" and not content.has_entries else ""
-    etag = f'"{cid_text(content.cid)}{variant}{suffix}"'
-    headers = {"etag": etag, "x-ipfs-kind": content.kind}
+    etag = _etag(content)
+    headers = {"etag": etag, "x-ipfs-kind": content.kind, "vary": "Accept"}
+    if content.form in {"car", "raw"}:
+        headers |= _gateway_headers(request, content)
     known = ",".join(request.headers.getlist("if-none-match")).split(",")
     if {etag, "*"} & {tag.strip().removeprefix("W/") for tag in known}:
         return _Head(304, headers)
-    headers["content-type"] = _MEDIA_TYPES[content.form]
+    headers["content-type"] = media_type(content.form, content.selection)
     if content.form != "json":
-        name = content.name.decode(errors="replace")[-_MAX_NAME_CHARS:] + suffix
+        name = content.name.decode(errors="replace")[-_MAX_NAME_CHARS:] + _SUFFIXES[content.form]
         headers["content-disposition"] = _attachment(request.query_params.get("filename") or name)
     if (length_bytes := content.length_bytes) is None:
         if content.form == "tar":
             headers["x-ipfs-stated-size"] = str(content.stated_bytes)
         return _Head(200, headers)
     headers["content-length"] = str(length_bytes)
-    if content.form != "bytes":
+    if content.form == "tar":
         return _Head(200, headers)
     headers["accept-ranges"] = "bytes"
     is_current = request.headers.get("if-range", etag) == etag

@@ -26,6 +26,8 @@ Scheme: TypeAlias = Literal["http", "https", "libp2p"]
 """The scheme of the request's URL, as ASGI's scope names it. go-libp2p-http uses ``libp2p``."""
 
 _READ_BYTES: Final = 16 * 1024
+_UNSENT_BYTES: Final = 64 * 1024
+"""Without this limit, a socket takes megabytes. A slow client would then look stalled for minutes."""
 _GONE: Final = (trio.BrokenResourceError, trio.ClosedResourceError)
 
 
@@ -179,6 +181,8 @@ class ClientStream:
         self._stream = stream
         self._socket = stream if isinstance(stream, trio.SocketStream) else None
         self._transport = stream.transport_stream if isinstance(stream, trio.SSLStream) else stream
+        if isinstance(self._transport, trio.SocketStream):
+            sockets.UnsentLimit(self._transport).allow(_UNSENT_BYTES)
         self._resets = False
         self._waiting = waiting
         self._scope = trio.CancelScope()

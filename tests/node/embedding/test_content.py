@@ -103,7 +103,7 @@ async def test_time_of_a_read_begins_after_its_wait_behind_others(
     disk, reader, results = trio.Lock(), _Reader(), []
     path = cid_text(held.put(b"data"))
 
-    async def get(cid: bytes) -> bytes:
+    async def get(cid: bytes, _walk=None) -> bytes:
         async with disk:
             await trio.sleep(1)
         return held.data[cid]

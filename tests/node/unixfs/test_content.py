@@ -15,7 +15,8 @@ from node.ipfs.multipart import BadUpload
 from node.unixfs.content import open_content
 from node.unixfs.dag import Dag
 from node.unixfs.errors import BadDag, NoSuchPath
-from node.unixfs.export import export
+from node.unixfs.export import Selection, export
+from node.unixfs.paths import resolve
 from tests.node.cars import list_of
 from tests.node.dags import MemoryBlocks
 
@@ -117,7 +118,8 @@ async def test_many_equal_folders_and_a_terabyte_of_zeros_are_accepted(dag: Memo
 async def test_car_has_each_block_once_and_no_part_of_it_looks_whole(dag: MemoryBlocks) -> None:
     dag.doubled(b"", 50)
     root = dag.put(list_of(*map(Block._make, dag.data.items())).data, 0x129)
-    pieces = [piece async for piece in export(Dag(dag), root)]
+    path = await resolve(Dag(dag), root, (), has_proof=False)
+    pieces = [piece async for piece in export(Dag(dag), path, Selection())]
     assert sorted(dag.data.items()) == sorted(CarReader().feed(b"".join(pieces)))
     for count in range(1, len(pieces)):
         reader = CarReader()

@@ -12,13 +12,15 @@ import pytest
 import trio
 
 from node.content.transfer import read_ahead
-from node.content.transfer.read_ahead import ALL_READS_BYTES, Budget, ReadAhead
+from node.content.transfer.read_ahead import ReadAhead
 from node.errors import IPFSError
 from node.ipfs.dag_pb import linked_bytes
 from node.rpc.blocks import FULL_REPLY_BYTES
 from node.unixfs import tar
+from node.unixfs.blocks import Blocks
 from node.unixfs.content import Content, Form, open_content
 from node.unixfs.errors import BadDag
+from node.unixfs.memory import AHEAD_BYTES, Budget, Share
 from tests.long_cases import first_in_ci
 from tests.node.cars import RAW
 from tests.node.dags import MemoryBlocks
@@ -30,7 +32,7 @@ class FarHolder(MemoryBlocks):
     def __init__(self, chance: random.Random | None = None) -> None:
         super().__init__()
         self.chance, self.sent = chance, Counter[bytes]()
-        self.budget = Budget(ALL_READS_BYTES)
+        self.budget = Budget()
         self.most_bytes = 0
 
     def put(self, data: bytes, codec: int = RAW) -> bytes:
@@ -48,7 +50,7 @@ class FarHolder(MemoryBlocks):
         return self.folder((b"%d" % number, cid) for number, cid in enumerate(cids))
 
     async def fetch(self, cids: Sequence[bytes]) -> list[bytes]:
-        self.most_bytes = max(self.most_bytes, ALL_READS_BYTES - self.budget.free_bytes)
+        self.most_bytes = max(self.most_bytes, AHEAD_BYTES - self.budget.ahead_bytes)
         await trio.sleep(self.chance.random() if self.chance else 1)
         if not (cids := list(takewhile(self.data.__contains__, cids))):
             raise IPFSError("no holder has the block")
@@ -61,10 +63,13 @@ class FarHolder(MemoryBlocks):
     @asynccontextmanager
     async def open(self, root: bytes, form: Form = "tar") -> AsyncIterator[Content]:
         async with trio.open_nursery() as nursery:
-            with closing(ReadAhead(self.fetch, lambda _: None, nursery, self.budget)) as blocks:
-                async with open_content(blocks, root, form=form) as content:
+            with (
+                closing(ReadAhead(self.fetch, lambda _: None, nursery, self.budget)) as ahead,
+                closing(Share(self.budget)) as memory,
+            ):
+                async with open_content(Blocks(ahead.get, memory), root, form=form) as content:
                     yield content
-        assert ALL_READS_BYTES == self.budget.free_bytes
+        assert AHEAD_BYTES == self.budget.ahead_bytes
 
     async def download(self, root: bytes, form: Form = "tar") -> bytes:
         async with self.open(root, form) as content, aclosing(content.chunks()) as chunks:
@@ -152,4 +157,4 @@ async def test_reading_ahead_changes_neither_the_bytes_nor_the_errors(
     del holder.data[chance.choice([cid for cid in needed if len(cid) > 10])]
     with pytest.RaisesGroup(IPFSError):
         await holder.download(root, form)
-    assert ALL_READS_BYTES == holder.budget.free_bytes
+    assert AHEAD_BYTES == holder.budget.ahead_bytes

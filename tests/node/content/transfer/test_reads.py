@@ -16,7 +16,6 @@ import trio
 from keys.identity import Identity
 from node.blocks.sources import BlockSources
 from node.content.cluster_pins import NotPinned
-from node.content.transfer.read_ahead import ALL_READS_BYTES
 from node.content.transfer.reads import HeldBlocks
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs import hashes
@@ -30,6 +29,7 @@ from node.tracker.interface import TrackerStatus
 from node.tracker.verification import Finding, Verification
 from node.unixfs.blocks import Blocks
 from node.unixfs.dag import Dag
+from node.unixfs.memory import AHEAD_BYTES, WALKS_BYTES
 from pinstate.cid import parse_cid, raw_sha256_cid
 from pinstate.pin import Pin, PinMode, PinType
 from pinstate.state import PinState
@@ -107,7 +107,7 @@ class World:
             yield held
             await trio.sleep(1)
             nursery.cancel_scope.cancel()
-        assert ALL_READS_BYTES == held.budget.free_bytes
+        assert (AHEAD_BYTES, WALKS_BYTES) == (held.budget.ahead_bytes, held.budget.walks_bytes)
 
 
 async def each_of(blocks: Blocks, cids: list[bytes]) -> AsyncGenerator[bytes]:
@@ -271,10 +271,10 @@ async def test_stalled_readers_do_not_stop_another_read(autojump_clock) -> None:
     large = {raw_sha256_cid(data): data for data in (bytes([n]) * 2**20 for n in range(4))}
     world.copies[OTHERS[0]] |= large
     async with world.running() as held, AsyncExitStack() as stack:
-        for _ in range(14):
+        for _ in range(20):
             blocks = await stack.enter_async_context(held.below(ROOT))
             await anext(await stack.enter_async_context(aclosing(each_of(blocks, list(large)))))
-        assert held.budget.free_bytes <= 0
+        assert held.budget.ahead_bytes <= 0
         assert list(BLOCKS.values()) == await read(held)
 
 

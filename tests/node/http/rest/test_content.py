@@ -9,24 +9,28 @@ from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 from typing import cast
+from unittest.mock import AsyncMock
 
 import httpx
 import pytest
 import trio
 import trio.testing
 
-from node import AsyncClusterClient, ClusterError, NotDone
+from node import AsyncClusterClient, ClusterError, NotDone, limits
 from node.http import read_places
 from node.http.application import build_application
 from node.http.backend import Backend
 from node.http.errors import APIError
 from node.http.rest.content import ContentHandlers
 from node.http.server.server import APIServer
+from node.ipfs.car import CarReader
 from node.unixfs import files, tar
+from node.unixfs.errors import NoMemory
 from pinstate.cid import cid_text
 from tests.node.dags import MemoryBlocks
 from tests.node.fakes import api_config
 
+_CAR, _RAW = "application/vnd.ipld.car", "application/vnd.ipld.raw"
 _PART_BYTES = 200_000
 _DATA = random.Random(1).randbytes(4 * _PART_BYTES)
 
@@ -77,6 +81,95 @@ async def test_ranges_and_conditions_follow_rfc_9110(tmp_path: Path) -> None:
     assert (head.headers["content-length"], head.headers["etag"]) == ("10", etag)
     assert head.headers["content-type"] == "application/octet-stream"
     assert head.headers["content-disposition"].startswith('attachment; filename="a___";')
+
+
+async def test_query_and_accept_are_obeyed_or_refused(tmp_path: Path) -> None:
+    car, plain = f"{_CAR}; version=1; order=dfs", "application/octet-stream"
+    async with _Site(tmp_path).client() as client:
+        for query, accept, expected in (
+            ("", "text/html,application/json;q=0.9", plain),
+            ("", _RAW.upper(), _RAW),
+            ("", f"{_RAW};q=0.5, {_CAR}", car),
+            ("", f"{_RAW};q=0, */*", plain),
+            ("", f'{_CAR};order=foo, {_CAR}; dups="y";q=0.5', f"{car}; dups=y"),
+            ("", f"{_CAR};version=2", 406),
+            ("", f"{_CAR};version=2, */*", plain),
+            ("", "application/vnd.ipld.dag-json", 406),
+            ("format=raw&dag-scope=block", _CAR, _RAW),
+            ("format=car&car-dups=n&car-order=unk", f"{_CAR};dups=y", f"{car}; dups=n"),
+            ("format=ipns-record", "", 400),
+            ("dag-scope=entity", "", 400),
+            ("entity-bytes=0:9", _RAW, 400),
+            ("car-version=2", _CAR, 400),
+            ("dag-scope=", _CAR, 400),
+            ("dag-scope=all&entity-bytes=0:9", _CAR, 400),
+            *((f"entity-bytes={bad}", _CAR, 400) for bad in ("", "5", "*:5", "5:4", "-4:-5")),
+        ):
+            answer = await client.head(f"big?{query}", headers={"accept": accept})
+            got = answer.headers["content-type"] if answer.is_success else answer.status_code
+            assert expected == got, (query, accept)
+
+
+async def test_each_selection_has_its_blocks_and_its_etag(tmp_path: Path) -> None:
+    site, etags = _Site(tmp_path), ['"other"']
+    async with site.client() as client:
+        for query, expected in (
+            ("", [site.root, site.big, *site.parts]),
+            ("export=true", [site.big, *site.parts]),
+            ("dag-scope=block", [site.root, site.big]),
+            ("entity-bytes=0:199999", [site.root, site.big, site.parts[0]]),
+            ("entity-bytes=-200001:*", [site.root, site.big, *site.parts[2:]]),
+        ):
+            headers = {"accept": f"{_CAR};dups=n", "if-none-match": ",".join(etags)}
+            answer, reader = await client.get(f"big?{query}", headers=headers), CarReader()
+            assert (expected, site.big) == (
+                [b.cid for b in reader.feed(answer.content)],
+                reader.root,
+            )
+            assert f"{cid_text(site.root)},{cid_text(site.big)}" == answer.headers["x-ipfs-roots"]
+            etags.append(answer.headers["etag"])
+            same = client.base_url.join(answer.headers["content-location"])
+            assert 304 == (await client.get(same, headers={"if-none-match": etags[-1]})).status_code
+
+
+async def test_raw_block_of_any_codec_has_ranges(tmp_path: Path) -> None:
+    site = _Site(tmp_path)
+    site.root = site.put(b"unknown", 0x90)
+    async with site.client() as client:
+        answer = await client.get("?format=raw", headers={"range": "bytes=2-"})
+        assert (206, b"known") == (answer.status_code, answer.content)
+        assert answer.headers["content-disposition"].endswith(f'"{cid_text(site.root)}.bin"')
+        site.data.clear()
+        absent = await client.get("?format=raw", headers={"cache-control": "only-if-cached"})
+        assert 412 == absent.status_code
+
+
+async def test_advice_for_content_that_is_no_file_leads_to_its_dag(
+    run, tmp_path, monkeypatch
+) -> None:
+    site = _Site(tmp_path)
+    site.root = site.folder([(b"record", record := site.put(b"\xa0", 0x71))])
+    monkeypatch.chdir(tmp_path)
+    async with site.client() as client:
+        get = "--host", str(client.base_url.join("/")), "get", f"{cid_text(site.root)}/record"
+        assert "get --car" in (await trio.to_thread.run_sync(run, *get)).err
+        assert 0 == (await trio.to_thread.run_sync(run, *get, "--car")).code
+    assert [(record, b"\xa0")] == CarReader().feed((tmp_path / "record.car").read_bytes())
+
+
+async def test_client_repeats_a_read_that_got_no_memory(tmp_path: Path) -> None:
+    site = _Site(tmp_path)
+
+    async def fail_once() -> None:
+        del site.memory.checkpoint
+        raise NoMemory
+
+    site.memory.checkpoint = fail_once
+    async with (
+        site.client() as client,
+        AsyncClusterClient(str(client.base_url.join("/"))) as reader,
+    ):
+        assert _DATA == await reader.read(cid_text(site.big))
 
 
 async def test_every_answer_has_the_security_headers(tmp_path: Path) -> None:
@@ -181,7 +274,7 @@ async def test_waiting_read_displaces_only_a_stalled_one(
         async with places.place(4):
             if not is_stalled:
                 await trio.sleep(1000)
-            with places.sending():
+            with places.sending(trio.current_time()):
                 await trio.sleep(1000)
 
     async def wait() -> None:
@@ -199,3 +292,35 @@ async def test_waiting_read_displaces_only_a_stalled_one(
         nursery.start_soon(wait)  # It would take more than half of the connections.
     last = ("served", 0) if is_stalled else ("refused", read_places.MAX_WAIT_S)
     assert sorted(outcomes) == [("refused", 0), last]
+
+
+@pytest.mark.parametrize("block_bytes", [10_000, 4_000_000])
+@pytest.mark.parametrize("buffer_bytes", [1, 1_000_000])
+@pytest.mark.parametrize("bytes_per_s", [16 * 1024, 4 * 1024])
+async def test_reader_of_16_kib_a_second_is_never_cut_off(
+    tmp_path, autojump_clock, block_bytes, buffer_bytes, bytes_per_s
+) -> None:
+    """The buffers on the way make room only when they are empty, and another read always waits."""
+    site, sent, buffered = _Site(tmp_path), [], []
+    root = site.file([(site.put(bytes(block_bytes)), block_bytes)] * (8_000_000 // block_bytes))
+    handlers, path = ContentHandlers(SimpleNamespace(held_blocks=site)), f"/ipfs/{cid_text(root)}"
+    scope = {"type": "http", "method": "GET", "path": path, "raw_path": path.encode()}
+    scope |= {"query_string": b"", "headers": [], "state": {"max_connections": 4}}
+
+    async def send(message) -> None:
+        buffered.append(len(message.get("body", b"")))
+        sent.append(buffered[-1])
+        if sum(buffered) >= buffer_bytes:
+            with trio.fail_after(limits.STALLED_CLIENT_S):
+                await trio.sleep(sum(buffered) / bytes_per_s)
+            buffered.clear()
+
+    async def wait() -> None:
+        while True:
+            await handlers(scope, None, AsyncMock())
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(wait)
+        await handlers(scope, None, send)
+        nursery.cancel_scope.cancel()
+    assert (bytes_per_s == 16 * 1024) == (sum(sent) == 8_000_000)
