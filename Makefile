@@ -177,7 +177,7 @@ $(VENV)/.demo: requirements/demo.lock | $(VENV)/.run
 	@if $(PIP) --no-deps --require-hashes -r requirements/demo.lock; then touch $@; fi
 
 $(VENV)/.dev: requirements/dev.lock pyproject.toml | $(VENV)/bin/python
-	@echo "Setting up .venv: downloading about 130 packages named in requirements/dev.lock ..."
+	@echo "Setting up .venv: downloading about 150 packages named in requirements/dev.lock ..."
 	@$(PIP) --no-deps --require-hashes -r requirements/dev.lock
 	@$(PIP) --no-deps --no-build-isolation -e .
 	@# libp2p pulls in trio-typing, whose outdated stubs would hide trio's own types from mypy.

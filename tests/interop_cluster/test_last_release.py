@@ -6,6 +6,7 @@ Their IPFS daemons cannot reach each other, so each block travels through the me
 from __future__ import annotations
 
 import os
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -17,6 +18,13 @@ from tests.content_chaos.disks import block_file
 from tests.interop_cluster.cluster import Cluster, Member, apart, open_cluster
 
 pytestmark = pytest.mark.ipfs_cluster
+
+_SAVE_CAR = """
+import node, sys
+assert "/release/" in node.__file__
+with node.ClusterClient(sys.argv[1]) as client:
+    client.download(*sys.argv[2:], car=True)
+"""
 
 
 @pytest.fixture(scope="module")
@@ -72,6 +80,26 @@ def test_uploads_are_read_from_the_holder_and_return_by_a_drain(
     run(asked, "peers", "drain", "--cancel", holder.peer_id)
     assert texts == list(map(asked.kubo.read, files))
     cluster.wait_until(lambda: not any(map(holder.holds, files)), "the drained member has unpinned")
+
+
+def test_clients_of_both_releases_save_the_whole_dag_of_a_path(
+    cluster: Cluster, members: list[Member], tmp_path: Path
+) -> None:
+    asked, other = members
+    (tmp_path / "in/sub").mkdir(parents=True)
+    (tmp_path / "in/sub/file").write_text(text := os.urandom(200_000).hex())
+    options = "-rQ", "--rmin=1", "--rmax=1", f"--allocations={asked.peer_id}"
+    path, car = run(asked, "add", *options, tmp_path / "in").strip() + "/sub", tmp_path / "sub.car"
+    if asked is cluster.members[0]:
+        run(asked, "get", "--car", path, "-o", car)
+    else:
+        python = other.daemon.program[: other.daemon.program.index("-m")]
+        subprocess.run([*python, "-c", _SAVE_CAR, asked.daemon.url, path, car], check=True)
+
+    imported = other.kubo.run("--offline", "dag", "import", str(car)).split()
+
+    assert ("success", text) == (imported[-1], other.kubo.read(f"{imported[-2]}/file"))
+    assert imported[-2] == run(asked, "add", "-Q", "--format=car", car).strip()
 
 
 def test_verification_heals_the_other_member(members: list[Member]) -> None:
