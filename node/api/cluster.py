@@ -172,11 +172,19 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         return pin
 
     async def unpin(
-        self, cid: CIDLike, *, wait: bool = False, timeout_s: float | None = None
+        self,
+        cid: CIDLike,
+        *,
+        wait: bool = False,
+        force: bool = False,
+        timeout_s: float | None = None,
     ) -> Pin:
         """Remove the pin of a CID or IPFS path, and return it.
 
         With ``wait``, return only when each member reports that it no longer holds the content.
+
+        ``force`` also removes a part of a sharded file that has no root, and a root whose parts cannot be
+        read. It needs the role ``admin``.
 
         Raises:
             NotFound: the CID is not in the pinset.
@@ -188,7 +196,8 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         waiter = self._waiter(deadline)
         with reading():
             parts = await waiter.sharded_parts([path]) if wait else set()
-        pin = await self._unpin(path, min(self._call_s(timeout_s), self._left_s(deadline)))
+        call_s = min(self._call_s(timeout_s), self._left_s(deadline))
+        pin = await self._unpin(path, call_s, force=force)
         if wait:
             cluster_dag = cid_text(pin.reference) if pin.reference else None
             sharded = {pin.cid_text: cluster_dag} if pin.type == PinType.META else {}
@@ -516,7 +525,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         raise Unsupported(f"{type(self).__name__} cannot adopt a copy")
 
     @abstractmethod
-    async def _unpin(self, path: str, timeout_s: float) -> Pin:
+    async def _unpin(self, path: str, timeout_s: float, *, force: bool = False) -> Pin:
         """``DELETE /pins/<path>``."""
 
     @abstractmethod

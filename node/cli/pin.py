@@ -119,6 +119,12 @@ def pin_add(options: Options, *, items: tuple[str, ...], **flags: object) -> Non
 
 @pin_command.command("rm")
 @click.argument("items", nargs=-1, required=True, metavar="CID|PATH... | -")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Also remove a shard or cluster DAG without a root, or a root with unreadable parts. Needs the "
+    "role admin.",
+)
 @list_options
 @_waiting
 @api_options
@@ -128,12 +134,15 @@ def pin_rm(options: Options, *, items: tuple[str, ...], **flags: object) -> None
     The peers then remove the content from their IPFS daemons. With --wait, this command waits for
     that. With -, read a list from standard input, in any form that `raft-node pin import` reads.
     """
+    if flags["force"] and "-" in items:
+        raise click.UsageError("--force reads no list; pass the CIDs as arguments, or use xargs")
     with options.client() as client:
         if items == ("-",):
             _change_list(client, "DELETE", _stdin(flags), {}, flags, options)
         else:
             refuse_list_options(flags)
-            _change_each(client, "DELETE", items, {}, flags, options)
+            query = {"force": "true"} if flags["force"] else {}
+            _change_each(client, "DELETE", items, query, flags, options)
 
 
 @pin_command.command("update", short_help="Pin a new version of a pinned CID.")

@@ -82,8 +82,9 @@ class HTTPCluster(HTTPContent, HTTPUpkeep, Cluster):
         call = replace(_call("POST", adopt_path(path), query, timeout_s), is_for_first=True)
         return await self._daemons.fetch(call, _pin_of)
 
-    async def _unpin(self, path: str, timeout_s: float) -> Pin:
-        return await self._daemons.fetch(_call("DELETE", pin_path(path), {}, timeout_s), _pin_of)
+    async def _unpin(self, path: str, timeout_s: float, *, force: bool = False) -> Pin:
+        query = {"force": "true"} if force else {}
+        return await self._daemons.fetch(_call("DELETE", pin_path(path), query, timeout_s), _pin_of)
 
     async def _change_group(
         self, method: str, group: Sequence[PinFields], timeout_s: float

@@ -23,7 +23,8 @@ from node.content.placement.allocation import CannotAllocate
 from node.content.placement.follower_mode import FollowerMode
 from node.content.placement.pin_placement import has_surplus
 from node.content.placement.replaced_pins import marked, unmarked
-from node.content.status.shards import parts_of
+from node.content.status.shards import UPLOAD_PAUSE_S, may_be_uploading, parts_of, root_of
+from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.pinset.stored_state import look_up
 from node.tracker.ownership.adoption import CannotAdopt
@@ -235,8 +236,11 @@ class ClusterPins:
             await self.keep(new, deadline)
         return new
 
-    async def unpin(self, cid: bytes, *, timeout_s: float) -> Pin:
+    async def unpin(self, cid: bytes, *, timeout_s: float, force: bool = False) -> Pin:
         """Remove the pin of ``cid`` from the pinset, with all parts if it is sharded, and return it.
+
+        ``force`` also removes a part that has no root, and a root whose parts cannot be read. The parts
+        of that root stay pinned.
 
         Raises:
             NotPinned: there is no such pin.
@@ -252,22 +256,48 @@ class ClusterPins:
         else:
             await self._sync_for_write(deadline)
         pin = self._get(cid)
-        if pin.type in _PARTS:  # the text of IPFS Cluster
+        if pin.type in _PARTS and not force:  # It begins with the text of IPFS Cluster.
             raise PinConflict(
-                f"cannot unpin a {_PARTS[pin.type]} directly. Unpin content root CID instead"
+                f"cannot unpin a {_PARTS[pin.type]} directly. Unpin content root CID instead. "
+                "If it has no root, an admin can use `raft-node pin rm --force`"
             )
-        if pin.type == PinType.META:
-            await self._unpin_sharded(pin, deadline)
+        if pin.type in _PARTS:
+            await self._unpin_rootless(pin, deadline)
+        elif pin.type == PinType.META:
+            await self._unpin_sharded(pin, deadline, force=force)
         elif self._consensus.raft.is_disk_full:
             await self._log_unsynced(pin, None, deadline)
         else:
             await self._consensus.log_unpin(pin, timeout_s=deadline - trio.current_time())
         return pin
 
-    async def _unpin_sharded(self, root: Pin, deadline: float) -> None:
+    async def _unpin_rootless(self, part: Pin, deadline: float) -> None:
         await self._sync(deadline)
-        self._consensus.index.check_complete()  # A wait could outlast the deadline.
-        parts = await parts_of(root, pinset_of(self._consensus), self._consensus.index, self._ipfs)
+        index, kind = self._consensus.index, _PARTS[part.type]
+        index.check_complete()
+        if root := await root_of(part, pinset_of(self._consensus), index, self._ipfs):
+            raise PinConflict(f"the {kind} belongs to {root.cid_text}; unpin that root instead")
+        # This check comes second, so it also sees an upload that has ended during the first one.
+        if await may_be_uploading(part, index, self._clock()):
+            raise PinConflict(
+                f"the upload of this {kind} may still run; repeat this when no upload with its name "
+                f"has pinned a part for {UPLOAD_PAUSE_S // 60} minutes"
+            )
+        if not await self._log_if_unchanged(part, None, deadline):
+            raise PinConflict(
+                f"the {kind} was written or removed meanwhile, and stays as it is now"
+            )
+
+    async def _unpin_sharded(self, root: Pin, deadline: float, *, force: bool) -> None:
+        await self._sync(deadline)
+        index = self._consensus.index
+        index.check_complete()  # A wait could outlast the deadline.
+        try:
+            parts = await parts_of(root, pinset_of(self._consensus), index, self._ipfs)
+        except IPFSError as error:
+            if not force or isinstance(error, IPFSUnavailable):
+                raise
+            parts = []
         for removed, pin in enumerate([*parts, root]):
             try:
                 await self._consensus.log_unpin(pin, timeout_s=deadline - trio.current_time())

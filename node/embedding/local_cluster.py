@@ -90,12 +90,14 @@ class LocalCluster(LocalContent, LocalUpkeep, Cluster):
         with limited(self._left_s(deadline), is_change=True):
             return await self._adoptions.adopt(pin, timeout_s=self._left_s(deadline))
 
-    async def _unpin(self, path: str, timeout_s: float) -> Pin:
+    async def _unpin(self, path: str, timeout_s: float, *, force: bool = False) -> Pin:
         deadline = self._now() + timeout_s
         with limited(timeout_s):
             cid = await self._paths.resolve(path.lstrip("/"))
         with limited(self._left_s(deadline), is_change=True):
-            return await self._backend.pins.unpin(cid, timeout_s=self._left_s(deadline))
+            return await self._backend.pins.unpin(
+                cid, timeout_s=self._left_s(deadline), force=force
+            )
 
     async def _change_group(
         self, method: str, group: Sequence[PinFields], timeout_s: float

@@ -44,9 +44,9 @@ class QueuedCluster(LocalCluster):
         async with self._turn(self._upload_places, timeout_s) as left_s:
             return await super()._adopt(path, query, left_s)
 
-    async def _unpin(self, path: str, timeout_s: float) -> Pin:
+    async def _unpin(self, path: str, timeout_s: float, *, force: bool = False) -> Pin:
         async with self._turn(self._change_places, timeout_s) as left_s:
-            return await super()._unpin(path, left_s)
+            return await super()._unpin(path, left_s, force=force)
 
     async def _change_group(
         self, method: str, group: Sequence[PinFields], timeout_s: float

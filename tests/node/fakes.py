@@ -367,7 +367,7 @@ class FakeClusterPins:
         await self.consensus.log_pin(marked(self._get(old), pin.cid), timeout_s=timeout_s)
         return pin
 
-    async def unpin(self, cid: bytes, *, timeout_s: float) -> Pin:
+    async def unpin(self, cid: bytes, *, timeout_s: float, force: bool = False) -> Pin:
         pin = self._get(cid)
         await self.consensus.log_unpin(pin, timeout_s=timeout_s)
         return pin

@@ -19,13 +19,16 @@ from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.pinset.search import PinIndex, PinSearch
 from pinstate.cid import cid_text
-from pinstate.pin import Pin, PinType
+from pinstate.pin import NANOSECONDS_PER_S, Pin, PinType
 from pinstate.state import PinState
 
 MAX_LINKS: Final = 5984
 """Links in one block of a cluster DAG (``sharding.MaxLinks`` in IPFS Cluster)."""
 READ_BLOCK_S: Final = 10.0
 """How long the IPFS daemon may search for a block of a cluster DAG."""
+UPLOAD_PAUSE_S: Final = 600
+"""An upload counts as running for this long after it has pinned a part. Go pins the root last."""
+_PART_NAME: Final = re.compile(r"(?P<file>.*)-(shard-[0-9]+|clusterDAG)", re.DOTALL)
 _SHARD_NAME: Final = re.compile(r"(?P<file>.*)-shard-(?P<number>[0-9]{1,18})", re.DOTALL)
 
 
@@ -42,19 +45,65 @@ async def parts_of(meta_pin: Pin, state: PinState, index: PinIndex, ipfs: IPFSDa
 
     """
     own: dict[bytes, Pin] = {}
-    async with aclosing(_cluster_dags(index)) as dags:
+    async with aclosing(_pins_of_type(index, PinType.CLUSTER_DAG)) as dags:
         async for dag in dags:
             if dag.reference == meta_pin.cid or dag.cid == meta_pin.reference:
                 own[dag.cid] = dag
     shards: dict[bytes, Pin] = {}
     for dag in own.values():
         shards |= await _shards_of(dag, state, index, ipfs)
-    async with aclosing(_cluster_dags(index)) as dags:
+    async with aclosing(_pins_of_type(index, PinType.CLUSTER_DAG)) as dags:
         async for dag in dags:
             if shards and dag.cid not in own:
                 for shared in await _shards_of(dag, state, index, ipfs):
                     shards.pop(shared, None)
     return [*sorted(shards.values(), key=lambda shard: _place_of(shard)[1]), *own.values()]
+
+
+async def root_of(part: Pin, state: PinState, index: PinIndex, ipfs: IPFSDaemon) -> Pin | None:
+    """Return the meta pin of a file that contains ``part``, a shard or a cluster DAG.
+
+    Raises:
+        IPFSError: ``part`` is a shard, and the cluster DAG of some meta pin cannot be read.
+
+    """
+
+    def find(kind: PinType, cid: bytes | None) -> Pin | None:
+        return pin if (pin := state.get(cid)) and pin.type == kind else None
+
+    seen: set[bytes] = set()
+    async with aclosing(_pins_of_type(index, PinType.META, PinType.CLUSTER_DAG)) as pins:
+        async for pin in pins:
+            # A root needs its shards even if the pinset lacks its cluster DAG.
+            is_root = pin.type == PinType.META
+            root = pin if is_root else find(PinType.META, pin.reference)
+            dag = Pin(cid=pin.reference or b"", reference=pin.cid) if is_root else pin
+            if root is None or not dag.cid or dag.cid in seen:
+                continue
+            seen.add(dag.cid)
+            cids = [dag.cid]
+            if part.type == PinType.SHARD:
+                read_links = partial(_links_of, ipfs, dag)
+                cids += await list_shards(dag, partial(find, PinType.SHARD), read_links)
+            if part.cid in cids:
+                return root
+    return None
+
+
+async def may_be_uploading(part: Pin, index: PinIndex, now_ns: int) -> bool:
+    """Tell whether an upload with the file name of ``part`` has recently pinned a part."""
+    if (own := _PART_NAME.fullmatch(part.name)) is None:
+        return False
+    async with aclosing(_pins_of_type(index, PinType.SHARD, PinType.CLUSTER_DAG)) as pins:
+        async for pin in pins:
+            is_recent = abs(now_ns - (pin.timestamp or 0)) < UPLOAD_PAUSE_S * NANOSECONDS_PER_S
+            if (
+                is_recent
+                and (name := _PART_NAME.fullmatch(pin.name))
+                and name["file"] == own["file"]
+            ):
+                return True
+    return False
 
 
 async def needed_parts(meta_pin: Pin, state: PinState, ipfs: IPFSDaemon) -> list[bytes]:
@@ -84,15 +133,15 @@ async def list_shards(
     return [cid for link in links for cid in await read_links(link)]
 
 
-async def _cluster_dags(index: PinIndex) -> AsyncGenerator[Pin]:
-    """Yield the pin of each cluster DAG at least once.
+async def _pins_of_type(index: PinIndex, *types: PinType) -> AsyncGenerator[Pin]:
+    """Yield each pin of these types at least once.
 
     A search misses a pin that is written meanwhile, for example by a move. The shards of that file would
     seem unneeded. So further searches look for newer pins, until there are none.
     """
     newest_ms: int | None = None
     while True:
-        search = PinSearch(types=frozenset({PinType.CLUSTER_DAG}), after_ms=newest_ms)
+        search = PinSearch(types=frozenset(types), after_ms=newest_ms)
         async with aclosing(index.find(search)) as pages:
             async for page in pages:
                 for hit in page:

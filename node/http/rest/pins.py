@@ -23,13 +23,14 @@ from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from node.api.pin_query import KEEP_OPTIONS_PATH, SHOW_REPLACED
+from node.config import users
 from node.consensus.interface import pinset_of
 from node.consensus.loading import until_loaded
 from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
 from node.http.json_objects import StreamResponse, json_response, marked_if_broken
 from node.http.option_changes import OptionChanges
-from node.http.pin_options import cid_of, pin_options, timeout_of, wanted_types
+from node.http.pin_options import cid_of, flag, pin_options, timeout_of, wanted_types
 from node.http.roles import REST_ROLES, require_role, role_of
 from node.pinset.stored_state import look_up, pages_of
 from pinstate.pin import Pin
@@ -114,9 +115,12 @@ class PinHandlers:
         return parsed
 
     async def _remove(self, request: Request) -> Response:
+        if force := flag(request.query_params, "force"):
+            require_role(request.scope, users.Role.ADMIN, "an unpin with force")
         timeout_s = timeout_of(request.query_params, self._timeout_s)
         cid = await self.resolve(request.path_params["path"])
-        return json_response(pin_to_json(await self._pins.unpin(cid, timeout_s=timeout_s)))
+        pin = await self._pins.unpin(cid, timeout_s=timeout_s, force=force)
+        return json_response(pin_to_json(pin))
 
     async def resolve(self, path: str) -> bytes:
         """Return the CID of ``path``: a CID, ``ipfs/<CID>/a/b`` or ``ipns/<name>``."""

@@ -41,7 +41,7 @@ class MemoryCluster(Cluster):
         )
         return self.stored[CID]
 
-    async def _unpin(self, path, timeout_s):
+    async def _unpin(self, path, timeout_s, *, force=False):
         return self.stored.pop(path)
 
     async def _add(self, query, body, timeout_s):
