@@ -18,5 +18,6 @@ class MalformedSnapshot(ValueError):
 class UnstorablePin(ValueError):
     """A pin that fits a log entry but not the state, such as one whose name is not UTF-8.
 
-    A Go peer that applies such an entry marks its state as inconsistent.
+    A Go peer that applies such an entry marks its state as inconsistent. A pin that a Go peer could
+    store but not list has this error, too.
     """

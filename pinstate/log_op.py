@@ -17,10 +17,10 @@ from msgspec import Struct
 from pinstate import go_msgpack, pin_msgpack
 from pinstate.cid import identity_multiaddr_cid, multiaddr_of_identity_cid
 from pinstate.deprecation import DataclassFields, warn_deprecated
-from pinstate.errors import MalformedOperation
+from pinstate.errors import MalformedOperation, UnstorablePin
+from pinstate.listable import listable
 from pinstate.multiaddr_check import parse_multiaddr
 from pinstate.pin import Pin, valid_text
-from pinstate.pin_protobuf import encode_pin
 
 
 class LogOpType(IntEnum):
@@ -144,17 +144,17 @@ class OpCodec:
     __slots__ = ()
 
     def encode(self, op: LogOp) -> bytes:
-        """Return the log entry of ``op``.
+        """Return the log entry of ``op``. A time that Go cannot list becomes the nearest one that it can.
 
         Raises:
-            UnstorablePin: the state cannot hold the pin. Every Go peer that applied the entry
-                would mark its state as inconsistent.
+            UnstorablePin: a Go peer could not store the pin, or could not list it.
             ValueError: no peer could decode the entry, because the pin has a malformed CID, peer
                 ID or multiaddr.
 
         """
         pin_msgpack.check_decodable(op.subject)
-        _check_storable(op)
+        if op.type == LogOpType.PIN:
+            op = LogOp(op.type, listable(op.subject))
         return op.encode()
 
     def decode(self, data: bytes) -> LogOp:
@@ -176,14 +176,9 @@ class OpCodec:
 
     def check(self, data: bytes) -> None:
         """Raise the errors of :meth:`encode` for a log entry that another peer has encoded."""
-        _check_storable(LogOp.decode(data))
-
-
-def _check_storable(op: LogOp) -> None:
-    pin = op.subject
-    # The other fields fit into protobuf with any value.
-    if op.type == LogOpType.PIN and (pin.metadata or pin.shard_size or not pin.name.isascii()):
-        encode_pin(pin)
+        op = LogOp.decode(data)
+        if op.type == LogOpType.PIN and listable(op.subject) is not op.subject:
+            raise UnstorablePin("the times of a pin must be from 0001-01-01 to 9999-12-30")
 
 
 def _op_of(value: object) -> LogOp:

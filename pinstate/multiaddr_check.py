@@ -19,9 +19,9 @@ if TYPE_CHECKING:
     from multiaddr import Multiaddr
 
 
+PEER_ID_PREFIXES: Final = (b"\x00", b"\x12\x20")
+"""A peer ID is an identity or a SHA2-256 multihash."""
 _MAX_CODE: Final = (1 << 31) - 1
-_SHA2_256: Final = b"\x12\x20"
-_IDENTITY: Final = b"\x00"
 _UNIX: Final = 400
 _GARLIC64_BYTES: Final = 386
 _GARLIC32_BYTES: Final = 32
@@ -145,7 +145,7 @@ def _check_path(value: bytes) -> None:
 
 def _check_peer(value: bytes) -> None:
     check_multihash(value)
-    if value[:1] != _IDENTITY and value[:2] != _SHA2_256:
+    if not bytes(value).startswith(PEER_ID_PREFIXES):
         raise ValueError("a peer ID must be a SHA2-256 or identity multihash")
 
 

@@ -9,6 +9,7 @@ import base58
 
 from pinstate.cid import InvalidCid, cid_text, parse_cid
 from pinstate.limits import MAX_DIAGNOSTIC_CHARS, MAX_PEER_TEXT_CHARS
+from pinstate.multiaddr_check import PEER_ID_PREFIXES
 
 _LIBP2P_KEY_CID: Final = b"\x01\x72"
 _MAX_BASE58_BYTES: Final = MAX_PEER_TEXT_CHARS // 2
@@ -19,8 +20,9 @@ def peer_text(peer: bytes) -> str:
     """Return a peer ID in base58. One that is longer than any real ID becomes a CID in base32.
 
     Go reads both forms. Base58 takes quadratic time, and a Go peer accepts an ID of any length.
+    A multihash of another kind becomes a CID too, because no client could parse it in base58.
     """
-    if len(peer) > _MAX_BASE58_BYTES:
+    if len(peer) > _MAX_BASE58_BYTES or (peer and not bytes(peer).startswith(PEER_ID_PREFIXES)):
         return cid_text(_LIBP2P_KEY_CID + peer)
     return base58.b58encode(peer).decode("ascii")
 

@@ -390,7 +390,8 @@ class Consensus:
 
         The pin is committed as it is, and nobody chooses holders for it. ``Pin.of(cid)`` is stored on
         all members that store content. A pin that nobody will store, such as ``Pin(cid=cid)``, is
-        committed too, and causes a warning in the log, at most once a minute.
+        committed too, and causes a warning in the log, at most once a minute. Only a time outside
+        0001-01-01 to 9999-12-30 is changed, to the nearest one that a Go member can list.
 
         Args:
             pin: replaces an earlier pin of the same CID.
@@ -533,7 +534,7 @@ class Consensus:
         this way Go and Python peers get the same pinset. Concurrent operations are kept.
 
         Raises:
-            NotLeader, ProposalRefused: nothing, or only a part, was applied.
+            NotLeader, ProposalRefused, UnstorablePin: nothing, or only a part, was applied.
             OutcomeUnknown: a part may be applied. It is safe to repeat the call.
 
         """

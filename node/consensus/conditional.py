@@ -38,6 +38,7 @@ from node.pinset.stored_state import look_up
 from node.rpc.codecs import Codec
 from node.rpc.limits import MAX_CONCURRENT_CALLS_OUT, MAX_RPC_MESSAGE_BYTES
 from node.rpc.methods import LOG_IF_UNCHANGED
+from pinstate.listable import without_false_holders
 from pinstate.log_op import LogOp, LogOpType, OpCodec
 from pinstate.pin import Pin
 from pinstate.pin_protobuf import decode_pin, encode_pin
@@ -131,6 +132,8 @@ def write_of(expected: Pin | None, new: Pin | None) -> Write:
     subject = new or expected
     if subject is None or not subject.cid or (expected and expected.cid != subject.cid):
         raise ValueError("a change needs an expected pin, a new pin, or both with the same CID")
+    if expected and new:  # A stored pin must not make a whole batch of moves fail.
+        new = without_false_holders(new, expected)
     op = LogOp.unpin(subject) if new is None else LogOp.pin(new)
     stored = None if expected is None else decode_pin(encode_pin(expected), expected.cid)
     return Write(_digest(stored), op, OpCodec().encode(op))

@@ -22,6 +22,7 @@ from node.rpc.errors import CallNotSent, CallOutcomeUnknown, MethodMissing, Remo
 from node.rpc.methods import LOG_PIN, LOG_UNPIN
 from node.rpc.remote_method import RemoteMethod
 from node.rpc.wire import ErrorType, ServiceID
+from pinstate.listable import listable
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.pin import Pin
 from pinstate.state import PinState
@@ -57,6 +58,7 @@ def call_to_commit(op: LogOp) -> RemoteCall[Pin, None]:
     pin = op.subject
     if op.type == LogOpType.UNPIN:
         return RemoteCall(LOG_UNPIN, pin)
+    pin = listable(pin)  # A Go leader checks nothing.
     # In the log of a Go leader, a pin without an expiry gets that of an earlier pin. IPFS Cluster
     # takes the year 1970 for no expiry.
     return RemoteCall(LOG_PIN, pin.replace(expire_at=pin.expire_at or 0))

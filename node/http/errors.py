@@ -27,6 +27,7 @@ from node.http.api_error import APIError as APIError
 from node.http.api_error import Outcome as Outcome
 from node.http.api_error import bad_request as bad_request
 from node.ipfs.multipart import BadUpload
+from pinstate.errors import UnstorablePin
 from raft_over_libp2p.errors import (
     ChangeConflict,
     ChangeInProgress,
@@ -49,6 +50,7 @@ RETRY_SOON: Final = {"Retry-After": "1"}
 EXPECTED_ERRORS: Final = (
     APIError,
     BadUpload,
+    UnstorablePin,
     TooFewCopies,
     CannotAllocate,
     NotPinned,
@@ -65,6 +67,7 @@ _ANSWERS: Final[tuple[tuple[type[Exception], int, Outcome, dict[str, str] | None
     (FollowerMode, 500, "not-done", None),  # as IPFS Cluster
     (CannotAllocate, 400, "not-done", None),
     (BadUpload, 400, "not-done", None),
+    (UnstorablePin, 400, "not-done", None),
     (TooFewCopies, 502, "not-done", None),
     (NotPinned, 404, "not-done", None),
     (PinConflict, 409, "not-done", None),

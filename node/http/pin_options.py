@@ -19,8 +19,9 @@ from node.config.durations import parse_duration
 from node.config.settings import ReplicationFactors
 from node.http.api_error import APIError, bad_request
 from pinstate.cid import parse_cid
+from pinstate.listable import LAST_LISTED_NS
 from pinstate.origins import parse_origin
-from pinstate.pin import DEPTH_OF_MODE, LAST_TIME_UNIX_S, NANOSECONDS_PER_S, Pin, PinMode, PinType
+from pinstate.pin import DEPTH_OF_MODE, NANOSECONDS_PER_S, Pin, PinMode, PinType
 from pinstate.pin_json import parse_time, pin_from_json, pin_to_json
 
 STORED_OPTIONS: Final = (
@@ -230,7 +231,7 @@ def _options_of(pin: Pin) -> dict[str, object]:
 
 
 def _accepted(pin: Pin, now_ns: int) -> Pin:
-    """Return ``pin``, with an expiry no later than the year 9999. Raise ``APIError`` for invalid options."""
+    """Return ``pin``, with an expiry that Go can list. Raise ``APIError`` for invalid options."""
     problem = ReplicationFactors(pin.replication_factor_min, pin.replication_factor_max).problem()
     if problem or pin.replication_factor_max > _MAX_INT32:
         raise APIError(400, problem or f"replication factors are at most {_MAX_INT32}")
@@ -242,10 +243,8 @@ def _accepted(pin: Pin, now_ns: int) -> Pin:
     if pin.expire_at is not None:
         if pin.expire_at < now_ns + NANOSECONDS_PER_S:
             raise APIError(400, "the pin would expire in less than a second")
-        if pin.expire_at // NANOSECONDS_PER_S > LAST_TIME_UNIX_S:
-            # The end of 9999 in a zone west of UTC is in the year 10000 in UTC. One such pin would make a Go
-            # member unable to list any pins.
-            return pin.replace(expire_at=LAST_TIME_UNIX_S * NANOSECONDS_PER_S)
+        if pin.expire_at > LAST_LISTED_NS:  # The response must show what is stored.
+            return pin.replace(expire_at=LAST_LISTED_NS)
     return pin
 
 

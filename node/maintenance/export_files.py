@@ -11,6 +11,7 @@ from node.errors import NodeError
 from node.pinlist.reader import PinList, seekable
 from node.pinlist.records import Dialect, Form, PinListError
 from pinstate.limits import KIB, MAX_RECORD_BYTES
+from pinstate.listable import listable
 from pinstate.pin import Pin
 from pinstate.pin_protobuf import encode_pin
 
@@ -87,4 +88,4 @@ class ExportFile:
         )
         if len(encode_pin(pin)) > _MAX_PIN_BYTES:
             raise ValueError(f"the pin takes more than {_MAX_PIN_BYTES} bytes")
-        return pin
+        return listable(pin)

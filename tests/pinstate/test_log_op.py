@@ -5,12 +5,13 @@ from __future__ import annotations
 import contextlib
 import json
 
+import base58
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from pinstate import LogOp, LogOpType, MalformedOperation, OpCodec, Pin, UnstorablePin, pin_to_json
-from pinstate.cid import raw_sha256_cid
+from pinstate.cid import cid_text, raw_sha256_cid
 from tests.pinstate.cluster_vectors import FIXTURES, LOG_OPS, PINS, VECTORS, cases, go_entry, ops
 
 CID = raw_sha256_cid(b"content")
@@ -46,7 +47,12 @@ def test_tracing_fields_of_log_entry_are_ignored(vector: dict) -> None:
 @cases([vector for vector in TOLERANCE if vector["ok"]])
 def test_log_entries_that_go_accepts_are_accepted(vector: dict) -> None:
     op = LogOp.decode(bytes.fromhex(vector["msgpack"]))
-    expected = (vector["type"], vector["pin"], vector["reencoded"])
+    pin = vector["pin"]
+    if (
+        vector["name"] == "alloc_str"
+    ):  # Go cannot parse its own text of this multihash. We show a CID.
+        pin = pin | {"allocations": [cid_text(b"\x01\x72" + base58.b58decode(*pin["allocations"]))]}
+    expected = (vector["type"], pin, vector["reencoded"])
     assert expected == (op.type, pin_to_json(op.subject), go_entry(op).hex())
 
 

@@ -99,7 +99,7 @@ def test_exported_maximum_that_overflowed_in_a_go_peer_is_imported(
 def test_far_expiry_leaves_the_listing_intact(pin: Command, run: Run, url: str) -> None:
     pin(json.dumps({"cid": A, "expire_at": "9999-12-31T23:59:59-05:00"}), "import")
 
-    assert "9999-12-31T23:59:59Z" in run("--host", url, "pin", "ls").out
+    assert "9999-12-30T23:59:59Z" in run("--host", url, "pin", "ls").out
 
 
 @pytest.mark.parametrize("batch_pins", [1, 500], ids=["whole pinset", "each CID"])

@@ -9,11 +9,15 @@ import httpx
 import pytest
 import trio
 
-from node import ClusterPeer
+from node import AsyncClusterClient, ClusterPeer
 from node.cli.main import main
 from pinstate import Pin, cid_text, parse_cid, raw_sha256_cid
 from pinstate.cid import identity_multiaddr_cid
+from pinstate.errors import UnstorablePin
+from pinstate.listable import LAST_LISTED_NS
+from pinstate.log_op import LogOp, OpCodec
 from pinstate.origins import parse_origin
+from pinstate.pin import PinType
 from pinstate.pin_json import pin_to_json
 from tests.long_cases import first_in_ci
 from tests.node.embedding.peers import ANY_PORT, local
@@ -93,6 +97,12 @@ def committed_pin(rng):
     )
 
 
+async def commit_unchecked(peer, pin):
+    """Commit ``pin`` as a Go leader does."""
+    await peer.consensus.ready(timeout_s=10)
+    await peer.consensus.raft.apply(LogOp.pin(pin).encode(), timeout_s=10)
+
+
 async def command(capfd, peer, *arguments):
     def run():
         with pytest.raises(SystemExit) as ended:
@@ -108,6 +118,8 @@ async def command(capfd, peer, *arguments):
 def options_of(export):
     """Return the exported pins without the fields that an import sets anew."""
     pins = [json.loads(line) for line in export.split("\n") if line]
+    for pin in pins:
+        pin["expire_at"] = min(pin["expire_at"], "9999-12-30T23:59:59Z")
     return {pin["cid"]: pin | {"timestamp": None, "pin_update": None} for pin in pins}
 
 
@@ -140,7 +152,7 @@ async def test_accepted_and_committed_pins_can_be_listed_exported_and_imported(
     ):
         run, refusals = partial(command, capfd), 0
         for _ in range(40):
-            await peer.consensus.log_pin(committed_pin(rng))
+            await commit_unchecked(peer, committed_pin(rng))
             answer = await http.post("/pins", content=json.dumps(requested_pin(rng)))
             assert answer.status_code < 500
             refusals += answer.is_error or bool(answer.json().get("error"))
@@ -162,7 +174,7 @@ async def test_accepted_and_committed_pins_can_be_listed_exported_and_imported(
             (await http.delete(f"/pins/{cid}")).raise_for_status()
 
 
-async def test_an_expiry_beyond_the_year_9999_is_stored_as_its_last_second(tmp_path):
+async def test_an_expiry_beyond_the_year_9999_is_stored_a_day_before_its_end(tmp_path):
     cid = cid_text(raw_sha256_cid(b"forever"))
     async with (
         ClusterPeer.open(tmp_path, **local(api=ANY_PORT)) as peer,
@@ -170,9 +182,58 @@ async def test_an_expiry_beyond_the_year_9999_is_stored_as_its_last_second(tmp_p
     ):
         await http.post(f"/pins/{cid}", params={"expire-at": "9999-12-31T23:59:59-05:00"})
 
-        assert peer.consensus.state().get(parse_cid(cid)).expire_at == 253_402_300_799 * 10**9
+        assert peer.consensus.state().get(parse_cid(cid)).expire_at == 253_402_214_399 * 10**9
 
 
 @pytest.mark.parametrize("seconds", PAST_TIMES_S[:2])
 def test_an_expiry_before_the_year_1_is_not_listed_as_never(seconds):
     assert pin_to_json(Pin(expire_at=seconds * 10**9))["expire_at"] == "0001-01-01T00:00:01Z"
+
+
+FALSE_HOLDER = b"\x11\x14" + bytes(20)
+
+
+async def test_stored_pin_that_go_cannot_list_is_corrected_by_a_merge_and_is_removable(tmp_path):
+    pin = Pin.of(raw_sha256_cid(b"old"), expire_at=253_402_300_799 * 10**9)
+    line = pin.to_json() | {"allocations": [cid_text(b"\x01\x72" + FALSE_HOLDER)], "is_exact": True}
+    pin = pin.replace(allocations=(FALSE_HOLDER,))
+    async with (
+        ClusterPeer.open(tmp_path, **local(api=ANY_PORT)) as peer,
+        httpx.AsyncClient(base_url=peer.api_url) as http,
+    ):
+        for fields in ({}, {"allocations": [], "name": "\udcff"}):
+            refused = await http.post(
+                "/pins", content=json.dumps(line | fields | {"expected": None})
+            )
+            assert "not-done" == refused.json()["outcome"]
+
+        await commit_unchecked(peer, pin)
+        listed = (await http.get(f"/allocations/{pin.cid_text}")).json()
+        await http.post("/pins", json=listed | {"is_exact": True, "expected": listed})
+        stored = peer.consensus.state().get(pin.cid)
+        assert ((), LAST_LISTED_NS) == (stored.allocations, stored.expire_at)
+
+        await commit_unchecked(peer, pin)
+        (await http.delete(f"/pins/{pin.cid_text}")).raise_for_status()
+
+
+@pytest.mark.parametrize("fields", [{"timestamp": 10**21}, {"allocations": [FALSE_HOLDER]}])
+def test_leader_refuses_a_forwarded_entry_that_go_cannot_list(fields):
+    with pytest.raises(UnstorablePin):
+        OpCodec().check(LogOp.pin(Pin.of(raw_sha256_cid(b""), **fields)).encode())
+
+
+async def test_command_client_and_embedded_peer_remove_a_rootless_shard_by_force(tmp_path, capfd):
+    shard = Pin.of(raw_sha256_cid(b"shard")).replace(type=PinType.SHARD)
+    async with (
+        ClusterPeer.open(tmp_path, **local(api=ANY_PORT)) as peer,
+        AsyncClusterClient(peer.api_url) as client,
+    ):
+        for remove in (
+            partial(command, capfd, peer, "pin", "rm", "--force"),
+            partial(client.unpin, force=True),
+            partial(peer.unpin, force=True),
+        ):
+            await peer.consensus.log_pin(shard)
+            await remove(shard.cid_text)
+            assert shard not in peer.consensus.state()

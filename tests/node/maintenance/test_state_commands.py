@@ -118,6 +118,15 @@ def test_import_keeps_every_field_of_an_export(peer: StoppedPeer) -> None:
     assert 1 == ran.err.count("warning")
 
 
+def test_import_stores_no_pin_that_go_cannot_list(peer: StoppedPeer) -> None:
+    odd = export_of(pin("odd", allocations=[b"\x11\x14" + bytes(20)]))
+    assert "no peer ID" in peer.state("import", "-f", stdin=odd).err
+
+    peer.state("import", "-f", stdin=export_of(pin("late", timestamp=10**21)))
+
+    assert "9999-12-30T23:59:59Z" == peer.exported()["late"]["timestamp"]
+
+
 def test_import_completes_a_short_pin_and_takes_the_last_of_two(peer: StoppedPeer) -> None:
     short = json.dumps({"cid": pin("new").cid_text, "name": "short"}, indent=2).encode()
 

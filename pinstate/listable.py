@@ -1,0 +1,57 @@
+"""The rules for each pin that this peer writes. One pin that breaks them ends a Go member's listing.
+
+Pins that are stored or committed already are not checked, because all members must have the same pinset.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from pinstate.errors import UnstorablePin
+from pinstate.multiaddr_check import PEER_ID_PREFIXES
+from pinstate.pin import LAST_TIME_UNIX_S, NANOSECONDS_PER_S, ZERO_TIME_UNIX_S, Pin
+from pinstate.pin_protobuf import encode_pin
+
+LAST_LISTED_NS: Final = (LAST_TIME_UNIX_S - 24 * 3600) * NANOSECONDS_PER_S
+"""9999-12-30T23:59:59Z. Go lists a time in its local zone, and fails if the year is 10000 there."""
+_ZERO_TIME_NS: Final = ZERO_TIME_UNIX_S * NANOSECONDS_PER_S
+
+
+def listable(pin: Pin) -> Pin:
+    """Return ``pin`` with the nearest times that Go can list. A valid pin is returned itself.
+
+    Times are not refused: users write the end of 9999 for "never", and such stored pins must still move.
+
+    Raises:
+        UnstorablePin: a text is not UTF-8, or ``ipfs-cluster-ctl`` could not parse an allocation.
+
+    """
+    # The other fields fit into protobuf with any value.
+    if pin.metadata or pin.shard_size or not pin.name.isascii():
+        encode_pin(pin)
+    if not all(map(_is_peer_id, pin.allocations or ())):
+        raise UnstorablePin(
+            f"pin {pin.cid_text} has an allocation that is no peer ID (a SHA2-256 or identity multihash)"
+        )
+    timestamp, expire_at = _listed_time(pin.timestamp), _listed_time(pin.expire_at)
+    if timestamp == pin.timestamp and expire_at == pin.expire_at:
+        return pin
+    return pin.replace(timestamp=timestamp, expire_at=expire_at)
+
+
+def without_false_holders(pin: Pin, stored: Pin) -> Pin:
+    """Return ``pin`` without those allocations of ``stored`` that are no peer IDs, and so hold nothing."""
+    if false := [peer for peer in stored.allocations or () if not _is_peer_id(peer)]:
+        return pin.replace(allocations=tuple(p for p in pin.allocations or () if p not in false))
+    return pin
+
+
+def _is_peer_id(multihash: bytes) -> bool:
+    return bytes(multihash).startswith(PEER_ID_PREFIXES)
+
+
+def _listed_time(time_ns: int | None) -> int | None:
+    if time_ns is None or _ZERO_TIME_NS <= time_ns <= LAST_LISTED_NS:
+        return time_ns
+    # The zero time itself would mean "never".
+    return LAST_LISTED_NS if time_ns > 0 else _ZERO_TIME_NS + NANOSECONDS_PER_S
