@@ -155,6 +155,9 @@ paths:
           content:
             application/json:
               schema: {$ref: "#/components/schemas/Token"}
+        "400":
+          $ref: "#/components/responses/Other"
+          description: The lifetime is malformed, or the request has another parameter or a body.
         "401":
           $ref: "#/components/responses/Other"
           description: The password is wrong, or the API has no users.

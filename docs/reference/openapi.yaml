@@ -91,6 +91,10 @@ paths:
       parameters:
         - {$ref: "#/components/parameters/cidOrPath"}
         - {$ref: "#/components/parameters/timeout"}
+        - name: force
+          in: query
+          description: Also remove a [part of a sharded file](../content.md#sharded-files) that has no root, or a root whose parts cannot be read. This needs the role `admin`. Go ignores it.
+          schema: {type: boolean, default: false}
       responses:
         "200":
           description: The pin that was removed.
@@ -103,7 +107,7 @@ paths:
           description: The CID is not pinned.
         "409":
           $ref: "#/components/responses/Error"
-          description: The pin is a part of a sharded file.
+          description: The pin is a part of a sharded file. With `force`, a root uses the part, or its upload may still run.
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/Unknown"}
         default: {$ref: "#/components/responses/Other"}
@@ -1398,6 +1402,9 @@ paths:
           content:
             application/json:
               schema: {$ref: "#/components/schemas/Token"}
+        "400":
+          $ref: "#/components/responses/Other"
+          description: The lifetime is malformed, or the request has another parameter or a body.
         "401":
           $ref: "#/components/responses/Other"
           description: The password is wrong, or the API has no users.
@@ -1794,7 +1801,7 @@ components:
           type: boolean
           description: >-
             Write the line as it is, with its type, holders and timestamp. This needs a whole pin and `expected`.
-            `raft-node check --merge` uses it.
+            `raft-node check --merge` uses it. The line is refused without the role `admin`.
     LineResult:
       description: The result of one line of `POST /pins` or `DELETE /pins`.
       type: object

@@ -40,7 +40,10 @@ class LocalLists:
         options = QueryParams(query | {"timeout": f"{self.timeout_s:f}s"})
         async with aclosing(_one_piece(body)) as pieces:
             with limited(self.timeout_s):
-                batches = BulkHandlers(self.backend).change(self.method, options, pieces)
+                # The program that runs this peer has all rights.
+                batches = BulkHandlers(self.backend).change(
+                    self.method, options, pieces, require_admin=lambda _: None
+                )
             async with aclosing(batches):
                 while True:
                     with limited(self.timeout_s, is_change=True):

@@ -7,6 +7,7 @@ Invariants:
 1. A token has the role that its user has now.
 2. A token yields no token that expires later than itself.
 3. The time of a check reveals nothing about the passwords.
+4. A request for a token is refused if any part of its query or body would be ignored.
 """
 
 from __future__ import annotations
@@ -15,7 +16,6 @@ import base64
 import binascii
 import hmac
 import math
-import re
 import time
 from collections.abc import Mapping
 from typing import Final
@@ -26,6 +26,7 @@ from starlette.responses import Response
 
 from node.config.durations import parse_duration
 from node.config.users import User
+from node.http.body import read_body
 from node.http.errors import APIError, bad_request
 from node.http.json_objects import json_response
 from node.http.roles import Login, login_of
@@ -34,7 +35,10 @@ from pinstate.pin import LAST_TIME_UNIX_S, NANOSECONDS_PER_S
 from pinstate.pin_json import time_text
 
 _EXPIRE_IN: Final = "expire-in"
-_LIKE_AN_EXPIRY: Final = re.compile("exp|ttl", re.IGNORECASE)
+_EMPTY_BODIES: Final = frozenset({b"", b"{}", b"null"})
+_USAGE: Final = (
+    "a token has its user's role, and its only option is in the URL: /token?expire-in=24h"
+)
 _NOT_STORED: Final = {"Cache-Control": "no-store"}
 
 
@@ -86,6 +90,8 @@ async def issue_token(request: Request) -> Response:
     login = login_of(request.scope)
     if login is None:
         raise APIError(401, "unauthorized: this API has no users")
+    if (await read_body(request)).strip() not in _EMPTY_BODIES:
+        raise APIError(400, f"the request must have no body; {_USAGE}")
     latest_s = min(login.expires_s, math.ceil(time.time()) + _lifetime_s(request.query_params))
     expires_s = None if latest_s == math.inf else int(min(latest_s, LAST_TIME_UNIX_S))
     body = {"token": bearer_token(login.name, login.user.password, expires_s)}
@@ -97,10 +103,12 @@ async def issue_token(request: Request) -> Response:
 def _lifetime_s(query: QueryParams) -> float:
     """Return the lifetime that the client asks for. A misspelled option must not give an endless one."""
     for name in query:
-        if name != _EXPIRE_IN and _LIKE_AN_EXPIRY.search(name):
-            raise APIError(400, f"unknown option {name[:40]!r}; write, for example, expire-in=24h")
+        if name != _EXPIRE_IN:
+            raise APIError(400, f"unknown option {name[:40]!r}; {_USAGE}")
     if _EXPIRE_IN not in query:
         return math.inf
+    if len(set(query.getlist(_EXPIRE_IN))) > 1:
+        raise APIError(400, "error parsing expire-in: give only one value")
     with bad_request("error parsing expire-in"):
         seconds = parse_duration(query[_EXPIRE_IN])
     if seconds < 1:

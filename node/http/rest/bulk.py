@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
+from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
 import trio
@@ -27,6 +28,7 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from node import limits
+from node.config.users import Role
 from node.http.backend import Backend
 from node.http.body import BodyStream
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure, bad_request
@@ -34,6 +36,7 @@ from node.http.json_objects import JSONObject, StreamResponse, parse_object
 from node.http.paths import had_last_slash
 from node.http.pin_options import cid_of, timeout_of
 from node.http.rest.pin_import import PinImport
+from node.http.roles import require_role
 from node.rpc.asking import call_each
 from node.work.batches import batched
 
@@ -64,13 +67,23 @@ class BulkHandlers:
         if had_last_slash(request.scope):  # An empty list would succeed, although no pin changes.
             raise APIError(400, "the CID after /pins/ is missing; send a list of pins to /pins")
         query, body = request.query_params, BodyStream(request)
-        return StreamResponse(self.change(request.method, query, body))
+        require_admin = partial(require_role, request.scope, Role.ADMIN)
+        return StreamResponse(self.change(request.method, query, body, require_admin))
 
     def change(
-        self, method: str, query: QueryParams, body: AsyncIterator[bytes]
+        self,
+        method: str,
+        query: QueryParams,
+        body: AsyncIterator[bytes],
+        require_admin: Callable[[str], None],
     ) -> AsyncGenerator[list[JSONObject]]:
-        """Return the lines of the response. Raises ``APIError`` if an option in ``query`` is malformed."""
-        change = PinImport(self._backend, query).add if method == "POST" else self._remove
+        """Return the lines of the response. Raises ``APIError`` if an option in ``query`` is malformed.
+
+        ``require_admin`` takes the name of an action, and raises ``APIError`` unless the sender is an admin.
+        """
+        change = (
+            PinImport(self._backend, query, require_admin).add if method == "POST" else self._remove
+        )
         return _results(body, change, timeout_of(query, self._timeout_s))
 
     async def _remove(self, fields: JSONObject, timeout_s: float) -> None:

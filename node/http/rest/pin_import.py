@@ -3,32 +3,38 @@
 A CID that is pinned already keeps the options that neither its line nor the URL names. A line with a
 ``type`` is a whole pin, and replaces all options. A line with ``"expected": PIN`` is written only if the
 leader still has exactly that pin, and keeps its holders. With ``"is_exact": true`` too, the pin is written as
-it is, of any type, and ``expected`` is null if the leader must lack the pin.
+it is, of any type, and ``expected`` is null if the leader must lack the pin. Only an admin may do that.
 """
 
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 
 import trio
 from starlette.datastructures import QueryParams
 
+from node.content.placement.replaced_pins import unmarked
 from node.http.backend import Backend
 from node.http.errors import APIError, bad_request
 from node.http.json_objects import JSONObject
 from node.http.pin_options import pin_of_json, pin_options, with_given_options
 from pinstate.pin import Pin, PinMode, PinType
 from pinstate.pin_json import pin_from_json
+from pinstate.pin_protobuf import decode_pin, encode_pin
 
 
 class PinImport:
     """Adds the pins of one request."""
 
-    def __init__(self, backend: Backend, query: QueryParams) -> None:
+    def __init__(
+        self, backend: Backend, query: QueryParams, require_admin: Callable[[str], None]
+    ) -> None:
         """Raise ``APIError`` if an option in ``query`` is malformed."""
         self._consensus = backend.consensus
         self._pins = backend.pins
         self._query = query
+        self._require_admin = require_admin
         self._options = pin_options(
             query, defaults=backend.config.replication, now_ns=time.time_ns()
         )
@@ -37,6 +43,7 @@ class PinImport:
         """Add the pin of one line."""
         self._pins.check_may_write()
         if fields.get("is_exact") is True:
+            self._require_admin("a line with is_exact")
             await self._write_exact(fields, timeout_s)
             return
         deadline = trio.current_time() + timeout_s
@@ -59,13 +66,15 @@ class PinImport:
         """Write ``pin`` in place of the ``expected`` one."""
         with bad_request("error decoding the expected pin"):
             old = pin_from_json(expected)
+            # The leader compares only the stored form, so the checks must not trust other values.
+            old = decode_pin(encode_pin(old), old.cid)
         if (old.cid, old.type) != (pin.cid, PinType.DATA):
             raise APIError(400, "the expected pin must have the same CID, and the type pin")
         if old.mode == PinMode.RECURSIVE != pin.mode:
             raise APIError(409, "a recursive pin cannot become a direct one; unpin it first")
         if old.is_everywhere != pin.is_everywhere:
             raise APIError(409, "the pin would need other holders; add it again with its options")
-        new = pin.replace(allocations=() if pin.is_everywhere else old.allocations)
+        new = unmarked(pin).replace(allocations=() if pin.is_everywhere else old.allocations)
         await self._write_over(old, new, timeout_s)
 
     async def _write_exact(self, fields: JSONObject, timeout_s: float) -> None:

@@ -27,6 +27,8 @@ from node.http.rest.app import build_app
 from node.http.roles import PINNING_SERVICE_ROLES, REST_ROLES, WITHOUT_PASSWORD, Login
 from node.http.server.server import APIServer
 from node.http.tokens import bearer_token, parse_token
+from pinstate.pin import Pin, PinType
+from tests.node.cluster_fakes import Consensus, Member
 from tests.node.fakes import (
     CID_V0,
     A,
@@ -127,10 +129,47 @@ async def test_token_keeps_its_role_and_yields_none_that_lives_longer(
     assert time.time() < parse_token(first["token"].encode()).expires_s <= time.time() + 3601
 
 
-@pytest.mark.parametrize("query", ["expire-in=", "expire-in=-1h", "expires_in=1h", "ttl=1h"])
+@pytest.mark.parametrize(
+    "query",
+    [
+        "expire-in=",
+        "expire-in=-1h",
+        "expires_in=1h",
+        "ttl=1h",
+        "lifetime=1s",
+        "expire-in=1h&role=read",
+        "expire-in=1s&expire-in=1h",
+    ],
+)
 async def test_malformed_expiry_gives_no_token(tmp_path: Path, query: str) -> None:
     async with api_client(FakeConsensus(), tmp_path, api_users=USERS) as client:
         assert 400 == (await client.post(f"/token?{query}", auth=_auth("read"))).status_code
+
+
+@pytest.mark.parametrize("api", ["REST", "pinning"])
+@pytest.mark.parametrize(
+    ("body", "status"), [("expire-in=1s", 400), ('{"role":"read"}', 400), ("", 200), ("{}\n", 200)]
+)
+async def test_limit_in_the_body_gives_no_token(
+    tmp_path: Path, api: str, body: str, status: int
+) -> None:
+    async with client_of(_app(api, api_config(tmp_path, api_users=USERS))) as client:
+        assert status == (await client.post("/token", content=body, auth=_auth("read"))).status_code
+
+
+async def test_exact_line_and_forced_unpin_need_admin(tmp_path: Path) -> None:
+    consensus, shard = Consensus(), Pin.of(CID_V0).replace(type=PinType.SHARD)
+    line, pins = shard.to_json() | {"is_exact": True, "expected": None}, Member(consensus).pins()
+    async with api_client(consensus, tmp_path, pins=pins, api_users=USERS) as client:
+        for method, path, body in (
+            ("POST", "/pins", line),
+            ("DELETE", f"/pins/{CID_V0}?force=1", None),
+        ):
+            before = consensus.pins
+            refused = await client.request(method, path, json=body, auth=_auth("write"))
+            assert (True, before) == ("needs the role admin" in refused.text, consensus.pins)
+            await client.request(method, path, json=body, auth=_auth("admin"))
+            assert before != consensus.pins
 
 
 def _signed(alg: str, claims: dict[str, object], key: str = "word-read") -> str:

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from node import limits
+from node.content.placement.replaced_pins import MARK_KEY
 from node.http.rest.app import build_app
 from pinstate.cid import cid_text, parse_cid
 from pinstate.pin import Pin, PinMode, PinType
@@ -315,3 +316,31 @@ async def test_bare_cid_keeps_a_pin_that_this_peer_has_not_applied_yet(tmp_path:
     [result] = await _results(consensus, tmp_path, [json.dumps({"cid": CID_V0})])
 
     assert ("done", []) == (result["outcome"], consensus.committed)
+
+
+@pytest.mark.parametrize(
+    ("claimed", "wanted"),
+    [
+        ({"mode": "direct"}, {"mode": "direct"}),
+        (
+            {"replication_factor_min": 2**32 - 1},
+            {"replication_factor_min": 1, "replication_factor_max": 1},
+        ),
+    ],
+)
+async def test_expected_pin_cannot_misstate_the_stored_one(
+    tmp_path: Path, claimed: dict[str, object], wanted: dict[str, object]
+) -> None:
+    stored = Pin.of(CID_V0)
+    seen = pin_to_json(stored)
+
+    error, pin = await _import_over(stored, tmp_path, seen | wanted | {"expected": seen | claimed})
+
+    assert (True, _as_stored(stored)) == (bool(error), pin)
+
+
+async def test_correction_cannot_mark_a_pin_as_replaced(tmp_path: Path) -> None:
+    stored = Pin.of(CID_V0)
+    line = pin_to_json(stored) | {"metadata": {MARK_KEY: "x"}, "expected": pin_to_json(stored)}
+
+    assert ("", _as_stored(stored)) == await _import_over(stored, tmp_path, line)
