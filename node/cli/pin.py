@@ -12,7 +12,7 @@ import click
 from node.api.errors import ClusterError
 from node.api.pin_query import SHOW_REPLACED, PinFields, query_of
 from node.cli import waiting
-from node.cli.console import print_answer
+from node.cli.console import print_answer, warn
 from node.cli.leftovers import leftovers_command
 from node.cli.list_options import list_options, refuse_list_options
 from node.cli.options import Options, api_options, combined
@@ -224,6 +224,8 @@ def _change_each(
             raise NodeError(text, error.exit_code) from error
         pins.append(pin)
         warn_of_replaced(pin, flags)
+        if flags.get("force") and pin.get("type") == "meta-pin":
+            _warn_of_left_parts(client, pin)
         is_asked = method == "POST" and not (flags["wait"] or flags["no_status"])
         text = f"{_DONE[method]}  {pin['cid']}"
         if is_asked and not options.is_json:
@@ -237,6 +239,15 @@ def _change_each(
         status = waiting.until_pinned(client, pin, flags["wait_limit"], flags["wait_timeout"])
         print_answer(
             status, f"{pin['cid']}  {waiting.progress_of(status)}", is_json=options.is_json
+        )
+
+
+def _warn_of_left_parts(client: JSONClient, root: PinFields) -> None:
+    with suppress(NodeError):  # Usually the cluster DAG was removed with its root.
+        client.get(f"/allocations/{root.get('reference')}", {"consistency": "linearizable"})
+        warn(
+            f"the parts of {root['cid']} cannot be read, and stay pinned. List them with "
+            "`raft-node pin ls --filter shard-pin,clusterdag-pin`, and remove them with --force"
         )
 
 

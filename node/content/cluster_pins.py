@@ -24,7 +24,6 @@ from node.content.placement.follower_mode import FollowerMode
 from node.content.placement.pin_placement import has_surplus
 from node.content.placement.replaced_pins import marked, unmarked
 from node.content.status.shards import UPLOAD_PAUSE_S, may_be_uploading, parts_of, root_of
-from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.pinset.stored_state import look_up
 from node.tracker.ownership.adoption import CannotAdopt
@@ -292,12 +291,7 @@ class ClusterPins:
         await self._sync(deadline)
         index = self._consensus.index
         index.check_complete()  # A wait could outlast the deadline.
-        try:
-            parts = await parts_of(root, pinset_of(self._consensus), index, self._ipfs)
-        except IPFSError as error:
-            if not force or isinstance(error, IPFSUnavailable):
-                raise
-            parts = []
+        parts = await parts_of(root, pinset_of(self._consensus), index, self._ipfs, force=force)
         for removed, pin in enumerate([*parts, root]):
             try:
                 await self._consensus.log_unpin(pin, timeout_s=deadline - trio.current_time())

@@ -32,13 +32,16 @@ _PART_NAME: Final = re.compile(r"(?P<file>.*)-(shard-[0-9]+|clusterDAG)", re.DOT
 _SHARD_NAME: Final = re.compile(r"(?P<file>.*)-shard-(?P<number>[0-9]{1,18})", re.DOTALL)
 
 
-async def parts_of(meta_pin: Pin, state: PinState, index: PinIndex, ipfs: IPFSDaemon) -> list[Pin]:
+async def parts_of(
+    meta_pin: Pin, state: PinState, index: PinIndex, ipfs: IPFSDaemon, *, force: bool = False
+) -> list[Pin]:
     """Return the pins of ``state`` that only the file of ``meta_pin`` needs: shards, then cluster DAG.
 
     Remove them in this order, and ``meta_pin`` last. Then a removal that was interrupted can be
     repeated. A file that was added with several shard sizes has a cluster DAG for each.
 
     This reads the cluster DAGs of all files, because no pin says which other files contain a shard.
+    With ``force``, a file whose own cluster DAG is lost has no parts.
 
     Raises:
         IPFSError: the cluster DAG of this or another file cannot be read.
@@ -50,8 +53,13 @@ async def parts_of(meta_pin: Pin, state: PinState, index: PinIndex, ipfs: IPFSDa
             if dag.reference == meta_pin.cid or dag.cid == meta_pin.reference:
                 own[dag.cid] = dag
     shards: dict[bytes, Pin] = {}
-    for dag in own.values():
-        shards |= await _shards_of(dag, state, index, ipfs)
+    try:
+        for dag in own.values():
+            shards |= await _shards_of(dag, state, index, ipfs)
+    except IPFSError as error:
+        if force and not isinstance(error, IPFSUnavailable):
+            return []
+        raise
     async with aclosing(_pins_of_type(index, PinType.CLUSTER_DAG)) as dags:
         async for dag in dags:
             if shards and dag.cid not in own:

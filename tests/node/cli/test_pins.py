@@ -164,6 +164,18 @@ def test_pin_rm_wait_returns_when_no_peer_has_to_remove_the_content(
     assert (0, "", []) == (ran.code, ran.err, answers)
 
 
+def test_pin_rm_with_force_tells_if_the_parts_stay(run: Run, daemon: FakeDaemon) -> None:
+    root = daemon.example("pin") | {"type": "meta-pin", "reference": "dag"}
+    daemon.answers[f"DELETE /pins/{CID_V0}"] = ndjson(root)
+    for dag, is_left in (ndjson(root), True), (answer(404, "no pin", "not-done"), False):
+        daemon.answers["GET /allocations/dag"] = dag
+
+        ran = run("--host", daemon.url, "pin", "rm", "--force", CID_V0)
+
+        assert (0, is_left) == (ran.code, "stay pinned" in ran.err)
+    assert "force" in daemon.requests[0].query
+
+
 def test_names_of_pins_cannot_control_the_terminal(run: Run, daemon: FakeDaemon) -> None:
     status = status_with(daemon, "pinned", "pinned", "pinned") | {"name": "a\x1b[2Jb"}
     daemon.answers["GET /pins"] = ndjson(status)

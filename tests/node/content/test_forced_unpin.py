@@ -99,3 +99,17 @@ async def test_file_with_an_unreadable_dag_is_removed_by_force_from_its_root_dow
         await _force(member, pin)
 
     assert [ROOT.cid, SHARD.cid, DAG.cid] == member.consensus.unpinned
+
+
+async def test_force_keeps_a_readable_file_while_the_dag_of_another_is_lost() -> None:
+    member = _member(ROOT, DAG, SHARD, STRAY, _pin("b-clusterDAG", PinType.CLUSTER_DAG))
+
+    async def links(cid: bytes, **_: object) -> list[bytes]:
+        if cid != DAG.cid:
+            raise IPFSError("no such block")
+        return [SHARD.cid]
+
+    member.ipfs.links = links
+    with pytest.raises(IPFSError):
+        await _force(member, ROOT)
+    assert [] == member.consensus.unpinned
