@@ -17,6 +17,7 @@ from node.unixfs.dag import Dag, ItemKind
 from node.unixfs.export import Selection, export, note_links
 from node.unixfs.files import FileReader
 from node.unixfs.listing import listing
+from node.unixfs.memory import Share
 from node.unixfs.paths import Resolved, resolve
 from pinstate.cid import cid_text
 
@@ -63,18 +64,21 @@ class Content:
 
         The offsets apply only to ``bytes`` and ``raw``. Raises ``BadDag``, and the errors of ``Blocks``.
         """
+        return _joined(self._pieces(start, stop), self._blocks.memory)
+
+    def _pieces(self, start: int, stop: int | None) -> AsyncGenerator[bytes]:
         item, length_bytes = self.path.item, self.length_bytes or 0
         if self.form == "json":
-            return _joined(listing(Dag(self._blocks), item, has_entries=self.has_entries))
+            return listing(Dag(self._blocks, (), item), item, has_entries=self.has_entries)
         if self.form == "car":
-            return _joined(export(Dag(self._blocks), self.path, self.selection))
+            return export(Dag(self._blocks, (), item), self.path, self.selection)
         if self.form == "raw":
-            return _joined(_only(self.path.data[start:stop]))
+            return _only(self.path.data[start:stop])
         if self.form == "tar":
-            return _joined(self._archive.pieces())
+            return self._archive.pieces()
         stop = length_bytes if stop is None else min(stop, length_bytes)
-        dag = Dag(self._blocks, ["file"] if stop - start == length_bytes else [])
-        return _joined(FileReader(dag, stop - start).read(item, start, stop))
+        dag = Dag(self._blocks, ["file"] if stop - start == length_bytes else [], item)
+        return FileReader(dag, stop - start).read(item, start, stop)
 
 
 @asynccontextmanager
@@ -119,7 +123,7 @@ async def _only(piece: bytes) -> AsyncGenerator[bytes]:
     yield piece
 
 
-async def _joined(pieces: AsyncGenerator[bytes]) -> AsyncGenerator[bytes]:
+async def _joined(pieces: AsyncGenerator[bytes], memory: Share) -> AsyncGenerator[bytes]:
     """Join small pieces. Each chunk is held back until more data follows, or ``pieces`` has ended."""
     held: list[bytes] = []
     held_bytes = 0
@@ -128,6 +132,7 @@ async def _joined(pieces: AsyncGenerator[bytes]) -> AsyncGenerator[bytes]:
             if not piece:
                 continue
             if held_bytes >= CHUNK_BYTES:
+                memory.has_sent = True
                 yield b"".join(held)
                 held, held_bytes = [], 0
             held.append(piece)

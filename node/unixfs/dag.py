@@ -58,6 +58,8 @@ class Item:
     """The bytes of a file that precede those below the links, or the target of a symbolic link."""
     problem: str = ""
     """Why the kind is ``other``."""
+    is_broken_file: bool = False
+    """Whether the block is that of a file whose sizes disagree."""
 
     @property
     def size_bytes(self) -> int | None:
@@ -75,14 +77,20 @@ class Item:
 class Dag:
     """Reads and decodes the blocks of one traversal, and implements ``Walk``. Only one task may use it."""
 
-    def __init__(self, blocks: Blocks, follows: Collection[ItemKind] = ()) -> None:
-        """``follows`` has the kinds of blocks below which the walk takes every link."""
+    def __init__(
+        self, blocks: Blocks, follows: Collection[ItemKind] = (), top: Item | None = None
+    ) -> None:
+        """``follows`` has the kinds of blocks below which the walk takes every link.
+
+        The walk begins at ``top``, whose links another ``Dag`` has counted against the budget.
+        """
         self.later: deque[Iterable[Link]] = deque()
         """The links that the walk will follow after those of its open cursors."""
         self.blocks = blocks
         self._follows = follows
         self._cursors: dict[Cursor, None] = {}
         self._held_bytes = self._decoded_bytes = 0
+        self._top_bytes = self._counted_bytes = memory_of(top.node.links) if top else 0
         self._steps = 0
         self._kept: dict[bytes, bytes] = {}
         self._kept_bytes = 0
@@ -110,9 +118,15 @@ class Dag:
     async def decode(self, cid: bytes, data: bytes) -> Item:
         """Decode a block. Its links are valid CIDs, and the sizes in a file's block agree with each other."""
         item = await self._decode(cid, data)
-        before_bytes, self._decoded_bytes = self._decoded_bytes, memory_of(item.node.links)
-        self.blocks.memory.add(self._decoded_bytes - before_bytes)
+        self._decoded_bytes = memory_of(item.node.links)
+        self._count()
         return item
+
+    def _count(self) -> None:
+        """Update the read's share. The sizes are not added, because a cursor holds the decoded links."""
+        size_bytes = max(self._held_bytes, self._decoded_bytes, self._top_bytes)
+        self.blocks.memory.add(size_bytes - self._counted_bytes)
+        self._counted_bytes = size_bytes
 
     async def _decode(self, cid: bytes, data: bytes) -> Item:
         codec = codec_and_multihash(cid)[0]
@@ -164,7 +178,7 @@ class Dag:
     def hold(self, parent: bytes, size_bytes: int) -> None:
         """Count memory that the walk keeps of the block ``parent``. A negative size returns memory."""
         self._held_bytes += size_bytes
-        self.blocks.memory.add(size_bytes)
+        self._count()
         if self._held_bytes > MAX_HELD_BYTES:
             raise BadDag(parent, "lies too deep: the blocks above it have too many links")
 
@@ -225,18 +239,20 @@ def _item_of(cid: bytes, node: Node) -> Item:
     kind, data = _KINDS.get(node.fields.get(UnixFS.KIND)), node.fields.get(UnixFS.DATA, b"")
     if kind is None or not isinstance(data, bytes):
         raise ValueError("it has no known type of UnixFS")
-    item = Item(cid, kind, node, data)
     if kind == "symlink" and node.links:
         raise ValueError("it is a symbolic link with blocks below it")
-    if kind == "file":
-        if len(node.block_bytes) != len(node.links):
-            raise ValueError(f"it has {len(node.links)} links, but {len(node.block_bytes)} sizes")
-        if (stated := node.fields.get(UnixFS.FILE_BYTES, item.size_bytes)) != item.size_bytes:
-            raise ValueError(
-                f"it states {stated!r:.30} bytes, but its parts have {item.size_bytes}"
-            )
+    if kind == "file" and (problem := _problem_of_sizes(node, len(data))):
+        return Item(cid, "other", Node([], {}), problem=problem, is_broken_file=True)
     # A walk may hold many items, so each keeps only the fields that a reader uses.
     numbers = {key: n for key in _USED_NUMBERS if isinstance(n := node.fields.get(key), int)}
-    return Item(
-        cid, kind, Node(node.links, numbers, node.block_bytes if kind == "file" else ()), data
-    )
+    block_bytes = node.block_bytes if kind == "file" else ()
+    return Item(cid, kind, Node(node.links, numbers, block_bytes), data)
+
+
+def _problem_of_sizes(file: Node, own_bytes: int) -> str:
+    if len(file.block_bytes) != len(file.links):
+        return f"it has {len(file.links)} links, but {len(file.block_bytes)} sizes"
+    size_bytes = own_bytes + sum(file.block_bytes)
+    if (stated := file.fields.get(UnixFS.FILE_BYTES, size_bytes)) != size_bytes:
+        return f"it states {stated!r:.30} bytes, but its parts have {size_bytes}"
+    return ""

@@ -16,7 +16,7 @@ from collections import OrderedDict
 from collections.abc import AsyncGenerator, Iterable, Iterator
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
-from itertools import count, repeat
+from itertools import chain, count, repeat
 from typing import Final, Literal, TypeAlias
 
 from node.ipfs.car import MAX_CID_BYTES, Block, encode_header
@@ -25,7 +25,7 @@ from node.ipfs.hashes import inline_data
 from node.ipfs.links import is_plain_leaf, links_in_steps
 from node.unixfs.dag import Dag, Item, memory_of
 from node.unixfs.errors import BadDag
-from node.unixfs.files import parts_within
+from node.unixfs.files import parts_within, pieces_of
 from node.unixfs.folders import shard_links
 from node.unixfs.paths import Resolved
 from node.unixfs.recent import FINGERPRINT_BYTES, ServedLinks, fingerprint
@@ -58,6 +58,11 @@ class Selection:
     """Whether the CAR has the blocks of the path, and no inline blocks, as a gateway's CAR does."""
 
     def part_of(self, item: Item) -> _Part:
+        """Return what is wanted below ``item``. Raises ``BadDag``."""
+        if self.scope == "entity" and item.is_broken_file:
+            if self.entity_bytes != (0, -1):
+                raise BadDag(item.cid, f"has no known ranges: {item.problem}")
+            return "all"
         if self.scope == "entity" and item.kind == "file":
             size_bytes = item.size_bytes or 0
             first, last = (each + size_bytes if each < 0 else each for each in self.entity_bytes)
@@ -72,7 +77,7 @@ async def export(dag: Dag, path: Resolved, selection: Selection) -> AsyncGenerat
     """Yield the CAR whose root is the item at the end of ``path``. Raises ``BadDag``."""
     if len(path.item.cid) > MAX_CID_BYTES:
         raise BadDag(path.item.cid, "is too long for the root of a CAR")
-    unsent, sent_bytes = [encode_header(path.item.cid)], 0
+    unsent, sent_bytes = encode_header(path.item.cid), 0
     async with aclosing(_blocks(dag, path, selection)) as blocks:
         async for cid, data in blocks:
             if selection.is_trustless:
@@ -80,9 +85,12 @@ async def export(dag: Dag, path: Resolved, selection: Selection) -> AsyncGenerat
                     await note_links(dag, cid, data)
                 if inline_data(cid) is not None:
                     continue
-            yield b"".join([*unsent, varint(len(cid) + len(data)), cid[:1]])
-            unsent, sent_bytes = [cid[1:], data], sent_bytes + len(data)
-    yield b"".join(unsent)
+            unsent += varint(len(cid) + len(data)) + cid[:1]
+            for piece in chain([cid[1:]], pieces_of(data)):
+                yield unsent
+                unsent = piece
+            sent_bytes += len(data)
+    yield unsent
 
 
 async def note_links(dag: Dag, cid: bytes, data: bytes) -> None:

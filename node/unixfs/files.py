@@ -27,6 +27,7 @@ MAX_FILE_DEPTH: Final = 64
 """The deepest layout has two links in a block, and needs fewer levels for any size."""
 MAX_EMPTY_BLOCKS: Final = 1024
 """Maximum empty parts in one read. Importers make none, but a truncated file may have some."""
+_PIECE_BYTES: Final = 384 * 1024
 _SAMPLE_BLOCKS: Final = 2048
 """After this many blocks, their average size predicts the number of blocks of the whole read."""
 
@@ -41,6 +42,11 @@ def check_length(cid: bytes, length_bytes: int) -> None:
     """Raise ``BadDag`` if a read of ``cid`` is too long."""
     if length_bytes > MAX_READ_BYTES:
         raise BadDag(cid, f"expands to more than {MAX_READ_BYTES >> 40} TiB, the limit of one read")
+
+
+def pieces_of(data: bytes) -> Iterator[bytes]:
+    """Cut the data of a block. What waits for a slow client then does not keep a large block in memory."""
+    return (data[start : start + _PIECE_BYTES] for start in range(0, len(data), _PIECE_BYTES))
 
 
 def parts_within(file: Item, start: int, stop: int) -> Iterator[tuple[Link, int, int]]:
@@ -66,7 +72,7 @@ class FileReader:
         levels: list[_Level] = []
         item, offset = file, 0
         while True:
-            if data := item.data[max(start - offset, 0) : max(stop - offset, 0)]:
+            for data in pieces_of(item.data[max(start - offset, 0) : max(stop - offset, 0)]):
                 self._read_bytes += len(data)
                 yield data
             if item.node.links:

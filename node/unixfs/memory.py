@@ -5,15 +5,17 @@ The other part is for what a walk needs: the links that it has yet to follow, an
 
 Invariants:
 
-1. A walk may always grow by ``OWN_BYTES``. So ordinary reads never wait for large or stalled ones.
+1. A read draws on the part for walks only beyond ``OWN_BYTES``. So ordinary reads never wait for large ones.
 2. While the part for walks is used up, only one walk grows further. So the walks cannot all wait for
    each other, and each DAG that can be read alone can also be read beside others.
-3. A walk waits at most ``MAX_WAIT_S`` at a time.
+3. A read that has sent nothing waits at most ``MAX_WAIT_S`` at a time. Any other read waits until its
+   client gives up, because an error would cut that client off.
 4. A read returns all its memory when it ends.
 """
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -22,8 +24,11 @@ import trio
 from node.unixfs.errors import NoMemory
 
 AHEAD_BYTES: Final = 48 * 1024 * 1024
-WALKS_BYTES: Final = 64 * 1024 * 1024
-OWN_BYTES: Final = 2 * 1024 * 1024
+WALKS_BYTES: Final = 48 * 1024 * 1024
+OWN_BYTES: Final = 4 * 1024 * 1024
+"""The largest folder that Kubo does not shard needs less."""
+STEP_BYTES: Final = 512 * 1024
+"""A large read asks for room only when it has grown by this much. The files in its folders need less."""
 MAX_WAIT_S: Final = 120.0
 
 
@@ -36,6 +41,8 @@ class Budget:
     overdrawer: Share | None = None
     """The read that may grow although the part for walks is used up."""
     waiting: trio.lowlevel.ParkingLot = field(default_factory=trio.lowlevel.ParkingLot)
+    decoding: trio.Lock = field(default_factory=trio.Lock)
+    """Lets one read at a time decode a block without a pause. Many at once would delay heartbeats."""
 
 
 class Share:
@@ -43,8 +50,10 @@ class Share:
 
     def __init__(self, budget: Budget | None = None) -> None:
         self.budget = budget or Budget()
+        self.has_sent = False
         self._held_bytes = 0
-        self._allowed_bytes = OWN_BYTES
+        self._allowed_bytes = 0
+        """How much the read may draw without asking."""
         self._is_closed = False
 
     @property
@@ -52,15 +61,21 @@ class Share:
         """Whether the part for walks is used up. A walk should then forget what only saves it work."""
         return self.budget.walks_bytes <= 0
 
+    @property
+    def _drawn_bytes(self) -> int:
+        return max(self._held_bytes - OWN_BYTES, 0)
+
     def add(self, size_bytes: int) -> None:
         """Count memory that the read has taken. A negative size returns memory."""
         if self._is_closed:  # A cancelled task that read ahead can end after its read.
             return
+        budget, before_bytes = self.budget, self._drawn_bytes
         self._held_bytes += size_bytes
-        self._allowed_bytes = min(self._allowed_bytes, self._held_bytes + OWN_BYTES)
-        budget = self.budget
-        budget.walks_bytes -= size_bytes
-        has_repaid = budget.overdrawer is self and not self._held_bytes
+        if (drawn_bytes := self._drawn_bytes) == before_bytes:
+            return
+        self._allowed_bytes = min(self._allowed_bytes, drawn_bytes + STEP_BYTES)
+        budget.walks_bytes -= drawn_bytes - before_bytes
+        has_repaid = budget.overdrawer is self and not drawn_bytes
         if budget.overdrawer and (has_repaid or not self.is_scarce):
             budget.overdrawer = None
             budget.waiting.unpark_all()
@@ -68,16 +83,16 @@ class Share:
     async def checkpoint(self) -> None:
         """Let other tasks run, and wait until the read may grow. Raises ``NoMemory``."""
         await trio.lowlevel.checkpoint()
-        if self._held_bytes <= self._allowed_bytes:
+        if self._drawn_bytes <= self._allowed_bytes:
             return
-        with trio.move_on_after(MAX_WAIT_S) as scope:
+        with trio.move_on_after(math.inf if self.has_sent else MAX_WAIT_S) as scope:
             while self.budget.overdrawer not in {None, self}:
                 await self.budget.waiting.park()
         if scope.cancelled_caught:
             raise NoMemory(f"other reads have held the memory for {MAX_WAIT_S:g} s")
-        if self.is_scarce and self._held_bytes:
+        if self.is_scarce and self._drawn_bytes:
             self.budget.overdrawer = self
-        self._allowed_bytes = self._held_bytes + OWN_BYTES
+        self._allowed_bytes = self._drawn_bytes + STEP_BYTES
 
     def close(self) -> None:
         """Return all memory."""

@@ -12,6 +12,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+import trio
+
 from node.ipfs.car import Block
 from node.ipfs.documents import follow_in_steps, is_document
 from node.unixfs.dag import Dag, Item
@@ -60,8 +62,15 @@ async def _follow(dag: Dag, document: Block, names: Sequence[bytes]) -> list[byt
     """Return the block that each name leads to, up to the first link or before the first missing name."""
     steps = follow_in_steps(*document, names)
     try:
-        while (reached := next(steps)) is None:
+        async with dag.blocks.memory.budget.decoding:
+            began = trio.current_time()
+            reached = next(
+                steps
+            )  # This decodes all of a JSON block, so other tasks get as much time.
+            await trio.sleep(trio.current_time() - began)
+        while reached is None:
             await dag.step()
+            reached = next(steps)
     except ValueError as error:
         raise BadDag(document.cid, f"cannot be searched for a name: {error}") from error
     within = [document.cid] * reached.names

@@ -72,7 +72,7 @@ class Archive:
     """The archive of ``top``, whose first entry is ``name``. Close it. Its methods raise ``BadDag``."""
 
     def __init__(self, blocks: Blocks, top: Item, name: bytes) -> None:
-        self._scout, self._dag = Dag(blocks, ["folder"]), Dag(blocks, ["folder", "file"])
+        self._scout, self._dag = Dag(blocks, ["folder"], top), Dag(blocks, ["folder", "file"])
         self._files = FileReader(self._dag, 0)
         self._tally = _Tally(top.cid, blocks.memory)
         self._budget = blocks.memory.budget

@@ -136,10 +136,9 @@ class ContentHandlers:
                 path, reason = escape_controls(scope["path"][:200]), escape_controls(str(error))
                 _log.warning("the read of %s broke off: %s", path, reason)
                 return
-            response = Failure.of(error).response()
-            is_absent = isinstance(error, NotPinned | IPFSError)
-            if is_absent and "only-if-cached" in request.headers.get("cache-control", "").lower():
-                response = Failure(412, str(error), "not-done").response()
+            needs_cache = "only-if-cached" in request.headers.get("cache-control", "").lower()
+            is_miss = needs_cache and isinstance(error, NotPinned | IPFSError)
+            response = Failure.of(APIError(412, str(error)) if is_miss else error).response()
             response.headers.update(_SECURITY_HEADERS)
             await response(scope, receive, send)
 

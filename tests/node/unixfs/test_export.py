@@ -9,7 +9,7 @@ import cbor2
 import pytest
 
 from node.ipfs.car import CarReader, encode_header
-from node.ipfs.dag_pb import decode_node
+from node.ipfs.dag_pb import DAG_PB, Kind, Link, Node, UnixFS, decode_node, encode_node
 from node.ipfs.links import DAG_CBOR, DAG_JSON, RAW
 from node.unixfs import dag as dag_module
 from node.unixfs import export
@@ -75,6 +75,15 @@ async def test_range_of_an_endless_file_costs_only_its_stored_blocks(dag, monkey
 async def test_range_in_a_part_that_is_no_file_is_refused(dag) -> None:
     root = dag.file([(dag.folder([(b"a", dag.put(b"a"))]), 9)])
     with pytest.raises(BadDag, match="no valid part"):
+        await cids_in(dag, root, scope="entity", entity_bytes=(1, 2))
+
+
+async def test_file_without_sizes_is_sent_whole_or_refused(dag) -> None:
+    part = dag.put(b"data")
+    root = dag.put(encode_node(Node([Link(b"", part, 0)], {UnixFS.KIND: Kind.FILE})), DAG_PB)
+
+    assert [root, part] == await cids_in(dag, root, scope="entity")
+    with pytest.raises(BadDag, match="no known ranges"):
         await cids_in(dag, root, scope="entity", entity_bytes=(1, 2))
 
 

@@ -132,6 +132,7 @@ async def test_readers_get_what_they_get_alone_within_one_budget(
 ) -> None:
     own_bytes, shared_bytes, alone_bytes, readers = 2000, 50_000, 200_000, 12
     monkeypatch.setattr(memory, "OWN_BYTES", own_bytes)
+    monkeypatch.setattr(memory, "STEP_BYTES", own_bytes)
     monkeypatch.setattr(dag_module, "MAX_HELD_BYTES", alone_bytes)
     dag, chance, free = MemoryBlocks(), random.Random(seed), []
     roots = [dag.put(b"")]
@@ -165,7 +166,7 @@ async def test_only_a_read_that_grows_waits_for_a_stalled_one(autojump_clock) ->
     budget = Budget()
     other = Share(budget)
     with closing(Share(budget)) as stalled:
-        stalled.add(WALKS_BYTES)
+        stalled.add(OWN_BYTES + WALKS_BYTES)
         await stalled.checkpoint()
         other.add(OWN_BYTES)
         await other.checkpoint()
@@ -175,10 +176,32 @@ async def test_only_a_read_that_grows_waits_for_a_stalled_one(autojump_clock) ->
             await other.checkpoint()
     stalled.add(-1)
     await other.checkpoint()
-    assert (memory.MAX_WAIT_S, WALKS_BYTES - OWN_BYTES - 1) == (
+    assert (memory.MAX_WAIT_S, WALKS_BYTES - 1) == (
         trio.current_time(),
         budget.walks_bytes,
     )
+
+
+@pytest.mark.parametrize(("form", "entries"), [("tar", 7000), ("car", 7000), ("car", 15_000)])
+async def test_stalled_reads_delay_only_an_unusual_folder_and_cut_nobody_off(
+    autojump_clock, form, entries
+) -> None:
+    dag = MemoryBlocks()
+    root = dag.folder((b"%d" % n, dag.put(b"")) for n in range(entries))
+    if is_unusual := entries > 7000:
+        root = dag.folder([(b"first", dag.put(bytes(2**20))), (b"wide", root)])
+    stalled = Share(dag.memory.budget)
+    stalled.add(OWN_BYTES + WALKS_BYTES)
+    await stalled.checkpoint()
+
+    async def end_later() -> None:
+        await trio.sleep(1000)
+        stalled.close()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(end_later)
+        await dag.read(root, form=form)
+        assert 1000 * is_unusual == trio.current_time()
 
 
 async def test_tar_holds_little_while_others_use_the_budget() -> None:
