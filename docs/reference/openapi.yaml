@@ -979,14 +979,22 @@ paths:
       summary: Read content that lies below a root in the pinset
       description: >-
         Python only. `HEAD` works, too. Each block is checked against its hash. A failure after the first
-        byte breaks the connection. A file supports one `Range`, and `If-Range`. Every form supports
-        `If-None-Match`. A symbolic link is not followed, and its body is its target.
+        byte breaks the connection. A file and a raw block support one `Range`, and `If-Range`. Every form supports
+        `If-None-Match`. A symbolic link is not followed, and its body is its target. Raw blocks and CARs
+        follow the [Trustless Gateway specification](../reading.md#as-a-trustless-gateway). `Accept` can ask for
+        them, too, with the parameters `version`, `order` and `dups`. The query wins over `Accept`.
       parameters:
         - {name: path, in: path, required: true, schema: {type: string}, description: "`CID` or `CID/a/b`. Names are percent-encoded bytes."}
         - name: format
           in: query
-          description: "`json` describes the item, `car` is its DAG, and `tar` is its tree. By default, a file is sent as it is, and a folder as JSON."
-          schema: {enum: [json, car, tar]}
+          description: "`json` describes the item, `raw` is its block, `car` is its DAG after the blocks of the path, and `tar` is its tree. By default, a file is sent as it is, and a folder as JSON."
+          schema: {enum: [json, raw, car, tar]}
+        - {name: dag-scope, in: query, schema: {enum: [block, entity, all], default: all}, description: "What a CAR has of the item. `entity` is a whole file, or a folder without the content of its entries."}
+        - {name: entity-bytes, in: query, schema: {type: string}, description: "`FROM:TO`, the first and the last byte of a file that a CAR must prove. `*` is the end, and a negative number counts from there. It implies `dag-scope=entity`."}
+        - {name: car-dups, in: query, schema: {enum: ["y", "n"]}, description: Whether a CAR repeats a block for each link to it.}
+        - {name: car-order, in: query, schema: {enum: [dfs, unk]}, description: A CAR is depth first in both cases.}
+        - {name: car-version, in: query, schema: {enum: ["1"]}, description: The version of the CAR format.}
+        - {name: export, in: query, schema: {type: boolean, default: false}, description: "With `true`, a CAR lacks the blocks of the path, and has inline blocks."}
         - {name: entries, in: query, schema: {type: boolean, default: true}, description: "With `false`, the JSON of a folder lists no entries, which saves a read of each."}
         - {name: filename, in: query, schema: {type: string}, description: The name under which a browser saves the content.}
       responses:
@@ -996,11 +1004,15 @@ paths:
             `cid`, `kind` and `size`, and a symbolic link has `target`. A byte of a name that is not UTF-8
             becomes a lone surrogate, from U+DC80 to U+DCFF.
           headers: &contentHeaders
-            ETag: {schema: {type: string}, description: The CID of the item and the format.}
+            ETag: {schema: {type: string}, description: "The CID of the item, the format, and the choice of a CAR's blocks."}
+            X-Ipfs-Path: {schema: {type: string}, description: "For `raw` and `car`, the requested path."}
+            X-Ipfs-Roots: {schema: {type: string}, description: "For `raw` and `car`, the CID of each part of the path, if these take at most 4096 bytes."}
+            Content-Location: {schema: {type: string}, description: "The URL with the options that `Accept` has chosen."}
+            Vary: {schema: {type: string}, description: "`Accept`"}
             X-Ipfs-Kind: {schema: {type: string}, description: "`file`, `folder`, `symlink`, or `other` if the block is not UnixFS."}
             X-Ipfs-Stated-Size: {schema: {type: string}, description: "The bytes that the DAG claims to have. The tar archive of a large tree has this header instead of `Content-Length`."}
             Content-Disposition: {schema: {type: string}, description: "`attachment` with a name, except for JSON."}
-            Accept-Ranges: {schema: {type: string}, description: "`bytes` for a file."}
+            Accept-Ranges: {schema: {type: string}, description: "`bytes` for a file or a raw block, and `none` for a CAR."}
             Content-Range: {schema: {type: string}, description: The range that a response with the status 206 has.}
             X-Content-Type-Options: &nosniff {schema: {type: string}, description: "`nosniff`"}
             Content-Security-Policy: &sandbox {schema: {type: string}, description: "`sandbox`"}
@@ -1010,18 +1022,20 @@ paths:
             application/octet-stream: {}
             application/json: {}
             application/vnd.ipld.car: {}
+            application/vnd.ipld.raw: {}
             application/x-tar: {}
         "206":
-          description: A range of a file.
+          description: A range of a file or of a raw block.
           headers: *contentHeaders
           content:
+            application/vnd.ipld.raw: {}
             application/octet-stream: {}
         "304":
           description: The client has this content.
           headers: *contentHeaders
         "400":
-          description: The path or the format is malformed.
-          headers:
+          description: The path is malformed, or a parameter cannot be obeyed.
+          headers: &contentErrorHeaders
             X-Content-Type-Options: *nosniff
             Content-Security-Policy: *sandbox
             Cross-Origin-Resource-Policy: *sameOrigin
@@ -1036,6 +1050,18 @@ paths:
             Content-Security-Policy: *sandbox
             Cross-Origin-Resource-Policy: *sameOrigin
             Cache-Control: *noCache
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Error"}
+        "406":
+          description: No media type in `Accept` can be served.
+          headers: *contentErrorHeaders
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Error"}
+        "412":
+          description: "The request has `Cache-Control: only-if-cached`, and the cluster lacks the pin or the block."
+          headers: *contentErrorHeaders
           content:
             application/json:
               schema: {$ref: "#/components/schemas/Error"}

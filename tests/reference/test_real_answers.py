@@ -230,6 +230,11 @@ def _uploads(rest: Caller) -> None:
     assert {"X-Stream-Error": ""} == _trailers(rest.http, "GET", "/allocations")
     rest("GET /ipfs/{path}", added["cid"], params={"filename": "a.txt"})
     rest("GET /ipfs/{path}", added["cid"], params={"format": "json"})
+    rest("GET /ipfs/{path}", added["cid"], headers={"accept": "application/vnd.ipld.raw"})
+    car = {"format": "car", "dag-scope": "entity", "entity-bytes": "0:*", "export": "false"}
+    car |= {"car-dups": "n", "car-order": "dfs", "car-version": "1"}
+    rest("GET /ipfs/{path}", added["cid"], params=car)
+    rest("GET /ipfs/{path}", added["cid"], headers={"accept": "application/vnd.ipld.x"}, status=406)
     rest("GET /ipfs/{path}", added["cid"], headers={"range": "bytes=999999-"}, status=416)
     rest("GET /ipfs/{path}", f"{added['cid']}/a", status=404)
     rest("DELETE /pins/{cid}", added["cid"])
