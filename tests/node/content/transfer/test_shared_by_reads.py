@@ -10,6 +10,7 @@ import pytest
 import trio
 
 from node.content.cluster_pins import NotPinned
+from node.ipfs.car import CarReader
 from node.unixfs import dag as dag_module
 from node.unixfs import memory, recent
 from node.unixfs.content import open_content
@@ -99,6 +100,18 @@ async def test_link_is_served_until_its_last_root_is_removed(autojump_clock) -> 
             world.pins.pop()
         assert {NotPinned} == {await read(held, cid) for cid in (*roots, sub, file)}
         assert b"" == await read(held, parse_cid("bafkqaaa"))
+
+
+async def test_car_of_a_sharded_folder_serves_the_links_of_all_its_blocks(autojump_clock) -> None:
+    dag = MemoryBlocks()
+    files = {name: dag.put(name) for name in (b"%d" % number for number in range(60))}
+    root = dag.folder(
+        [(b"beside", beside := dag.put(b"beside")), (b"trie", dag.trie(files.items()))]
+    )
+    async with world_with(dag, root).running() as held:
+        car = await read(held, root, [b"trie"], "car", Selection("entity", is_trustless=True))
+        assert dag.data.keys() - {beside, *files.values()} == dict(CarReader().feed(car)).keys()
+        assert [b"beside", *files] == [await read(held, cid) for cid in (beside, *files.values())]
 
 
 async def test_kept_folders_do_not_lead_past_a_direct_pin(autojump_clock) -> None:
