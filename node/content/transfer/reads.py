@@ -89,7 +89,7 @@ class HeldBlocks:
         """Yield the blocks for one read below ``root``. Their methods raise ``IPFSError``.
 
         Raises:
-            NotPinned: neither version of ``root`` is in the pinset, or was served below a pin lately.
+            NotPinned: neither version of ``root`` is in the pinset or among the links served below a pin.
             NoLeader, ProposalRefused: this peer lacks the pin, but its pinset may be old.
             IPFSUnavailable: too many reads run.
 
