@@ -39,7 +39,8 @@ _ENTITY_BYTES: Final = re.compile(r"(-?[0-9]{1,30}):(-?[0-9]{1,30}|\*)")
 
 def negotiate(request: Request) -> tuple[Form, Selection]:
     """Return the form of the answer, and the blocks that it has if it is a CAR. Raises ``APIError``."""
-    query = {k: v for k, v in request.query_params.items() if k in _CHOICES or k == "entity-bytes"}
+    given = request.query_params
+    query = {key: given[key] for key in (*_CHOICES, "entity-bytes") if key in given}
     if problem := _problem(query):
         raise APIError(400, problem)
     options = _with_accept(query, ",".join(request.headers.getlist("accept")))

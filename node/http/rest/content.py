@@ -20,7 +20,7 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import aclosing, asynccontextmanager, contextmanager
 from dataclasses import replace
 from typing import Final, NamedTuple
-from urllib.parse import quote, unquote_to_bytes, urlencode
+from urllib.parse import quote, unquote_to_bytes
 
 import trio
 from starlette.datastructures import Headers
@@ -234,11 +234,14 @@ def _gateway_headers(request: Request, content: Content) -> dict[str, str]:
     headers = {"x-ipfs-path": path, "accept-ranges": "none" if content.form == "car" else "bytes"}
     if sum(map(len, content.path.roots)) <= _MAX_ROOTS_BYTES:
         headers["x-ipfs-roots"] = ",".join(map(cid_text, content.path.roots))
-    query = {**request.query_params, "format": content.form}
+    chosen: dict[str, str] = {"format": content.form}
     if content.selection.has_duplicates is not None:
-        query["car-dups"] = "y" if content.selection.has_duplicates else "n"
-    if query != dict(request.query_params):
-        headers["content-location"] = f"{path}?{urlencode(query)}"
+        chosen["car-dups"] = "y" if content.selection.has_duplicates else "n"
+    if added := [
+        f"{key}={value}" for key, value in chosen.items() if key not in request.query_params
+    ]:
+        query = quote(request.scope["query_string"], safe="%&=+:*")
+        headers["content-location"] = f"{path}?{'&'.join(filter(None, [query, *added]))}"
     return headers
 
 
