@@ -64,10 +64,11 @@ async def _follow(dag: Dag, document: Block, names: Sequence[bytes]) -> list[byt
     try:
         async with dag.blocks.memory.budget.decoding:
             began = trio.current_time()
-            reached = next(
-                steps
-            )  # This decodes all of a JSON block, so other tasks get as much time.
-            await trio.sleep(trio.current_time() - began)
+            try:
+                reached = next(steps)
+            finally:
+                # Decoding JSON blocks the event loop. Give other tasks as much time before the next block.
+                await trio.sleep(trio.current_time() - began)
         while reached is None:
             await dag.step()
             reached = next(steps)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 import random
+from types import SimpleNamespace
 
 import cbor2
 import pytest
+import trio
 
 from node.ipfs.car import CarReader, encode_header
 from node.ipfs.dag_pb import DAG_PB, Kind, Link, Node, UnixFS, decode_node, encode_node
@@ -159,6 +161,28 @@ async def test_files_of_a_folder_cost_each_block_once(dag, layout) -> None:
 
     assert names == [await dag.read(root, name) for name in names]
     assert sorted(dag.data) == sorted(dag.fetched)
+
+
+@pytest.mark.parametrize("data", [b"{}", b"{malformed"])
+async def test_decoding_json_takes_at_most_half_of_the_time(
+    dag, autojump_clock, monkeypatch, data
+) -> None:
+    starts, loads = [], json.loads
+
+    def slow_loads(text):
+        starts.append(trio.current_time())
+        autojump_clock.jump(1)
+        return loads(text)
+
+    async def read() -> None:
+        with pytest.raises((NoSuchPath, BadDag)):
+            await dag.read(dag.put(data, DAG_JSON), b"a")
+
+    monkeypatch.setattr("node.ipfs.documents.json", SimpleNamespace(loads=slow_loads))
+    async with trio.open_nursery() as nursery:
+        for _ in range(3):
+            nursery.start_soon(read)
+    assert [0, 2, 4] == starts
 
 
 async def test_name_that_occurs_twice_is_refused_each_time(dag) -> None:
