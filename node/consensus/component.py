@@ -534,7 +534,7 @@ class Consensus:
         this way Go and Python peers get the same pinset. Concurrent operations are kept.
 
         Raises:
-            NotLeader, ProposalRefused, UnstorablePin: nothing, or only a part, was applied.
+            NotLeader, ProposalRefused, UnstorablePin: the rollback failed, but may have changed some pins.
             OutcomeUnknown: a part may be applied. It is safe to repeat the call.
 
         """

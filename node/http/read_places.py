@@ -7,8 +7,8 @@ Invariants:
 3. A read waits at most ``MAX_WAIT_S``.
 4. While a read waits, a client that is slower than ``MIN_BYTES_PER_S`` loses its place. Otherwise only
    the server's limit for stalled clients applies.
-5. Buffers on the way hide how much a client has taken. So it counts as too slow only ``STALLED_S`` after
-   a client with that speed would have taken all that was sent.
+5. Socket buffers hide how much a client has read. So a write times out only ``STALLED_S`` after a client
+   at ``MIN_BYTES_PER_S`` would have read all bytes sent so far.
 """
 
 from __future__ import annotations
@@ -30,10 +30,13 @@ STALLED_S: Final = 5.0
 MIN_BYTES_PER_S: Final = 16 * 1024
 
 
-def taken_at(before: float, size_bytes: int) -> float:
-    """Return when the slowest allowed client has taken more bytes. It has all earlier ones at ``before``."""
+def send_deadline(previous: float, size_bytes: int) -> float:
+    """Return the time by which a client at ``MIN_BYTES_PER_S`` has read a write of ``size_bytes``.
+
+    ``previous`` is the deadline of the preceding write.
+    """
     now = trio.current_time()
-    return min(max(before, now) + size_bytes / MIN_BYTES_PER_S, now + limits.STALLED_CLIENT_S)
+    return min(max(previous, now) + size_bytes / MIN_BYTES_PER_S, now + limits.STALLED_CLIENT_S)
 
 
 class ReadPlaces:
@@ -60,7 +63,7 @@ class ReadPlaces:
 
     @contextmanager
     def sending(self, due_at: float) -> Iterator[trio.CancelScope]:
-        """Cancel the block if it lasts ``STALLED_S`` beyond ``due_at`` while another read waits."""
+        """Wrap a socket write. Cancel it ``STALLED_S`` after ``due_at``, if other reads are queued."""
         with trio.CancelScope() as scope:
             self._sending[scope] = due_at
             self._set_deadline(scope)

@@ -30,7 +30,10 @@ def is_document(cid: bytes) -> bool:
 
 
 def follow_in_steps(cid: bytes, data: bytes, names: Sequence[bytes]) -> Iterator[Reached | None]:
-    """Yield None wherever the caller can pause, and then the result. Raises ValueError."""
+    """Resolve ``names`` within one block, and yield the result last. Raises ValueError for a bad block.
+
+    Earlier items are None. They let an async caller run other tasks during a long search.
+    """
     if codec_and_multihash(cid)[0] == DAG_JSON:
         yield _follow_json(data, names)
     else:

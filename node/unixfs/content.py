@@ -1,4 +1,4 @@
-"""Opens a path below a root in one of its forms: as it is, as JSON, as tar, as a CAR or as a raw block.
+"""Streams the content at an IPFS path as a file's bytes, a JSON listing, tar, CAR or a raw block.
 
 Invariant: the last chunk is yielded only after every check has passed. So a read that fails is always
 shorter than its stated length, and a tar archive that fails has no end mark.
@@ -107,7 +107,7 @@ async def open_content(
         if form not in {"car", "raw"}:
             item.check_is_unixfs()
         elif form == "raw" or selection.is_trustless:
-            # A client that has the block already takes no chunks, but may follow the links.
+            # A 304 response sends no chunks, but its client may still request the linked CIDs.
             await note_links(dag, item.cid, path.data)
         if form == "raw":
             length_bytes = len(path.data)

@@ -3,7 +3,7 @@
 The parts are those of https://specs.ipfs.tech/http-gateways/trustless-gateway/. Invariants:
 
 1. The blocks are in the order of a depth-first walk, after those of the path.
-2. Unless duplicates are wanted, the links of each block are followed once, and a link waits in one place.
+2. Unless duplicates are wanted, the links of each block are followed once, and no link is queued twice.
    So the work and the memory are in proportion to the stored DAG, however often it uses a block.
 3. A block whose links cannot be found ends the export with an error.
 4. CAR has no end mark. So each piece but the last ends within a block's section, and a reader notices an
@@ -41,8 +41,8 @@ _MAX_LEAVES: Final = 100_000
 _SCARCE_LEAVES: Final = 5000
 """An export remembers this many blocks without links while memory is scarce."""
 _MAX_NOTED_BYTES: Final = 1024 * 1024
-"""An export of all blocks notes the links in only this much of its start. Its client needs none of them,
-and they would displace the links that other clients need."""
+"""With ``dag-scope=all``, only the links in this many bytes at the start of the CAR are cached. More would
+evict the links that other clients need."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,15 +94,13 @@ async def export(dag: Dag, path: Resolved, selection: Selection) -> AsyncGenerat
 
 
 async def note_links(dag: Dag, cid: bytes, data: bytes) -> None:
-    """Let later reads begin at the links of a block that a client gets."""
+    """Cache the links of a served block, so that clients can request them by their bare CIDs."""
     pinned, served = dag.blocks.pinned, dag.blocks.served
     if is_plain_leaf(cid, data) or served.use(key := fingerprint(pinned + cid)):
         return
     links: set[bytes] = set()
-    with (
-        suppress(ValueError),
-        dag.scratch() as take,
-    ):  # A block is served even if its links are unknown.
+    # A block is served even if its links cannot be decoded.
+    with suppress(ValueError), dag.scratch() as take:
         for link in links_in_steps(cid, data):
             if link:
                 links.add(fingerprint(link))
@@ -172,7 +170,7 @@ def _ranges_below(file: Item, start: int, stop: int) -> Iterator[tuple[bytes, _P
 
 
 class _Seen:
-    """The blocks that an export has come to."""
+    """The blocks that an export has visited."""
 
     def __init__(self, dag: Dag, root: bytes, selection: Selection) -> None:
         self._memory = dag.blocks.memory
@@ -181,16 +179,16 @@ class _Seen:
         self._count = 0
         self._done: set[bytes] = set()
         self._leaves: set[bytes] = set()
-        """These blocks are done, too, but may be forgotten."""
+        """Sent blocks without links. This set is cleared when it grows too large."""
         self._cut: set[bytes] = set()
-        """Only a range of these blocks was wanted. Another link may want more."""
+        """Sent blocks whose links were followed only for a byte range. A later visit may need the others."""
 
     def is_done(self, cid: bytes) -> bool:
         """Tell whether the walk can skip ``cid`` with all blocks below it."""
         return (key := fingerprint(cid)) in self._done or key in self._leaves
 
     def add(self, cid: bytes, part: _Part, *, has_links: bool) -> bool:
-        """Come to a block, and tell whether it belongs into the CAR at this place."""
+        """Record a visit of ``cid``. Return False if the block is a duplicate that the CAR omits."""
         is_counted = has_links or self._has_duplicates is False
         self._count += is_counted
         if self._count > MAX_COUNTED_BLOCKS:

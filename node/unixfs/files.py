@@ -45,7 +45,7 @@ def check_length(cid: bytes, length_bytes: int) -> None:
 
 
 def pieces_of(data: bytes) -> Iterator[bytes]:
-    """Cut the data of a block. What waits for a slow client then does not keep a large block in memory."""
+    """Split a block's data, so that the output buffer of a slow client never holds a whole large block."""
     return (data[start : start + _PIECE_BYTES] for start in range(0, len(data), _PIECE_BYTES))
 
 

@@ -130,7 +130,7 @@ async def _contents(dag: Dag, block: Item, place: _Place) -> _Contents:
 
 
 def _slot_size(shard: Item) -> tuple[int, int]:
-    """Return the bits of a hash that choose a slot, and the digits with which a link's name tells it."""
+    """Return the width of a HAMT slot number: in bits, and in the hex digits that prefix a link's name."""
     fields = shard.node.fields
     bits = _SLOT_BITS.get(fields.get(UnixFS.FANOUT))
     if fields.get(UnixFS.KIND) != Kind.SHARD or fields.get(UnixFS.HASH) != MURMUR3 or not bits:

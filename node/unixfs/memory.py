@@ -26,7 +26,7 @@ from node.unixfs.errors import NoMemory
 AHEAD_BYTES: Final = 48 * 1024 * 1024
 WALKS_BYTES: Final = 48 * 1024 * 1024
 OWN_BYTES: Final = 4 * 1024 * 1024
-"""The largest folder that Kubo does not shard needs less."""
+"""The memory of a read outside of the budget. It fits the largest folder that Kubo does not shard."""
 STEP_BYTES: Final = 512 * 1024
 """A large read asks for room only when it has grown by this much. The files in its folders need less."""
 MAX_WAIT_S: Final = 120.0

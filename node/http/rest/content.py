@@ -36,7 +36,7 @@ from node.escaping import escape_controls
 from node.http.backend import Backend
 from node.http.content_formats import media_type, negotiate
 from node.http.errors import EXPECTED_ERRORS, RETRY_SOON, APIError, Failure, bad_request
-from node.http.read_places import ReadPlaces, taken_at
+from node.http.read_places import ReadPlaces, send_deadline
 from node.unixfs.content import WHOLE_DAG, Content, Form, open_content
 from node.unixfs.errors import BadDag, NoMemory, NoSuchPath
 from node.unixfs.export import Selection
@@ -58,12 +58,12 @@ _AS_CAR: Final = (
     ". `raft-node get --car CID` saves any DAG (car=True in Python, format=car over HTTP)"
 )
 _MIN_SEND_BYTES, _MAX_SEND_BYTES = 32 * 1024, 512 * 1024
-"""Chunks are cut, so that the time limits for a client do not depend on the size of the blocks.
+"""The sizes of socket writes. Each write has a deadline, which must not depend on the size of a block.
 
-The first pieces are small, so that a client that takes nothing is noticed soon.
+A response starts with small writes, whose short deadlines detect a stalled client early.
 """
 _MAX_ROOTS_BYTES: Final = 4096
-"""A path whose CIDs take more has no header ``X-Ipfs-Roots``, because clients refuse long headers."""
+"""``X-Ipfs-Roots`` is omitted if its binary CIDs exceed this size, because clients refuse long headers."""
 _RANGE: Final = re.compile(r"bytes=[ \t]*([0-9]{0,30})-([0-9]{0,30})", re.IGNORECASE)
 _UNSAFE_IN_NAME: Final = re.compile(r'[/\\:*?"<>|%]')
 _MAX_NAME_CHARS: Final = 200
@@ -196,7 +196,7 @@ class _Reply:
             await self._send(
                 {"type": "http.response.start", "status": head.status, "headers": headers}
             )
-        self._due_at = taken_at(self._due_at, len(chunk))
+        self._due_at = send_deadline(self._due_at, len(chunk))
         with self._places.sending(self._due_at) as scope:
             await self._send(
                 {"type": "http.response.body", "body": chunk, "more_body": bool(chunk)}
@@ -229,7 +229,7 @@ def _etag(content: Content) -> str:
 
 
 def _gateway_headers(request: Request, content: Content) -> dict[str, str]:
-    """Return the headers that the specification adds to a raw block and to a CAR."""
+    """Return the Trustless Gateway headers of a response with a raw block or a CAR."""
     path = quote(request.scope["raw_path"], safe="/%")
     headers = {"x-ipfs-path": path, "accept-ranges": "none" if content.form == "car" else "bytes"}
     if sum(map(len, content.path.roots)) <= _MAX_ROOTS_BYTES:

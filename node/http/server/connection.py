@@ -27,7 +27,7 @@ Scheme: TypeAlias = Literal["http", "https", "libp2p"]
 
 _READ_BYTES: Final = 16 * 1024
 _UNSENT_BYTES: Final = 64 * 1024
-"""Without this limit, a socket takes megabytes. A slow client would then look stalled for minutes."""
+"""The socket's ``TCP_NOTSENT_LOWAT``. Otherwise the kernel buffers megabytes and hides a client's speed."""
 _GONE: Final = (trio.BrokenResourceError, trio.ClosedResourceError)
 
 

@@ -1,4 +1,4 @@
-"""CARs have the blocks of a plain recursive walk, and paths lead through folders and documents."""
+"""Tests CAR export against a reference traversal, and path resolution in UnixFS, DAG-CBOR and DAG-JSON."""
 
 from __future__ import annotations
 
