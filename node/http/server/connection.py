@@ -26,8 +26,6 @@ Scheme: TypeAlias = Literal["http", "https", "libp2p"]
 """The scheme of the request's URL, as ASGI's scope names it. go-libp2p-http uses ``libp2p``."""
 
 _READ_BYTES: Final = 16 * 1024
-_UNSENT_BYTES: Final = 64 * 1024
-"""The socket's ``TCP_NOTSENT_LOWAT``. Otherwise the kernel buffers megabytes and hides a client's speed."""
 _GONE: Final = (trio.BrokenResourceError, trio.ClosedResourceError)
 
 
@@ -181,8 +179,6 @@ class ClientStream:
         self._stream = stream
         self._socket = stream if isinstance(stream, trio.SocketStream) else None
         self._transport = stream.transport_stream if isinstance(stream, trio.SSLStream) else stream
-        if isinstance(self._transport, trio.SocketStream):
-            sockets.UnsentLimit(self._transport).allow(_UNSENT_BYTES)
         self._resets = False
         self._waiting = waiting
         self._scope = trio.CancelScope()

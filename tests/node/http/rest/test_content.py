@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import random
 import shutil
-import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
@@ -23,7 +22,6 @@ from node.http.application import build_application
 from node.http.backend import Backend
 from node.http.errors import APIError
 from node.http.rest.content import ContentHandlers
-from node.http.server.connection import ClientStream
 from node.http.server.server import APIServer
 from node.ipfs.car import CarReader
 from node.unixfs import files, tar
@@ -326,15 +324,6 @@ async def test_reader_of_16_kib_a_second_is_never_cut_off(
         await handlers(scope, None, send)
         nursery.cancel_scope.cancel()
     assert (bytes_per_s == 16 * 1024) == (sum(sent) == 8_000_000)
-
-
-async def test_send_to_a_stalled_client_blocks_within_a_megabyte() -> None:
-    [listener] = await trio.open_tcp_listeners(0, host="127.0.0.1")
-    async with listener, await trio.testing.open_stream_to_socket_listener(listener) as stalled:
-        stalled.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 64 * 1024)
-        async with await listener.accept() as stream:
-            with pytest.raises(trio.TooSlowError), trio.fail_after(0.2):
-                await ClientStream(stream, {}).send(bytes(1_000_000))
 
 
 async def test_path_with_too_many_cids_has_no_header_of_roots(tmp_path: Path) -> None:
