@@ -20,7 +20,6 @@ from typing import Final
 
 import trio
 
-from node import limits
 from node.api.content_request import TOO_MANY_READS
 from node.http.errors import RETRY_SOON, APIError
 
@@ -28,6 +27,9 @@ MAX_READS: Final = 16
 MAX_WAIT_S: Final = 30.0
 STALLED_S: Final = 5.0
 MIN_BYTES_PER_S: Final = 16 * 1024
+MAX_WRITE_S: Final = 300.0
+"""Linux reopens the window of a full 32 MiB receive buffer only after the client has read megabytes.
+That takes minutes at ``MIN_BYTES_PER_S``."""
 
 
 def send_deadline(previous: float, size_bytes: int) -> float:
@@ -36,7 +38,7 @@ def send_deadline(previous: float, size_bytes: int) -> float:
     ``previous`` is the deadline of the preceding write.
     """
     now = trio.current_time()
-    return min(max(previous, now) + size_bytes / MIN_BYTES_PER_S, now + limits.STALLED_CLIENT_S)
+    return min(max(previous, now) + size_bytes / MIN_BYTES_PER_S, now + MAX_WRITE_S)
 
 
 class ReadPlaces:

@@ -36,7 +36,7 @@ from node.escaping import escape_controls
 from node.http.backend import Backend
 from node.http.content_formats import media_type, negotiate
 from node.http.errors import EXPECTED_ERRORS, RETRY_SOON, APIError, Failure, bad_request
-from node.http.read_places import ReadPlaces, send_deadline
+from node.http.read_places import STALLED_S, ReadPlaces, send_deadline
 from node.unixfs.content import WHOLE_DAG, Content, Form, open_content
 from node.unixfs.errors import BadDag, NoMemory, NoSuchPath
 from node.unixfs.export import Selection
@@ -197,10 +197,9 @@ class _Reply:
                 {"type": "http.response.start", "status": head.status, "headers": headers}
             )
         self._due_at = send_deadline(self._due_at, len(chunk))
+        body = {"type": "http.response.body", "body": chunk, "more_body": bool(chunk)}
         with self._places.sending(self._due_at) as scope:
-            await self._send(
-                {"type": "http.response.body", "body": chunk, "more_body": bool(chunk)}
-            )
+            await self._send(body | {"due_at": self._due_at + STALLED_S})
         if scope.cancelled_caught:
             raise APIError(
                 503, "the client took less than 16 KiB a second while other reads waited"

@@ -141,7 +141,8 @@ class _Exchange:
         if response.ends_with_connection:
             self._client.reset_at_close(is_wanted=True)
         if data:
-            await self._client.send(data, self.write_until, is_last=response.is_complete)
+            due_at = message.get("due_at", -math.inf)  # This key is not part of ASGI.
+            await self._client.send(data, self.write_until, due_at, is_last=response.is_complete)
         if response.ends_with_connection and response.is_complete:
             self._client.reset_at_close(is_wanted=False)
 
@@ -223,9 +224,17 @@ class ClientStream:
         await self._arrived.wait()
         self._end_wait()
 
-    async def send(self, data: bytes, until: float = math.inf, *, is_last: bool = False) -> None:
+    async def send(
+        self,
+        data: bytes,
+        until: float = math.inf,
+        due_at: float = -math.inf,
+        *,
+        is_last: bool = False,
+    ) -> None:
         """Send ``data``. Drop the client at the time ``until``, or if it stops reading.
 
+        The client does not count as stalled before ``due_at``.
         This lets other tasks run, unless ``data`` ends a response and the next request must be awaited.
         """
         now = trio.current_time()
@@ -235,7 +244,8 @@ class ClientStream:
             data = sockets.send_nowait(self._socket, data)
             if not data:
                 return
-        self._waiting[self] = self._scope.deadline = min(until, now + limits.STALLED_CLIENT_S)
+        stalled_at = max(now + limits.STALLED_CLIENT_S, due_at)
+        self._waiting[self] = self._scope.deadline = min(until, stalled_at)
         try:
             await self._stream.send_all(data)
         except _GONE:

@@ -22,6 +22,7 @@ from node.http.application import build_application
 from node.http.backend import Backend
 from node.http.errors import APIError
 from node.http.rest.content import ContentHandlers
+from node.http.server.connection import ClientStream, Connection
 from node.http.server.server import APIServer
 from node.ipfs.car import CarReader
 from node.unixfs import files, tar
@@ -334,3 +335,24 @@ async def test_path_with_too_many_cids_has_no_header_of_roots(tmp_path: Path) ->
         for depth, has_header in (100, True), (150, False):
             answer = await client.get("a/" * depth + "?format=raw")
             assert (200, has_header) == (answer.status_code, "x-ipfs-roots" in answer.headers)
+
+
+@pytest.mark.parametrize(
+    ("first_bytes", "pause_s", "is_served"), [(6e6, 290, True), (6e6, 310, False), (1, 121, False)]
+)
+async def test_client_may_pause_while_it_empties_a_large_receive_buffer(
+    tmp_path, autojump_clock, first_bytes, pause_s, is_served
+) -> None:
+    site, config, received_bytes = _Site(tmp_path), api_config(tmp_path), 0
+    path = f"/ipfs/{cid_text(site.doubled(bytes(2**20), 3))}"
+    app = build_application(ContentHandlers(SimpleNamespace(held_blocks=site)).routes(), config)
+    client, server = trio.testing.lockstep_stream_pair()
+    async with trio.open_nursery() as nursery, client:
+        nursery.start_soon(Connection(ClientStream(server, {}), app, config, "http").run)
+        await client.send_all(f"GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n".encode())
+        async for piece in client:
+            if received_bytes < first_bytes <= received_bytes + len(piece):
+                await trio.sleep(pause_s)
+            received_bytes += len(piece)
+    assert received_bytes > first_bytes
+    assert is_served == (received_bytes > 2**23)
