@@ -9,7 +9,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: run test test-all test-long test-versions docs reference check lint format types imports simulate simulate-server simulate-founders simulate-content mutants model crash-images go-peers interop interop-cluster chaos chaos-content fuzz bench bench-embedding install-check deploy-check picture lock clean
 
-run: $(VENV)/.run $(VENV)/.demo
+run: $(VENV)/.run
 	@$(BIN)/python examples/demo $(ARGS)
 
 # The quick tests that need only Python. The markers are explained in pyproject.toml.
@@ -32,7 +32,7 @@ test-long: $(VENV)/.dev
 # The quick tests on Python 3.12 and 3.13, and the contract with Kubo on old and new releases. Downloads them, and
 # needs go. ARGS=--help lists the runs.
 test-versions: $(VENV)/.dev
-	@PYTHONPATH=examples $(BIN)/python -m tests.versions $(ARGS)
+	@$(BIN)/python -m tests.versions $(ARGS)
 
 # The documentation with the API reference.
 docs: $(VENV)/.dev
@@ -151,7 +151,6 @@ LOCK := uv pip compile --quiet --universal --generate-hashes --no-emit-find-link
 lock:
 	$(LOCK) --extra daemon --group build pyproject.toml -o requirements/run.lock
 	$(LOCK) --extra daemon --group dev pyproject.toml -o requirements/dev.lock
-	$(LOCK) --group demo --constraint requirements/dev.lock -o requirements/demo.lock
 	$(LOCK) --group bench --constraint requirements/dev.lock -o requirements/bench.lock
 
 $(VENV)/bin/python:
@@ -167,14 +166,10 @@ $(VENV)/bin/python:
 	fi
 
 $(VENV)/.run: requirements/run.lock pyproject.toml | $(VENV)/bin/python
-	@echo "Setting up .venv: downloading about 75 packages (60 MB) named in requirements/run.lock ..."
+	@echo "Setting up .venv: downloading about 75 packages (90 MB) named in requirements/run.lock ..."
 	@$(PIP) --no-deps --require-hashes -r requirements/run.lock
 	@$(PIP) --no-deps --no-build-isolation -e .
 	@touch $@
-
-# The installer of Kubo. The demo also runs without it, so a failure does not stop make.
-$(VENV)/.demo: requirements/demo.lock | $(VENV)/.run
-	@if $(PIP) --no-deps --require-hashes -r requirements/demo.lock; then touch $@; fi
 
 $(VENV)/.dev: requirements/dev.lock pyproject.toml | $(VENV)/bin/python
 	@echo "Setting up .venv: downloading about 150 packages named in requirements/dev.lock ..."
@@ -182,7 +177,7 @@ $(VENV)/.dev: requirements/dev.lock pyproject.toml | $(VENV)/bin/python
 	@$(PIP) --no-deps --no-build-isolation -e .
 	@# libp2p pulls in trio-typing, whose outdated stubs would hide trio's own types from mypy.
 	@rm -rf $(VENV)/lib/python*/site-packages/trio-stubs
-	@touch $@ $(VENV)/.run $(VENV)/.demo
+	@touch $@ $(VENV)/.run
 
 $(VENV)/.bench: requirements/bench.lock $(VENV)/.dev
 	@echo "Adding matplotlib to .venv: downloading the packages named in requirements/bench.lock ..."

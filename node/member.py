@@ -40,6 +40,7 @@ from node.monitoring.digest_check import DigestCheck
 from node.monitoring.disk_space import DiskSpace
 from node.monitoring.events import Events
 from node.monitoring.ipfs_space import REFRESH_S, IPFSSpace
+from node.monitoring.managed_kubo import kubo_report
 from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import RaftMonitor
 from node.monitoring.reachability import silent_members
@@ -253,6 +254,7 @@ class Member:
             checks=self._checks,
             ipfs_error=lambda: self._ipfs.recent.error or self._tracker.outage,
             gc_obstacle=lambda: self._content.collector.obstacle,
+            kubo=partial(kubo_report, self._ipfs.kubo),
             refresh_counts=self._content.counter.refresh,
             repair_after_s=None if config.cluster.follower_mode else config.cluster.repair_after_s,
         )
@@ -304,6 +306,7 @@ class Member:
         tasks = [
             *(self._tracker.tasks if isinstance(self._tracker, IPFSTracker) else ()),
             *(self.founders.tasks if self.founders else ()),
+            *([self._ipfs.kubo.task] if self._ipfs.kubo else ()),
             *self._content.tasks,
             *self._monitor.tasks,
             *self._held_blocks.tasks,

@@ -1,6 +1,6 @@
 """Three peers keep a folder while the leader is killed and a block is damaged. Run it: make run
 
-The demo starts three peers, each with an IPFS daemon (Kubo), and uploads a folder. It kills the leader,
+The demo starts three peers, each with a managed Kubo, and uploads a folder. It kills the leader,
 writes without it, and restarts it. It then damages a block on a disk, has the cluster heal the block,
 and reads the folder back. All daemons listen on loopback, and contact only each other.
 
@@ -21,14 +21,13 @@ import tempfile
 from dataclasses import dataclass, field
 from pathlib import Path
 
-import kubo
 import trio
-from cluster import DemoCluster, DemoPeer, new_cluster
-from conda_forge import InstallFailed
-from files import copy_library, read_tree
+from cluster import DemoCluster, DemoPeer, new_cluster, shared_kubo
+from files import block_file, copy_library, read_tree
 from processes import RAFT_NODE, DemoFailed, run_command
 from rich.console import Console
 
+from node.errors import NodeError
 from pinstate.cid import cid_text, raw_sha256_cid
 
 WAIT_S = 90
@@ -54,7 +53,7 @@ def main() -> int:
     if arguments.files < 1:
         parser.error("--files must be at least 1")
     try:
-        ipfs = kubo.kubo_on_path() or _install_kubo()
+        ipfs = _kubo_if_possible()
     except KeyboardInterrupt:
         print("error: interrupted", file=sys.stderr)
         return 1
@@ -81,16 +80,11 @@ def main() -> int:
     return 1 if problem else 0
 
 
-def _install_kubo() -> str | None:
-    print(
-        f"The PATH has no recent `ipfs`. Using Kubo {kubo.VERSION} from conda-forge in .cache "
-        "(a download of 40 MB, once) ...",
-        flush=True,
-    )
+def _kubo_if_possible() -> Path | None:
     try:
-        return kubo.install_kubo()
-    except InstallFailed as error:
-        print(f"Kubo could not be installed: {error}\nThe demo goes on without content.")
+        return shared_kubo()
+    except (NodeError, OSError) as error:
+        print(f"{error}\nThe demo goes on without content.")
         return None
 
 
@@ -99,7 +93,7 @@ class Demo:
     """The steps of the demonstration."""
 
     folder: Path
-    ipfs: str | None
+    ipfs: Path | None
     """The program ``ipfs``, if it is installed."""
     keep: bool
     file_count: int
@@ -129,7 +123,7 @@ class Demo:
                 scope.cancel()
 
     async def _run_steps(self, cluster: DemoCluster) -> None:
-        self._title("Start three peers" + (", each with an IPFS daemon" if self.ipfs else ""))
+        self._title("Start three peers" + (", each with its own Kubo" if self.ipfs else ""))
         leader, term = await self._start(cluster)
         survivor = next(peer for peer in cluster.peers if peer is not leader)
         self._title("Upload a folder" if self.ipfs else "Pin a CID")
@@ -138,7 +132,7 @@ class Demo:
         await self._kill(cluster, leader, term)
         note = await self._write(survivor, "note.txt")
         self._title(f"Restart {leader.name}, and compare the pinsets")
-        await leader.start()
+        await leader.daemon.start()
         await self._compare_pinsets(cluster, pins=len({root, note}))
         if self.ipfs:
             await cluster.wait_stored(survivor, note, within_s=WAIT_S)
@@ -155,7 +149,7 @@ class Demo:
         with self.console.status("   waiting for a leader"):
             await cluster.start(within_s=WAIT_S)
         for peer in cluster.peers:
-            self._line(f"[cyan]{peer.name}[/]  {peer.url}  pid {peer.pids[0]}")
+            self._line(f"[cyan]{peer.name}[/]  {peer.url}  pid {peer.daemon.pid}")
         leader, term = await cluster.leader(within_s=WAIT_S)
         self._line(f"[cyan]{leader.name}[/] is the leader of term {term}")
         return leader, term
@@ -180,8 +174,10 @@ class Demo:
 
     async def _kill(self, cluster: DemoCluster, leader: DemoPeer, term: int) -> None:
         started_s = trio.current_time()
-        await leader.kill()
-        self._line(f"[red]killed[/] {leader.name}{' and its IPFS daemon' if self.ipfs else ''}")
+        await leader.daemon.kill()
+        self._line(
+            f"[red]killed[/] {leader.name}{', and its Kubo ends with it' if self.ipfs else ''}"
+        )
         successor, term = await cluster.leader(within_s=WAIT_S, after_term=term)
         took_s = trio.current_time() - started_s
         self._line(f"[cyan]{successor.name}[/] is the leader of term {term} after {took_s:.1f} s")
@@ -206,7 +202,7 @@ class Demo:
 
     async def _damage_and_heal(self, peer: DemoPeer, root: str) -> None:
         name, good = max(read_tree(self.folder / "library").items(), key=lambda file: len(file[1]))
-        block = kubo.block_file(peer.repository, good)
+        block = block_file(peer.folder / "kubo/repo", good)
         with block.open("r+b") as file:
             file.write(b"bit rot")
         self._line(f"[red]overwrote[/] the first bytes of library/{name} in")
@@ -233,18 +229,20 @@ class Demo:
             for line in output.splitlines():
                 self.console.print(f"   {line}", markup=False)
             return output
-        raise DemoFailed(f"the command did not end within {WAIT_S} s\n{peer.last_log_lines()}")
+        raise DemoFailed(
+            f"the command did not end within {WAIT_S} s\n{peer.daemon.last_log_lines()}"
+        )
 
     def _show_usage(self, cluster: DemoCluster) -> None:
         first = cluster.peers[0]
-        pids = [str(pid) for peer in cluster.peers for pid in peer.pids]
+        pids = [str(peer.daemon.pid) for peer in cluster.peers]
         self._line(f"raft-node -c {first.folder} status")
         self._line(f"raft-node -c {first.folder} pin {'status' if self.ipfs else 'ls'}")
         self._line(f"curl {first.url}/id")
         self._line(f"to stop them:  kill {' '.join(pids)}")
         self._line(f"to clean up:   rm -r {self.folder}")
         for peer in cluster.peers:
-            peer.daemons = []
+            peer.daemon.process = None
 
     def _title(self, text: str) -> None:
         self.steps += 1

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import random
 import secrets
 import socket
@@ -13,13 +14,15 @@ from typing import Any, TypeAlias
 
 import httpx
 import trio
-from kubo import create_kubos
 from processes import RAFT_NODE, DaemonProcess, DemoFailed, run_command
+
+from node.kubo.program import find_program, install_program, locked
 
 Status: TypeAlias = dict[str, Any]
 """The JSON object that ``GET /raft/status`` answers."""
 
 _SETTINGS = {"CLUSTER_MDNSINTERVAL": "0s"}  # No search for peers in the local network.
+_CACHE = Path(__file__).resolve().parents[2] / ".cache" / "kubo"
 _PEERS = 3
 _POLL_S = 0.1
 
@@ -30,34 +33,10 @@ class DemoPeer:
 
     name: str
     folder: Path
-    repository: Path
-    """The folder of its IPFS daemon."""
     url: str
     http: httpx.AsyncClient = field(repr=False)
-    daemons: list[DaemonProcess]
-    """``raft-node daemon``, and the IPFS daemon if the peer has one."""
-
-    @property
-    def is_running(self) -> bool:
-        return all(daemon.is_running for daemon in self.daemons)
-
-    @property
-    def pids(self) -> list[int]:
-        return [daemon.process.pid for daemon in self.daemons if daemon.process]
-
-    async def start(self) -> None:
-        for daemon in reversed(self.daemons):
-            await daemon.start()
-
-    async def kill(self) -> None:
-        """End the peer as a crash of its machine would."""
-        for daemon in self.daemons:
-            await daemon.kill()
-
-    async def stop(self) -> None:
-        async with trio.open_nursery() as nursery:
-            for daemon in self.daemons:
-                nursery.start_soon(daemon.stop)
+    daemon: DaemonProcess
+    """``raft-node daemon``, which starts and stops its own Kubo."""
 
     async def status(self) -> Status | None:
         """Return the peer's view of the cluster, or None while it does not answer."""
@@ -66,10 +45,6 @@ class DemoPeer:
         except httpx.TransportError:
             return None
         return response.json() if response.is_success else None
-
-    def last_log_lines(self) -> str:
-        """Return the end of the output of the peer's daemons."""
-        return "\n".join(daemon.last_log_lines() for daemon in self.daemons)
 
 
 @dataclass(slots=True)
@@ -83,12 +58,12 @@ class DemoCluster:
         with trio.move_on_after(within_s):
             while True:
                 for peer in self.peers:
-                    status = await peer.status() if peer.is_running else None
+                    status = await peer.status() if peer.daemon.is_running else None
                     if status and status["role"] == "Leader" and status["term"] > after_term:
                         return peer, status["term"]
                 self._check_processes()
                 await trio.sleep(_POLL_S)
-        logs = "\n".join(peer.last_log_lines() for peer in self.peers)
+        logs = "\n".join(peer.daemon.last_log_lines() for peer in self.peers)
         raise DemoFailed(f"there is no leader after {within_s:g} s\n{logs}")
 
     async def wait_until(
@@ -107,12 +82,14 @@ class DemoCluster:
                     return status
                 self._check_processes()
                 await trio.sleep(_POLL_S)
-        raise DemoFailed(f"{peer.name} {failure} within {within_s:g} s\n{peer.last_log_lines()}")
+        raise DemoFailed(
+            f"{peer.name} {failure} within {within_s:g} s\n{peer.daemon.last_log_lines()}"
+        )
 
     async def start(self, *, within_s: float) -> None:
         """Start all peers, and return when they are the voters of one cluster."""
         for peer in self.peers:
-            await peer.start()
+            await peer.daemon.start()
         for peer in self.peers:
             await self.wait_until(
                 peer, lambda status: status["leader"], "found no leader", within_s=within_s
@@ -133,12 +110,18 @@ class DemoCluster:
 
     def _check_processes(self) -> None:
         for peer in self.peers:
-            for daemon in peer.daemons:
-                daemon.check()
+            peer.daemon.check()
+
+
+def shared_kubo() -> Path:
+    """Return one ``ipfs`` for all peers, which would each download their own. Raises ``NodeError``."""
+    _CACHE.mkdir(parents=True, exist_ok=True)
+    with locked(_CACHE):
+        return find_program(_CACHE) or install_program(_CACHE, lambda text: print(text, flush=True))
 
 
 @asynccontextmanager
-async def new_cluster(folder: Path, *, ipfs: str | None) -> AsyncIterator[DemoCluster]:
+async def new_cluster(folder: Path, *, ipfs: Path | None) -> AsyncIterator[DemoCluster]:
     """Create three peers in ``folder``; on exit, stop those that still have a process."""
     peers = await _create_peers(folder, ipfs)
     try:
@@ -148,17 +131,15 @@ async def new_cluster(folder: Path, *, ipfs: str | None) -> AsyncIterator[DemoCl
             async with trio.open_nursery() as nursery:
                 for peer in peers:
                     nursery.start_soon(peer.http.aclose)
-                    nursery.start_soon(peer.stop)
+                    nursery.start_soon(peer.daemon.stop)
 
 
-async def _create_peers(folder: Path, ipfs: str | None) -> list[DemoPeer]:
-    ports = _free_ports(4 * _PEERS)
-    swarm_ports, api_ports, ipfs_api_ports, ipfs_swarm_ports = (
-        ports[start::4] for start in range(4)
-    )
-    kubos = await create_kubos(ipfs, folder, ipfs_api_ports, ipfs_swarm_ports) if ipfs else []
+async def _create_peers(folder: Path, ipfs: Path | None) -> list[DemoPeer]:
+    ports = _free_ports(2 * _PEERS)
+    swarm_ports, api_ports = ports[:_PEERS], ports[_PEERS:]
+    path = {"PATH": os.pathsep.join([str(ipfs.parent), *os.get_exec_path()])} if ipfs else {}
     # The secret goes through the environment: other users could read a command's arguments.
-    environment = {"CLUSTER_SECRET": secrets.token_hex(32)}
+    environment = {"CLUSTER_SECRET": secrets.token_hex(32), **path}
     addresses = [f"/ip4/127.0.0.1/tcp/{port}" for port in swarm_ports]
     peers = []
     for index in range(_PEERS):
@@ -168,16 +149,13 @@ async def _create_peers(folder: Path, ipfs: str | None) -> list[DemoPeer]:
             *(*raft_node, "init", "--peername", name, "--founders", ",".join(addresses)),
             *("--listen", addresses[index], "--pinning-listen", "none"),
             *("--api-listen", f"/ip4/127.0.0.1/tcp/{api_ports[index]}"),
-            *("--ipfs", f"/ip4/127.0.0.1/tcp/{ipfs_api_ports[index]}" if ipfs else "none"),
+            *("--ipfs", "managed" if ipfs else "none"),
         ]
         await run_command(command, folder=folder, environment=environment)
         url = f"http://127.0.0.1:{api_ports[index]}"
         http = httpx.AsyncClient(base_url=url, timeout=30, trust_env=False)
-        daemon = DaemonProcess([*raft_node, "daemon"], folder / f"{name}.log", _SETTINGS)
-        daemons = [daemon, *kubos[index : index + 1]]
-        peers.append(
-            DemoPeer(name, folder / name, folder / f"ipfs-{index + 1}", url, http, daemons)
-        )
+        daemon = DaemonProcess([*raft_node, "daemon"], folder / f"{name}.log", _SETTINGS | path)
+        peers.append(DemoPeer(name, folder / name, url, http, daemon))
     return peers
 
 

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import shutil
 import sysconfig
+from base64 import b32encode
 from pathlib import Path
 
 _LIBRARY = Path(sysconfig.get_path("stdlib"))
 _SKIPPED_FOLDERS = frozenset({"site-packages", "dist-packages", "__pycache__"})
 _BLOCK_BYTES = 256 * 1024
+_SHA256_PREFIX = b"\x12\x20"
 
 
 def library_files() -> list[Path]:
@@ -38,3 +41,9 @@ def read_tree(folder: Path) -> dict[Path, bytes]:
     """Return the content of all files below ``folder``, by their relative paths."""
     files = sorted(path for path in folder.rglob("*") if path.is_file())
     return {path.relative_to(folder): path.read_bytes() for path in files}
+
+
+def block_file(repository: Path, block: bytes) -> Path:
+    """Return the file in which Kubo keeps ``block``."""
+    key = b32encode(_SHA256_PREFIX + hashlib.sha256(block).digest()).decode().rstrip("=")
+    return repository / "blocks" / key[-3:-1] / f"{key}.data"

@@ -38,6 +38,10 @@ class DaemonProcess:
     def is_running(self) -> bool:
         return self.process is not None and self.process.poll() is None
 
+    @property
+    def pid(self) -> int | None:
+        return self.process.pid if self.process else None
+
     async def start(self) -> None:
         """Start the program in a session of its own, so that Ctrl-C reaches the demo alone."""
         self.was_stopped = False
@@ -65,7 +69,7 @@ class DaemonProcess:
 
     async def _end(self, number: signal.Signals) -> None:
         if self.process is not None and self.is_running:
-            os.killpg(self.process.pid, number)  # `ipfs` may be a script that runs the real one.
+            self.process.send_signal(number)
             await self.process.wait()
 
     def check(self) -> None:

@@ -11,6 +11,7 @@ import click
 from node.cli.console import print_fields, print_json, warn
 from node.cli.folder_owner import owned
 from node.cli.options import Options, folder_options, split_commas
+from node.escaping import escape_controls
 
 if TYPE_CHECKING:
     from node.maintenance.folder_setup import NewPeer
@@ -75,7 +76,13 @@ if TYPE_CHECKING:
 @click.option(
     "--ipfs",
     metavar="MULTIADDR",
-    help='HTTP API of the IPFS daemon that holds the content, or "none" [/ip4/127.0.0.1/tcp/5001].',
+    help='HTTP API of the IPFS daemon that holds the content; "managed" lets the peer run its own Kubo, '
+    'and "none" stores nothing [/ip4/127.0.0.1/tcp/5001].',
+)
+@click.option(
+    "--ipfs-network",
+    type=click.Choice(["private", "public"]),
+    help="With --ipfs managed: only the members' Kubos, or the public IPFS network [private].",
 )
 @click.option(
     "--consensus",
@@ -96,7 +103,7 @@ if TYPE_CHECKING:
     "--force",
     "-f",
     is_flag=True,
-    help="Replace the configuration; keep identity, secret and API passwords.",
+    help="Replace the configuration; keep identity, secret, API passwords and a managed Kubo.",
 )
 @click.argument("source", required=False, metavar="")
 @folder_options
@@ -115,6 +122,7 @@ def init_command(
     pinning_listen: str | None,
     proxy_listen: tuple[str, ...],
     ipfs: str | None,
+    ipfs_network: str | None,
     consensus: str | None,
     randomports: bool,
     force: bool,
@@ -164,6 +172,7 @@ def init_command(
         api_listen_multiaddrs=api_listen,
         pinning_listen_multiaddrs=_addresses(pinning_listen),
         ipfs_multiaddr="" if ipfs == "none" else ipfs,
+        ipfs_network=ipfs_network,
         environ={**(_random_ports() if randomports else {}), **os.environ},
         is_rewritten=force,
         settings={
@@ -172,7 +181,9 @@ def init_command(
         },
     )
     was_member = folder.member_file.exists()
-    made = create_folder(folder, peer)
+    made = create_folder(
+        folder, peer, tell=lambda text: click.echo(escape_controls(text), err=True)
+    )
     config = load_config(folder)
     if unsaved := [name for name in made.unsaved_variables if name in os.environ]:
         warn(f"not saved in service.json: {', '.join(unsaved)}")

@@ -87,6 +87,11 @@ class Folder:
         return self.path / "store" / "pins.sqlite"
 
     @property
+    def kubo(self) -> Path:
+        """The folder of the managed Kubo, with its repository."""
+        return self.path / "kubo"
+
+    @property
     def draining(self) -> Path:
         """Exists while this peer accepts no new pins (``raft-node peers drain``)."""
         return self.path / "draining"

@@ -12,6 +12,7 @@ from typing import Any, Final, TypeAlias
 
 from node.config.folder import Folder
 from node.config.founders import FOUNDERS, entries_of, founder_problems
+from node.config.managed_kubo import GC_WATERMARK, kubo_config, kubo_contradictions
 from node.config.peer_multiaddr import split_peer_addresses
 from node.config.reader import NO_ADDRESS, SettingsReader
 from node.config.schema import BALANCED, INFORMERS, JSONValue, Kind
@@ -22,6 +23,7 @@ from node.config.settings import (
     APIConfig,
     ClusterConfig,
     IPFSConfig,
+    KuboConfig,
     MetricsConfig,
     NodeConfig,
     ReplicationFactors,
@@ -74,7 +76,10 @@ def load_config(
     own, stats = tables["consensus", "raft_node"], tables["observations", "metrics"]
     api_listening = reader.read_flag("--api-listen", Kind.HTTP_ADDRESSES, api_listen_multiaddrs)
     listening = reader.read_flag("--listen", Kind.MULTIADDRS, listen_multiaddrs)
-    for key, problem in _contradictions(tables):
+    kubo = kubo_config(folder, tables, listening or cluster["listen_multiaddress"])
+    if kubo and not _sets_watermark(service, environ):
+        own["gc_watermark"] = GC_WATERMARK
+    for key, problem in (*_contradictions(tables), *kubo_contradictions(kubo)):
         reader.refuse_combination(key, problem)
     if service.has_api("ipfsproxy"):
         for key, problem in proxy_contradictions(tables):
@@ -93,7 +98,7 @@ def load_config(
         pinning_service=_api_config("pinsvcapi", folder, service, tables),
         proxy=_api_config("ipfsproxy", folder, service, tables),
         proxy_target=proxy_target(tables),
-        ipfs=_ipfs_config(tables["ipfs_connector", "ipfshttp"]),
+        ipfs=_ipfs_config(tables["ipfs_connector", "ipfshttp"], kubo),
         tracker=TrackerConfig(
             **_same_names(TrackerConfig, tables["pin_tracker", "stateless"]),
             scrub_interval_s=own["scrub_interval"],
@@ -238,8 +243,14 @@ def _peerstore_path(folder: Folder, name: str) -> Path:
     return of_go if os.path.exists(of_go) else folder.path / name  # noqa: PTH110 - raises no error
 
 
-def _ipfs_config(table: _Values) -> IPFSConfig:
-    return IPFSConfig(**_same_names(IPFSConfig, table), node_multiaddr=table["node_multiaddress"])
+def _sets_watermark(service: ServiceJSON, environ: Mapping[str, str]) -> bool:
+    in_file = service.table(("consensus", "raft_node")).get("gc_watermark")
+    return in_file not in (None, "") or bool(environ.get("CLUSTER_RAFTNODE_GCWATERMARK"))
+
+
+def _ipfs_config(table: _Values, kubo: KuboConfig | None) -> IPFSConfig:
+    values = _same_names(IPFSConfig, table)
+    return IPFSConfig(**values, node_multiaddr=table["node_multiaddress"], managed=kubo)
 
 
 def _metrics_config(service: ServiceJSON, tables: _Tables) -> MetricsConfig:

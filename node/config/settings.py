@@ -14,6 +14,7 @@ from node.config.users import Role, User
 from node.consensus_config import ConsensusConfig
 
 NON_VOTER: Final = "consensus.raft_node.non_voter"
+IPFS_NETWORK: Final = "consensus.raft_node.ipfs_network"
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,11 +74,30 @@ class ClusterConfig:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class KuboConfig:
+    """The Kubo that this peer runs itself."""
+
+    folder: Folder
+    is_private: bool
+    secret_hex: str = field(repr=False)
+    """The cluster's secret, from which the key of the private network is derived."""
+    listen_multiaddrs: tuple[str, ...]
+
+    @property
+    def repository(self) -> Path:
+        return self.folder.kubo / "repo"
+
+    @property
+    def socket(self) -> Path:
+        return self.folder.kubo / "api.sock"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class IPFSConfig:
     """``ipfs_connector.ipfshttp``: the IPFS daemon that holds this peer's content."""
 
     node_multiaddr: str
-    """The address of its HTTP API; empty if this peer has no IPFS daemon."""
+    """The address of its HTTP API, or ``managed``; empty if this peer has no IPFS daemon."""
     ipfs_request_timeout_s: float
     pin_timeout_s: float
     """A pin fails after this time without progress."""
@@ -87,10 +107,15 @@ class IPFSConfig:
     """Whether this peer never removes a pin from the daemon."""
     auth_secret: str = field(default="", repr=False)
     """This peer's ``AuthSecret`` in the daemon's ``API.Authorizations``."""
+    managed: KuboConfig | None = None
 
     @property
     def summary(self) -> str:
         """What this peer does about the content of pins, for an operator."""
+        if self.managed and self.managed.is_private:
+            return "pinned on a managed Kubo, in a private IPFS network of the members"
+        if self.managed:
+            return "pinned on a managed Kubo, in the public IPFS network: whoever knows a CID can read it"
         if self.node_multiaddr:
             return f"pinned on the IPFS daemon at {self.node_multiaddr}"
         return "none: this peer has no IPFS daemon, so it holds only the list of pins"

@@ -14,6 +14,7 @@ from node.config.auth_secret import authorization_of
 from node.config.durations import parse_duration
 from node.config.endpoint import parse_endpoint
 from node.config.schema import JSONValue, Kind, Setting
+from node.config.sections.content import MANAGED
 from node.config.users import User, users_from_text, users_of
 from pinstate.multiaddr_check import parse_multiaddr
 
@@ -30,6 +31,7 @@ _MAX_PERCENT: Final = 100
 _OCTAL: Final = re.compile(r"[-+]?0[0-9_]+")
 _EXAMPLE_PORTS: Final = {
     Kind.OPTIONAL_MULTIADDR: 5001,
+    Kind.IPFS_ADDRESS: 5001,
     Kind.HTTP_ADDRESS: 8888,
     Kind.HTTP_ADDRESSES: 9094,
 }
@@ -113,6 +115,8 @@ _FROM_ENVIRONMENT: Final[dict[Kind, Callable[[str], JSONValue]]] = {
     Kind.TEXTS: _list_from_text,
     Kind.MULTIADDRS: _list_from_text,
     Kind.OPTIONAL_MULTIADDR: str,
+    Kind.IPFS_ADDRESS: str,
+    Kind.IPFS_NETWORK: str,
     Kind.HTTP_ADDRESS: str,
     Kind.HTTP_ADDRESSES: _list_from_text,
     Kind.DISK_METRIC: str,
@@ -234,6 +238,14 @@ def _daemon_address(setting: Setting, value: JSONValue) -> str:
     return address
 
 
+def _ipfs_address(setting: Setting, value: JSONValue) -> str:
+    return MANAGED if value == MANAGED else _daemon_address(setting, value)
+
+
+def _ipfs_network(setting: Setting, value: JSONValue) -> str:
+    return _one_of(setting, value, "private", "public")
+
+
 def _disk_metric(setting: Setting, value: JSONValue) -> str:
     return _one_of(setting, value, "freespace", "reposize")
 
@@ -336,6 +348,8 @@ _CHECKS: Final[dict[Kind, Callable[[Setting, JSONValue], object]]] = {
     Kind.TEXTS: _texts,
     Kind.MULTIADDRS: _multiaddrs,
     Kind.OPTIONAL_MULTIADDR: _daemon_address,
+    Kind.IPFS_ADDRESS: _ipfs_address,
+    Kind.IPFS_NETWORK: _ipfs_network,
     Kind.HTTP_ADDRESS: _http_address,
     Kind.HTTP_ADDRESSES: _http_addresses,
     Kind.PEER_IDS: _peer_ids,

@@ -101,7 +101,7 @@ def why_no_ipfs(config: IPFSConfig) -> str:
                 await ipfs.identity()
 
     try:
-        if config.node_multiaddr:
+        if config.node_multiaddr and not config.managed:  # A managed Kubo runs only with its peer.
             trio.run(ask)
     except IPFSError as error:
         return str(error)

@@ -78,7 +78,8 @@ class ClusterPeer(QueuedCluster):
             non_voter: A new peer joins without a vote. This does not change a member.
             secret: The cluster's secret, 64 hexadecimal digits. A new cluster gets a random one.
             ipfs: The multiaddr or URL of Kubo's API, or ``"none"``. The default is
-                ``/ip4/127.0.0.1/tcp/5001``, and none with a ``store``.
+                ``/ip4/127.0.0.1/tcp/5001``, and none with a ``store``. With ``"managed"``, the peer runs its
+                own Kubo in a private network, and first installs it if necessary.
             ipfs_auth: This peer's ``AuthSecret`` in Kubo's ``API.Authorizations``, such as
                 ``bearer:TOKEN`` or ``basic:USER:PASSWORD``.
             name: The name for people. The default is the machine's name.
@@ -94,6 +95,7 @@ class ClusterPeer(QueuedCluster):
 
         Raises:
             ConfigError, FolderError, ListenFailed: an argument, the folder or a port cannot be used.
+            NodeError: a managed Kubo cannot be installed.
             Unavailable: the peer has not joined in time. Open the folder again to go on.
             StorageError: the folder is damaged. If the disk fails later, the block is cancelled and
                 this is raised.

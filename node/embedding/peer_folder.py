@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ipaddress
 import json
+import logging
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
@@ -24,8 +25,11 @@ from node.config.sections.proxy import PROXY_LISTEN
 from node.config.settings import NON_VOTER, APIConfig
 from node.embedding.stored_peer import StoredPeer, check_not_running
 from node.errors import ConfigError, FolderError
+from node.kubo.repository import set_up
 from node.maintenance.folder_setup import NewPeer, create_folder, is_fresh, is_unused
 from node.maintenance.own_files import warn_if_taken_by_root
+
+logger = logging.getLogger(__name__)
 
 _SOURCE: Final = "ClusterPeer.open"
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443}
@@ -93,6 +97,8 @@ def _open(folder: Folder, arguments: PeerArguments) -> StoredPeer:
         if secret_hex and secret_hex != config.cluster.secret_hex.lower():
             _replace_secret(config, secret_hex)
             config = load_config(folder, {}, settings=settings)
+    if config.ipfs.managed:
+        set_up(config.ipfs.managed, logger.warning)
     api = config.api if _API in settings else _switched_off(config.api)
     pinning = config.pinning_service
     pinning = pinning if _PINNING_API in settings else _switched_off(pinning)

@@ -6,7 +6,7 @@ Each part stops after the parts that use it, so a request never reaches a stoppe
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass, replace
 
 import trio
@@ -22,6 +22,7 @@ from node.http.services import REST_API, Servers
 from node.http.starting import explaining_slow_start
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.store import StoreConnector
+from node.kubo.supervisor import ManagedKubo
 from node.maintenance.folder_setup import NO_SECRET_WARNING
 from node.maintenance.lost_state import member_file_of
 from node.member import Member
@@ -81,7 +82,8 @@ async def run_peer(
         events.add("warning", "daemon", warning)
     note = AbsenceNote(RealFileSystem(), config.data_folder)
     starting = explaining_slow_start(servers.get(REST_API))
-    async with _replacing_unproven_log(peer), starting as end_start:  # noqa: SIM117 - one statement would be harder to read
+    managed = ManagedKubo.open(config.ipfs.managed) if config.ipfs.managed else nullcontext()
+    async with _replacing_unproven_log(peer), starting as end_start, managed as kubo:  # noqa: SIM117 - one statement would be harder to read
         async with open_swarm(
             peer.identity,
             peer.secret,
@@ -110,9 +112,9 @@ async def run_peer(
                     serves_rpc=False,
                     database=config.data_folder / "pinset",
                 ) as consensus,
-                IPFSDaemon.open(config.ipfs)
+                IPFSDaemon.open(config.ipfs, kubo)
                 if store is None
-                else StoreConnector.open_store(store, config.ipfs, own) as ipfs,
+                else StoreConnector.open_store(store, config.ipfs, own, kubo) as ipfs,
             ):
                 end_start()
                 member = Member(

@@ -36,6 +36,7 @@ _V0_PREFIX: Final = b"\x12\x20"
 """The start of a CID of version 0, which is a bare SHA-256 multihash."""
 _END_MARK: Final = cid_text(_RAW_PREFIX + _V0_PREFIX + bytes(32))
 """A block that nobody has. As the last argument of ``refs``, its error marks the end of the answer."""
+_DIRECT_TCP: Final = re.compile(r"/ip[46]/[^/]+/tcp/\d+/p2p/[^/]+")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -289,6 +290,8 @@ class BlockCommands(Commands):
 
     async def connect(self, addresses: Sequence[str]) -> None:
         """Connect the daemon to another one, whose multiaddrs end in ``/p2p/<ID>``."""
+        if self.is_private:  # Other addresses of a public daemon lead to relays and name servers.
+            addresses = list(filter(_DIRECT_TCP.fullmatch, addresses))
         await self._ask("swarm/connect", {"arg": addresses}, ignore)
 
 

@@ -13,13 +13,13 @@ import trio
 
 from node import limits
 from node.config.auth_secret import authorization_of
-from node.config.endpoint import parse_endpoint
 from node.config.settings import IPFSConfig
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.activity import Activity
-from node.ipfs.dialer import Dialer
+from node.ipfs.dialer import route_to
 from node.ipfs.disk import Disk, WatchedClient
 from node.ipfs.http_client import HTTPClient, Query
+from node.kubo.supervisor import ManagedKubo
 
 T = TypeVar("T")
 
@@ -37,6 +37,8 @@ class Commands:
         self.activity = Activity()
         self.disk = Disk()
         self.address = config.node_multiaddr
+        self.is_private = bool(config.managed and config.managed.is_private)
+        """Whether the daemon may contact only the daemons of members."""
         self._http = WatchedClient(http, self.disk)
         self._config = config
         self._request_timeout_s = config.ipfs_request_timeout_s
@@ -98,14 +100,11 @@ def short_question() -> Iterator[None]:
         ) from None
 
 
-def http_client(address: str, auth_secret: str = "") -> HTTPClient:
+def http_client(address: str, auth_secret: str = "", kubo: ManagedKubo | None = None) -> HTTPClient:
     """Return a client for the API at the multiaddr ``address``, which is empty if there is none."""
     if not address:
         return HTTPClient(_refuse, "")
-    endpoint = parse_endpoint(address)
-    return HTTPClient(
-        Dialer(endpoint, _SETTING).connect, endpoint.authority, authorization_of(auth_secret)
-    )
+    return HTTPClient(*route_to(address, _SETTING, kubo), authorization_of(auth_secret))
 
 
 async def _refuse() -> NoReturn:

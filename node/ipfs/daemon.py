@@ -34,6 +34,7 @@ from node.ipfs.http_client import HTTPClient, Query
 from node.ipfs.integrity import Flaw, IntegrityCommands
 from node.ipfs.pin_gate import PinGate
 from node.ipfs.recent import RecentAnswers
+from node.kubo.supervisor import ManagedKubo
 from node.rpc.peer_description import IPFSDescription
 from pinstate import base32
 from pinstate.cid import cid_text, cid_texts, parse_cid
@@ -100,14 +101,20 @@ class IPFSDaemon(IntegrityCommands):
 
     is_store = False
     """True if a program's own store holds the pins (``node.ipfs.store``). It has no direct pins."""
+    kubo: ManagedKubo | None = None
+    """The supervisor of the daemon, if this peer runs it."""
 
     @classmethod
     @asynccontextmanager
-    async def open(cls, config: IPFSConfig) -> AsyncIterator[IPFSDaemon]:
+    async def open(
+        cls, config: IPFSConfig, kubo: ManagedKubo | None = None
+    ) -> AsyncIterator[IPFSDaemon]:
         """Use the daemon at ``config.node_multiaddr`` until the block ends. It need not run yet."""
-        http = http_client(config.node_multiaddr, config.auth_secret)
+        http = http_client(config.node_multiaddr, config.auth_secret, kubo)
         try:
-            yield cls(http, config)
+            daemon = cls(http, config)
+            daemon._report_to(kubo)
+            yield daemon
         finally:
             http.close()
 
@@ -130,6 +137,15 @@ class IPFSDaemon(IntegrityCommands):
         """Kubo's minor version, such as 42 for 0.42.0, as :meth:`identity` last found it."""
         self._pin_counts = dict.fromkeys(PinMode, math.inf)
         """About how many pins the daemon has. This decides only how it is asked."""
+
+    def _report_to(self, kubo: ManagedKubo | None) -> None:
+        """Let the supervisor ``kubo`` see when the daemon needs a restart."""
+        self.kubo = kubo
+        if kubo:
+            # The health check of a store says nothing about the Kubo beside it.
+            kubo.is_silent = lambda: bool(self.recent.error) and not self.is_store
+            kubo.needs_restart = lambda: self.disk.needs_restart
+            kubo.on_start = self.disk.note_restart
 
     # -- pins
 
@@ -186,7 +202,7 @@ class IPFSDaemon(IntegrityCommands):
         """Have the daemon connect to the ``origins`` of a pin while the block runs."""
         failure: IPFSError | None = None
         async with trio.open_nursery() as nursery:
-            for origin in origins[:_MAX_ORIGINS]:
+            for origin in () if self.is_private else origins[:_MAX_ORIGINS]:
                 nursery.start_soon(self._try_to_connect, origin)
             try:
                 yield
@@ -234,9 +250,7 @@ class IPFSDaemon(IntegrityCommands):
                         waiting.deadline = trio.current_time() + timeout_s
                     progress(blocks)
         if waiting.cancelled_caught:
-            raise NoProviderError(
-                f"no block arrived for {timeout_s:g} s; no connected IPFS peer provides it"
-            )
+            raise NoProviderError(f"no block arrived for {timeout_s:g} s; {self._no_provider()}")
         if not is_pinned:
             raise IPFSError("the IPFS daemon ended the pin without a result")
         if size_bytes > 0 and query["recursive"] == "true":
@@ -300,12 +314,20 @@ class IPFSDaemon(IntegrityCommands):
         """Explain a pin that made no progress for ``pin_timeout_s``."""
         reason = f"no block arrived for {self.pin_timeout_s:g} s; "
         if self.disk.is_full:
-            return f"{reason}{DISK_IS_FULL}, or no connected IPFS peer provides it"
+            return f"{reason}{DISK_IS_FULL}, or {self._no_provider()}"
         with suppress(IPFSError), short_question():
             repo = await self.repo_stat()
             if repo.size_bytes >= repo.max_bytes:
                 reason += "the IPFS daemon is full, or "
-        return reason + "no connected IPFS peer provides it"
+        return reason + self._no_provider()
+
+    def _no_provider(self) -> str:
+        if self.is_private:
+            return (
+                "no member provides it, and this peer's IPFS network is private; upload the content"
+            )
+        network = " in the public IPFS network" if self._config.managed else ""
+        return f"no connected IPFS peer provides it{network}"
 
     def is_changing(self, _cid: bytes, /) -> bool:
         """Tell whether a pin or unpin of a CID goes on although it was cancelled. Kubo stops both."""

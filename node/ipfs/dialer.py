@@ -4,16 +4,29 @@ from __future__ import annotations
 
 import os
 import ssl
+from collections.abc import Awaitable, Callable
 from functools import cached_property
 from typing import TypeAlias
 
 import trio
 
-from node.config.endpoint import Endpoint, UnixEndpoint
+from node.config.endpoint import Endpoint, UnixEndpoint, parse_endpoint
+from node.config.sections.content import MANAGED
 from node.errors import IPFSUnavailable
+from node.kubo.supervisor import ManagedKubo
 from raft_over_libp2p.host.resolver import Resolver
 
 DaemonStream: TypeAlias = "trio.SocketStream | trio.SSLStream[trio.SocketStream]"
+
+
+def route_to(
+    address: str, setting: str, kubo: ManagedKubo | None
+) -> tuple[Callable[[], Awaitable[DaemonStream]], str]:
+    """Return a function that connects to the daemon at ``address``, and the value of the header ``Host``."""
+    if kubo and address == MANAGED:
+        return kubo.connect, "localhost"
+    endpoint = parse_endpoint(address)
+    return Dialer(endpoint, setting).connect, endpoint.authority
 
 
 class Dialer:

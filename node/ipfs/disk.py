@@ -60,6 +60,11 @@ class Disk:
         self.on_change()
         return True
 
+    def note_restart(self) -> None:
+        """Note that this peer has restarted the daemon."""
+        self.needs_restart = False
+        self.hurry()
+
     def hurry(self) -> None:
         """Have a full disk probed soon, because somebody may have freed space."""
         if self.is_full:

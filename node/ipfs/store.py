@@ -45,6 +45,7 @@ from node.ipfs.daemon import (
 )
 from node.ipfs.http_client import HTTPClient
 from node.ipfs.integrity import Fault, Flaw
+from node.kubo.supervisor import ManagedKubo
 from node.rpc.peer_description import IPFSDescription
 from pinstate.cid import cid_text, parse_cid
 from pinstate.pin import PinMode
@@ -88,12 +89,17 @@ class StoreConnector(IPFSDaemon):
     @classmethod
     @asynccontextmanager
     async def open_store(
-        cls, store: ContentStore | AsyncContentStore, config: IPFSConfig, own: PeerID
+        cls,
+        store: ContentStore | AsyncContentStore,
+        config: IPFSConfig,
+        own: PeerID,
+        kubo: ManagedKubo | None = None,
     ) -> AsyncIterator[StoreConnector]:
         """Use ``store`` for the member ``own`` until the block ends."""
-        http = http_client(config.node_multiaddr, config.auth_secret)
+        http = http_client(config.node_multiaddr, config.auth_secret, kubo)
         async with trio.open_nursery() as calls:
             connector = cls(http, config, store, own, calls)
+            connector._report_to(kubo)
             try:
                 yield connector
             finally:

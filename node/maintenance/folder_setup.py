@@ -6,12 +6,13 @@ service.json is written last. After a crash before that, the folder has no peer,
 from __future__ import annotations
 
 import json
+import logging
 import os
 import re
 import shutil
 import tempfile
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
@@ -23,15 +24,20 @@ from node.config import load_config
 from node.config.folder import Folder
 from node.config.identity_variables import IDENTITY_VARIABLES, identity_of_environment
 from node.config.schema import JSONValue
+from node.config.sections.content import IPFSHTTP, MANAGED
 from node.config.sections.proxy import IPFSPROXY, PROXY_LISTEN
 from node.config.service_json import ServiceJSON
+from node.config.settings import IPFS_NETWORK, KuboConfig
 from node.errors import ConfigError, FolderError
+from node.kubo.repository import set_up
 from node.maintenance.saved_variables import save_variables
 from node.swarm.addresses import Peerstore
 from pinstate.multiaddr_check import parse_multiaddr
 from raft_over_libp2p.errors import StorageError
 from raft_over_libp2p.host.endpoint import why_cannot_dial, why_cannot_listen
 from raft_over_libp2p.storage.filesystem import RealFileSystem
+
+logger = logging.getLogger(__name__)
 
 NO_SECRET_WARNING: Final = (
     "no cluster secret: whoever can connect to this peer's libp2p port can become a member, and can "  # noqa: S105
@@ -62,7 +68,9 @@ class NewPeer:
     pinning_listen_multiaddrs: tuple[str, ...] | None = None
     """Of the pinning service API; () to serve none."""
     ipfs_multiaddr: str | None = None
-    """The HTTP API of this peer's IPFS daemon; "" if it has none."""
+    """The HTTP API of this peer's IPFS daemon, or ``managed``; "" if it has none."""
+    ipfs_network: str | None = None
+    """``private`` or ``public``, for a managed Kubo."""
     settings: Mapping[str, JSONValue] = field(default_factory=dict)
     """Other values of service.json, by their full names."""
     environ: Mapping[str, str] = field(default_factory=dict, repr=False)
@@ -82,18 +90,22 @@ class CreatedPeer:
     unsaved_variables: tuple[str, ...] = ()
 
 
-def create_folder(folder: Folder, peer: NewPeer) -> CreatedPeer:
+def create_folder(
+    folder: Folder, peer: NewPeer, *, tell: Callable[[str], None] = logger.warning
+) -> CreatedPeer:
     """Create ``folder`` (0700) with identity.json, service.json and peerstore (0600).
 
-    If this fails, nothing was changed.
+    If this fails, nothing was changed. ``tell`` announces the download of a managed Kubo.
 
     Raises:
+        NodeError: a managed Kubo cannot be installed.
         FolderError: the folder belongs to a peer already, or cannot be created.
         ConfigError: an address or the secret is malformed.
 
     """
     _check_unused(folder, peer)
     earlier = _earlier_settings(folder)
+    peer = _keeping_kubo(folder, peer, earlier)
     stored = _stored_identity(folder, earlier)
     first = stored or peer.identity or Identity.generate()
     identity = identity_of_environment(peer.environ, lambda: first) or first
@@ -109,13 +121,11 @@ def create_folder(folder: Folder, peer: NewPeer) -> CreatedPeer:
     check_to_join(to_join, own)
     _check_supported(peer, founders, to_join)
     try:
-        folder.path.mkdir(parents=True, exist_ok=True, mode=0o700)
-        remove_interrupted_inits(folder)
-        with tempfile.TemporaryDirectory(prefix=_TEMPORARY_PREFIX, dir=folder.path) as temporary:
-            new = Folder(Path(temporary))
+        with _staging(folder) as new:
             created = _write(new, peer, identity, founders, to_join, earlier)
             # CLUSTER_PEERSTOREFILE may name another file.
             config = load_config(new, {})
+            _set_up_kubo(config.ipfs.managed, folder, tell)
             peerstore = str(config.values["cluster.peerstore_file"])
             founders.merged(to_join).write(folder.path / (peerstore or folder.peerstore))
             # The identity exists only in the old service.json, which is replaced next.
@@ -134,6 +144,26 @@ def create_folder(folder: Folder, peer: NewPeer) -> CreatedPeer:
         unsaved = (*created.unsaved_variables, *sorted(IDENTITY_VARIABLES))
         return replace(created, unsaved_variables=unsaved)
     return created
+
+
+@contextmanager
+def _staging(folder: Folder) -> Iterator[Folder]:
+    """Yield a temporary folder inside ``folder``. Remove each new folder that is empty at the end."""
+    missing = [path for path in (folder.path, *folder.path.parents) if not os.path.lexists(path)]
+    try:
+        folder.path.mkdir(parents=True, exist_ok=True, mode=0o700)
+        remove_interrupted_inits(folder)
+        with tempfile.TemporaryDirectory(prefix=_TEMPORARY_PREFIX, dir=folder.path) as temporary:
+            yield Folder(Path(temporary))
+    finally:
+        with suppress(OSError):
+            for path in missing:
+                path.rmdir()
+
+
+def _set_up_kubo(staged: KuboConfig | None, folder: Folder, tell: Callable[[str], None]) -> None:
+    if staged:
+        set_up(replace(staged, folder=folder), tell)
 
 
 def remove_interrupted_inits(folder: Folder) -> None:
@@ -250,6 +280,21 @@ def _earlier_settings(folder: Folder) -> ServiceJSON | None:
     return None
 
 
+def _keeping_kubo(folder: Folder, peer: NewPeer, earlier: ServiceJSON | None) -> NewPeer:
+    """Keep a managed Kubo unless ``peer`` names a daemon. The default one may publish the content."""
+    was_managed, network = os.path.lexists(folder.kubo / "repo"), None
+    if earlier is not None:
+        was_managed = earlier.table(IPFSHTTP.path).get("node_multiaddress") == MANAGED
+        is_public = earlier.table(("consensus", "raft_node")).get("ipfs_network") == "public"
+        network = "public" if is_public else None
+    if not was_managed or peer.ipfs_multiaddr is not None:
+        return peer
+    # As variables, these values give way to all that the operator has set.
+    kept = {"CLUSTER_IPFSHTTP_NODEMULTIADDRESS": MANAGED}
+    kept |= {"CLUSTER_RAFTNODE_IPFSNETWORK": network} if network else {}
+    return replace(peer, environ={**kept, **peer.environ})
+
+
 def _write(
     new: Folder,
     peer: NewPeer,
@@ -290,6 +335,8 @@ def _write(
         # Name only the setting: the user does not know the temporary file.
         problem = str(error).partition(f"{error.key}: ")[2].replace(str(new.service_json), "init")
         raise ConfigError("init", error.key, problem) from error
+    if (peer.ipfs_network or IPFS_NETWORK in peer.settings) and not config.ipfs.managed:
+        raise ConfigError("init", IPFS_NETWORK, "applies only to a managed Kubo (--ipfs managed)")
     identity.save(new.identity_json)
     own = str(identity.peer_id)
     return CreatedPeer(
@@ -312,3 +359,5 @@ def _set_addresses(service: ServiceJSON, peer: NewPeer) -> None:
         )
     if peer.ipfs_multiaddr is not None:
         service.set(("ipfs_connector", "ipfshttp"), "node_multiaddress", peer.ipfs_multiaddr)
+    if peer.ipfs_network:
+        service.set(("consensus", "raft_node"), "ipfs_network", peer.ipfs_network)

@@ -12,7 +12,7 @@ from node.config.document import decode_text, parse_document
 from node.config.findings import Findings
 from node.config.sections.api import PINSVCAPI, RESTAPI
 from node.config.sections.consensus import RAFT_NODE
-from node.config.sections.content import DISK, IPFSHTTP
+from node.config.sections.content import DISK, IPFSHTTP, MANAGED
 from node.config.sections.proxy import IPFSPROXY
 from node.config.users import API_USERS, Role, User, users_of
 from node.errors import ConfigError
@@ -25,6 +25,8 @@ Adapt: TypeAlias = Callable[[Mapping[str, bytes]], tuple[dict[str, bytes], list[
 
 _SERVICE: Final = "service.json"
 _NODE: Final = "node_multiaddress"
+_KUBO_FOR_GO: Final = "/ip4/127.0.0.1/tcp/5011"
+"""Not the usual port, where a public Kubo may run, on which Go would then pin private content."""
 _LISTEN_KEYS: Final = (
     (RESTAPI, "http_listen_multiaddress"),
     (PINSVCAPI, "http_listen_multiaddress"),
@@ -70,6 +72,13 @@ def _with_settings(
 
 
 def _change_for_go(service: ServiceJSON) -> Iterator[str]:
+    if service.table(IPFSHTTP.path).get(_NODE) == MANAGED:
+        service.set(IPFSHTTP.path, _NODE, _KUBO_FOR_GO)
+        yield (
+            "ipfs-cluster-service runs no Kubo. The content stays in kubo/repo. Start Kubo in the peer's "
+            f"folder with `PATH=$PATH:kubo IPFS_PATH=kubo/repo ipfs daemon --api {_KUBO_FOR_GO}`; "
+            "service.json gets that address. All users of this machine can reach it."
+        )
     if not service.has_informer():
         for setting in DISK.settings:
             service.set(DISK.path, setting.key, setting.default)

@@ -23,7 +23,7 @@ from node.monitoring.ipfs_space import IPFSSpace
 from node.monitoring.overview_body import CopiesView, MemberView, OverviewBody, Verdict
 from node.monitoring.space_advice import limit_problems
 from node.monitoring.survival import survival_view
-from node.rpc.peer_report import ChecksReport
+from node.rpc.peer_report import ChecksReport, KuboReport
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,6 +39,7 @@ class ContentSources:
     repair_after_s: float | None = None
     ipfs_error: Callable[[], str] = str
     gc_obstacle: Callable[[], str] = str
+    kubo: Callable[[], KuboReport | None] = lambda: None
     refresh_counts: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
 
     async def refresh(self) -> None:

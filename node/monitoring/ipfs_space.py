@@ -31,6 +31,7 @@ from node.monitoring.space_advice import (
     LIMIT_REACHED,
     NEEDS_RESTART,
     STORE_FULL,
+    WILL_RESTART,
     advice,
 )
 from node.rpc.errors import CALL_FAILED
@@ -125,7 +126,7 @@ class IPFSSpace:
         if self._ipfs.is_store:
             return STORE_FULL
         if self._ipfs.disk.needs_restart:
-            return NEEDS_RESTART
+            return WILL_RESTART if self._ipfs.kubo else NEEDS_RESTART
         return advice(
             self.report(peer),
             is_disk_full=self.is_disk_full,

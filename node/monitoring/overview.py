@@ -25,6 +25,7 @@ from node.monitoring.condition_monitor import IS_JOINING
 from node.monitoring.content_overview import ContentSources, content_problems, copies_view
 from node.monitoring.disk_space import describe_low
 from node.monitoring.events import Event, Events
+from node.monitoring.managed_kubo import kubo_notes
 from node.monitoring.member_version import MemberVersion, version_of
 from node.monitoring.overview_body import (
     EventView,
@@ -143,6 +144,7 @@ class Overview:
             space=self.content.space.report(self._consensus.peer_id),
             ipfs_error=self.content.ipfs_error(),
             gc_obstacle=self.content.gc_obstacle(),
+            kubo=self.content.kubo(),
         )
         return PeerReport(
             has_ipfs=self.has_ipfs,
@@ -220,6 +222,7 @@ class Overview:
         )
         body["notes"] = [*notes_of(body), *spread_notes(body["copies"]), *relayed_notes(body)]
         body["notes"] += balance_notes(members, self.content.counts())
+        body["notes"] += kubo_notes(members, answers)
         # A peer with an empty folder refuses everybody, and knows no members.
         lists = [self._directory.latest(peer).cluster_peers for peer in refusing]
         is_excluded = (

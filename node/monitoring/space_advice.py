@@ -18,6 +18,8 @@ STORE_FULL: Final = f"the store is full; free space, {_GROW}, or remove pins; se
 NEEDS_RESTART: Final = (
     f"{DISK_IS_FULL}, or was; free space, and then restart Kubo, which changes no pin until then"
 )
+WILL_RESTART: Final = f"{DISK_IS_FULL}; Kubo changes no pin until you free 10 MB on that disk"
+"""For a managed Kubo, which its peer then restarts."""
 LIMIT_REACHED_IN_0_4: Final = "IPFS is full; raise Datastore.StorageMax, or remove pins"
 """The advice of release 0.4 and older ones. Removing pins alone frees nothing."""
 INFERRED_DISK_FULL: Final = f"{DISK_IS_FULL}; free space, then `raft-node pin recover`"

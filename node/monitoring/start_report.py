@@ -51,7 +51,7 @@ def report_start(
     for warning in _warnings(config):
         events.add("warning", "config", warning)
     if secret_location is not None and own in members:
-        _report_how_to_join(addresses, report, secret_location)
+        _report_how_to_join(addresses, config, report, secret_location)
 
 
 def _warnings(config: NodeConfig) -> Iterator[str]:
@@ -81,7 +81,9 @@ def _proxy_warnings(config: NodeConfig) -> Iterator[str]:
         )
 
 
-def _report_how_to_join(addresses: SwarmAddresses, report: Report, secret_location: str) -> None:
+def _report_how_to_join(
+    addresses: SwarmAddresses, config: NodeConfig, report: Report, secret_location: str
+) -> None:
     """Report the command that makes another machine a member, without the secret itself."""
     best = next(iter(addresses.own_lines()))
     machine = (
@@ -89,5 +91,10 @@ def _report_how_to_join(addresses: SwarmAddresses, report: Report, secret_locati
         if is_loopback(best)
         else "another machine"
     )
-    report("to join", f"raft-node init --join {best}")
+    flags = ""
+    if (
+        kubo := config.ipfs.managed
+    ):  # With an ordinary Kubo, a new member would publish the content.
+        flags = "--ipfs managed " + ("" if kubo.is_private else "--ipfs-network public ")
+    report("to join", f"raft-node init {flags}--join {best}")
     report("", f"run this on {machine}. It asks for the cluster secret, which is {secret_location}")

@@ -100,6 +100,16 @@ class SpaceReport:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class KuboReport:
+    """The Kubo that a peer runs itself."""
+
+    key_fingerprint: _ID
+    """Equal for the Kubos of one private network, and empty in the public network."""
+    restart_cause: Annotated[str, msgspec.Meta(max_length=1024)] = ""
+    """Empty unless Kubo runs again after a recent failure."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ContentReport:
     why_full: str
     """Why its IPFS daemon is full; empty if it is not."""
@@ -115,6 +125,8 @@ class ContentReport:
     """Why the latest check of the member's IPFS daemon failed. Releases up to 0.3 leave this empty."""
     gc_obstacle: str = ""
     """What holds its automatic garbage collection back. Releases up to 0.4 leave this empty."""
+    kubo: KuboReport | None = None
+    """None unless its Kubo is managed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

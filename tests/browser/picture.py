@@ -20,9 +20,8 @@ from typing import Final
 
 import httpx
 import trio
-from cluster import DemoCluster, DemoPeer, new_cluster
+from cluster import DemoCluster, DemoPeer, new_cluster, shared_kubo
 from files import library_files
-from kubo import install_kubo, kubo_on_path
 
 from node.limits import HISTORY_S
 from tests.browser.chromium import BINARY, chromium
@@ -49,9 +48,9 @@ async def _work(cluster: DemoCluster) -> None:
             nursery.start_soon(_add_files, peer, files)
         await trio.sleep(0.4 * HISTORY_S)
         leader, _ = await cluster.leader(within_s=_WAIT_S)
-        await leader.kill()
+        await leader.daemon.kill()
         await trio.sleep(0.1 * HISTORY_S)
-        await leader.start()
+        await leader.daemon.start()
         await trio.sleep(0.5 * HISTORY_S)
         nursery.cancel_scope.cancel()
 
@@ -72,7 +71,7 @@ async def _shoot(peer: DemoPeer, private: list[str]) -> bytes:
         return await browser.screenshot()
 
 
-async def _take_picture(folder: Path, ipfs: str) -> bytes:
+async def _take_picture(folder: Path, ipfs: Path) -> bytes:
     async with new_cluster(folder, ipfs=ipfs) as cluster:
         await cluster.start(within_s=_WAIT_S)
         await _work(cluster)
@@ -86,7 +85,7 @@ def main() -> None:
     file = parser.parse_args().file
     if BINARY is None:
         sys.exit("error: the picture needs `chromium` on the PATH")
-    ipfs = kubo_on_path() or install_kubo()
+    ipfs = shared_kubo()
     with TemporaryDirectory() as folder:
         file.write_bytes(trio.run(_take_picture, Path(folder), ipfs))
 

@@ -5,8 +5,8 @@ import shutil
 import subprocess
 
 import pytest
-from demo.conda_forge import install
 
+from tests.conda_forge import install
 from tests.deploy.base_system import CACHE, PROJECT, containerd, debian_with_wheels, podman_compose
 from tests.deploy.images import build_image, stand_ins
 

@@ -6,6 +6,8 @@ import shutil
 from pathlib import Path
 from typing import Final
 
+from tests.node.kubo.stand_in import script
+
 DEMO: Final = Path(__file__).parents[2] / "examples" / "demo"
 
 _MODULE: Final = """
@@ -24,7 +26,8 @@ async def solve(channels, specs, **_):
 async def install(specs, folder, **_):
     here = pathlib.Path(__file__).parent
     (folder / "bin").mkdir()
-    (folder / "bin" / "program").write_text(" ".join(specs))
+    (folder / "bin/ipfs").write_text((here / "package").read_text())
+    (folder / "bin/ipfs").chmod(0o755)
     with (here / "calls").open("a") as calls:
         calls.write(f"{os.getpid()}\\n")
     while (here / "hold").exists():
@@ -42,6 +45,7 @@ def write_stand_in(folder: Path) -> dict[str, str]:
     """
     folder.mkdir(exist_ok=True)
     (folder / "rattler.py").write_text(_MODULE)
+    (folder / "package").write_text(script())
     (folder / "calls").touch()
     return {"PYTHONPATH": str(folder)}
 

@@ -41,6 +41,8 @@ _OTHER_VALUES: Final[dict[Kind, JSONValue]] = {
     Kind.OBJECT: {},
     Kind.TAGS: {"region": "north"},
     Kind.DISK_METRIC: "reposize",
+    Kind.IPFS_ADDRESS: "",
+    Kind.IPFS_NETWORK: "public",
     Kind.LOG_LEVEL: "debug",
 }
 

@@ -87,7 +87,7 @@ def test_demo_goes_on_without_kubo_and_can_keep_its_cluster(
             os.kill(int(pid), signal.SIGTERM)
 
     assert ran.returncode == 0
-    assert "Kubo could not be installed: OSError: no route to conda-forge" in ran.stdout
+    assert "The cause: OSError: no route to conda-forge\nThe demo goes on" in ran.stdout
     digests = re.findall(
         r"node-\d +(?:Leader|Follower) +(\d+) pins +digest ([0-9a-f]{16})", ran.stdout
     )

@@ -16,8 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from demo.conda_forge import CACHE, InstallFailed, install
-
+from tests.conda_forge import CACHE, install
 from tests.interop.go_build import GoBuildError, build_go_program
 
 _PROJECT: Final = Path(__file__).resolve().parents[2]
@@ -70,7 +69,7 @@ def _passes(name: str) -> bool:
     sys.stdout.flush()
     try:
         return _RUNS[name]() == 0
-    except (InstallFailed, GoBuildError, OSError, subprocess.SubprocessError) as error:
+    except (GoBuildError, OSError, subprocess.SubprocessError) as error:
         sys.stderr.write(f"error: {name} cannot be installed: {error}\n")
         return False
 

@@ -199,7 +199,24 @@ RAFT_NODE: Final = Component(
             0,
             "A percentage of Kubo's `StorageMax`, such as `90`. Above it, or on a full disk, this peer "
             "collects the garbage of its own Kubo after pins were removed or moved. **That also deletes "
-            "unpinned blocks that the cluster did not store.** From `1` to `100`; `0` is off.",
+            "unpinned blocks that the cluster did not store.** From `1` to `100`; `0` is off. With a "
+            "managed Kubo, the default is `90`.",
+            is_optional=True,
+        ),
+        Setting(
+            "ipfs_network",
+            Kind.IPFS_NETWORK,
+            "private",
+            "The IPFS network of a managed Kubo: `private` or `public`. It has no effect on another daemon.",
+            is_unset_when_zero=True,
+            is_optional=True,
+        ),
+        Setting(
+            "ipfs_listen_multiaddress",
+            Kind.MULTIADDRS,
+            [],
+            "Where a managed Kubo listens for other Kubos. By default it takes a free TCP port at each IP "
+            "address of `cluster.listen_multiaddress`.",
             is_optional=True,
         ),
         *with_effect(

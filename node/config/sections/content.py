@@ -15,6 +15,8 @@ from node.config.sections.setting import (
     with_effect,
 )
 
+MANAGED: Final = "managed"
+"""The ``node_multiaddress`` of a peer that runs its own Kubo."""
 KUBO_COMMANDS: Final = (
     "add", "block/get", "block/put", "block/rm", "block/stat", "dag/get", "dag/import",
     "dag/put", "id", "pin/add", "pin/ls", "pin/rm", "pin/update", "refs", "repo/gc", "repo/stat",
@@ -28,10 +30,11 @@ IPFSHTTP: Final = Component(
     (
         Setting(
             "node_multiaddress",
-            Kind.OPTIONAL_MULTIADDR,
+            Kind.IPFS_ADDRESS,
             "/ip4/127.0.0.1/tcp/5001",
             "The HTTP API of the daemon: a TCP port, followed by `/https` for TLS, or a Unix socket such "
-            'as `/unix/run/ipfs.sock`. With `""`, this peer holds no content.',
+            'as `/unix/run/ipfs.sock`. With `""`, this peer holds no content. With `managed`, it runs its '
+            "own Kubo.",
         ),
         Setting(
             "auth_secret",

@@ -113,7 +113,7 @@ def proxy_target(tables: _Tables) -> ProxyTarget:
     """Return the daemon that the settings name."""
     table, connector = tables[IPFSPROXY.path], tables[IPFSHTTP.path]
     address = table["node_multiaddress"] or connector["node_multiaddress"]
-    if table["node_https"] and address and not address.startswith("/unix/"):
+    if table["node_https"] and address.startswith(("/ip", "/dns")):
         address += "/https"
     return ProxyTarget(
         node_multiaddr=address,

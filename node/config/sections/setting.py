@@ -19,6 +19,8 @@ class Kind(Enum):
     TEXTS = "a string or a list of strings"
     MULTIADDRS = "a multiaddr such as /ip4/127.0.0.1/tcp/9094, or a list of them"
     OPTIONAL_MULTIADDR = 'a multiaddr such as /ip4/127.0.0.1/tcp/5001, or "" for none'
+    IPFS_ADDRESS = 'a multiaddr such as /ip4/127.0.0.1/tcp/5001, "managed", or "" for none'
+    IPFS_NETWORK = '"private" or "public"'
     HTTP_ADDRESS = "a multiaddr such as /ip4/127.0.0.1/tcp/8888 or /unix/run/metrics.sock"
     HTTP_ADDRESSES = (
         "a multiaddr such as /ip4/127.0.0.1/tcp/9094 or /unix/run/api.sock, or a list of them"

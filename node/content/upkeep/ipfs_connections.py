@@ -27,13 +27,17 @@ _OFFLINE: Final = "online mode"
 def ipfs_connections(consensus: Consensus, directory: Directory, ipfs: IPFSDaemon) -> Worker:
     """Return the task that connects the daemons with growing pauses.
 
-    A new daemon or a new address ends the pause, and the pauses are short again.
+    A new daemon, a new address or a restart of a managed Kubo ends the pause. The pauses are then short
+    again.
     """
     known: dict[str, frozenset[str]] = {}
     pause_s = due_at = 0.0
+    restarts = 0
 
     async def step() -> None:
-        nonlocal known, pause_s, due_at
+        nonlocal known, pause_s, due_at, restarts
+        if ipfs.kubo and restarts != ipfs.kubo.task.total_failures:
+            known, restarts = {}, ipfs.kubo.task.total_failures
         others = (directory.latest(p).ipfs for p in consensus.peers() if p != consensus.peer_id)
         daemons = {each.id: each.addresses for each in others if each.addresses}
         if any(not known.get(name, frozenset()).issuperset(each) for name, each in daemons.items()):

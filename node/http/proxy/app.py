@@ -15,7 +15,6 @@ from starlette.responses import Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from node import limits
-from node.config.endpoint import parse_endpoint
 from node.config.sections.proxy import ProxyTarget
 from node.config.settings import APIConfig
 from node.config.users import Role
@@ -31,7 +30,8 @@ from node.http.proxy.repo import RepoCommands
 from node.http.proxy.uploads import UploadCommands
 from node.http.proxy.upstream import Headers, Upstream
 from node.http.roles import require_role
-from node.ipfs.dialer import Dialer
+from node.ipfs.dialer import route_to
+from node.kubo.supervisor import ManagedKubo
 
 _Handler: TypeAlias = Callable[[Command, Request], Awaitable[ASGIApp]]
 
@@ -45,7 +45,7 @@ def build_proxy(
     backend: Backend, config: APIConfig, target: ProxyTarget, upstream: Upstream | None = None
 ) -> ASGIApp:
     """Return the ASGI application. ``upstream`` replaces the IPFS daemon that ``target`` names."""
-    upstream = upstream or _upstream_of(target, has_password=bool(config.users))
+    upstream = upstream or _upstream_of(target, backend.ipfs.kubo, has_password=bool(config.users))
     app: ASGIApp = _Proxy(replace(backend, config=config), upstream, target)
     middleware = middleware_for(config, error_response)
     for layer, arguments, keywords in reversed(middleware):
@@ -53,17 +53,14 @@ def build_proxy(
     return CleanPaths(app, keeps_last_slash=True)
 
 
-def _upstream_of(target: ProxyTarget, *, has_password: bool) -> Upstream:
+def _upstream_of(target: ProxyTarget, kubo: ManagedKubo | None, *, has_password: bool) -> Upstream:
     async def refuse() -> NoReturn:
         raise IPFSUnavailable("this peer has no IPFS daemon (node_multiaddress is empty)")
 
     if not target.node_multiaddr:
         return Upstream(refuse, "", has_password=has_password)
-    endpoint = parse_endpoint(target.node_multiaddr)
-    dialer = Dialer(endpoint, target.setting)
     return Upstream(
-        dialer.connect,
-        endpoint.authority,
+        *route_to(target.node_multiaddr, target.setting, kubo),
         has_password=has_password,
         lent_secret=target.lent_secret,
         peer_secret=target.peer_secret,

@@ -16,7 +16,7 @@ from node.http.errors import APIError
 from node.http.json_objects import JSONObject, json_response
 from node.http.rest.connection_graph import connection_graph
 from node.http.rest.pin_status import asks_only_this_peer
-from node.http.rest.ready import content_obstacle, find_obstacle
+from node.http.rest.ready import content_obstacle, find_obstacle, kubo_obstacle
 from node.ipfs.repo_info import PeerGarbage
 from pinstate.cid import cid_text
 from pinstate.pin_json import time_text
@@ -51,6 +51,7 @@ class HealthHandlers:
             is_removed=self._backend.is_removed(),
             is_disk_full=self._backend.overview.disk().is_full,
         )
+        obstacle = obstacle or kubo_obstacle(self._backend)
         if obstacle is None and with_content:
             obstacle = content_obstacle(self._backend)
         if obstacle is None:

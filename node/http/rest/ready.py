@@ -53,6 +53,13 @@ async def find_obstacle(
     return obstacle
 
 
+def kubo_obstacle(backend: Backend) -> Obstacle | None:
+    """Return an obstacle while the peer's managed Kubo does not answer."""
+    if (kubo := backend.ipfs.kubo) and (not kubo.is_ready or kubo.is_silent()):
+        return Obstacle("no-ipfs", "the managed Kubo is not ready; see `raft-node status`")
+    return None
+
+
 def content_obstacle(backend: Backend) -> Obstacle | None:
     """Return why a ready member should get no uploads, or cannot stand in for another holder."""
     if backend.tracker.outage:

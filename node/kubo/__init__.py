@@ -1,0 +1,14 @@
+"""The *managed* Kubo: an IPFS daemon that the peer installs, configures and runs as its child.
+
+Its files are in the folder ``kubo`` of the peer. Invariants:
+
+1. No code deletes or replaces a repository. A new one gets its name only when it is complete and synced.
+2. Kubo's API is a Unix socket in a folder that only the peer's user can enter.
+3. A private Kubo never runs without the swarm key of the cluster's current secret.
+4. The peer writes Kubo's configuration and removes its socket only while no Kubo holds the repository's lock.
+5. Kubo ends when the peer ends, also after SIGKILL. The peer goes on voting when Kubo ends.
+6. Each early exit doubles the pause before the next start, up to a limit.
+
+``program`` finds or installs Kubo, and ``repository`` prepares its files. ``process`` runs it once, below
+the script ``guard``. ``supervisor`` restarts it.
+"""

@@ -1,0 +1,102 @@
+"""One run of the managed Kubo: its start, its output, its socket and its end."""
+
+from __future__ import annotations
+
+import logging
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from node.config.endpoint import MAX_SOCKET_PATH_BYTES
+from node.config.settings import KuboConfig
+from node.kubo import guard
+from node.kubo.commands import kubo_environment
+
+logger = logging.getLogger(__name__)
+
+_READY: Final = "Daemon is ready"
+_FATAL: Final = re.compile(r"^(?:Error: |(?=panic: |fatal error: )|\S+\tFATAL\t)(.+)")
+_MAX_LINE_BYTES: Final = 2000
+_PRIVATE: Final = {
+    "LIBP2P_FORCE_PNET": "1",  # Kubo refuses to run without a swarm key.
+    "LIBP2P_TCP_MUX": "false",
+    "LIBP2P_TCP_REUSEPORT": "false",  # Otherwise two Kubos could listen on one port.
+}
+
+
+class KuboProcess:
+    """``ipfs daemon`` below its guard. The owner must call :meth:`read` regularly, and :meth:`stop`."""
+
+    @classmethod
+    async def start(cls, program: Path, config: KuboConfig) -> KuboProcess:
+        """Start ``program`` on a prepared repository. Raises ``OSError``."""
+        socket = config.socket
+        api = f"--api=/unix{socket if _fits(socket) else Path('/proc/self/cwd', socket.name)}"
+        command = [program, "daemon", api, "--migrate=true"]
+        process = await trio.lowlevel.open_process(
+            [sys.executable, "-IS", guard.__file__, str(os.getpid()), *map(str, command)],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            cwd=socket.parent,
+            env=kubo_environment(config.repository) | (_PRIVATE if config.is_private else {}),
+            start_new_session=True,  # After Ctrl-C, the peer's running requests still need Kubo.
+        )
+        return cls(process)
+
+    def __init__(self, process: trio.Process) -> None:
+        self._guard = process
+        self._unfinished_line = b""
+        self._last_line = self._fatal_error = ""
+        self.is_ready = False
+
+    async def read(self) -> str:
+        """Wait for more output. Return why Kubo has ended, or "" if it runs. This may be cancelled."""
+        data = await self._guard.stdout.receive_some() if self._guard.stdout else b""
+        *lines, rest = (self._unfinished_line + (data or b"\n")).split(b"\n")
+        self._unfinished_line = rest[:_MAX_LINE_BYTES]
+        for line in filter(bytes.strip, lines):
+            self._last_line = text = line[:_MAX_LINE_BYTES].decode(errors="replace").strip()
+            logger.debug("%s", text)
+            self.is_ready |= text == _READY
+            if not self._fatal_error and (fatal := _FATAL.match(text)):
+                self._fatal_error = fatal[1]
+        return "" if data else self._describe_end(await self._guard.wait())
+
+    def _describe_end(self, code: int) -> str:
+        if code < 0 or code > guard.SIGNAL_BASE:
+            return f"it was killed by signal {abs(code) % guard.SIGNAL_BASE}"
+        cause = self._fatal_error or (self._last_line if self._last_line != _READY else "")
+        return f"it exited with code {code}" + (f": {cause}" if code and cause else "")
+
+    async def stop(self) -> None:
+        """End Kubo and wait for that, even if the caller is cancelled."""
+        self.is_ready = False
+        with trio.CancelScope(shield=True):
+            self._guard.terminate()
+            with trio.move_on_after(2 * guard.STOP_S):
+                await self._guard.wait()
+            self._guard.kill()
+            await self._guard.wait()
+            if self._guard.stdio:
+                await self._guard.stdio.aclose()
+
+
+async def connect(socket: Path) -> trio.SocketStream:
+    """Connect to the Unix socket ``socket``. On Linux, its path may have any length."""
+    if _fits(socket):
+        return await trio.open_unix_socket(socket)
+    folder = os.open(socket.parent, os.O_RDONLY)
+    try:
+        return await trio.open_unix_socket(f"/proc/self/fd/{folder}/{socket.name}")
+    finally:
+        os.close(folder)
+
+
+def _fits(socket: Path) -> bool:
+    return len(os.fsencode(socket)) <= MAX_SOCKET_PATH_BYTES and str(socket).isprintable()

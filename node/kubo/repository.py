@@ -1,0 +1,139 @@
+"""Creates the repository of the managed Kubo, and prepares it for each start. These functions block."""
+
+from __future__ import annotations
+
+import copy
+import fcntl
+import json
+import os
+import shutil
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from keys.private_file import replace_private_file
+from node.config.folder import read_limited
+from node.config.folder_access import user_name
+from node.config.settings import KuboConfig
+from node.errors import FolderError
+from node.kubo.commands import POLL_S, attempts, kubo_environment, publish, run_command
+from node.kubo.program import find_program, install_program, locked
+from node.kubo.settings import apply_settings, swarm_key
+
+LOCK_WAIT_S: Final = 10.0
+"""The wait for the lock of the repository. The Kubo of a killed peer ends within this time."""
+_SHARE_OF_FREE_SPACE: Final = 0.8
+"""``StorageMax`` of a new repository. Raft and the file system's overhead need the rest."""
+
+
+def set_up(config: KuboConfig, tell: Callable[[str], None]) -> Path:
+    """Install Kubo and create its repository, as far as they are missing. Return the program.
+
+    ``tell`` is called before a download.
+
+    Raises:
+        NodeError: a step has failed, and has left no file.
+
+    """
+    check_user(config)
+    folder = config.folder.kubo
+    try:
+        folder.mkdir(mode=0o700, exist_ok=True)
+        folder.chmod(0o700)  # Kubernetes gives a group access at each start of a pod.
+        with locked(folder):
+            program = find_program(folder) or install_program(folder, tell)
+            # A link counts even without its target, which may be a volume that is not mounted yet.
+            if not os.path.lexists(config.repository):
+                _create(program, config)
+    except OSError as error:
+        raise FolderError(f"cannot set up Kubo in {folder}: {error}") from error
+    finally:
+        with suppress(OSError):
+            folder.rmdir()  # This fails unless the folder is empty.
+    return program
+
+
+def check_user(config: KuboConfig) -> None:
+    """Refuse root in another user's folder. It would run that user's program, and leave files of root."""
+    if not os.geteuid() and (owner := config.folder.owner()):
+        raise FolderError(
+            f"{config.folder.path} belongs to user {user_name(owner.st_uid)}, so root cannot run a "
+            "managed Kubo there. Run this command as that user."
+        )
+
+
+def prepare_start(config: KuboConfig) -> None:
+    """Apply the peer's settings, and remove what a killed Kubo has left. Raises ``FolderError``."""
+    repository = config.repository
+    try:
+        _wait_until_unlocked(repository)
+        config.socket.unlink(missing_ok=True)
+        (repository / "api").unlink(missing_ok=True)
+        key = repository / "swarm.key"
+        # Files are written only if they change, because the disk may be full.
+        if config.is_private and not (
+            key.exists() and key.read_bytes() == swarm_key(config).encode()
+        ):
+            replace_private_file(key, swarm_key(config))
+        _edit(repository, lambda each: apply_settings(each, config, was_public=not key.exists()))
+        if not config.is_private:
+            key.unlink(missing_ok=True)
+    except OSError as error:
+        raise FolderError(f"cannot prepare Kubo's repository: {error}") from error
+
+
+def _create(program: Path, config: KuboConfig) -> None:
+    new = config.folder.kubo / ".new-repo"
+
+    def configure(document: dict[str, Any]) -> None:
+        limit_bytes = _SHARE_OF_FREE_SPACE * shutil.disk_usage(new).free
+        document["Datastore"]["StorageMax"] = f"{max(int(limit_bytes / 1e6), 1)}MB"
+        document["Addresses"]["Gateway"] = []
+        apply_settings(document, config, was_public=False)
+
+    shutil.rmtree(new, ignore_errors=True)
+    try:
+        code, output = run_command(
+            [program, "init", "--profile=autoconf-off"], environment=kubo_environment(new)
+        )
+        if code:
+            raise OSError(f"`ipfs init` has failed: {' '.join(output.split())}")
+        _edit(new, configure)
+        if config.is_private:
+            replace_private_file(new / "swarm.key", swarm_key(config))
+        publish(new, config.repository)
+    finally:
+        shutil.rmtree(new, ignore_errors=True)
+
+
+def _edit(repository: Path, change: Callable[[dict[str, Any]], None]) -> None:
+    path = repository / "config"
+    try:
+        data = read_limited(path)
+        document = json.loads(data)
+        before = copy.deepcopy(document)
+        change(document)
+    except (FileNotFoundError, ValueError, LookupError, TypeError, AttributeError) as error:
+        raise FolderError(
+            f"{path} is missing or damaged ({error}). Repair it. Or move its folder away, and the "
+            "peer fetches its pins into a new repository"
+        ) from error
+    # Kubo reads only UTF-8 without a BOM.
+    if document != before or json.detect_encoding(data) != "utf-8":
+        replace_private_file(path, json.dumps(document, indent=2))
+
+
+def _wait_until_unlocked(repository: Path) -> None:
+    for _ in attempts(LOCK_WAIT_S):
+        try:
+            with (repository / "repo.lock").open("r+b") as lock:
+                fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            time.sleep(POLL_S)
+        except FileNotFoundError:
+            return
+        else:
+            return
+    raise FolderError(f"another `ipfs` process uses {repository}; stop it")

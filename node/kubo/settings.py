@@ -1,0 +1,72 @@
+"""The values that the peer sets in Kubo's configuration. An operator may change all others."""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+from collections.abc import Mapping
+from typing import Any, Final
+
+from node.config.settings import KuboConfig
+
+_KEY_LABEL: Final = b"raft-over-libp2p managed Kubo swarm key 1"
+"""Members derive their swarm key with this label, so it must be the same in all releases."""
+_NETWORK: Final[Mapping[str, tuple[object, object]]] = {
+    "AutoConf.Enabled": (False, None),
+    "AutoNAT.ServiceMode": ("disabled", None),
+    "AutoTLS.Enabled": (False, None),
+    "Bootstrap": (None, ["auto"]),
+    "DNS.Resolvers": (None, {".": "auto"}),
+    "Discovery.MDNS.Enabled": (False, True),
+    "HTTPRetrieval.Enabled": (False, None),
+    # Otherwise Kubo asks a peer with a public address only if that peer has sent a block before.
+    "Internal.Bitswap.BroadcastControl.Enable": (False, None),
+    "Ipns.DelegatedPublishers": (None, ["auto"]),
+    "Provide.Enabled": (False, None),
+    "Routing.DelegatedRouters": (None, ["auto"]),
+    "Routing.Type": ("none", None),
+    "Swarm.DisableNatPortMap": (True, False),
+    "Swarm.Transports.Network.Relay": (False, None),
+    "Swarm.Transports.Network.Websocket": (False, None),
+}
+"""The value of each key in a private and in the public network. None stands for Kubo's default."""
+
+
+def apply_settings(document: dict[str, Any], config: KuboConfig, *, was_public: bool) -> None:
+    """Change Kubo's configuration ``document``. A public Kubo keeps its operator's network settings."""
+    values: dict[str, object] = {
+        "Addresses.API": [],  # A flag names the socket, because the folder may move.
+        "Addresses.Swarm": list(config.listen_multiaddrs),
+        "Plugins.Plugins.telemetry.Disabled": True,
+    }
+    if config.is_private:
+        values |= {name: private for name, (private, _) in _NETWORK.items()}
+    elif not was_public:
+        values |= {name: public for name, (_, public) in _NETWORK.items()}
+    for name, value in values.items():
+        _set(document, name, value)
+    for mount in document["Datastore"]["Spec"].get("mounts", ()):
+        if (store := mount.get("child", mount))["type"] == "flatfs":
+            store["sync"] = True
+
+
+def swarm_key(config: KuboConfig) -> str:
+    """Return the content of the file ``swarm.key``. The key does not reveal the cluster's secret."""
+    key = hmac.digest(bytes.fromhex(config.secret_hex), _KEY_LABEL, "sha256")
+    return f"/key/swarm/psk/1.0.0/\n/base16/\n{key.hex()}\n"
+
+
+def key_fingerprint(config: KuboConfig) -> str:
+    """Return a text that is equal for the Kubos of one private network; empty in the public one."""
+    return hashlib.sha256(swarm_key(config).encode()).hexdigest()[:16] if config.is_private else ""
+
+
+def _set(table: dict[str, Any], name: str, value: object) -> None:
+    *sections, key = name.split(".")
+    for section in sections:
+        table[section] = table.get(section) or {}
+        table = table[section]
+    if value is None:
+        table.pop(key, None)
+    else:
+        table[key] = value

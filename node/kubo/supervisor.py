@@ -1,0 +1,144 @@
+"""Keeps the managed Kubo running, and tells why it does not run."""
+
+from __future__ import annotations
+
+import logging
+import math
+import shutil
+import time
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from typing import Final
+
+import trio
+
+from node.config.settings import KuboConfig
+from node.errors import IPFSUnavailable, NodeError
+from node.kubo.process import KuboProcess, connect
+from node.kubo.repository import check_user, prepare_start, set_up
+from node.work.backoff import Backoff
+from node.work.task import TaskFailed
+from node.work.worker import Worker
+from raft_over_libp2p.limits import MIB
+from raft_over_libp2p.threads import run_in_thread
+
+logger = logging.getLogger(__name__)
+
+PAUSES: Final = Backoff(1.0, 60.0)
+STABLE_S: Final = 30.0
+"""After Kubo has been ready for this time, the pause before its next restart is the shortest again."""
+SILENCE_S: Final = 600.0
+"""A Kubo that has not answered for this time is restarted. Its start may count blocks for five minutes."""
+FIRST_START_S: Final = 30.0
+"""The peer waits this long for Kubo's first start, and then starts without it."""
+_CHECK_S: Final = 2.0
+_DOWNLOAD_PAUSES: Final = Backoff(60.0, 6 * 3600.0)
+_RESTART_BYTES: Final = 8 * MIB
+"""The free space that Kubo needs for a start. With less, a restart would also end its reads."""
+_MAX_ERROR_CHARS: Final = 600
+
+
+class ManagedKubo:
+    """The supervisor of one Kubo. Create it with :meth:`open`."""
+
+    @classmethod
+    @asynccontextmanager
+    async def open(cls, config: KuboConfig) -> AsyncIterator[ManagedKubo]:
+        """Run Kubo until the block ends. The block begins when Kubo is ready, or has failed once."""
+        check_user(config)
+        kubo = cls(config)
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(kubo.task.run)
+                with trio.move_on_after(FIRST_START_S):
+                    await kubo._has_tried.wait()
+                yield kubo
+                nursery.cancel_scope.cancel()
+        finally:
+            await kubo._stop()
+
+    def __init__(self, config: KuboConfig) -> None:
+        self.config = config
+        self.task = Worker("managed-kubo", self._step, errors=(), interval_s=0, retry=PAUSES)
+        self.last_error = ""
+        """Why Kubo has last ended or failed to start."""
+        self.is_silent: Callable[[], bool] = bool
+        """Tells whether Kubo has failed its latest health check."""
+        self.needs_restart: Callable[[], bool] = bool
+        """Tells whether Kubo refuses all pins because its disk was full."""
+        self.on_start: Callable[[], None] = lambda: None
+        self._process: KuboProcess | None = None
+        self._has_tried = trio.Event()
+        self._answered_at = 0.0
+        self._download_pauses, self._download_at = iter(_DOWNLOAD_PAUSES), -math.inf
+
+    @property
+    def is_ready(self) -> bool:
+        return self._process is not None and self._process.is_ready
+
+    async def connect(self) -> trio.SocketStream:
+        """Open a connection to Kubo's API. Raises ``IPFSUnavailable`` with the cause."""
+        if not self.is_ready:
+            state = f"is down: {self.last_error}" if self.last_error else "is still starting"
+            raise IPFSUnavailable(f"the managed Kubo {state}")
+        try:
+            return await connect(self.config.socket)
+        except OSError as error:
+            raise IPFSUnavailable(f"the managed Kubo does not answer: {error}") from error
+
+    async def _step(self) -> None:
+        """Start Kubo unless it runs. Return when it has been ready for ``STABLE_S``."""
+        try:
+            if self._process is None:
+                self._process = await self._start()
+                self._answered_at = trio.current_time()
+                self.on_start()
+            error = await self._watch(self._process)
+        except (NodeError, OSError) as failure:
+            error = str(failure)
+        if error := error[:_MAX_ERROR_CHARS].encode(errors="replace").decode():
+            if error != self.last_error or not self.task.consecutive_failures:
+                logger.warning("the managed Kubo is down, and will be restarted: %s", error)
+            self.last_error = error
+            await self._stop()
+            self._has_tried.set()
+            raise TaskFailed(error)
+
+    async def _start(self) -> KuboProcess:
+        program = await run_in_thread(set_up, self.config, self._allow_download)
+        await run_in_thread(prepare_start, self.config)
+        return await KuboProcess.start(program, self.config)
+
+    def _allow_download(self, announcement: str) -> None:
+        """Repeat a failed download more rarely than a start, because it may fail at its very end."""
+        if time.monotonic() < self._download_at:
+            raise NodeError(self.last_error)
+        self._download_at = time.monotonic() + next(self._download_pauses)
+        logger.warning("%s", announcement)
+
+    async def _watch(self, process: KuboProcess) -> str:
+        """Return why ``process`` must be replaced, or "" after it has been ready for ``STABLE_S``."""
+        stable_at = math.inf
+        while (now := trio.current_time()) < stable_at:
+            if process.is_ready:
+                self._has_tried.set()
+                stable_at = min(stable_at, now + STABLE_S)
+                if not self.is_silent():
+                    self._answered_at = now
+            if now - self._answered_at >= SILENCE_S:
+                return f"it did not answer for {SILENCE_S:g} s"
+            if self.needs_restart() and await self._has_room():
+                return "it refused all pins after its disk was full"
+            with trio.move_on_after(_CHECK_S):
+                if end := await process.read():
+                    return end
+        return ""
+
+    async def _has_room(self) -> bool:
+        usage = await run_in_thread(shutil.disk_usage, self.config.repository)
+        return usage.free >= _RESTART_BYTES
+
+    async def _stop(self) -> None:
+        process, self._process = self._process, None
+        if process is not None:
+            await process.stop()
