@@ -100,8 +100,6 @@ class Part:
     """The names of the steps that can be selected."""
     is_optional: bool = False
     """Whether the part runs only if the command line names it."""
-    headlines: Sequence[str] = ()
-    """The names of the metrics that the README shows. Needs ``beside``."""
 
 
 class LeftOut(Exception):

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from benchmarks.results import OURS, Metric, Results, Row
 
 _VERDICTS: Final = {True: "yes", False: "NO", None: ""}
+_BY_SERIES: Final = ("Measurement", "Of", "Median", "Min-max", "Ratio", "Goal", "Met")
+"""The header of a table that has a line for each series of a measurement."""
 
 
-class _Table(NamedTuple):
+class Table(NamedTuple):
+    """The formatted cells of a table."""
+
     alignment: str
     """Has ``<`` or ``>`` for each column."""
     lines: Sequence[Sequence[str]]
@@ -26,50 +31,75 @@ def number(value: float) -> str:
 
 def text_tables(results: Results, beside: str = "", baseline: str = "") -> str:
     """Format ``results`` for a terminal. ``beside`` and ``baseline`` are those of ``Part``."""
-    return "\n\n".join(map(_text, _tables(results, beside, baseline)))
+    return "\n\n".join(map(_text, result_tables(results, beside, baseline)))
 
 
-def markdown_tables(results: Results, beside: str = "", baseline: str = "") -> list[str]:
-    """Return the table of the results. With ``beside``, the details of steps may follow."""
-    return [_markdown(table) for table in _tables(results, beside, baseline)]
-
-
-def headline_table(results: Results, beside: str, names: Sequence[str]) -> str:
-    """Return the short table of the README, for the metrics with these ``names``."""
-    lines = [["Measurement", "This project", beside, "Ratio"]]
-    for metric, rows in results.summary().items():
-        if metric.name in names and not metric.is_detail:
-            title, theirs, ours, ratio, *_ = _side_by_side(metric, rows, [beside], results)
-            lines.append([title, ours, theirs, ratio])
-    return _markdown(_Table("<>>>", lines))
+def split_table(table: Table, titles: re.Pattern[str]) -> tuple[Table, Table, Table]:
+    """Return the figures of the measurements that match ``titles``, their goals, and the rest."""
+    header, *lines = table.lines
+    figures: dict[str, dict[str, str]] = {}
+    goals, rest, title = [("Measurement", "Goal", "Met")], [header], ""
+    for line in lines:
+        title = line[0] or title
+        if not titles.fullmatch(title):
+            rest.append(line)
+            continue
+        cells = figures.setdefault(title, {})
+        if header == _BY_SERIES:
+            _, series, median, spread, ratio, goal, verdict = line
+            cells[series] = f"{median} ({spread})".removesuffix(" ()")
+        else:
+            _, theirs, ours, ratio, goal, verdict = line
+            series = header[1]
+            cells |= {OURS: ours, series: theirs}
+        if ratio:
+            cells[f"Ratio to {series}"] = ratio
+        if goal:
+            goals.append((title, f"{goal} {series}" if goal.endswith("x") else goal, verdict))
+    columns = list(dict.fromkeys(column for cells in figures.values() for column in cells))
+    rows = [[title, *(cells.get(c, "") for c in columns)] for title, cells in figures.items()]
+    selected = Table("<" + ">" * len(columns), [["Measurement", *columns], *rows])
+    return selected, Table("<<<", goals), Table(table.alignment, rest)
 
 
 def replace_section(document: str, part: str, text: str) -> str:
     """Return ``document`` with ``text`` between the marker comments of ``part``."""
+    before, _, after = _partition(document, part)
+    return f"{before}\n\n{text}\n\n{after}"
+
+
+def section_rows(document: str, part: str) -> dict[str, list[str]]:
+    """Return the rows of the table between the marker comments of ``part``, by their first cell."""
+    _, section, _ = _partition(document, part)
+    rows = (line.split(" | ") for line in re.findall(r"(?m)^\| (.*) \|$", section))
+    return {title: cells for title, *cells in rows}
+
+
+def _partition(document: str, part: str) -> tuple[str, str, str]:
     begin, end = f"<!-- bench:{part} -->", f"<!-- /bench:{part} -->"
     before, _, rest = document.partition(begin)
-    _, found, after = rest.partition(end)
+    section, found, after = rest.partition(end)
     if not found:
         raise ValueError(f"the document has no place for the table; add {begin} and {end}")
-    return f"{before}{begin}\n\n{text}\n\n{end}{after}"
+    return before + begin, section, end + after
 
 
-def _text(table: _Table) -> str:
+def _text(table: Table) -> str:
     widths = [max(map(len, column)) for column in zip(*table.lines, strict=True)]
     formats = [f"{side}{width}" for side, width in zip(table.alignment, widths, strict=True)]
     return "\n".join("  ".join(map(format, line, formats)).rstrip() for line in table.lines)
 
 
-def _markdown(table: _Table) -> str:
+def markdown(table: Table) -> str:
     header, *lines = table.lines
     rule = ["---" if side == "<" else "---:" for side in table.alignment]
     return "\n".join(f"| {' | '.join(line)} |" for line in [header, rule, *lines])
 
 
-def _tables(results: Results, beside: str, baseline: str) -> list[_Table]:
+def result_tables(results: Results, beside: str, baseline: str) -> list[Table]:
+    """Return the table of the results. With ``beside``, the details of steps may follow."""
     if not beside:
-        header = ("Measurement", "Of", "Median", "Min-max", "Ratio", "Goal", "Met")
-        return [_Table("<<>>><<", [header, *_cells(results)])]
+        return [Table("<<>>><<", [_BY_SERIES, *_cells(results)])]
     others = [beside, baseline] if baseline else [beside]
     lines = [
         _side_by_side(metric, rows, others, results)
@@ -78,7 +108,7 @@ def _tables(results: Results, beside: str, baseline: str) -> list[_Table]:
     ]
     titles = ("Measurement", *others, OURS, "Ratio", "Goal", "Met")
     details = [_details(results)] if any(metric.is_detail for metric in results.values) else []
-    return [_Table(f"<{'>' * len(others)}>><<", [titles, *lines]), *details]
+    return [Table(f"<{'>' * len(others)}>><<", [titles, *lines]), *details]
 
 
 def _range(row: Row) -> str:
@@ -108,7 +138,7 @@ def _side_by_side(
     ]
 
 
-def _details(results: Results) -> _Table:
+def _details(results: Results) -> Table:
     """Return a line for each step and series, with the worst value of the rounds."""
     steps: dict[str, dict[str, dict[str, str]]] = {}
     for metric, values in results.values.items():
@@ -121,7 +151,7 @@ def _details(results: Results) -> _Table:
         for step, by_series in steps.items()
         for series, cells in by_series.items()
     ]
-    return _Table("<<" + ">" * len(units), [["During", "Of", *units], *lines])
+    return Table("<<" + ">" * len(units), [["During", "Of", *units], *lines])
 
 
 def _cells(results: Results) -> Iterator[tuple[str, ...]]:

@@ -16,14 +16,12 @@ from benchmarks.arguments import parse_arguments
 from benchmarks.daemon_cluster import GoDaemons
 from benchmarks.history import append_results, earlier_results, history_file
 from benchmarks.machine import describe_commit, describe_machine
+from benchmarks.pages import RESULTS_PAGE, update_pages
 from benchmarks.plan import PROJECT, LeftOut, Part, Plan, scratch_folder
-from benchmarks.report import headline_table, markdown_tables, replace_section, text_tables
+from benchmarks.report import result_tables, text_tables
 from benchmarks.results import OURS, Results
 
 _WIDTH: Final = 100
-RESULTS_PAGE: Final = Path("docs/performance.md")
-DETAILS_PAGE: Final = Path("benchmarks/README.md")
-FIRST_PAGE: Final = Path("README.md")
 
 
 def run(parts: Sequence[Part], argv: Sequence[str] | None = None, project: Path = PROJECT) -> int:
@@ -106,22 +104,15 @@ def _draw_chart(part: Part, plan: Plan, results: Results) -> bool:
 def _update_docs(
     part: Part, plan: Plan, results: Results, about: dict[str, str], project: Path
 ) -> None:
-    tables, load = markdown_tables(results, part.beside, part.baseline), ""
+    tables, load = result_tables(results, part.beside, part.baseline), ""
     if not part.beside:
         chart = f"bench-{part.name}.svg"
         shutil.copyfile(plan.output / chart, project / RESULTS_PAGE.parent / "images" / chart)
-        tables[0] = f"![Bar charts of the following table](images/{chart})\n\n{tables[0]}"
         load = f", with {plan.seconds:g} s per load"
     conditions = [
         f"Commit {about['commit']}, {about['date']}. Rounds: {results.rounds()}{load}.",
         f"{about['machine']}.",
         *results.notes,
     ]
-    pages = zip((RESULTS_PAGE, DETAILS_PAGE), tables, strict=False)
-    texts = {page: "\n".join([table, "", *conditions]) for page, table in pages}
-    if part.headlines:
-        texts[FIRST_PAGE] = headline_table(results, part.beside, part.headlines)
-    for page, text in texts.items():
-        path = project / page
-        path.write_text(replace_section(path.read_text(), part.name, text))
-        print(f"Updated {os.path.relpath(path)}.")
+    for page in update_pages(project, part, tables, "\n".join(conditions)):
+        print(f"Updated {os.path.relpath(project / page)}.")

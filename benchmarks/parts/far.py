@@ -59,5 +59,4 @@ PART: Final = Part(
     _measure,
     beside=GoDaemons.name,
     steps=(*_LOADS, "apart"),
-    headlines=[load.title.format(load.size) for load in _LOADS.values()],
 )

@@ -68,7 +68,6 @@ _BESIDE_GO, _TENFOLD = _rows(
 )
 _STEPS: Final = ("write", *_READS, "restart", "backup")
 """The steps that ``--steps`` selects from. The peers always start and join."""
-_HEADLINES: Final = ("join", "indexes", "ls", "status", "name", "restart", SLOWEST_WRITE, MEMORY)
 
 
 class _Job:
@@ -284,7 +283,6 @@ PART: Final = Part(
     partial(_run, list(CLUSTERS), _BESIDE_GO),
     beside=_GO,
     steps=_STEPS,
-    headlines=[_BESIDE_GO[key].name for key in _HEADLINES],
 )
 TENFOLD: Final = Part(
     "tenfold",

@@ -93,7 +93,6 @@ PART: Final = Part(
     _measure,
     beside=_GO,
     steps=tuple(_LOADS),
-    headlines=[load.title.format(load.size) for load in _LOADS.values()],
 )
 TENFOLD: Final = Part(
     "tenfold-loads",

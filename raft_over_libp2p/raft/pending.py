@@ -210,7 +210,7 @@ class PendingProposals:
     async def expire(self) -> None:
         """Fail the proposals whose time is over, until cancelled.
 
-        This is cheaper than a cancel scope for each caller (docs/performance.md).
+        This is cheaper than a cancel scope for each caller (benchmarks/README.md).
         """
         while True:
             with trio.CancelScope(deadline=self._expire_at) as self._expiring:

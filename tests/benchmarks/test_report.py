@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from benchmarks.__main__ import PARTS
+from benchmarks.pages import DETAILS_PAGE, MANUAL_PAGE, MANUAL_ROWS, RESULTS_PAGE
 from benchmarks.plan import PROJECT
-from benchmarks.report import number, replace_section, text_tables
+from benchmarks.report import number, replace_section, section_rows, text_tables
 from benchmarks.results import Goal, Metric, Results
-from benchmarks.runner import DETAILS_PAGE, FIRST_PAGE, RESULTS_PAGE
 
 
 def test_table_shows_median_spread_ratio_and_verdict() -> None:
@@ -71,7 +71,7 @@ def test_section_without_an_end_marker_is_not_replaced() -> None:
         replace_section("<!-- bench:raft --> text", "raft", "table")
 
 
-def test_performance_document_has_markers_for_every_part() -> None:
+def test_page_of_detailed_results_has_markers_for_every_part() -> None:
     document = (PROJECT / RESULTS_PAGE).read_text()
     for part in PARTS:
         assert "new table" in replace_section(document, part.name, "new table")
@@ -83,7 +83,8 @@ def test_page_of_the_benchmarks_has_markers_for_every_part_with_steps() -> None:
         assert "new table" in replace_section(document, part.name, "new table")
 
 
-def test_readme_has_markers_for_every_part_with_headlines() -> None:
-    document = (PROJECT / FIRST_PAGE).read_text()
-    for part in (part for part in PARTS if part.headlines):
-        assert "new table" in replace_section(document, part.name, "new table")
+@pytest.mark.parametrize("part", MANUAL_ROWS)
+def test_table_of_the_manual_begins_with_the_columns_that_the_readme_copies(part) -> None:
+    header = section_rows((PROJECT / MANUAL_PAGE).read_text(), part)["Measurement"]
+
+    assert header[:2] in (["Python", "Go"], ["Python", "ipfs-cluster-ctl"])

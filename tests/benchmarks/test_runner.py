@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import plan, runner
+from benchmarks import pages, plan, runner
+from benchmarks.pages import DETAILS_PAGE, FIRST_PAGE, MANUAL_PAGE, RESULTS_PAGE
 from benchmarks.parts import failover
 from benchmarks.plan import LeftOut, Part
 from benchmarks.results import Goal, Metric
-from benchmarks.runner import DETAILS_PAGE, FIRST_PAGE, RESULTS_PAGE
 from benchmarks.validity import InvalidRun
 
 SECTION_B = "<!-- bench:b -->old b<!-- /bench:b -->"
@@ -26,9 +26,9 @@ def folder(tmp_path: Path, monkeypatch) -> Path:
     monkeypatch.setattr(runner, "describe_machine", lambda _: "2 cores")
     monkeypatch.setattr(runner, "describe_commit", lambda: "abc1234")
     monkeypatch.setattr(runner, "_draw_chart", lambda *_: True)
-    (tmp_path / "docs/images").mkdir(parents=True)
-    (tmp_path / "benchmarks").mkdir()
-    for page in (RESULTS_PAGE, DETAILS_PAGE, FIRST_PAGE):
+    (tmp_path / "benchmarks/images").mkdir(parents=True)
+    (tmp_path / "docs").mkdir()
+    for page in (RESULTS_PAGE, DETAILS_PAGE, MANUAL_PAGE):
         (tmp_path / page).write_text(DOCUMENT)
     for name in "ab":
         (tmp_path / f"bench-{name}.svg").touch()
@@ -60,7 +60,7 @@ def test_full_benchmark_run_updates_all_tables_and_charts(folder) -> None:
 
     assert (0, 2) == (code, document.count("| load, s | Python | 7 |"))
     assert "old" not in document
-    assert 2 == len(list((folder / "docs/images").iterdir()))
+    assert 2 == len(list((folder / "benchmarks/images").iterdir()))
     record = records(folder)["a"]
     assert ("", "abc1234", "2 cores") == (record["error"], record["commit"], record["machine"])
 
@@ -130,9 +130,9 @@ def test_details_of_steps_go_to_the_page_of_the_benchmarks(folder) -> None:
     parts = [Part("a", "title", measure, beside="Go"), part("b")]
     runner.run(parts, [f"--output={folder}"], project=folder)
 
-    manual, details = ((folder / page).read_text() for page in (RESULTS_PAGE, DETAILS_PAGE))
-    assert "| load, s |  | 7 |" in manual
-    assert "During" not in manual
+    results, details = ((folder / page).read_text() for page in (RESULTS_PAGE, DETAILS_PAGE))
+    assert "| load, s |  | 7 |" in results
+    assert "During" not in results
     assert "| load | Python | 2 |\n\nCommit abc1234" in details
     assert "Measurement" not in details
     assert SECTION_B in details
@@ -146,16 +146,45 @@ def test_benchmark_part_that_is_left_out_keeps_its_table(folder, capsys) -> None
     assert "left out: needs root" in capsys.readouterr().out
 
 
-def test_readme_gets_only_the_headlines_of_a_benchmark_with_our_figure_first(folder) -> None:
+@pytest.fixture
+def with_headlines(folder, monkeypatch) -> None:
+    """Show the row "load" of both parts in the manual and in the README."""
+    monkeypatch.setattr(pages, "MANUAL_ROWS", dict.fromkeys("ab", "load, s"))
+    monkeypatch.setattr(pages, "HEADLINES", {"A": ("a", "load, s"), "B": ("b", "load, s")})
+    (folder / FIRST_PAGE).write_text("<!-- bench:headlines --><!-- /bench:headlines -->")
+
+
+def run_against_go(folder: Path, name: str, ours: int, beside: str = "") -> None:
     def measure(_, results) -> None:
-        for metric in (Metric("load", "s"), Metric("other", "s")):
-            results.add(metric, "Python", 3)
-            results.add(metric, "Go", 6)
+        load = Metric("load", "s", (Goal("<=", 1, "Go"),))
+        for value in (ours - 1, ours + 1):
+            results.add(load, "Python", value)
+        results.add(load, "Go", 6)
+        results.add(Metric("other", "s"), "Python", 77)
 
-    parts = [Part("a", "title", measure, beside="Go", headlines=["load"]), part("b")]
-    runner.run(parts, [f"--output={folder}"], project=folder)
+    argv = [name, "--update-docs", f"--output={folder}"]
+    runner.run([Part(name, "title", measure, beside=beside)], argv, project=folder)
 
-    readme = (folder / FIRST_PAGE).read_text()
-    assert "---: |\n| load, s | 3 | 6 | 0.500x |\n\n<!-- /bench:a -->" in readme
-    assert SECTION_B in readme
-    assert DOCUMENT == (folder / DETAILS_PAGE).read_text()
+
+@pytest.mark.usefixtures("with_headlines")
+@pytest.mark.parametrize("beside", ["", "Go"])
+def test_figure_stands_on_one_page_and_the_manual_has_no_goals(folder, beside) -> None:
+    run_against_go(folder, "a", 3, beside)
+
+    manual, results = ((folder / page).read_text() for page in (MANUAL_PAGE, RESULTS_PAGE))
+    assert "| Measurement | Python | Go | Ratio to Go |\n" in manual
+    assert "---: |\n| load, s | 3 (2-4) | 6 | 0.500x |\n\nCommit abc1234" in manual
+    assert "| load, s | <= 1x Go | yes |" in results
+    assert "| 77 |" in results
+    assert "2-4" not in results
+
+
+@pytest.mark.usefixtures("with_headlines")
+def test_run_of_one_part_keeps_the_other_rows_of_the_readme(folder) -> None:
+    run_against_go(folder, "a", 3)
+    assert "| B | not measured | not measured |" in (folder / FIRST_PAGE).read_text()
+
+    run_against_go(folder, "b", 4, beside="Go")
+    run_against_go(folder, "a", 5)
+
+    assert "| A | 5 | 6 |\n| B | 4 | 6 |" in (folder / FIRST_PAGE).read_text()

@@ -13,6 +13,7 @@ from typing import Final
 import pytest
 import trio
 
+from benchmarks.pages import MANUAL_PAGE, headline_table
 from node import ClusterPeer
 from pinstate import PinMode, parse_cid
 from tests.examples.test_documents import PROJECT, blocks
@@ -65,14 +66,7 @@ async def test_programs_of_the_readme_store_their_pins_on_ipfs(
 
 
 def test_figures_of_the_readme_are_medians_of_the_benchmarks() -> None:
-    """The README's tables have our figure and then Go's, at the end of a row or before the ratio."""
-    ranges = re.compile(r" \([\d.]+-[\d.]+\)")
-    readme = ranges.sub("", README.read_text())
-    figures = re.findall(r"(?m)\| ([\d.]+) \| ([\d.]+) \|(?: [\d.]+x \|)?$", readme)
-    document = ranges.sub("", (PROJECT / "docs/performance.md").read_text())
-    medians = re.findall(r"\| Python \| ([\d.]+) \|.*\n\|  \| Go \| ([\d.]+) \|", document)
-    beside_go = re.findall(r"(?m)^\| [^|]+ \| ([\d.]+) \| ([\d.]+) \| ", document)
-    medians += [(ours, go) for go, ours in beside_go]
+    table = headline_table((PROJECT / MANUAL_PAGE).read_text())
 
-    assert figures
-    assert set(figures) <= set(medians)
+    assert f"<!-- bench:headlines -->\n\n{table}\n\n<!-- /bench:headlines -->" in README.read_text()
+    assert "not measured" not in table
