@@ -29,7 +29,7 @@ from tests.content_simulation.seams import CURRENT
 from tests.content_simulation.stage import lone_block, pin, scenario
 from tests.content_simulation.test_transfers import stored_on
 
-_MANUAL = Path(__file__).resolve().parents[2] / "docs/monitoring.md"
+_ROOT = Path(__file__).resolve().parents[2]
 _ALL_TASKS = {"repins": True, "has_database": True, "scrub_interval_s": 200, "repair_after_s": 20}
 
 
@@ -84,9 +84,11 @@ async def test_status_and_manual_list_each_task_of_a_member_once(cluster: Cluste
 
     [status] = (await machine.request("GET /raft/status")).objects
     assert [task["name"] for task in status["tasks"]] == sorted(made) == sorted(set(made))
-    section = _MANUAL.read_text().partition("## Background tasks")[2].partition("\n## ")[0]
-    first_cells = "".join(re.findall(r"(?m)^\|[^|]*", section))
-    assert sorted(re.findall("`(.*?)`", first_cells)) == sorted([*made, "founders"])
+    for page in ("docs/monitoring.md", "node/work/README.md"):
+        text = (_ROOT / page).read_text()
+        section = text.partition("## Background tasks")[2].partition("\n## ")[0]
+        first_cells = "".join(re.findall(r"(?m)^\|[^|]*", section))
+        assert sorted(re.findall("`(.*?)`", first_cells)) == sorted([*made, "founders"])
 
 
 @pytest.mark.parametrize("broken", [(Reconciler, "plan"), (Moves, "commit")], ids=["plan", "write"])

@@ -13,7 +13,7 @@ import pytest
 ROOT: Final = Path(__file__).parents[2]
 PAGES: Final = sorted(
     page
-    for pattern in ("*.md", "docs/**/*.md", "benchmarks/*.md", "tests/**/*.md")
+    for pattern in ("*.md", "docs/**/*.md", "benchmarks/*.md", "node/*/README.md", "tests/**/*.md")
     for page in ROOT.glob(pattern)
 )
 _FOLDERS: Final = (

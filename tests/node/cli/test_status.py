@@ -162,8 +162,8 @@ def test_status_with_pinsets_that_differ_exits_with_code_1(
 
 
 def test_json_status_has_the_documented_fields(run: Run, url: str) -> None:
-    """docs/status.md lists the fields. Scripts depend on them, so they are only added to."""
-    documented = (Path(__file__).parents[3] / "docs/status.md").read_text()
+    """The README lists the fields. Scripts depend on them, so they are only added to."""
+    documented = (Path(__file__).parents[3] / "node/monitoring/README.md").read_text()
     example = json.loads(documented.partition("```json\n")[2].partition("```")[0])
 
     answer = json.loads(run("--host", url, "status", "--json").out)
