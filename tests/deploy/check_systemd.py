@@ -235,3 +235,32 @@ def test_peer_returns_after_a_restart_of_the_system(machine, read_back, is_kille
     machine.boot()
 
     read_back()
+
+
+def test_unit_runs_a_managed_kubo_through_kills_and_a_reboot(machine):
+    def kubos():
+        return machine.run("pgrep -u raft-node -x ipfs", check=False).stdout.split()
+
+    folder = "/var/lib/raft-node/managed"
+    machine.run(f"sudo -u raft-node raft-node init --ipfs managed -c {folder}")
+    machine.write(UNIT, machine.file(UNIT).read_text().replace("/var/lib/raft-node/peer", folder))
+    machine.run("systemctl daemon-reload; systemctl restart raft-node")
+    machine.wait_until_ready()
+    cid = machine.run("echo private | raft-node add -Q --wait -").stdout.strip()
+    ask = f"curl -sf -X POST --unix-socket {folder}/kubo/api.sock http://localhost/api/v0/id"
+    machine.run(f"sudo -u raft-node {ask}")
+    assert machine.run(f"sudo -u nobody {ask}", check=False).returncode
+
+    for victim in (*kubos(), machine.unit("MainPID")):
+        [old] = kubos()
+        machine.run(f"kill -KILL {victim}")
+        wait_until(lambda old=old: (now := kubos()) and old not in now, "a new Kubo")
+        machine.wait_until_ready()
+        assert "private\n" == machine.run(f"raft-node cat {cid}").stdout
+    machine.shut_down(is_killed=True)
+    machine.boot()
+    machine.wait_until_ready()
+    assert "private\n" == machine.run(f"raft-node cat {cid}").stdout
+
+    machine.run("systemctl stop raft-node")
+    assert ("success", []) == (machine.unit("Result"), kubos())

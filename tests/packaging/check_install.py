@@ -1,6 +1,7 @@
 """The documented install commands work for a user who has only uv: ``make install-check``.
 
-uv downloads the dependencies. Tests use only loopback, so pytest collects this file only if it is named.
+uv downloads the dependencies, and the peer downloads Kubo. Tests use only loopback, so pytest collects
+this file only if it is named.
 """
 
 from __future__ import annotations
@@ -38,7 +39,6 @@ _BUILD_ONLY: Final = {
 }
 """The packages of the lock that only build the project."""
 _CLONE: Final = "'.[daemon]'"
-_CID: Final = "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn"
 _DOWNLOAD_SETTINGS: Final = re.compile(
     r"SSL_CERT_\w+|\w+_PROXY|UV_\w*(INDEX|CERTS|TLS)\w*", re.IGNORECASE
 )
@@ -156,18 +156,21 @@ def test_installed_command_runs_a_peer_without_the_clone(
     source: str, user: User, clone: Path, daemon: Daemon
 ) -> None:
     program = _install(source, user, clone)
+    assert shutil.which("ipfs", path=user.environment["PATH"]) is None
     user.run(
-        *(program, "init", "--ipfs", "none", "--pinning-listen", "none"),
+        *(program, "init", "--ipfs", "managed", "--pinning-listen", "none"),
         *("--listen", f"/ip4/127.0.0.1/tcp/{free_ports(1)[0]}"),
         *("--api-listen", f"/ip4/127.0.0.1/tcp/{daemon.url.rpartition(':')[2]}"),
     )
-    daemon.program, daemon.environment = (program,), {"PYTHONPATH": ""}
+    daemon.program, daemon.environment = (program,), {**user.environment, "PYTHONPATH": ""}
     daemon.start()
     daemon.wait_until(lambda status: status["role"] == "Leader")
-    user.run(program, "pin", "add", _CID)
+    (user.home / "file").write_bytes(content := os.urandom(1_000_000))
+    user.run(program, "get", user.run(program, "add", "-Q", "file").strip(), "-o", "copy")
     status = user.run(program, "status")
 
-    assert re.search(r"^pins +1$", status, re.MULTILINE), status
+    assert content == (user.home / "copy").read_bytes()
+    assert re.search(r"^pins +1\b", status, re.MULTILINE), status
     assert daemon.stop() == 0
 
 

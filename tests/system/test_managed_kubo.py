@@ -1,0 +1,175 @@
+"""Daemons that run a real Kubo themselves."""
+
+import os
+import shutil
+import signal
+import socket
+import struct
+import subprocess
+from contextlib import ExitStack
+
+import httpx
+import pytest
+
+from pinstate import cid_text, raw_sha256_cid
+from tests.interop.go_build import build_ipfs
+from tests.interop.kubo import Kubo
+from tests.node.kubo.stand_in import is_running, wait_until
+from tests.system.daemons import free_ports, made_peers
+
+pytestmark = [pytest.mark.go, pytest.mark.slow, pytest.mark.timeout(240, func_only=True)]
+
+
+@pytest.fixture(autouse=True)
+def stack(monkeypatch):
+    monkeypatch.setenv("PATH", f"{build_ipfs().parent}:{os.environ['PATH']}")
+    with ExitStack() as opened:
+        yield opened
+
+
+@pytest.fixture
+def ordinary(tmp_path):
+    kubo = Kubo(build_ipfs(), tmp_path / "ordinary", has_swarm_key=False)
+    kubo.start()
+    yield kubo
+    kubo.stop()
+
+
+def readiness(peer):
+    with peer.http() as http:
+        return http.get("/health/ready").json()
+
+
+def start(*peers):
+    for peer in peers:
+        peer.start()
+    for peer in peers:
+        peer.wait_until(lambda _, peer=peer: readiness(peer)["ready"])
+
+
+def run(peer, *arguments):
+    ran = peer.command(*arguments)
+    assert 0 == ran.returncode, ran.stdout + ran.stderr
+    return ran.stdout.strip()
+
+
+def ipfs(peer, *arguments, stdin=""):
+    """Run ``ipfs`` on the peer's repository, as the manual shows."""
+    options = {"cwd": peer.folder / "kubo", "env": os.environ | {"IPFS_PATH": "repo"}}
+    return subprocess.check_output(["ipfs", *arguments], input=stdin, text=True, **options).strip()
+
+
+def add(peer, text):
+    with peer.http() as http:
+        return http.post("/add", files={"file": text.encode()}).raise_for_status().json()["cid"]
+
+
+def kubo_pid(peer):
+    folder = os.open(peer.folder / "kubo", os.O_RDONLY)
+    with socket.socket(socket.AF_UNIX) as api:
+        api.connect(f"/proc/self/fd/{folder}/api.sock")
+        os.close(folder)
+        return struct.unpack("iII", api.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))[0]
+
+
+def shows(peer, text):
+    return text in peer.command("status").stdout
+
+
+def test_kubo_without_the_key_gets_no_block(tmp_path, stack, ordinary):
+    [peer] = stack.enter_context(made_peers(tmp_path, ipfs=("managed",)))
+    peer.environment = {"CLUSTER_IPFSHTTP_PINTIMEOUT": "2s"}
+    start(peer)
+    cid, address = add(peer, "salaries"), ipfs(peer, "id", "-f", "<addrs>")
+
+    assert "Message" in ordinary.post("swarm/connect", arg=address)
+    assert "Message" in ordinary.post("block/stat", arg=cid, timeout="1s")
+    ordinary.stop()
+    shutil.copy(peer.folder / "kubo/repo/swarm.key", ordinary.folder)
+    ordinary.start()
+    ordinary.run("swarm", "connect", address)
+    assert "salaries" == ordinary.run("cat", cid)
+
+    stranger = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+    origin = f"/ip4/127.0.0.1/tcp/{stranger.getsockname()[1]}/p2p/{peer.peer_id}"
+    with peer.http() as http:
+        http.post(f"/pins/{cid_text(raw_sha256_cid(b'dead'))}?origins={origin}").raise_for_status()
+    wait_until(lambda: shows(peer, "this peer's IPFS network is private"))
+    stranger.settimeout(0)
+    with pytest.raises(BlockingIOError):
+        stranger.accept()
+
+
+def test_kubo_is_restarted_and_ends_with_its_peer_at_any_path(tmp_path, stack):
+    [peer] = stack.enter_context(made_peers(tmp_path / ("long é " * 20), ipfs=("managed",)))
+    [port] = free_ports(1)
+    with peer.settings() as service:
+        service["api"]["ipfsproxy"] = {"listen_multiaddress": f"/ip4/127.0.0.1/tcp/{port}"}
+    start(peer)
+    cid = add(peer, "content")
+    assert "content" == httpx.post(f"http://127.0.0.1:{port}/api/v0/cat?arg={cid}").text
+
+    version = peer.folder / "kubo/repo/version"
+    good = version.read_text()
+    version.write_text("999\n")
+    os.kill(kubo_pid(peer), signal.SIGKILL)
+    wait_until(lambda: shows(peer, "is lower than your repos (999)"))
+    assert "no-ipfs" == readiness(peer)["reason"]
+    version.write_text(good)
+    wait_until(lambda: shows(peer, "its Kubo was restarted"))
+    assert "content" == run(peer, "cat", cid)
+
+    kubo = kubo_pid(peer)
+    os.kill(kubo, signal.SIGSTOP)  # This Kubo still holds the lock when the next peer starts.
+    peer.stop(signal.SIGKILL)
+    start(peer)
+    assert not is_running(kubo)
+    assert "content" == run(peer, "cat", cid)
+    kubo = kubo_pid(peer)
+    assert 0 == peer.stop()
+    assert not is_running(kubo)
+
+
+def test_no_command_deletes_the_repository(tmp_path, stack):
+    [peer] = stack.enter_context(made_peers(tmp_path, ipfs=("managed",)))
+    start(peer)
+    cid, backup = add(peer, "content"), str(tmp_path / "backup")
+    run(peer, "snapshot", "save", backup)
+    peer.stop()
+
+    run(peer, "state", "cleanup", "--force")
+    assert "private IPFS network" in run(peer, "init", "--force")
+    run(peer, "snapshot", "restore", backup)
+    migrated = peer.command("migrate", "to-go", str(peer.folder))
+    assert "ipfs daemon --api" in migrated.stdout + migrated.stderr
+    assert (peer.folder / "raft/raft.db").is_file()
+    assert "content" == ipfs(peer, "cat", cid)
+    assert cid in ipfs(peer, "pin", "ls")
+
+
+def test_content_moves_between_networks_and_into_a_new_repository(tmp_path, stack, ordinary):
+    daemons = ("managed", "managed", ordinary.api_multiaddr)
+    peers = stack.enter_context(made_peers(tmp_path, 3, ipfs=daemons, secrets=("ab" * 32,) * 3))
+    first, second, third = peers
+    start(*peers)
+    wait_until(lambda: ipfs(second, "id", "-f", "<id>") in ipfs(first, "swarm", "peers"))
+    assert shows(third, "so their copies may be public: node-3\n")
+
+    first.stop()
+    wait_until(lambda: shows(third, "is not known: node-1\n"))
+    first.set_secrets("cd" * 32, "ab" * 32)
+    start(first)
+    wait_until(lambda: shows(third, "the private IPFS network is split"))
+    texts = [os.urandom(300_000).hex() for _ in peers]
+    cids = [ipfs(peers[n], "add", "-Q", "--pin=false", stdin=texts[n]) for n in (0, 1)]
+    cids.append(ordinary.add(texts[2]))
+    for cid in cids:
+        run(second, "pin", "add", "--wait", cid)
+    assert texts == [ordinary.read(cid) for cid in cids]
+    assert "".join(texts) == ipfs(first, "--offline", "cat", *cids)
+
+    second.stop()
+    (second.folder / "kubo/repo").rename(tmp_path / "lost")
+    start(second)
+    wait_until(lambda: set(cids) <= set(ipfs(second, "pin", "ls", "-q").split()))
+    assert "".join(texts) == ipfs(second, "--offline", "cat", *cids)
