@@ -2,7 +2,14 @@
 
 project = "raft-over-libp2p"
 root_doc = "docs/index"
-include_patterns = ["*.md", "docs/**", "*/README.md", "benchmarks/*.md", "tests/**.md"]
+include_patterns = [
+    "*.md",
+    "docs/**",
+    "*/README.md",
+    "node/**.md",
+    "benchmarks/*.md",
+    "tests/**.md",
+]
 exclude_patterns = [".*", "build"]
 extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon"]
 myst_heading_anchors = 3

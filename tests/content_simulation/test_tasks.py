@@ -88,7 +88,9 @@ async def test_status_and_manual_list_each_task_of_a_member_once(cluster: Cluste
         text = (_ROOT / page).read_text()
         section = text.partition("## Background tasks")[2].partition("\n## ")[0]
         first_cells = "".join(re.findall(r"(?m)^\|[^|]*", section))
-        assert sorted(re.findall("`(.*?)`", first_cells)) == sorted([*made, "founders"])
+        assert sorted(re.findall("`(.*?)`", first_cells)) == sorted(
+            [*made, "founders", "managed-kubo"]
+        )
 
 
 @pytest.mark.parametrize("broken", [(Reconciler, "plan"), (Moves, "commit")], ids=["plan", "write"])

@@ -1,4 +1,4 @@
-"""README's instructions for a first file and a second machine, followed in two namespaces."""
+"""README's instructions for a first file, a second machine and programs, followed in two namespaces."""
 
 from __future__ import annotations
 
@@ -18,9 +18,10 @@ import pytest
 
 from tests.chaos.namespaces import Namespace, missing_for_namespaces
 from tests.chaos.network import open_network
+from tests.examples.test_documents import blocks
 from tests.interop.go_build import build_ipfs
 
-pytestmark = [pytest.mark.root, pytest.mark.slow, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.go, pytest.mark.root, pytest.mark.slow, pytest.mark.timeout(180)]
 
 _README = Path(__file__).parents[2] / "README.md"
 _PATIENCE_S = 60.0
@@ -100,7 +101,8 @@ def machines(tmp_path: Path) -> Iterator[tuple[Machine, Machine]]:
         made = []
         for namespace in network.namespaces:
             home = tmp_path / namespace.address
-            home.mkdir()
+            (home / "bin").mkdir(parents=True)
+            (home / "bin/ipfs").symlink_to(build_ipfs())
             made.append(Machine(namespace, home))
             stack.callback(made[-1].stop)
         yield made[0], made[1]
@@ -109,8 +111,8 @@ def machines(tmp_path: Path) -> Iterator[tuple[Machine, Machine]]:
 def _instructions(heading: str) -> list[list[str]]:
     """Return the commands of a section of the README, a list for each block."""
     section = _README.read_text().split(f"## {heading}\n")[1].split("\n## ")[0]
-    blocks = re.findall(r"```\w*\n(.*?)```", section, re.DOTALL)
-    return [[line.partition("#")[0].strip() for line in block.splitlines()] for block in blocks]
+    found = re.findall(r"```\w*\n(.*?)```", section, re.DOTALL)
+    return [[line.partition("#")[0].strip() for line in block.splitlines()] for block in found]
 
 
 def _wait_for(log: Path, text: str) -> str:
@@ -124,44 +126,48 @@ def _wait_for(log: Path, text: str) -> str:
         time.sleep(0.1)
 
 
-@pytest.mark.go
-def test_file_comes_back_by_following_the_readme(machines: tuple[Machine, Machine]) -> None:
+def test_commands_and_programs_of_the_readme_work_one_after_another(
+    machines: tuple[Machine, Machine],
+) -> None:
     machine, _ = machines
-    (machine.home / "bin").mkdir()
-    (machine.home / "bin/ipfs").symlink_to(build_ipfs())
-    _, terminals, commands, _ = _instructions("The first minutes")
-    (ipfs_init, ipfs_daemon), (init, daemon) = (line.split(" && ") for line in terminals)
+    _, (init, daemon), commands = _instructions("The first minutes")
 
-    assert 0 == machine.run(f"{ipfs_init} && ipfs config profile apply autoconf-off").returncode
-    _wait_for(machine.start(ipfs_daemon), "Daemon is ready")
     assert 0 == machine.run(init).returncode
     _wait_for(machine.start(daemon), "leader: ")
     ran = machine.run(" && ".join(["cd", *commands]))
-
     assert 0 == ran.returncode, ran.stderr
     assert "hello\n" == (machine.home / "copy.txt").read_text()
+
+    printed = ""
+    for program in 2 * blocks(_README):
+        (machine.home / "program.py").write_text(program)
+        ran = machine.run("cd && python program.py")
+        assert (0, "") == (ran.returncode, ran.stderr)
+        printed += ran.stdout
+    assert re.fullmatch(r"(12D3KooW\w+ 1\nb'hello'\nb'hello again'\n)\1", printed)
 
 
 def test_two_machines_make_a_cluster_by_following_the_readme(
     machines: tuple[Machine, Machine],
 ) -> None:
     first, second = machines
-    init, daemon = _instructions("The first minutes")[1][1].split(" && ")
+    init, daemon = _instructions("The first minutes")[1]
     (join, second_daemon), others = _instructions("A cluster of your own")
 
     assert 0 == first.run(init).returncode
     log = first.start(daemon)
     printed = _wait_for(log, "to join").partition("to join")[2].strip()
     _wait_for(log, "leader: ")
-    followed = [first.run(command) for command in others]
     secret = json.loads((first.home / ".raft-node/service.json").read_text())["cluster"]["secret"]
     code, shown = second.run_and_type(printed, "secret", secret)
     joined = second.start(second_daemon)
     _wait_for(joined, "votes after")
+    followed = [second.run(command) for command in others]
     members = json.loads(second.run("raft-node status --json").stdout)["members"]
 
-    assert [0, 0] == [ran.returncode for ran in followed]
-    assert "IPFS daemon" in followed[0].stdout + followed[0].stderr
+    assert [0, 0] == [ran.returncode for ran in followed], followed
+    assert "notes\n" == first.run(f"raft-node cat {followed[0].stdout.split()[1]}").stdout
+    assert "all holders are in a private IPFS network" in followed[1].stdout
     # What the daemon prints is the line that README shows, with this machine's address.
     assert join.partition("/ip4/")[0] == printed.partition("/ip4/")[0]
     assert "/ip4/10.77.0.1/tcp/9096/p2p/12D3KooW" in printed
