@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import click
@@ -136,7 +137,8 @@ def init_command(
     cluster when all of them run. Other peers join it, and so does one that has lost its folder.
 
     To add another machine, run the `raft-node init --join ...` command there that a member's daemon
-    prints when it starts. It asks for the cluster's secret.
+    prints when it starts. It asks for the cluster's secret. With --force, it asks only in a terminal,
+    and an empty answer keeps the folder's secret.
 
     To start a new cluster beside Go peers, run `raft-node init` on each machine, which prints its
     peer ID. Then run it again on each with --force, --custom-secret and --peers. Use the same secret
@@ -148,7 +150,12 @@ def init_command(
     from node.config import load_config
     from node.config.sections.proxy import PROXY_LISTEN
     from node.config.settings import NON_VOTER
-    from node.maintenance.folder_setup import NO_SECRET_WARNING, NewPeer, create_folder
+    from node.maintenance.folder_setup import (
+        NO_SECRET_WARNING,
+        NewPeer,
+        check_unused,
+        create_folder,
+    )
 
     _refuse_unsupported(consensus, source)
     force = force or options.force
@@ -160,13 +167,12 @@ def init_command(
     folder = options.folder()
     keeps_secret = force and folder.service_json.exists()
     owned(folder, only_warns=not keeps_secret)
-    needs_secret = bool(join or wait or has_founders) and not keeps_secret
+    needs_secret = bool(join or wait or has_founders or (peers and keeps_secret))
     peer = NewPeer(
         peers=split_commas(peers),
         join=split_commas(join),
         founders=split_commas(founders or ""),
         is_waiting=wait,
-        secret_hex=_read_secret(is_asked=custom_secret, is_needed=needs_secret),
         peername=peername,
         listen_multiaddrs=listen,
         api_listen_multiaddrs=api_listen,
@@ -180,6 +186,9 @@ def init_command(
             **({PROXY_LISTEN: [*proxy_listen]} if proxy_listen else {}),
         },
     )
+    check_unused(folder, peer)  # Do not ask for a secret that cannot be used.
+    secret = _read_secret(is_asked=custom_secret, is_needed=needs_secret, can_keep=keeps_secret)
+    peer = replace(peer, secret_hex=secret)
     was_member = folder.member_file.exists()
     made = create_folder(
         folder, peer, tell=lambda text: click.echo(escape_controls(text), err=True)
@@ -203,9 +212,9 @@ def init_command(
             "folder": str(folder.path),
             "cluster": _describe_cluster(made.members, peer, config.founders)
             + (", as a non-voter" + " unless it founds it" * has_founders if non_voter else ""),
-            "secret": _describe_secret(peer.secret_hex, is_kept=keeps_secret),
+            "secret": _describe_secret(secret, is_kept=keeps_secret, is_shared=needs_secret),
             "content": config.ipfs.summary,
-            "next": "raft-node daemon" + (f" -c {folder.path}" if options.config else ""),
+            "next": folder.command("daemon") if options.config else "raft-node daemon",
         }
     )
 
@@ -256,13 +265,15 @@ def _describe_cluster(members: list[str], peer: NewPeer, founders: tuple[str, ..
     return f"new, with {len(members)} members"
 
 
-def _describe_secret(given: str | None, *, is_kept: bool) -> str:
+def _describe_secret(given: str | None, *, is_kept: bool, is_shared: bool) -> str:
     if given is not None:
         return "as given" if given else "none"
+    if is_kept and is_shared:
+        return "kept; if the other members have another one, repeat this with --custom-secret"
     return "kept" if is_kept else "new, in service.json; all members need the same one"
 
 
-def _read_secret(*, is_asked: bool, is_needed: bool) -> str | None:
+def _read_secret(*, is_asked: bool, is_needed: bool, can_keep: bool) -> str | None:
     """Return the given secret, "" for no secret, or None if nothing is given.
 
     The secret is never an argument, which other users could read.
@@ -270,7 +281,15 @@ def _read_secret(*, is_asked: bool, is_needed: bool) -> str | None:
     given = os.environ.get("CLUSTER_SECRET")
     if given or (not is_asked and (given is not None or not is_needed)):
         return given
-    if not is_asked and not sys.stdin.isatty():
+    has_terminal = sys.stdin is not None and sys.stdin.isatty()
+    if can_keep and not is_asked:
+        if not has_terminal:
+            return None
+        # The folder's secret may be that of another cluster, such as one that the peer founded alone.
+        text = "Cluster secret (64 hexadecimal digits, or Enter to keep this peer's)"
+        typed: str = click.prompt(text, default="", show_default=False, hide_input=True, err=True)
+        return typed.strip() or None
+    if not is_asked and not has_terminal:
         raise click.UsageError(
             "a peer that joins a cluster needs its secret: set CLUSTER_SECRET, or run this command in "
             'a terminal, where it asks for the secret. If the cluster has none, set CLUSTER_SECRET=""'

@@ -82,13 +82,14 @@ class Options:
         urls, timeout_s = _urls(hosts, is_list=self.host is not None), self._timeout_s()
         if is_local and len(urls) > 1:
             raise click.UsageError("--host: this command concerns one peer; give one address")
+        start = self.folder().command("daemon") if self.config else "raft-node daemon"
         daemons = Daemons(
             urls,
             BlockingTransport,
             basic_auth=credentials,
             trust=trust,
             advice={
-                Unreachable: ". Start it with `raft-node daemon`, or use --host for another address.",
+                Unreachable: f". Start it with `{start}`, or use --host for another address.",
                 Unsupported: "; use --host",
             },
             on_response=_sync_warner(),

@@ -91,13 +91,16 @@ def _peer_ids(_context: click.Context, _option: click.Parameter, text: str) -> t
     try:
         peers = [PeerID.parse(part.strip()) for part in text.split(",") if part.strip()]
     except InvalidPeerID as error:
-        raise click.BadParameter(str(error)) from error
+        raise click.BadParameter(
+            f"{error}. A stopped peer knows no names of members, so give peer IDs"
+        ) from error
     return tuple(dict.fromkeys(peer.multihash for peer in peers))
 
 
 @state_command.command("import")
 @click.argument("file", metavar="[FILE]", type=click.File("rb"), default="-")
 @_FORCE
+@click.option("--replication", type=_FACTOR, default=0, metavar="N", help="Sets --rmin and --rmax.")
 @click.option(
     "--replication-min",
     "--rmin",
@@ -129,6 +132,7 @@ def import_command(
     *,
     file: BinaryIO,
     force: bool,
+    replication: int,
     replication_min: int,
     replication_max: int,
     allocations: tuple[bytes, ...],
@@ -150,7 +154,9 @@ def import_command(
             raise click.UsageError("standard input has the pins, so confirm with --force")
         _confirm(options, "starts a new cluster, with the imported pins in place of its own")
     overrides = Overrides(
-        replication_min=replication_min, replication_max=replication_max, allocations=allocations
+        replication_min=replication or replication_min,
+        replication_max=replication or replication_max,
+        allocations=allocations,
     )
     export = ExportFile(file, warn, overrides, dialect_of(flags))
     with storage_errors(disk_full=RUN_AGAIN, disk_failed=RUN_AGAIN), progress_lines():
@@ -171,7 +177,7 @@ def import_command(
             "state": f"{tally.pins} pins",
             "cluster": "new, with this peer as its only member",
             "backup": backup or "none; the peer had no Raft data",
-            "next": f"raft-node daemon -c {options.folder().path}",
+            "next": options.folder().command("daemon"),
             "then": "on each other peer: `raft-node state cleanup`, and `raft-node daemon --bootstrap "
             "ADDRESS` with this peer's address",
         }
@@ -215,7 +221,7 @@ def cleanup_command(options: Options, *, force: bool, forget_cluster: bool) -> N
         print_json({"id": reset.peer_id, "backup": backup, "must_join": reset.remembers_cluster})
         return
     fields = {"peer ID": reset.peer_id, "backup": backup or "none; the peer had no Raft data"}
-    start = f"raft-node daemon -c {options.folder().path}"
+    start = options.folder().command("daemon")
     if reset.remembers_cluster:
         fields["first"] = (
             f"if the old cluster goes on, run `raft-node peers rm {reset.peer_id}` there"
@@ -226,6 +232,15 @@ def cleanup_command(options: Options, *, force: bool, forget_cluster: bool) -> N
         )
     else:
         fields["next"] = start
+    fields["to join"] = (
+        f"another cluster, run `{options.folder().command('init --force --join ADDRESS')}` before "
+        "the daemon starts"
+    )
+    if backup:
+        fields["content"] = (
+            f"stays in IPFS. Once the daemon runs, `{options.folder().command('pin leftovers')}` "
+            "lists what the cluster does not pin"
+        )
     print_fields(fields)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
+import shlex
 import stat
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -157,14 +158,18 @@ class Folder:
         warn_deprecated("Folder.check_in_one_hand", "check_no_migration")
         self.check_no_migration()
 
+    def command(self, words: str) -> str:
+        """Return the command line that runs ``raft-node WORDS`` on this folder, for use in advice."""
+        return f"raft-node {words} -c {shlex.quote(str(self.path))}"
+
     def check_initialised(self) -> None:
         """Raise FolderError unless ``raft-node init`` was run here."""
         self.check_no_migration()
         for file in (self.service_json, self.identity_json):
             if not file.is_file():
                 raise FolderError(
-                    f"{file} does not exist. Run `raft-node init` first, or use -c or RAFT_NODE_PATH "
-                    f"for the folder of an existing peer.{_advice_on_go_folder(self)}"
+                    f"{file} does not exist. Run `{self.command('init')}` first, or use -c or "
+                    f"RAFT_NODE_PATH for the folder of an existing peer.{_advice_on_go_folder(self)}"
                 )
 
     def check_not_go(self, data_folder: Path) -> None:

@@ -102,7 +102,8 @@ class OwnMembership:
                     config.folder.service_json,
                     "consensus.raft_node.join_multiaddresses",
                     f"{address}/p2p/{peer} is this peer itself, not a member of the cluster. Use the "
-                    "address that a member's daemon prints: raft-node init --force --join ADDRESS",
+                    "address that a member's daemon prints: "
+                    + config.folder.command("init --force --join ADDRESS"),
                 )
         # A peer that has lost its state asks all members, because the one that first added it may be gone.
         has_lost_state = self._consensus.status().has_lost_state

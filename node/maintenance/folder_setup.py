@@ -28,7 +28,7 @@ from node.config.sections.content import IPFSHTTP, MANAGED
 from node.config.sections.proxy import IPFSPROXY, PROXY_LISTEN
 from node.config.service_json import ServiceJSON
 from node.config.settings import IPFS_NETWORK, KuboConfig
-from node.errors import ConfigError, FolderError
+from node.errors import ConfigError, FolderError, NodeError
 from node.kubo.repository import set_up
 from node.maintenance.saved_variables import save_variables
 from node.swarm.addresses import Peerstore
@@ -103,7 +103,7 @@ def create_folder(
         ConfigError: an address or the secret is malformed.
 
     """
-    _check_unused(folder, peer)
+    check_unused(folder, peer)
     earlier = _earlier_settings(folder)
     peer = _keeping_kubo(folder, peer, earlier)
     stored = _stored_identity(folder, earlier)
@@ -196,22 +196,44 @@ def is_unused(folder: Folder) -> bool:
     return not folder.has_run()
 
 
-def _check_unused(folder: Folder, peer: NewPeer) -> None:
+def check_unused(folder: Folder, peer: NewPeer) -> None:
+    """Raise FolderError if ``peer`` cannot be created in ``folder``. The error has the whole remedy."""
     folder.check_no_migration()
-    for file in (folder.identity_json, folder.service_json):
-        if os.path.lexists(file) and not (peer.is_rewritten or is_unused(folder)):
-            raise FolderError(
-                f"{file} exists already: {folder.path} belongs to a peer. Nothing was changed. "
-                "Choose another folder with -c, or replace the configuration with --force, "
-                "which keeps the identity and the secret."
-            )
-    for data in _data_folders(folder, peer.environ):
-        if data.exists() and not is_fresh(folder, data, peer.environ):
-            raise FolderError(
-                f"{data} holds the log of a cluster that this peer is or was part of. Nothing "
-                f"was changed. Choose another folder with -c. Or remove the peer from that cluster, "
-                f"unless it is the only member, and run `raft-node state cleanup` or move {data} away."
-            )
+    files = [file for file in (folder.identity_json, folder.service_json) if os.path.lexists(file)]
+    needs_force = bool(files) and not (peer.is_rewritten or is_unused(folder))
+    repeat = "repeat this command" + needs_force * (
+        " with --force, which keeps the identity and resets the settings"
+    )
+    if needs_force:
+        problem = f"{files[0]} exists already: {folder.path} belongs to a peer"
+        try:
+            has_log = _find_log(folder, peer.environ) is not None
+        except NodeError:  # Usually the daemon is running, and has locked its log.
+            has_log = folder.has_run()
+    elif data := _find_log(folder, peer.environ):
+        problem, has_log = (
+            f"{data} holds the log of a cluster that this peer is or was part of",
+            True,
+        )
+    else:
+        return
+    advice = f"{problem}. Nothing was changed. Choose another folder with -c"
+    if not has_log:
+        raise FolderError(f"{advice}, or {repeat}.")
+    raise FolderError(
+        f"{advice}.\nOr, to give up this peer's cluster and its pins:\n"
+        "  1. If that cluster has other members, remove this peer with `raft-node peers rm`.\n"
+        f"  2. Stop the daemon, and run `{folder.command('state cleanup')}`. The content stays in IPFS.\n"
+        f"  3. Then {repeat}."
+    )
+
+
+def _find_log(folder: Folder, environ: Mapping[str, str]) -> Path | None:
+    """Return the data folder that holds the log of a cluster, if there is one."""
+    for data in _data_folders(folder, environ):
+        if data.exists() and not is_fresh(folder, data, environ):
+            return data
+    return None
 
 
 def _data_folders(folder: Folder, environ: Mapping[str, str]) -> list[Path]:
