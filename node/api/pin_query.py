@@ -35,6 +35,7 @@ PinFields: TypeAlias = dict[str, Any]
 EXPIRE_IN: Final = "expire_in"
 """The lifetime of a pin, which is sent in the URL and never in JSON. The peer computes the expiry from
 it, because the cluster detects a wrong clock on a peer, but not on a client."""
+_FACTORS: Final = ("replication_factor_min", "replication_factor_max")
 KEEP_OPTIONS_PATH: Final = "/raft/keep-options"
 """The routes below this path keep those options of a stored pin that the request does not name."""
 SHOW_REPLACED: Final = "show-replaced"
@@ -61,6 +62,27 @@ def query_of(fields: PinFields) -> dict[str, str]:
     }
     metadata = fields.get("metadata") or {}
     return query | {f"meta-{key}": value for key, value in metadata.items()}
+
+
+def completed_factors(given: tuple[int, int], defaults: tuple[int, int]) -> tuple[int, int]:
+    """Return the minimum and the maximum of holders, with ``defaults`` in place of each 0 in ``given``.
+
+    If only one factor is given, and the other's default contradicts it, both get the given value.
+    """
+    least, most = given[0] or defaults[0], given[1] or defaults[1]
+    if given.count(0) == 1 and not 0 < least <= most:
+        least = most = given[0] or given[1]
+    return least, most
+
+
+def completed_fields(given: PinFields, defaults: tuple[int, int]) -> PinFields:
+    """Return the result of :func:`completed_factors` as the two fields of a pin."""
+    return dict(zip(_FACTORS, completed_factors(factors_in(given), defaults), strict=True))
+
+
+def factors_in(fields: PinFields) -> tuple[int, int]:
+    """Return the minimum and the maximum of holders in ``fields``, and 0 for a missing one."""
+    return fields.get(_FACTORS[0]) or 0, fields.get(_FACTORS[1]) or 0
 
 
 def checked_query(

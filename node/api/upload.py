@@ -57,6 +57,11 @@ def part_of_bytes(content: bytes) -> Part:
     return Part(_NAME, _FILE, content, len(content))
 
 
+def part_of_stream(name: str, file: object) -> Part:
+    """Return a file with the rest of the content of the blocking binary ``file``."""
+    return Part(name, _FILE, BlockingStream(file))
+
+
 def parts_of_path(path: Path, *, has_hidden: bool) -> list[Part]:
     """Return the parts of a file, pipe or folder. ``path`` itself may be a link to one. This blocks.
 

@@ -2,34 +2,59 @@
 
 from __future__ import annotations
 
+import os
+import re
+import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 import click
 
+from node import limits
 from node.api.pin_query import SHOW_REPLACED, query_of
-from node.api.upload import Part, Upload, parts_of_path
+from node.api.upload import Part, Upload, part_of_stream, parts_of_path
 from node.cli.console import print_answer, progress_bar, warn
 from node.cli.options import Options, api_options
 from node.cli.pin_list import find_pin
-from node.cli.pin_options import WAIT_TIMEOUT, fields_of, pin_options, route_for, warn_of_replaced
+from node.cli.pin_options import (
+    WAIT_TIMEOUT,
+    fields_for,
+    fields_of,
+    pin_options,
+    route_for,
+    warn_of_replaced,
+    warn_of_unused_allocations,
+)
 from node.cli.waiting import until_pinned
+from node.errors import NodeError
 
 _ADDER_FLAGS: Final = (
     "recursive", "hidden", "wrap_with_directory", "no_pin", "local", "layout", "chunker", "raw_leaves",
     "cid_version", "hash", "format",
 )  # fmt: skip
 """Flags that are sent under their own names."""
+_NAMELESS: Final = re.compile(r"-|/dev/stdin|/(dev|proc/self)/fd/\d+")
+"""Paths that say nothing about their content."""
 
 
 @click.command("add")
-@click.argument("paths", nargs=-1, required=True, type=click.Path(exists=True), metavar="PATH...")
+@click.argument(
+    "paths",
+    nargs=-1,
+    required=True,
+    type=click.Path(exists=True, allow_dash=True),
+    metavar="PATH...",
+)
 @click.option("--recursive", "-r", is_flag=True, help="Add folders with everything in them.")
 @click.option("--hidden", "-H", is_flag=True, help="Include hidden files in folders.")
 @click.option("--wrap-with-directory", "-w", is_flag=True, help="Put the files into a new folder.")
 @click.option("--quiet", "-q", is_flag=True, help="Print only CIDs.")
 @click.option("--quieter", "-Q", is_flag=True, help="Print only the last CID.")
 @pin_options
+@click.option(
+    "--replication", type=int, metavar="N", help="Number of peers: sets --rmin and --rmax."
+)
 @click.option("--no-pin", is_flag=True, help="Upload only.")
 @click.option("--local", is_flag=True, help="Pin at the contacted peer, if possible.")
 @click.option("--wait", is_flag=True, help="Return when the peers hold the content.")
@@ -63,13 +88,14 @@ def add_command(
 ) -> None:
     """Upload files or folders to IPFS, and pin them in the cluster.
 
-    A PATH may be a pipe, such as /dev/stdin. Several PATHs are put into a new folder.
+    A PATH may be a pipe, or - for standard input. Several PATHs are put into a new folder.
     The last CID in the output is the pinned one.
+
+    Without --name or --keep-options, the pin is named after its files or folders. --name "" gives it no name.
 
     If that CID is pinned already, all its options are replaced, unless you give --keep-options.
     """
-    if flags["format"] == "car" and (len(paths) > 1 or Path(paths[0]).is_dir()):
-        raise click.UsageError("--format car takes one file")
+    _check_paths(paths, flags)
     flags["wrap_with_directory"] = flags["wrap_with_directory"] or len(paths) > 1
     if flags["hash"] not in (None, "sha2-256"):
         flags["cid_version"] = "1"
@@ -77,15 +103,22 @@ def add_command(
         name.replace("_", "-"): str(flags[name]).lower() for name in _ADDER_FLAGS if flags[name]
     }
     fields = fields_of(flags)
-    parts = [part for path in paths for part in _parts_of(Path(path), flags)]
+    if flags["name"] is None and not flags["keep_options"]:
+        fields["name"] = _default_name(paths)
+    parts = [part for path in paths for part in _parts_of(path, flags)]
     with options.client() as client:
-        with progress_bar(sum(part.expected_bytes for part in parts), is_bytes=True) as advance:
+        fields = fields_for(client, fields)
+        total_bytes = None if "-" in paths else sum(part.expected_bytes for part in parts)
+        with progress_bar(total_bytes, is_bytes=True) as advance:
             # Errors that follow the first line of a streamed answer could not be read.
             query |= {"stream-channels": "false", SHOW_REPLACED: "true"} | query_of(fields)
             body = Upload(parts, client.daemons.transport.run_blocking, advance)
             added = client.upload(route_for("/add", flags), query, body)
         for item in added:
             warn_of_replaced(item, flags)
+        if flags["allocations"] and added and not flags["no_pin"]:
+            with suppress(NodeError):  # The pin is added all the same.
+                warn_of_unused_allocations(find_pin(client, added[-1]["cid"]) or {}, flags)
         is_new = not (flags["no_pin"] or any("replaced" in item for item in added))
         if flags["keep_options"] and added and is_new:
             warn(
@@ -101,7 +134,33 @@ def add_command(
             until_pinned(client, fields | added[-1], None, wait_timeout)
 
 
-def _parts_of(path: Path, flags: dict[str, object]) -> list[Part]:
+def _check_paths(paths: tuple[str, ...], flags: dict[str, object]) -> None:
+    if paths.count("-") > 1:
+        raise click.UsageError("standard input can be read only once, so give - only once")
+    if flags["format"] == "car" and (len(paths) > 1 or Path(paths[0]).is_dir()):
+        raise click.UsageError("--format car takes one file")
+
+
+def _parts_of(text: str, flags: dict[str, object]) -> list[Part]:
+    if text == "-":
+        if sys.stdin is None or sys.stdin.isatty():
+            raise click.UsageError(
+                "- needs a pipe or a file as standard input, as in `echo hello | raft-node add -`"
+            )
+        # A buffered read would wait for a whole chunk, and the peer would give up on a slow pipe.
+        return [part_of_stream("stdin", getattr(sys.stdin.buffer, "raw", sys.stdin.buffer))]
+    path = Path(text)
     if path.is_dir() and not flags["recursive"]:
         raise click.UsageError(f"{path} is a folder; use --recursive")
     return parts_of_path(path, has_hidden=bool(flags["hidden"]))
+
+
+def _default_name(paths: tuple[str, ...]) -> str:
+    """Return the names of the files and folders, as valid UTF-8 that fits into the name of a pin."""
+    names = [
+        Path(os.path.abspath(path)).name  # noqa: PTH100 - resolve() would follow links
+        for path in paths
+        if not _NAMELESS.fullmatch(path)
+    ]
+    text = os.fsencode(", ".join(names)).decode(errors="replace")
+    return text.encode()[: limits.MAX_PIN_NAME_BYTES].decode(errors="ignore")

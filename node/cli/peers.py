@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from contextlib import closing, suppress
+from functools import cache
 from typing import TYPE_CHECKING, Any, Final, cast
 
 import click
@@ -257,23 +259,34 @@ def _describe_members(client: JSONClient) -> list[dict[str, object]]:
 
 
 def _find_member(client: JSONClient, text: str) -> str:
-    """Return ``text`` if it is a peer ID, else the ID of the one member with that name.
+    return find_members(client, [text])[0]
+
+
+def find_members(client: JSONClient, texts: Sequence[str]) -> list[str]:
+    """Return the peer ID for each text, which is an ID or the name of one member.
 
     Raises:
-        click.UsageError: ``text`` is neither, or several members have that name.
+        click.UsageError: a text is neither, or several members have that name.
 
     """
     from keys.errors import InvalidPeerID
     from keys.peer_id import PeerID
 
-    try:
-        return str(PeerID.parse(text))
-    except InvalidPeerID:
-        found = [str(p["id"]) for p in _describe_members(client) if p.get("peername") == text]
-    if len(found) == 1 and text:
-        return found[0]
-    problem = f"the name of {len(found)} members" if found else "not a peer ID or a member's name"
-    raise click.UsageError(f"{text!r} is {problem}; use an ID from `raft-node peers ls`")
+    members = cache(lambda: _describe_members(client))
+
+    def find(text: str) -> str:
+        try:
+            return str(PeerID.parse(text))
+        except InvalidPeerID:
+            found = [str(each["id"]) for each in members() if each.get("peername") == text]
+        if len(found) == 1 and text:
+            return found[0]
+        problem = (
+            f"the name of {len(found)} members" if found else "not a peer ID or a member's name"
+        )
+        raise click.UsageError(f"{text!r} is {problem}; use an ID from `raft-node peers ls`")
+
+    return [find(text) for text in texts]
 
 
 def _suffrages(client: JSONClient) -> dict[str, str]:

@@ -21,10 +21,12 @@ from node.cli.pin_options import (
     EXPIRY,
     NAME,
     WAIT_TIMEOUT,
+    fields_for,
     fields_of,
     pin_options,
     route_for,
     warn_of_replaced,
+    warn_of_unused_allocations,
 )
 from node.cli.pin_status import recover_command, status_command
 from node.cli.rebalance import rebalance_command
@@ -110,6 +112,7 @@ def pin_add(options: Options, *, items: tuple[str, ...], **flags: object) -> Non
     if flags["adopt"] and "-" in items:
         raise click.UsageError("--adopt reads no list; pass the CIDs as arguments, or use xargs")
     with options.client(is_local=bool(flags["adopt"])) as client:
+        fields = fields_for(client, fields, is_list=items == ("-",))
         if items == ("-",):
             _change_list(client, "POST", _stdin(flags), fields, flags, options)
         else:
@@ -224,6 +227,7 @@ def _change_each(
             raise NodeError(text, error.exit_code) from error
         pins.append(pin)
         warn_of_replaced(pin, flags)
+        warn_of_unused_allocations(pin, flags)
         if flags.get("force") and pin.get("type") == "meta-pin":
             _warn_of_left_parts(client, pin)
         is_asked = method == "POST" and not (flags["wait"] or flags["no_status"])

@@ -3,16 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
-from node.api.pin_query import EXPIRE_IN, KEEP_OPTIONS_PATH, PinFields
+from node.api.pin_query import (
+    EXPIRE_IN,
+    KEEP_OPTIONS_PATH,
+    PinFields,
+    checked_metadata,
+    checked_text,
+)
 from node.cli.console import warn
 from node.cli.options import combined, time_option
+from node.client.pin_lists import with_factors_for_go
+from node.client.transport import run_now
 from node.escaping import escape_controls, json_text
 
-NAME = click.option("--name", "-n", default="", metavar="NAME", help="Name of the pin.")
+if TYPE_CHECKING:
+    from node.client.json_client import JSONClient
+
+NAME = click.option("--name", "-n", metavar="NAME", help="Name of the pin.")
 EXPIRY = time_option("--expire-in", text='Remove the pin after this time, such as "24h".')
 WAIT_TIMEOUT = time_option(
     "--wait-timeout", "--wt", text="With --wait: give up after this time [never]."
@@ -24,21 +35,24 @@ pin_options = combined(
         "--rmin",
         type=int,
         metavar="N",
-        help="Pin at no fewer peers than this; -1 for all.",
+        help="Pin at no fewer peers than this; -1 for all. Also sets --rmax if its default does not fit.",
     ),
     click.option(
         "--replication-max",
         "--rmax",
         type=int,
         metavar="N",
-        help="Pin at no more peers than this; -1 for all.",
+        help="Pin at no more peers than this; -1 for all. Also sets --rmin if its default does not fit.",
     ),
     EXPIRY,
     click.option(
         "--metadata", multiple=True, metavar="KEY=VALUE", help="Kept with the pin. May be repeated."
     ),
     click.option(
-        "--allocations", "--allocs", metavar="ID,ID", help="Peers to pin at, if possible."
+        "--allocations",
+        "--allocs",
+        metavar="PEER,PEER",
+        help="IDs or names of the members to pin at, if possible.",
     ),
     click.option(
         "--keep-options",
@@ -53,21 +67,44 @@ def fields_of(flags: Mapping[str, Any]) -> PinFields:
     """Return the fields of a pin that ``flags`` set.
 
     Raises:
-        click.UsageError: a value is malformed.
+        click.UsageError, InvalidRequest: a value is malformed.
 
     """
     both, lifetime_s = flags.get("replication"), flags.get("expire_in")
     fields = {
-        "name": flags.get("name"),
+        "name": checked_text("--name", flags.get("name") or ""),
         "mode": flags.get("mode"),
         "replication_factor_min": both or flags.get("replication_min"),
         "replication_factor_max": both or flags.get("replication_max"),
         EXPIRE_IN: lifetime_s and f"{lifetime_s:f}s",
-        "metadata": dict(map(metadata_pair, flags.get("metadata", ()))),
+        "metadata": checked_metadata(dict(map(metadata_pair, flags.get("metadata", ())))),
         "user_allocations": _list(flags.get("allocations")),
         "origins": _list(flags.get("origins")),
     }
     return {name: value for name, value in fields.items() if value}
+
+
+def fields_for(client: JSONClient, fields: PinFields, *, is_list: bool = False) -> PinFields:
+    """Return ``fields`` as the daemon needs them: with IDs for names, and with factors that it accepts.
+
+    The factors of a list are completed later, because each of its pins may have its own.
+    """
+    if named := fields.get("user_allocations"):
+        from node.cli.peers import find_members
+
+        fields = fields | {"user_allocations": find_members(client, named)}
+    if is_list:
+        return fields
+    return run_now(with_factors_for_go(client.daemons, fields, client.timeout_s))
+
+
+def warn_of_unused_allocations(pin: PinFields, flags: Mapping[str, Any]) -> None:
+    """Warn if ``--allocations`` was given for a pin that all members hold."""
+    if (named := _list(flags.get("allocations"))) and pin.get("replication_factor_min") == -1:
+        warn(
+            f"--allocations has no effect, because all members hold {pin['cid']}. Repeat the command "
+            f"with --replication {len(set(named))}"
+        )
 
 
 def route_for(path: str, flags: Mapping[str, Any]) -> str:

@@ -11,13 +11,14 @@ from urllib.parse import quote
 
 from node.api.errors import ClusterError, NotDone, Unavailable
 from node.api.pin_lists import Sent, change_group, failure_in_list, is_path, request_of
-from node.api.pin_query import EXPIRE_IN, PinFields, query_of
+from node.api.pin_query import EXPIRE_IN, PinFields, completed_fields, factors_in, query_of
 from node.client.answers import Answer, Unreachable
 from node.client.daemons import MARGIN_S, Call, Daemons, pin_path
 from node.errors import ExitCode
 
 _NO_LISTS: Final = frozenset({404, 405})
 """Answers of a Go peer, which accepts one pin at a time."""
+_EMPTY_CID: Final = "bafkqaaa"
 _SHARE_OF_ONE: Final = 0.25
 """A daemon without a leader waits twice for a full group, and must leave time for the next daemon."""
 
@@ -66,6 +67,7 @@ class ListRequests:
         try:
             is_merged = self.method == "POST" and not is_path(pin)
             if wanted := await self._with_stored_options(pin) if is_merged else pin:
+                wanted = await with_factors_for_go(self.daemons, wanted, self.timeout_s)
                 path, query, time_s = pin_path(pin["cid"]), query_of(wanted), self.timeout_s
                 call = Call(self.method, path, query, timeout_s=time_s, daemon_s=time_s)
                 await self.daemons.fetch(call, object_of)
@@ -86,12 +88,45 @@ class ListRequests:
         if stored:
             if pin.get("metadata"):
                 pin = pin | {"metadata": (stored.get("metadata") or {}) | pin["metadata"]}
+            if any(factors_in(pin)):
+                pin = pin | completed_fields(pin, factors_in(stored))
             pin = stored | ({"expire_at": None} if EXPIRE_IN in pin else {}) | pin
             if pin == stored:
                 return None
         if (pin.get("type") or "pin") != "pin":
             raise NotDone("the CID is a part of a sharded pin, whose options cannot change")
         return pin
+
+
+async def with_factors_for_go(daemons: Daemons, fields: PinFields, timeout_s: float) -> PinFields:
+    """Return ``fields``, with both replication factors if a Go daemon would refuse the only given one.
+
+    Go does not tell its defaults, and a refused upload from a pipe cannot be repeated. So this sends an
+    expired pin first. Go never stores such a pin, and checks its factors before its expiry.
+    """
+    least, most = factors_in(fields)
+    if bool(least) == bool(most):
+        return fields
+    try:
+        await daemons.fetch(Call("GET", "/raft/status", {}, timeout_s=timeout_s), object_of)
+    except ClusterError as error:
+        if error.status != HTTPStatus.NOT_FOUND:
+            raise
+    else:
+        return fields  # A Python peer completes the factors itself.
+    query = {
+        "replication-min": str(least),
+        "replication-max": str(most),
+        "expire-at": "2000-01-01T00:00:00Z",
+    }
+    try:
+        await daemons.fetch(
+            Call("POST", pin_path(_EMPTY_CID), query, timeout_s=timeout_s), object_of
+        )
+    except ClusterError as error:  # The real request reports any other problem.
+        if "replication_factor" in str(error):
+            return fields | completed_fields(fields, (-1, -1))
+    return fields
 
 
 async def find_pin(

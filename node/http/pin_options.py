@@ -15,6 +15,7 @@ from starlette.datastructures import QueryParams
 
 from keys.peer_id import PeerID
 from node import limits
+from node.api.pin_query import PinFields, completed_factors, completed_fields
 from node.config.durations import parse_duration
 from node.config.settings import ReplicationFactors
 from node.http.api_error import APIError, bad_request
@@ -133,18 +134,19 @@ def pin_options(query: QueryParams, *, defaults: ReplicationFactors, now_ns: int
         raise APIError(400, f"more than {limits.MAX_QUERY_FIELDS} options")
     mode = _mode(query)
     both = _number(query, "replication", 0, -1, _MAX_INT32)
+    given = (
+        both or _number(query, "replication-min", 0, -1, _MAX_INT32),
+        both or _number(query, "replication-max", 0, -1, _MAX_INT32),
+    )
+    least, most = completed_factors(given, (defaults.minimum, defaults.maximum))
     update = query.get("pin-update")
     options = Pin(
         type=PinType.DATA,
         allocations=(),
         max_depth=DEPTH_OF_MODE[mode],
         timestamp=now_ns,
-        replication_factor_min=both
-        or _number(query, "replication-min", 0, -1, _MAX_INT32)
-        or defaults.minimum,
-        replication_factor_max=both
-        or _number(query, "replication-max", 0, -1, _MAX_INT32)
-        or defaults.maximum,
+        replication_factor_min=least,
+        replication_factor_max=most,
         name=query.get("name", ""),
         mode=mode,
         shard_size=_number(query, "shard-size", 0, 0, _MAX_UINT64),
@@ -176,6 +178,7 @@ def pin_of_json(fields: object, options: Pin, *, now_ns: int) -> Pin:
             400, "only pins of type pin can be added; this one is a part of a sharded pin"
         )
     changes = {name: value for name in _JSON_FIELDS if (value := getattr(given, name))}
+    changes |= _factors_after(options, changes)
     mode = PinMode(given.mode or options.mode)
     pin = options.replace(**changes, mode=mode, max_depth=DEPTH_OF_MODE[mode])
     # A pin with a type comes from an exported pinset. Its texts are not checked, because a Go peer accepts
@@ -198,12 +201,13 @@ def with_given_options(
         APIError: these options do not fit the stored pin.
 
     """
-    changes = {
+    given = {
         name: getattr(pin, name)
         for name, keys in _QUERY_NAMES.items()
-        if (name in fields or any(map(query.get, keys)))
-        and getattr(pin, name) != getattr(stored, name)
+        if name in fields or any(map(query.get, keys))
     }
+    given |= _factors_after(stored, given)
+    changes = {name: value for name, value in given.items() if value != getattr(stored, name)}
     if "mode" in changes:
         changes["max_depth"] = pin.max_depth
     if pin.metadata:
@@ -215,6 +219,12 @@ def with_given_options(
         raise APIError(409, "the CID is a part of a sharded pin, whose options cannot change")
     _check_texts(Pin(metadata=changed.metadata if pin.metadata else None))
     return _accepted(changed, now_ns)
+
+
+def _factors_after(pin: Pin, given: PinFields) -> PinFields:
+    """Return both replication factors of ``pin`` after a request with the ``given`` fields."""
+    before = pin.replication_factor_min, pin.replication_factor_max
+    return completed_fields(given, before)
 
 
 def changed_options(old: Pin, new: Pin) -> dict[str, tuple[object, object]]:

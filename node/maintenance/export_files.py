@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import BinaryIO, Final
 
+from node.api.pin_query import completed_factors
 from node.config.settings import ClusterConfig
 from node.errors import NodeError
 from node.pinlist.reader import PinList, seekable
@@ -71,16 +72,17 @@ class ExportFile:
         if not pin.cid:
             raise ValueError("a stopped peer cannot resolve a path. Use `raft-node pin import`")
         given = self.overrides
-        least = given.replication_min or pin.replication_factor_min
-        most = given.replication_max or pin.replication_factor_max
-        least = least or defaults.replication_factor_min
-        most = most or defaults.replication_factor_max
+        own = completed_factors(
+            (pin.replication_factor_min, pin.replication_factor_max),
+            (defaults.replication_factor_min, defaults.replication_factor_max),
+        )
+        least, most = completed_factors((given.replication_min, given.replication_max), own)
         if not (0 < least <= most or least == most == -1):
             raise ValueError(
                 f"the pin would have the replication factors {least} and {most}. They must both be -1, "
                 "or a minimum from 1 and a maximum. Give both --replication-min and --replication-max"
             )
-        kept = () if given.replication_min < 0 else pin.allocations
+        kept = () if -1 in (given.replication_min, given.replication_max) else pin.allocations
         pin = pin.replace(
             replication_factor_min=least,
             replication_factor_max=most,

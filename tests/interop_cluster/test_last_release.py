@@ -130,4 +130,4 @@ def test_options_are_kept_or_the_old_member_refuses(cluster: Cluster, tmp_path: 
         assert 0 == kept.returncode
         assert "warning" not in kept.stderr
 
-    assert 'name: "contract" -> none' in new.daemon.command("add", str(file)).stderr
+    assert 'name: "contract" -> "file"' in new.daemon.command("add", str(file)).stderr

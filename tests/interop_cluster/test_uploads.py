@@ -82,6 +82,26 @@ def test_holder_has_a_folder_when_its_upload_succeeds(
     assert "".join(texts.values()) == holder.kubo.run("cat", "--offline", *paths)
 
 
+@pytest.mark.parametrize("number", [1, 2], ids=["python", "go"])
+def test_add_takes_a_minimum_alone_and_the_name_of_a_member(
+    cluster: Cluster, tmp_path: Path, number: int
+) -> None:
+    holder, file = cluster.members[number], tmp_path / "notes"
+    file.write_text(new_text(10))
+    options = f"--host {holder.daemon.url} -Q --wait --rmin 1 --allocations {holder.name}"
+
+    done = cluster.members[0].daemon.command("add", *options.split(), str(file))
+
+    assert 0 == done.returncode, done.stderr
+    with holder.daemon.http() as http:
+        pin = http.get(f"/allocations/{done.stdout.strip()}").json()
+    assert ("notes", 1, [holder.peer_id]) == (
+        pin["name"],
+        pin["replication_factor_max"],
+        pin["allocations"],
+    )
+
+
 def test_upload_for_everywhere_has_two_copies_and_reaches_all(cluster: Cluster) -> None:
     cid = add(cluster.members[0], "", new_text(1000))["cid"]
 

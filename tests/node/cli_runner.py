@@ -10,8 +10,10 @@ from typing import NamedTuple
 
 import trio
 
+from node.content.cluster_pins import Amend
 from node.http.rest.app import build_app
 from node.http.server.server import APIServer
+from pinstate.pin import Pin
 from pinstate.state import PinState
 from tests.node.fakes import (
     FakeClusterPins,
@@ -37,6 +39,10 @@ class SyncedPins(FakeClusterPins):
 
     async def latest_state(self, *, timeout_s: float) -> PinState:
         return self.consensus.pins
+
+    async def pin(self, pin: Pin, *, timeout_s: float, amend: Amend | None = None) -> Pin:
+        amended = amend(pin, self.consensus.pins.get(pin.cid)) if amend else pin
+        return await super().pin(amended, timeout_s=timeout_s)
 
 
 @contextmanager

@@ -6,6 +6,7 @@ import json
 import os
 from email import message_from_bytes
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from urllib.parse import unquote_plus
 
@@ -89,7 +90,7 @@ def test_add_sends_its_options_under_the_names_of_ipfs_cluster(
         "name": "x", "replication-min": "1", "hash": "blake2b-256", "cid-version": "1",
         "layout": "trickle", "chunker": "rabin", "local": "true", "no-pin": "true",
         "wrap-with-directory": "true", "stream-channels": "false", "show-replaced": "true",
-    } == daemon.requests[0].query  # fmt: skip
+    } == daemon.requests[-1].query  # fmt: skip
 
 
 @pytest.mark.parametrize(
@@ -209,3 +210,70 @@ def test_keep_options_warns_if_the_upload_makes_a_new_pin(
     ran = run("--host", daemon.url, "add", "--keep-options", str(folder / "empty"))
 
     assert (0, not report) == (ran.code, f"{CID_V0} is a new pin" in ran.err)
+
+
+@pytest.mark.parametrize(
+    ("words", "name"),
+    [
+        (["below/ä&b"], "ä&b"),
+        (["-r", "."], "my folder"),
+        (["-r", "link/"], "link"),
+        (["-w", "empty"], "empty"),
+        (["--format", "car", "empty"], "empty"),
+        (["-r", "empty", "-", "below"], "empty, below"),
+        (["-"], None),
+        (["--name", "", "empty"], None),
+        (["--keep-options", "empty"], None),
+    ],
+)
+def test_add_names_the_pin_after_its_files(
+    run: Run,
+    daemon: FakeDaemon,
+    folder: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    words: list[str],
+    name: str | None,
+) -> None:
+    monkeypatch.chdir(folder)
+
+    run("--host", daemon.url, "add", *words)
+
+    assert name == daemon.requests[0].query.get("name")
+
+
+def test_add_makes_a_valid_name_of_a_long_file_name_that_is_not_utf8(
+    run: Run, daemon: FakeDaemon, folder: Path
+) -> None:
+    (file := folder / os.fsdecode(b"a" + b"\xff" * 200)).touch()
+
+    run("--host", daemon.url, "add", str(file))
+
+    assert "a" + "\ufffd" * 84 == daemon.requests[0].query["name"]
+
+
+@pytest.mark.parametrize("content", [b"", b"\r\n\0\xff" * 2**19], ids=["empty", "large"])
+def test_add_reads_standard_input(run: Run, daemon: FakeDaemon, content: bytes) -> None:
+    assert 0 == run("--host", daemon.url, "add", "-", stdin=content).code
+    assert {"stdin": ("application/octet-stream", content)} == parts_of(daemon.requests[0])
+
+
+@pytest.mark.parametrize("stdin", [None, SimpleNamespace(isatty=lambda: True)])
+def test_add_refuses_standard_input_that_is_closed_or_a_terminal(
+    run: Run, daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch, stdin: object
+) -> None:
+    monkeypatch.setattr("node.cli.add.sys", SimpleNamespace(stdin=stdin))
+
+    assert "needs a pipe or a file" in run("--host", daemon.url, "add", "-").err
+
+
+@pytest.mark.parametrize(
+    ("word", "problem"),
+    [("-", "only once"), ("--name=\udcff", "not Unicode"), ("--metadata=a=\udcff", "not Unicode")],
+)
+def test_add_refuses_bad_arguments_before_the_upload(
+    run: Run, daemon: FakeDaemon, word: str, problem: str
+) -> None:
+    ran = run("--host", daemon.url, "add", "-", word)
+
+    assert (2, []) == (ran.code, daemon.requests)
+    assert problem in ran.err

@@ -155,6 +155,18 @@ def test_import_overrides_factors_and_allocations(peer: StoppedPeer) -> None:
     assert "1 pins have too few allocations" in ran.err
 
 
+@pytest.mark.parametrize("flag", ["--rmin", "--rmax", "--replication"])
+def test_import_takes_one_flag_for_both_factors(peer: StoppedPeer, flag: str) -> None:
+    assert 0 == peer.state("import", "-f", flag, "2", stdin=NEW).code
+
+    pin = peer.exported()["new"]
+    assert (2, 2) == (pin["replication_factor_min"], pin["replication_factor_max"])
+
+
+def test_import_says_why_it_takes_no_names_of_members(peer: StoppedPeer) -> None:
+    assert "knows no names" in peer.state("import", "-f", "--allocs", "ann", stdin=NEW).err
+
+
 def test_import_begins_a_new_history_and_keeps_the_old_data(
     peer: StoppedPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -184,7 +196,11 @@ def test_import_begins_a_new_history_and_keeps_the_old_data(
         (NEW + b"/ipns/example.org\n", (), "line 2: a stopped peer cannot resolve a path"),
         (NEW.replace(b"new", b"\\ud800"), (), "line 1"),
         (NEW.replace(b"new", b"n" * 2**21), (), "line 1: the pin takes more than"),
-        (NEW, ("--rmax", "2"), "line 1: the pin would have the replication factors -1 and 2"),
+        (
+            NEW,
+            ("--rmin", "-1", "--rmax", "2"),
+            "line 1: the pin would have the replication factors -1 and 2",
+        ),
         (b'{"count": 9, "results": [{"pin": %b}]}' % NEW, (), "only 1 of the service's 9 pins"),
     ],
     ids=["text", "cut", "path", "surrogate", "large", "factors", "one page"],

@@ -102,7 +102,10 @@ async def test_options_in_the_url_apply_to_lines_without_them(tmp_path: Path) ->
         (json.dumps({"cid": CID_V0, "name": "\ud800"}), "not Unicode text"),
         (json.dumps({"cid": CID_V0, "type": "shard-pin"}), "part of a sharded pin"),
         (json.dumps({"cid": CID_V0, "expire_at": "2020-01-01T00:00:00Z"}), "would expire"),
-        (json.dumps({"cid": CID_V0, "replication_factor_min": 9}), "replication"),
+        (
+            json.dumps({"cid": CID_V0, "replication_factor_min": 9, "replication_factor_max": -1}),
+            "replication",
+        ),
         (
             json.dumps(
                 {"cid": CID_V0, "replication_factor_min": 1, "replication_factor_max": 2**31}
