@@ -1491,13 +1491,13 @@ components:
       name: replication-min
       in: query
       x-group: Options of a pin
-      description: The fewest holders, or -1 for all members. By default it is the setting `replication_factor_min`.
+      description: The fewest holders, or -1 for all members. By default it is the setting `replication_factor_min`, or the given maximum if the two conflict.
       schema: {type: integer}
     replication-max:
       name: replication-max
       in: query
       x-group: Options of a pin
-      description: The most holders, or -1 for all members. By default it is the setting `replication_factor_max`.
+      description: The most holders, or -1 for all members. By default it is the setting `replication_factor_max`, or the given minimum if the two conflict.
       schema: {type: integer}
     mode:
       name: mode

@@ -7,6 +7,7 @@ import os
 import socket
 from collections.abc import Iterator, Mapping
 from dataclasses import fields, replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 
@@ -16,6 +17,7 @@ from node.config.managed_kubo import GC_WATERMARK, kubo_config, kubo_contradicti
 from node.config.peer_multiaddr import split_peer_addresses
 from node.config.reader import NO_ADDRESS, SettingsReader
 from node.config.schema import BALANCED, INFORMERS, JSONValue, Kind
+from node.config.sections.consensus import RAFT_NODE
 from node.config.sections.proxy import as_api_table, proxy_contradictions, proxy_target
 from node.config.service_json import ServiceJSON
 from node.config.settings import (
@@ -77,7 +79,9 @@ def load_config(
     api_listening = reader.read_flag("--api-listen", Kind.HTTP_ADDRESSES, api_listen_multiaddrs)
     listening = reader.read_flag("--listen", Kind.MULTIADDRS, listen_multiaddrs)
     kubo = kubo_config(folder, tables, listening or cluster["listen_multiaddress"])
-    if kubo and not _sets_watermark(service, environ):
+    is_set = partial(_is_set, service, environ)
+    unused = () if kubo else filter(is_set, ("ipfs_network", "ipfs_listen_multiaddress"))
+    if kubo and not is_set("gc_watermark"):
         own["gc_watermark"] = GC_WATERMARK
     for key, problem in (*_contradictions(tables), *kubo_contradictions(kubo)):
         reader.refuse_combination(key, problem)
@@ -122,7 +126,7 @@ def load_config(
             raft=raft_config,
         ),
         log_level=own["log_level"],
-        without_effect=findings.without_effect(),
+        without_effect=(*findings.without_effect(), *(f"{RAFT_NODE.name}.{key}" for key in unused)),
         values={
             f"{'.'.join(path)}.{key}": value
             for path, table in tables.items()
@@ -243,9 +247,10 @@ def _peerstore_path(folder: Folder, name: str) -> Path:
     return of_go if os.path.exists(of_go) else folder.path / name  # noqa: PTH110 - raises no error
 
 
-def _sets_watermark(service: ServiceJSON, environ: Mapping[str, str]) -> bool:
-    in_file = service.table(("consensus", "raft_node")).get("gc_watermark")
-    return in_file not in (None, "") or bool(environ.get("CLUSTER_RAFTNODE_GCWATERMARK"))
+def _is_set(service: ServiceJSON, environ: Mapping[str, str], key: str) -> bool:
+    """Tell whether the operator has set ``key`` of ``consensus.raft_node``, even to its default."""
+    [variable] = (RAFT_NODE.variable(each) for each in RAFT_NODE.settings if each.key == key)
+    return service.table(RAFT_NODE.path).get(key) not in (None, "") or bool(environ.get(variable))
 
 
 def _ipfs_config(table: _Values, kubo: KuboConfig | None) -> IPFSConfig:

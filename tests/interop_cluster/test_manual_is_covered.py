@@ -37,6 +37,7 @@ _WITHOUT_PROCEDURE = {
     "What is refused",
     "Refused settings",
     "Files and their owners",
+    "Who can read the content",
     "Why it is safe",
     "Time and space",
     "Many members",

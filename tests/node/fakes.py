@@ -448,6 +448,7 @@ class FakeIPFS:
     error: IPFSError | None = None
     added: Sequence[dict[str, object]] = ()
     is_configured = True
+    kubo = None
     address = ""
     disk: Disk = field(default_factory=Disk)
     activity: Activity = field(default_factory=Activity)

@@ -165,3 +165,13 @@ def test_only_a_managed_kubo_collects_garbage_by_default(config):
     assert 0 == watermark({"CLUSTER_IPFSHTTP_NODEMULTIADDRESS": "/ip4/127.0.0.1/tcp/5001"})
     assert 0 == watermark({"CLUSTER_RAFTNODE_GCWATERMARK": "0"})
     assert 0 == watermark({}, settings={"consensus.raft_node.gc_watermark": 0})
+
+
+def test_private_network_for_an_ordinary_kubo_is_reported_as_without_effect(config):
+    environ = {"CLUSTER_RAFTNODE_IPFSNETWORK": "private"}
+    assert () == load_config(config.folder, environ).without_effect
+
+    environ["CLUSTER_IPFSHTTP_NODEMULTIADDRESS"] = "/ip4/127.0.0.1/tcp/5001"
+    assert ("consensus.raft_node.ipfs_network",) == load_config(
+        config.folder, environ
+    ).without_effect

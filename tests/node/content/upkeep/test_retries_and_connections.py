@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 import trio
 
@@ -90,6 +92,21 @@ async def test_ipfs_daemon_with_a_new_address_is_connected_at_once(autojump_cloc
 
     assert moved.addresses == member.ipfs.dialled[-1]
     assert len(member.ipfs.dialled) < 10
+
+
+async def test_restarted_managed_kubo_is_connected_at_once(autojump_clock) -> None:
+    member = Member()
+    member.directory.ipfs = {OTHER: _ipfs(FOURTH)}
+    member.ipfs.kubo = SimpleNamespace(task=SimpleNamespace(total_failures=0))
+
+    async with upkeep(member):
+        await trio.sleep(130)
+        member.ipfs.connected.clear()
+        member.ipfs.dialled.clear()
+        member.ipfs.kubo.task.total_failures = 1
+        await trio.sleep(1.5)
+
+    assert [_ipfs(FOURTH).addresses] == member.ipfs.dialled
 
 
 async def test_ipfs_daemons_are_connected_when_the_own_one_is_back(autojump_clock) -> None:
