@@ -21,7 +21,7 @@ import trio
 from keys.peer_id import PeerID
 from node.blocks.sources import BlockSources, Miss, Purpose
 from node.errors import IPFSError, IPFSUnavailable
-from node.ipfs.daemon import IPFSDaemon
+from node.ipfs.daemon import PRIVATE_NETWORK, IPFSDaemon
 from node.ipfs.hashes import can_check, is_intact
 from node.pinset.holders import is_holder
 from node.rpc.blocks import FULL_REPLY_BYTES
@@ -29,8 +29,8 @@ from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
 
 _FETCH_S: Final = 90.0
-_SEARCH_S: Final = 30.0
-"""This peer's IPFS daemon has this long to find a block on the network."""
+_SEARCH_S: Final = 25.0
+"""This peer's IPFS daemon has this long to find a block on the network. Clients give up after 30 s."""
 _MAX_REASONS: Final = 5
 
 
@@ -132,6 +132,7 @@ class ReadSearch:
         texts = [f"{self._name_of(m)} {reasons[m]}" for m in asked[:_MAX_REASONS]]
         if self._may_search(reasons):
             texts.append(f"this peer's IPFS daemon has not found it intact in {_SEARCH_S:g} s")
+            texts += [PRIVATE_NETWORK] if self._ipfs.is_private else []
         elif self._are_holders_unable(reasons):
             texts.append("this peer has no IPFS daemon that could fetch it; ask a member with one")
         else:

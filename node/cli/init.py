@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import click
 
@@ -16,6 +16,8 @@ from node.escaping import escape_controls
 
 if TYPE_CHECKING:
     from node.maintenance.folder_setup import NewPeer
+
+_READERS: Final = "whoever knows a CID, unless that daemon is private (see --ipfs managed)"
 
 
 @click.command("init")
@@ -206,6 +208,7 @@ def init_command(
     if options.is_json:
         print_json({"id": made.peer_id, "folder": str(folder.path), "cluster_peers": made.members})
         return
+    is_ordinary_kubo = config.ipfs.node_multiaddr and not config.ipfs.managed
     print_fields(
         {
             "peer ID": made.peer_id,
@@ -214,6 +217,7 @@ def init_command(
             + (", as a non-voter" + " unless it founds it" * has_founders if non_voter else ""),
             "secret": _describe_secret(secret, is_kept=keeps_secret, is_shared=needs_secret),
             "content": config.ipfs.summary,
+            **({"readers": _READERS} if is_ordinary_kubo else {}),
             "next": folder.command("daemon") if options.config else "raft-node daemon",
         }
     )

@@ -42,6 +42,7 @@ from pinstate.origins import origin_text
 from pinstate.pin import PinMode
 
 __all__ = [
+    "PRIVATE_NETWORK",
     "HeldPin",
     "IPFSDaemon",
     "IPFSError",
@@ -55,6 +56,10 @@ __all__ = [
 
 logger = logging.getLogger(__name__)
 
+PRIVATE_NETWORK: Final = (
+    "this peer's IPFS network is private, so it fetches neither from the public one nor from Go members; "
+    "upload the content with `raft-node add`"
+)
 _FIRST_KUBO_THAT_HEALS: Final = 39
 """Since 0.39, ``repo/verify`` can drop an altered block."""
 _FIRST_KUBO_WITH_NAMES: Final = 38
@@ -323,9 +328,7 @@ class IPFSDaemon(IntegrityCommands):
 
     def _no_provider(self) -> str:
         if self.is_private:
-            return (
-                "no member provides it, and this peer's IPFS network is private; upload the content"
-            )
+            return f"no Python member provides it, and {PRIVATE_NETWORK}"
         network = " in the public IPFS network" if self._config.managed else ""
         return f"no connected IPFS peer provides it{network}"
 

@@ -76,7 +76,6 @@ class KuboProcess:
 
     async def stop(self) -> None:
         """End Kubo and wait for that, even if the caller is cancelled."""
-        self.is_ready = False
         with trio.CancelScope(shield=True):
             self._guard.terminate()
             with trio.move_on_after(2 * guard.STOP_S):

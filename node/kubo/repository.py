@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 import fcntl
 import json
+import logging
 import os
 import shutil
 import time
@@ -20,7 +21,10 @@ from node.config.settings import KuboConfig
 from node.errors import FolderError
 from node.kubo.commands import POLL_S, attempts, kubo_environment, publish, run_command
 from node.kubo.program import find_program, install_program, locked
+from node.kubo.reserve import fill_reserve, release_reserve
 from node.kubo.settings import apply_settings, swarm_key
+
+logger = logging.getLogger(__name__)
 
 LOCK_WAIT_S: Final = 10.0
 """The wait for the lock of the repository. The Kubo of a killed peer ends within this time."""
@@ -47,6 +51,12 @@ def set_up(config: KuboConfig, tell: Callable[[str], None]) -> Path:
             # A link counts even without its target, which may be a volume that is not mounted yet.
             if not os.path.lexists(config.repository):
                 _create(program, config)
+                if config.folder.ipfs_pins.exists():
+                    logger.warning(
+                        "%s was missing, so this peer fetches its pins into a new repository. If the "
+                        "old one is on a disk that is not mounted, stop the peer and mount that disk",
+                        config.repository,
+                    )
     except OSError as error:
         raise FolderError(f"cannot set up Kubo in {folder}: {error}") from error
     finally:
@@ -69,6 +79,7 @@ def prepare_start(config: KuboConfig) -> None:
     repository = config.repository
     try:
         _wait_until_unlocked(repository)
+        release_reserve(repository)
         config.socket.unlink(missing_ok=True)
         (repository / "api").unlink(missing_ok=True)
         key = repository / "swarm.key"
@@ -82,6 +93,13 @@ def prepare_start(config: KuboConfig) -> None:
             key.unlink(missing_ok=True)
     except OSError as error:
         raise FolderError(f"cannot prepare Kubo's repository: {error}") from error
+
+
+def maintain(repository: Path) -> None:
+    """Refill the reserve of a running Kubo. Raise ``FolderError`` if its repository is gone."""
+    if not (repository / "datastore_spec").exists():  # Kubo would still list all its pins.
+        raise FolderError(f"its repository {repository} has disappeared")
+    fill_reserve(repository)
 
 
 def _create(program: Path, config: KuboConfig) -> None:
@@ -116,10 +134,7 @@ def _edit(repository: Path, change: Callable[[dict[str, Any]], None]) -> None:
         before = copy.deepcopy(document)
         change(document)
     except (FileNotFoundError, ValueError, LookupError, TypeError, AttributeError) as error:
-        raise FolderError(
-            f"{path} is missing or damaged ({error}). Repair it. Or move its folder away, and the "
-            "peer fetches its pins into a new repository"
-        ) from error
+        raise FolderError(f"{path} is missing or damaged: {error}") from error
     # Kubo reads only UTF-8 without a BOM.
     if document != before or json.detect_encoding(data) != "utf-8":
         replace_private_file(path, json.dumps(document, indent=2))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import math
-import shutil
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -15,11 +14,11 @@ import trio
 from node.config.settings import KuboConfig
 from node.errors import IPFSUnavailable, NodeError
 from node.kubo.process import KuboProcess, connect
-from node.kubo.repository import check_user, prepare_start, set_up
+from node.kubo.repository import check_user, maintain, prepare_start, set_up
+from node.kubo.reserve import has_room_for_start
 from node.work.backoff import Backoff
 from node.work.task import TaskFailed
 from node.work.worker import Worker
-from raft_over_libp2p.limits import MIB
 from raft_over_libp2p.threads import run_in_thread
 
 logger = logging.getLogger(__name__)
@@ -33,8 +32,6 @@ FIRST_START_S: Final = 30.0
 """The peer waits this long for Kubo's first start, and then starts without it."""
 _CHECK_S: Final = 2.0
 _DOWNLOAD_PAUSES: Final = Backoff(60.0, 6 * 3600.0)
-_RESTART_BYTES: Final = 8 * MIB
-"""The free space that Kubo needs for a start. With less, a restart would also end its reads."""
 _MAX_ERROR_CHARS: Final = 600
 
 
@@ -60,6 +57,7 @@ class ManagedKubo:
     def __init__(self, config: KuboConfig) -> None:
         self.config = config
         self.task = Worker("managed-kubo", self._step, errors=(), interval_s=0, retry=PAUSES)
+        self.is_ready = False
         self.last_error = ""
         """Why Kubo has last ended or failed to start."""
         self.is_silent: Callable[[], bool] = bool
@@ -71,10 +69,6 @@ class ManagedKubo:
         self._has_tried = trio.Event()
         self._answered_at = 0.0
         self._download_pauses, self._download_at = iter(_DOWNLOAD_PAUSES), -math.inf
-
-    @property
-    def is_ready(self) -> bool:
-        return self._process is not None and self._process.is_ready
 
     async def connect(self) -> trio.SocketStream:
         """Open a connection to Kubo's API. Raises ``IPFSUnavailable`` with the cause."""
@@ -118,27 +112,25 @@ class ManagedKubo:
 
     async def _watch(self, process: KuboProcess) -> str:
         """Return why ``process`` must be replaced, or "" after it has been ready for ``STABLE_S``."""
-        stable_at = math.inf
+        stable_at, repository = math.inf, self.config.repository
         while (now := trio.current_time()) < stable_at:
-            if process.is_ready:
+            if process.is_ready and stable_at == math.inf:
+                stable_at = now + STABLE_S
+                await run_in_thread(maintain, repository)
+                self.is_ready = True
                 self._has_tried.set()
-                stable_at = min(stable_at, now + STABLE_S)
-                if not self.is_silent():
-                    self._answered_at = now
+            if self.is_ready and not self.is_silent():
+                self._answered_at = now
             if now - self._answered_at >= SILENCE_S:
                 return f"it did not answer for {SILENCE_S:g} s"
-            if self.needs_restart() and await self._has_room():
+            if self.needs_restart() and await run_in_thread(has_room_for_start, repository):
                 return "it refused all pins after its disk was full"
             with trio.move_on_after(_CHECK_S):
                 if end := await process.read():
                     return end
         return ""
 
-    async def _has_room(self) -> bool:
-        usage = await run_in_thread(shutil.disk_usage, self.config.repository)
-        return usage.free >= _RESTART_BYTES
-
     async def _stop(self) -> None:
-        process, self._process = self._process, None
+        process, self._process, self.is_ready = self._process, None, False
         if process is not None:
             await process.stop()

@@ -23,13 +23,14 @@ from pinstate.snapshot import read_records
 from pinstate.state import PinState
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.ready import SnapshotMeta
-from raft_over_libp2p.errors import CorruptSnapshot, ProposalRefused
+from raft_over_libp2p.errors import CorruptSnapshot, ProposalRefused, StorageError
 from raft_over_libp2p.oplog import OpFSM
 from raft_over_libp2p.raft.recover_cluster import (
     RecoveredCluster,
     recover_cluster,
     restore_chunks,
 )
+from raft_over_libp2p.storage.bootstrap import has_existing_state
 from raft_over_libp2p.storage.cluster_store import MemberFile
 from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.storage.filesystem import RealFileSystem
@@ -134,6 +135,12 @@ def restore(folder: Folder, saved: Path) -> RestoredPeer:
         if reader.info != info:
             raise CorruptSnapshot(f"{saved} was replaced while it was read. Nothing was changed.")
         with open_data(config, peer_id) as stores:
+            if config.ipfs.managed and has_existing_state(stores):
+                raise StorageError(
+                    f"{data} already contains Raft state. Nothing was changed. A new folder would lack "
+                    f"the content in {folder.kubo}. So to start a new cluster, run "
+                    f"`{folder.command('state cleanup --forget-cluster')}`, and restore here."
+                )
             restore_chunks(stores, snapshot_chunks(reader, "copying"), info.meta)
     return RestoredPeer(
         peer_id=peer_id,

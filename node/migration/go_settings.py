@@ -77,7 +77,8 @@ def _change_for_go(service: ServiceJSON) -> Iterator[str]:
         yield (
             "ipfs-cluster-service runs no Kubo. The content stays in kubo/repo. Start Kubo in the peer's "
             f"folder with `PATH=$PATH:kubo IPFS_PATH=kubo/repo ipfs daemon --api {_KUBO_FOR_GO}`; "
-            "service.json gets that address. All users of this machine can reach it."
+            "service.json gets that address. All users of this machine can reach it. If you return "
+            f"to raft-node, stop that Kubo, and set {IPFSHTTP.name}.{_NODE} to {MANAGED} again."
         )
     if not service.has_informer():
         for setting in DISK.settings:

@@ -45,6 +45,8 @@ def kubo_notes(
         yield f"in the public IPFS network, where whoever knows a CID can read it: {_names(public)}"
     if networks:
         yield from _private_notes(members, list(networks.values()))
+    if any(member["ipfs"] in {"down", "full"} for member, _ in managed):
+        yield "docs/managed-kubo.md tells how to repair a managed Kubo, and how to set its StorageMax"
     for member, report in managed:
         if report.restart_cause:
             yield f"{member['name']}: its Kubo was restarted in the last hour: {report.restart_cause}"

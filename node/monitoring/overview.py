@@ -328,6 +328,7 @@ class Overview:
             problem = seen.problem if seen else f"does not respond{cause}"
         elif disk and disk.is_full:
             problem = "the disk is full; free some space, and it continues by itself"
+            problem += f". Also, {ipfs_error}" if ipfs_error else ""
         elif not_ready == "loading" or (not_ready and status.core.leader):
             problem = NOT_READY[not_ready]
         elif seen and seen.problem:

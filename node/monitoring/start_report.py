@@ -74,6 +74,8 @@ def _proxy_warnings(config: NodeConfig) -> Iterator[str]:
             "the IPFS proxy has no password: whoever can connect to it may change pins, and controls "
             "the IPFS daemon"
         )
+    elif config.ipfs.managed and proxy.listen_multiaddrs and not proxy.users:
+        yield "the IPFS proxy has no password: through it, other users can control the managed Kubo"
     if proxy.listen_multiaddrs and not target.startswith(config.ipfs.node_multiaddr):
         yield (
             f"the IPFS proxy passes commands such as cat to {target}, but this peer stores content "

@@ -235,6 +235,7 @@ class IPFS:
 
     has_daemon = is_configured = True
     is_store = False
+    kubo = None
     garbage: Iterable[RemovedBlock] = ()
     gate: PinGate = field(default_factory=lambda: PinGate(trio.lowlevel.checkpoint, 1))
     error: IPFSError | None = None

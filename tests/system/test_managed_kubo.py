@@ -6,12 +6,14 @@ import signal
 import socket
 import struct
 import subprocess
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
+from pathlib import Path
 
 import httpx
 import pytest
 
 from pinstate import cid_text, raw_sha256_cid
+from tests.chaos.namespaces import missing_for_namespaces
 from tests.interop.go_build import build_ipfs
 from tests.interop.kubo import Kubo
 from tests.node.kubo.stand_in import is_running, wait_until
@@ -108,6 +110,7 @@ def test_kubo_is_restarted_and_ends_with_its_peer_at_any_path(tmp_path, stack):
     start(peer)
     cid = add(peer, "content")
     assert "content" == httpx.post(f"http://127.0.0.1:{port}/api/v0/cat?arg={cid}").text
+    peer.wait_for("other users can control the managed Kubo")
 
     version = peer.folder / "kubo/repo/version"
     good = version.read_text()
@@ -137,7 +140,8 @@ def test_no_command_deletes_the_repository(tmp_path, stack):
     run(peer, "snapshot", "save", backup)
     peer.stop()
 
-    run(peer, "state", "cleanup", "--force")
+    assert "cleanup --forget-cluster" in peer.command("snapshot", "restore", backup).stderr
+    run(peer, "state", "cleanup", "--forget-cluster", "--force")
     assert "private IPFS network" in run(peer, "init", "--force")
     run(peer, "snapshot", "restore", backup)
     migrated = peer.command("migrate", "to-go", str(peer.folder))
@@ -145,6 +149,13 @@ def test_no_command_deletes_the_repository(tmp_path, stack):
     assert (peer.folder / "raft/raft.db").is_file()
     assert "content" == ipfs(peer, "cat", cid)
     assert cid in ipfs(peer, "pin", "ls")
+
+    (tmp_path / "new").mkdir()
+    (peer.folder / "kubo").rename(tmp_path / "new/kubo")
+    peer.folder = tmp_path / "new"
+    assert "whoever knows a CID" not in run(peer, "init")
+    assert "whoever knows a CID" in run(peer, "init", "--force", "--ipfs", "/ip4/127.0.0.1/tcp/1")
+    assert "content" == ipfs(peer, "cat", cid)
 
 
 def test_content_moves_between_networks_and_into_a_new_repository(tmp_path, stack, ordinary):
@@ -168,8 +179,32 @@ def test_content_moves_between_networks_and_into_a_new_repository(tmp_path, stac
     assert texts == [ordinary.read(cid) for cid in cids]
     assert "".join(texts) == ipfs(first, "--offline", "cat", *cids)
 
-    second.stop()
     (second.folder / "kubo/repo").rename(tmp_path / "lost")
-    start(second)
+    wait_until(lambda: shows(second, "restarted in the last hour: its repository"))
+    assert "into a new repository" in second.said()
     wait_until(lambda: set(cids) <= set(ipfs(second, "pin", "ls", "-q").split()))
     assert "".join(texts) == ipfs(second, "--offline", "cat", *cids)
+
+
+@pytest.mark.root
+def test_pins_can_be_removed_and_collected_on_a_disk_without_a_free_byte(tmp_path, stack):
+    if missing := missing_for_namespaces():
+        pytest.skip(missing)
+    [peer] = stack.enter_context(made_peers(tmp_path, ipfs=("managed",)))
+    mount = 'mount -t tmpfs -o size=40m none "$0" && exec "$@"'
+    peer.program = ("unshare", "-m", "sh", "-c", mount, str(peer.folder / "kubo"), *peer.program)
+    start(peer)
+    disk = Path(f"/proc/{peer.process.pid}/root{peer.folder}/kubo")
+    kept, large = add(peer, "kept"), add(peer, os.urandom(5_000_000).hex())
+    small = [add(peer, str(number)) for number in range(20)]
+    with suppress(OSError):
+        (disk / "filler").write_bytes(bytes(40 << 20))
+    assert 0 == shutil.disk_usage(disk).free
+
+    run(peer, "pin", "rm", *small, large)  # Kubo's journal needs a new page for that many.
+    wait_until(lambda: shows(peer, "it refused all pins after its disk was full"))
+    wait_until(lambda: peer.command("ipfs", "gc") and shutil.disk_usage(disk).free > 8_000_000)
+    wait_until(lambda: not shows(peer, "disk is full"))
+
+    assert "kept" == run(peer, "cat", kept)
+    assert "new" == run(peer, "cat", add(peer, "new"))

@@ -11,6 +11,7 @@ import pytest
 from node.config import Folder, load_config
 from node.errors import ConfigError, FolderError
 from node.kubo.repository import prepare_start, set_up
+from node.kubo.reserve import fill_reserve, has_room_for_start, release_reserve
 from node.kubo.settings import swarm_key
 from node.maintenance.folder_setup import NewPeer, create_folder
 from tests.node.kubo.stand_in import config_of, write_ipfs
@@ -175,3 +176,20 @@ def test_private_network_for_an_ordinary_kubo_is_reported_as_without_effect(conf
     assert ("consensus.raft_node.ipfs_network",) == load_config(
         config.folder, environ
     ).without_effect
+
+
+def test_restarts_on_a_disk_that_fills_again_never_use_the_reserve_up(tmp_path, monkeypatch):
+    def reserved_bytes():
+        return sum(path.stat().st_size for path in tmp_path.iterdir())
+
+    room_bytes, restarts = 1 << 30, 0
+    monkeypatch.setattr(
+        "shutil.disk_usage", lambda _: SimpleNamespace(free=room_bytes - reserved_bytes())
+    )
+    while has_room_for_start(tmp_path):
+        release_reserve(tmp_path)
+        assert 0 == reserved_bytes()
+        fill_reserve(tmp_path)
+        room_bytes, restarts = reserved_bytes(), restarts + 1  # Blocks take all the rest.
+
+    assert (6, 6 << 20) == (restarts, reserved_bytes())

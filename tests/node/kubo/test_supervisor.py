@@ -53,6 +53,7 @@ def _without_io(monkeypatch):
     monkeypatch.setattr(supervisor, "run_in_thread", call)
     monkeypatch.setattr(supervisor, "set_up", lambda *_: None)
     monkeypatch.setattr(supervisor, "prepare_start", lambda _: None)
+    monkeypatch.setattr(supervisor, "maintain", lambda _: None)
     monkeypatch.setattr(supervisor, "time", SimpleNamespace(monotonic=trio.current_time))
 
 
@@ -71,11 +72,10 @@ async def test_kubo_is_restarted_only_for_a_cause_and_with_growing_pauses(
         runs.append(Run(faults.pop(0), dice))
         return runs[-1]
 
-    def disk_usage(_):
-        return SimpleNamespace(free=10**7 * (trio.current_time() >= runs[-1].room_at))
-
     monkeypatch.setattr(supervisor.KuboProcess, "start", start)
-    monkeypatch.setattr(supervisor.shutil, "disk_usage", disk_usage)
+    monkeypatch.setattr(
+        supervisor, "has_room_for_start", lambda _: trio.current_time() >= runs[-1].room_at
+    )
     async with ManagedKubo.open(config_of(tmp_path)) as kubo:
         assert min(runs[0].ready_at, runs[0].stopped_at, FIRST_START_S) == trio.current_time()
         kubo.is_silent = lambda: runs[-1].has("hang")
