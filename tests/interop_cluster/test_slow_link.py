@@ -102,6 +102,8 @@ def test_no_transfer_causes_an_election(
     places = "python python:cone" + " python:cone" * (is_relayed + is_leader_slow)
     with open_nat_cluster(tmp_path, places, environment=_ENVIRONMENT) as cluster:
         hub, slow, *others = cluster.members
+        # A NAT lets its Kubo dial the public one, and no peer can pace a transfer between two Kubos.
+        slow.kubo.run("swarm", "filters", "add", "/ip4/0.0.0.0/ipcidr/0")
         fast = others.pop(0) if is_relayed else hub
         cluster.join(*(member for member in (slow, fast) if member is not hub))
         cluster.wait_until_ready(*(m for m in cluster.members if m not in others))
@@ -119,6 +121,7 @@ def test_no_transfer_causes_an_election(
         cluster.nats[slow.name].throttle("rate 6mbit burst 32kb latency 50ms")
 
         move_content(cluster, leader, follower)
+        assert 0 == follower.kubo.post("bitswap/stat")["DataReceived"]
         if is_leader_slow:
             send_snapshot(cluster, leader, others[0], tmp_path)
 
