@@ -10,5 +10,5 @@ Its files are in the folder ``kubo`` of the peer. Invariants:
 6. Each early exit doubles the pause before the next start, up to a limit.
 
 ``program`` finds or installs Kubo, and ``repository`` prepares its files. ``process`` runs it once, below
-the script ``guard``. ``supervisor`` restarts it.
+the script ``guard``. ``supervisor`` restarts it, and ``reserve`` keeps disk space for that.
 """

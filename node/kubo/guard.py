@@ -1,7 +1,7 @@
 """A script that runs a command only as long as its parent lives: ``guard.py PARENT_PID COMMAND...``.
 
-Kubo does not watch its parent. Linux's parent-death signal follows a *thread*, and trio starts processes
-from temporary threads, so the peer cannot use that signal itself.
+Kubo does not watch its parent. Linux's parent-death signal follows a *thread*, and the peer starts
+processes from temporary threads, so it cannot use that signal itself.
 
 The guard stops the command when its standard input closes, when it gets SIGTERM, or when it has another
 parent. The last check is needed if a forked child of the peer keeps the input open. The guard copies the

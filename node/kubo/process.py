@@ -7,8 +7,9 @@ import os
 import re
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import IO, Final, cast
 
 import trio
 
@@ -16,11 +17,13 @@ from node.config.endpoint import MAX_SOCKET_PATH_BYTES
 from node.config.settings import KuboConfig
 from node.kubo import guard
 from node.kubo.commands import kubo_environment
+from raft_over_libp2p.threads import run_in_thread
 
 logger = logging.getLogger(__name__)
 
 _READY: Final = "Daemon is ready"
 _FATAL: Final = re.compile(r"^(?:Error: |(?=panic: |fatal error: )|\S+\tFATAL\t)(.+)")
+_READ_BYTES: Final = 65536
 _MAX_LINE_BYTES: Final = 2000
 _PRIVATE: Final = {
     "LIBP2P_FORCE_PNET": "1",  # Kubo refuses to run without a swarm key.
@@ -38,26 +41,32 @@ class KuboProcess:
         socket = config.socket
         api = f"--api=/unix{socket if _fits(socket) else Path('/proc/self/cwd', socket.name)}"
         command = [program, "daemon", api, "--migrate=true"]
-        process = await trio.lowlevel.open_process(
-            [sys.executable, "-IS", guard.__file__, str(os.getpid()), *map(str, command)],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            cwd=socket.parent,
-            env=kubo_environment(config.repository) | (_PRIVATE if config.is_private else {}),
-            start_new_session=True,  # After Ctrl-C, the peer's running requests still need Kubo.
-        )
-        return cls(process)
 
-    def __init__(self, process: trio.Process) -> None:
+        def start_guard() -> subprocess.Popen[bytes]:
+            return subprocess.Popen(  # noqa: S603
+                [sys.executable, "-IS", guard.__file__, str(os.getpid()), *map(str, command)],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                cwd=socket.parent,
+                env=kubo_environment(config.repository) | (_PRIVATE if config.is_private else {}),
+                start_new_session=True,  # After Ctrl-C, the peer's running requests still need Kubo.
+            )
+
+        # trio's open_process would wait while the embedding program uses all of trio's threads.
+        return cls(await run_in_thread(start_guard))
+
+    def __init__(self, process: subprocess.Popen[bytes]) -> None:
         self._guard = process
+        self._output = cast("IO[bytes]", process.stdout).fileno()
         self._unfinished_line = b""
         self._last_line = self._fatal_error = ""
         self.is_ready = False
 
     async def read(self) -> str:
         """Wait for more output. Return why Kubo has ended, or "" if it runs. This may be cancelled."""
-        data = await self._guard.stdout.receive_some() if self._guard.stdout else b""
+        await trio.lowlevel.wait_readable(self._output)
+        data = os.read(self._output, _READ_BYTES)
         *lines, rest = (self._unfinished_line + (data or b"\n")).split(b"\n")
         self._unfinished_line = rest[:_MAX_LINE_BYTES]
         for line in filter(bytes.strip, lines):
@@ -66,7 +75,7 @@ class KuboProcess:
             self.is_ready |= text == _READY
             if not self._fatal_error and (fatal := _FATAL.match(text)):
                 self._fatal_error = fatal[1]
-        return "" if data else self._describe_end(await self._guard.wait())
+        return "" if data else self._describe_end(await run_in_thread(self._guard.wait))
 
     def _describe_end(self, code: int) -> str:
         if code < 0 or code > guard.SIGNAL_BASE:
@@ -77,13 +86,14 @@ class KuboProcess:
     async def stop(self) -> None:
         """End Kubo and wait for that, even if the caller is cancelled."""
         with trio.CancelScope(shield=True):
+            await run_in_thread(self._stop_guard)
+
+    def _stop_guard(self) -> None:
+        with self._guard:  # This closes the pipes.
             self._guard.terminate()
-            with trio.move_on_after(2 * guard.STOP_S):
-                await self._guard.wait()
+            with suppress(subprocess.TimeoutExpired):
+                self._guard.wait(2 * guard.STOP_S)
             self._guard.kill()
-            await self._guard.wait()
-            if self._guard.stdio:
-                await self._guard.stdio.aclose()
 
 
 async def connect(socket: Path) -> trio.SocketStream:

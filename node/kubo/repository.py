@@ -44,6 +44,8 @@ def set_up(config: KuboConfig, tell: Callable[[str], None]) -> Path:
     check_user(config)
     folder = config.folder.kubo
     try:
+        if folder.is_symlink() and not folder.exists():
+            raise FolderError(f"{folder} is a link to a missing folder; is its disk mounted?")
         folder.mkdir(mode=0o700, exist_ok=True)
         folder.chmod(0o700)  # Kubernetes gives a group access at each start of a pod.
         with locked(folder):

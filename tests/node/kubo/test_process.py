@@ -6,6 +6,7 @@ import subprocess
 import sys
 
 import pytest
+import trio
 
 from node.kubo import guard
 from node.kubo.process import KuboProcess
@@ -40,6 +41,17 @@ async def test_cause_of_an_exit(tmp_path, monkeypatch, daemon, cause):
     await process.stop()
 
     assert cause == end
+
+
+async def test_kubo_starts_and_stops_while_the_program_uses_all_threads(tmp_path):
+    threads = trio.to_thread.current_default_thread_limiter()
+    while threads.available_tokens:
+        threads.acquire_on_behalf_of_nowait(object())
+
+    with trio.fail_after(30):
+        process = await start(tmp_path, "exit 0")
+        assert "it exited with code 0" == await process.read()
+        await process.stop()
 
 
 async def test_stop_kills_the_child_of_a_script_that_ignores_sigterm(tmp_path):

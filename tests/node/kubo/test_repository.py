@@ -104,6 +104,11 @@ def test_link_to_a_missing_volume_is_not_replaced(config, tmp_path):
         prepare_start(config)
     assert config.repository.is_symlink()
 
+    config.folder.kubo.rename(tmp_path / "whole")
+    config.folder.kubo.symlink_to(tmp_path / "volume")
+    with pytest.raises(FolderError, match="is its disk mounted"):
+        set_up(config, str)
+
 
 @pytest.mark.slow
 def test_files_of_a_running_kubo_are_left_alone(config, monkeypatch):
