@@ -20,6 +20,7 @@ from tests.chaos.namespaces import Namespace, missing_for_namespaces
 from tests.chaos.network import open_network
 from tests.examples.test_documents import blocks
 from tests.interop.go_build import build_ipfs
+from tests.node.kubo.stand_in import wait_until
 
 pytestmark = [pytest.mark.go, pytest.mark.root, pytest.mark.slow, pytest.mark.timeout(180)]
 
@@ -162,6 +163,10 @@ def test_two_machines_make_a_cluster_by_following_the_readme(
     code, shown = second.run_and_type(printed, "secret", secret)
     joined = second.start(second_daemon)
     _wait_for(joined, "votes after")
+    # A new member learns the free space of the others a moment after it has joined.
+    wait_until(
+        lambda: 2 == second.run("raft-node health metrics freespace").stdout.count("12D3KooW")
+    )
     followed = [second.run(command) for command in others]
     members = json.loads(second.run("raft-node status --json").stdout)["members"]
 
@@ -174,6 +179,19 @@ def test_two_machines_make_a_cluster_by_following_the_readme(
     assert 0 == code, shown
     assert secret not in log.read_text() + joined.read_text() + shown
     assert ["leader", "voter"] == sorted(member["role"] for member in members)
+
+
+def test_public_kubo_says_so_and_needs_no_secret(machines: tuple[Machine, Machine]) -> None:
+    machine, _ = machines
+    settings = "CLUSTER_SECRET= CLUSTER_IPFSHTTP_PINTIMEOUT=1s"
+    made = machine.run(f"{settings} raft-node init --ipfs managed --ipfs-network public")
+    _wait_for(machine.start("raft-node daemon"), "leader: ")
+    read = machine.run("raft-node cat $(echo hello | raft-node add -Q -)")
+    dead = machine.run("raft-node pin add --wait QmY7Yh4UquoXHLPFo2XbhXkhBvFoPwmQUSa92pxnxjQuPU")
+
+    assert "hello\n" == read.stdout, read.stderr
+    for ran in (made, dead, machine.run("raft-node status")):
+        assert "in the public IPFS network" in ran.stdout + ran.stderr
 
 
 def test_a_newcomer_that_was_told_to_join_itself_says_so_and_is_corrected(

@@ -16,6 +16,7 @@ from pinstate import cid_text, raw_sha256_cid
 from tests.chaos.namespaces import missing_for_namespaces
 from tests.interop.go_build import build_ipfs
 from tests.interop.kubo import Kubo
+from tests.interop_cluster.cluster import Member
 from tests.node.kubo.stand_in import is_running, wait_until
 from tests.system.daemons import free_ports, made_peers
 
@@ -184,6 +185,22 @@ def test_content_moves_between_networks_and_into_a_new_repository(tmp_path, stac
     assert "into a new repository" in second.said()
     wait_until(lambda: set(cids) <= set(ipfs(second, "pin", "ls", "-q").split()))
     assert "".join(texts) == ipfs(second, "--offline", "cat", *cids)
+
+
+@pytest.mark.long
+def test_go_member_gets_uploads_but_its_own_content_cannot_be_read(tmp_path, stack, ordinary):
+    daemons = ("managed", ordinary.api_multiaddr)
+    peer, go = stack.enter_context(made_peers(tmp_path, 2, ipfs=daemons))
+    Member(go, ordinary).set_language("go")
+    go.start()
+    start(peer)
+    wait_until(lambda: shows(peer, "so their copies may be public: node-2\n"))
+    wait_until(lambda: go.peer_id in httpx.get(f"{peer.url}/monitor/metrics/freespace").text)
+    assert "for both" == ordinary.read(add(peer, "for both"))
+
+    cid = ordinary.add("only on Go")
+    run(peer, "pin", "add", "--wait", "--rmin", "1", "--allocations", "node-2", cid)
+    assert "nor from Go members" in peer.command("cat", cid).stderr
 
 
 @pytest.mark.root

@@ -161,11 +161,12 @@ def test_init_prints_what_it_created_and_the_next_command(run: Run, tmp_path: Pa
     lines = run("init").out.splitlines()
 
     assert [line.split("  ")[0] for line in lines] == [
-        "peer ID", "folder", "cluster", "secret", "content", "next",
+        "peer ID", "folder", "cluster", "secret", "content", "readers", "next",
     ]  # fmt: skip
     assert lines[2].endswith("new, with this peer as its only member")
     assert lines[4].endswith("pinned on the IPFS daemon at /ip4/127.0.0.1/tcp/5001")
-    assert lines[5].endswith("raft-node daemon")
+    assert "whoever knows a CID" in lines[5]
+    assert lines[6].endswith("raft-node daemon")
 
 
 @pytest.mark.parametrize(

@@ -296,6 +296,21 @@ async def test_daemon_is_connected_to_the_origins_of_a_pin(autojump_clock) -> No
         assert [origin] == fake.connected
 
 
+async def test_private_daemon_dials_no_relay_and_no_name(autojump_clock) -> None:
+    places = (
+        "/ip4/10.0.0.9/tcp/1",
+        "/dns4/a/tcp/1",
+        f"/ip4/10.0.0.8/tcp/1/p2p/{PEER_IDS[0]}/p2p-circuit",
+    )
+    addresses = [f"{place}/p2p/{PEER_IDS[1]}" for place in places]
+    async with fake_ipfs() as (fake, client):
+        client.is_private = True
+
+        await client.connect(addresses)
+
+        assert addresses[:1] == fake.connected
+
+
 async def test_daemon_that_stops_during_a_pin_is_unavailable(autojump_clock) -> None:
     async with fake_ipfs() as (fake, client):
         fake.missing.add(CID)

@@ -107,6 +107,16 @@ async def test_voters_with_full_disks_are_no_reserve_but_still_make_a_quorum(
     assert ["the disk is full"] * 3 == [text[8:24] for text in body["problems"]]
 
 
+async def test_full_disk_does_not_hide_the_problem_of_the_ipfs_daemon(autojump_clock) -> None:
+    async with gathering() as overviews:
+        overview = overviews.by_peer[overviews.world.leader.peer_id]
+        overview.disk = lambda: DiskReport(is_full=True)
+        overview.content = replace(overview.content, ipfs_error=lambda: "Kubo is down")
+        body = await overview.gather()
+
+    assert body["problems"][0].endswith("it continues by itself. Also, Kubo is down")
+
+
 async def test_survivor_that_waits_names_the_voter_and_reports_no_election() -> None:
     consensus = FakeConsensus(role=Role.FOLLOWER, leader=None, unreachable=())
     waiting = replace(consensus.status(), obstacle=f"the recovery waits for {C}. Start it")
