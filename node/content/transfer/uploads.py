@@ -43,6 +43,7 @@ from node.content.members.member_trackers import MemberTrackers
 from node.content.moves import Moves
 from node.content.placement.allocation import CannotAllocate, NotEnoughPeers, choose_allocations
 from node.content.placement.copy_rules import is_version_of
+from node.content.placement.planner import Candidates
 from node.content.transfer.confirmation import Confirmation, send_after_collection
 from node.content.transfer.delivery import Delivery, TooFewCopies
 from node.errors import IPFSError
@@ -108,7 +109,7 @@ class Uploads:
         deadline = trio.current_time() - gate.open_for_s + _NEW_ROOM_S
         while (candidates := self._moves.candidates()).full:
             try:
-                choose_allocations(options, (), candidates.metrics, excluded=candidates.full)
+                self._check_candidates(options, candidates)
             except NotEnoughPeers:
                 if trio.current_time() >= deadline:
                     _log.warning("an upload was refused, because too few members have room")
@@ -116,6 +117,15 @@ class Uploads:
                 await trio.sleep(_NEW_ROOM_S / 50)
             else:
                 return
+
+    def _check_candidates(self, options: Pin, candidates: Candidates) -> None:
+        is_full = self._consensus.peer_id.multihash in candidates.full
+        # Kubo does not enforce its limit, and a managed one would fill the disk that Raft needs.
+        if is_full and options.is_everywhere and self._ipfs.kubo:
+            raise NotEnoughPeers(
+                "this peer's managed Kubo is full; `raft-node status` names the step that helps"
+            )
+        choose_allocations(options, (), candidates.metrics, excluded=candidates.full)
 
     async def store(
         self,
