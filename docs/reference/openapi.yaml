@@ -2231,7 +2231,7 @@ components:
         notes:
           type: array
           items: {type: string}
-          description: One sentence each if the scrub or the automatic repair is off, or if a repair would spread pins over groups.
+          description: Sentences for people, for example on protections that are off, on uneven use of space, on relays, and on the networks of managed Kubos.
         events:
           description: The latest 20 events of this peer, newest last.
           type: array

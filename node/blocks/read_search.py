@@ -132,9 +132,10 @@ class ReadSearch:
         texts = [f"{self._name_of(m)} {reasons[m]}" for m in asked[:_MAX_REASONS]]
         if self._may_search(reasons):
             texts.append(f"this peer's IPFS daemon has not found it intact in {_SEARCH_S:g} s")
-            texts += [PRIVATE_NETWORK] if self._ipfs.is_private else []
         elif self._are_holders_unable(reasons):
             texts.append("this peer has no IPFS daemon that could fetch it; ask a member with one")
         else:
             texts.append("no other member has it; `raft-node pin status` shows the copies")
+        if self._ipfs.is_private:
+            texts.append(PRIVATE_NETWORK)
         return "; ".join(texts)

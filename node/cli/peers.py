@@ -207,7 +207,10 @@ def peers_rm(options: Options, *, peer: str) -> None:
     count = counted.get("without_copy", 0) - elsewhere
     answer = {"id": peer, "removed": True, "pins_without_holder": count if is_exact else None}
     print_answer(answer, f"{peer} is removed", is_json=options.is_json)
-    advice = "Keep the removed peer's IPFS daemon running, and run `raft-node pin repair --wait`"
+    advice = (
+        "Keep the removed peer and its IPFS daemon running, and run `raft-node pin repair --wait`. If "
+        "no block arrives, add the peer again with `raft-node peers add`, and drain it first"
+    )
     if count:
         warn(f"{'' if is_exact else 'at least '}{count_of(count)} left without a holder. {advice}")
     elif not is_exact:

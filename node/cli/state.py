@@ -234,12 +234,12 @@ def cleanup_command(options: Options, *, force: bool, forget_cluster: bool) -> N
         fields["next"] = start
     fields["to join"] = (
         f"another cluster, run `{options.folder().command('init --force --join ADDRESS')}` before "
-        "the daemon starts"
+        "the daemon starts. If that cluster's content is private, add `--ipfs managed`"
     )
     if backup:
         fields["content"] = (
-            f"stays in IPFS. Once the daemon runs, `{options.folder().command('pin leftovers')}` "
-            "lists what the cluster does not pin"
+            "stays in this peer's IPFS daemon. If the peer goes on using that one, "
+            f"`{options.folder().command('pin leftovers')}` lists what its new cluster does not pin"
         )
     print_fields(fields)
 

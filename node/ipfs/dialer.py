@@ -57,7 +57,8 @@ class Dialer:
             ) from error
         except OSError as error:
             raise IPFSUnavailable(
-                f"no IPFS daemon answers at {endpoint}; start it, or correct {self._setting}"
+                f"no IPFS daemon answers at {endpoint}; start it, or correct {self._setting}. "
+                "A peer can also run its own: see docs/managed-kubo.md"
             ) from error
         return await self._secure(stream, endpoint.tls_name) if endpoint.tls_name else stream
 

@@ -55,8 +55,9 @@ def set_up(config: KuboConfig, tell: Callable[[str], None]) -> Path:
                 _create(program, config)
                 if config.folder.ipfs_pins.exists():
                     logger.warning(
-                        "%s was missing, so this peer fetches its pins into a new repository. If the "
-                        "old one is on a disk that is not mounted, stop the peer and mount that disk",
+                        "%s did not exist, so this peer fetches its pins from other members into a new "
+                        "repository. Content in an earlier repository or IPFS daemon stays there; "
+                        "docs/managed-kubo.md tells how to bring it over",
                         config.repository,
                     )
     except OSError as error:

@@ -220,10 +220,13 @@ def check_unused(folder: Folder, peer: NewPeer) -> None:
     advice = f"{problem}. Nothing was changed. Choose another folder with -c"
     if not has_log:
         raise FolderError(f"{advice}, or {repeat}.")
+    if peer.ipfs_multiaddr == MANAGED and not peer.join:
+        advice += ".\nTo keep the pins and change only the IPFS daemon, see docs/managed-kubo.md"
     raise FolderError(
         f"{advice}.\nOr, to give up this peer's cluster and its pins:\n"
         "  1. If that cluster has other members, remove this peer with `raft-node peers rm`.\n"
-        f"  2. Stop the daemon, and run `{folder.command('state cleanup')}`. The content stays in IPFS.\n"
+        f"  2. Stop the daemon, and run `{folder.command('state cleanup')}`. The content stays in the "
+        "present IPFS daemon.\n"
         f"  3. Then {repeat}."
     )
 

@@ -91,8 +91,8 @@ class RaftMonitor:
                     "warning",
                     "member",
                     f"this peer was removed from the cluster (entry {index}) and no longer votes. Its "
-                    "folder is kept. Stop the daemon, or add the peer again with `raft-node peers add` "
-                    "on a member",
+                    "folder is kept. Stop the daemon once the members have its content, or add the peer "
+                    "again with `raft-node peers add` on a member",
                 )
             case ConfigurationChanged(configuration):
                 self._on_configuration(raft.server_id, configuration)

@@ -1,6 +1,8 @@
 """Daemons that run a real Kubo themselves."""
 
 import os
+import re
+import shlex
 import shutil
 import signal
 import socket
@@ -14,6 +16,7 @@ import pytest
 
 from pinstate import cid_text, raw_sha256_cid
 from tests.chaos.namespaces import missing_for_namespaces
+from tests.examples.test_documents import PROJECT, blocks
 from tests.interop.go_build import build_ipfs
 from tests.interop.kubo import Kubo
 from tests.interop_cluster.cluster import Member
@@ -21,6 +24,8 @@ from tests.node.kubo.stand_in import is_running, wait_until
 from tests.system.daemons import free_ports, made_peers
 
 pytestmark = [pytest.mark.go, pytest.mark.slow, pytest.mark.timeout(240, func_only=True)]
+
+_MANUAL = PROJECT / "docs/managed-kubo.md"
 
 
 @pytest.fixture(autouse=True)
@@ -95,8 +100,10 @@ def test_kubo_without_the_key_gets_no_block(tmp_path, stack, ordinary):
 
     stranger = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
     origin = f"/ip4/127.0.0.1/tcp/{stranger.getsockname()[1]}/p2p/{peer.peer_id}"
+    dead = cid_text(raw_sha256_cid(b"dead"))
     with peer.http() as http:
-        http.post(f"/pins/{cid_text(raw_sha256_cid(b'dead'))}?origins={origin}").raise_for_status()
+        http.post(f"/pins/{dead}?origins={origin}").raise_for_status()
+    assert "this peer's IPFS network is private" in peer.command("cat", dead).stderr
     wait_until(lambda: shows(peer, "this peer's IPFS network is private"))
     stranger.settimeout(0)
     with pytest.raises(BlockingIOError):
@@ -185,6 +192,59 @@ def test_content_moves_between_networks_and_into_a_new_repository(tmp_path, stac
     assert "into a new repository" in second.said()
     wait_until(lambda: set(cids) <= set(ipfs(second, "pin", "ls", "-q").split()))
     assert "".join(texts) == ipfs(second, "--offline", "cat", *cids)
+
+
+def test_upload_for_all_members_is_refused_at_the_limit(tmp_path, stack):
+    [peer] = stack.enter_context(made_peers(tmp_path, ipfs=("managed",)))
+    ipfs(peer, "config", "Datastore.StorageMax", "1MB")
+    start(peer)
+    large = add(peer, os.urandom(1_000_000).hex())
+    wait_until(lambda: shows(peer, "IPFS is full"))
+    (file := tmp_path / "file").write_text("one more")
+    before = ipfs(peer, "refs", "local").split()
+
+    assert "managed Kubo is full" in peer.command("add", str(file)).stderr
+    assert set(before) >= set(ipfs(peer, "refs", "local").split())
+
+    run(peer, "pin", "rm", "--wait", large)
+    run(peer, "ipfs", "gc")
+    assert "one more" == run(peer, "cat", run(peer, "add", "-Q", str(file)))
+
+
+@pytest.mark.long
+def test_only_copy_is_brought_over_from_an_ordinary_kubo_and_from_a_broken_repository(
+    tmp_path, stack, ordinary
+):
+    [peer] = stack.enter_context(made_peers(tmp_path, ipfs=(ordinary.api_multiaddr,)))
+    start(peer)
+    cid = ordinary.add(text := os.urandom(300_000).hex())
+    run(peer, "pin", "add", "--wait", "--name", "kept", cid)
+    peer.stop()
+    assert "change only the IPFS daemon" in peer.command("init", "--ipfs", "managed").stderr
+
+    with peer.settings() as service:
+        service["ipfs_connector"]["ipfshttp"]["node_multiaddress"] = "managed"
+    start(peer)
+    [recipe] = (each for each in blocks(_MANUAL, "sh") if "dag export" in each)
+    node = shlex.join([*peer.program, "-c", str(peer.folder)])
+    variables = {"cid": cid, "IPFS_PATH": str(ordinary.folder)}
+    subprocess.check_call(
+        ["sh", "-c", recipe.replace("raft-node", node)], env=os.environ | variables
+    )
+    run(peer, "pin", "verify")
+    assert "kept" in run(peer, "pin", "ls")
+    assert text == ipfs(peer, "--offline", "cat", cid)
+
+    peer.stop()
+    old = (peer.folder / "kubo/repo").rename(tmp_path / "old")
+    start(peer)
+    assert peer.command("pin", "verify").returncode
+    peer.stop()
+    [recipe] = re.findall("`(cp -a .*?)`", _MANUAL.read_text())
+    subprocess.check_call(["sh", "-c", recipe.replace("OLD", str(old))], cwd=peer.folder)
+    start(peer)
+    wait_until(lambda: not peer.command("pin", "verify").returncode)
+    assert text == ipfs(peer, "--offline", "cat", cid)
 
 
 @pytest.mark.long
