@@ -9,7 +9,7 @@ import pytest
 
 from pinstate.cid import cid_text, raw_sha256_cid
 from tests.interop.test_cluster_daemon import run_by_go
-from tests.system.daemons import PATIENCE_S, Daemon, made_peers, pins_of
+from tests.system.daemons import PATIENCE_S, Daemon, made_peers, pins_of, start_together
 
 pytestmark = [pytest.mark.go, pytest.mark.slow]
 
@@ -32,8 +32,7 @@ def test_non_voter_works_beside_a_go_member_and_under_a_go_leader(
 ) -> None:
     with made_peers(tmp_path, 3, founders=2) as [voter, go, holder]:
         run_by_go(go, cluster_daemon)
-        for daemon in (voter, go):
-            daemon.start()
+        start_together(voter, go)
         go.wait_for(_STARTED)
         if voter.wait_until(lambda status: status["leader"])["leader"] != go.peer_id:
             with voter.http() as http:

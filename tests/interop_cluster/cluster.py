@@ -19,7 +19,7 @@ import httpx
 from keys.identity import Identity
 from tests.interop.go_build import build_cluster_ctl, build_cluster_daemon, build_ipfs
 from tests.interop.kubo import Kubo
-from tests.system.daemons import Daemon, made_peers
+from tests.system.daemons import Daemon, made_peers, start_together
 
 ADDRESS: Final = "10.77.0.1"
 """Members listen here. Go's DHT ignores 127.0.0.1, so Go peers would not find each other there."""
@@ -204,8 +204,7 @@ def open_cluster(
             daemon.environment = TIMERS | (environment or {})
             cluster.members.append(Member(daemon, kubo))
             cluster.members[-1].set_language(language)
-        for member in cluster.members[:founders]:
-            member.daemon.start()
+        start_together(*daemons[:founders])
         if founders != 0:
             cluster.wait_until_ready(*cluster.members[:founders])
         yield cluster

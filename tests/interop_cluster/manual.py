@@ -14,6 +14,7 @@ from click.testing import CliRunner
 
 from node.cli.main import main
 from tests.interop_cluster.cluster import PATIENCE_S, Cluster, Member
+from tests.system.daemons import start_together
 
 _Test = TypeVar("_Test", bound=Callable[..., None])
 
@@ -49,8 +50,7 @@ def repair(member: Member) -> None:
 
 def start(*members: Member) -> None:
     """Start the daemons, and wait until they are ready."""
-    for member in members:
-        member.daemon.start()
+    start_together(*(member.daemon for member in members))
     for member in members:
         if member.is_python:
             member.daemon.wait_until(lambda now: now["standing"] == "voter" and now["leader"])

@@ -10,6 +10,7 @@ import pytest
 from tests.interop_cluster.cluster import Member, open_cluster, replace
 from tests.interop_cluster.manual import follows
 from tests.node.config.go_service import patched
+from tests.system.daemons import start_together
 
 pytestmark = pytest.mark.ipfs_cluster
 
@@ -39,8 +40,7 @@ def test_follower_without_tags_refuses_writes_and_stores_content(
                 changed = patched(service, patch)
                 service.clear()
                 service.update(changed)
-        for member in cluster.members:
-            member.daemon.start()
+        start_together(writer.daemon, follower.daemon)
         refusals = []
         for language in ("go", "python"):
             if language == "python":

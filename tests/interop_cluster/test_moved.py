@@ -14,7 +14,7 @@ import pytest
 from pinstate.cid import cid_text, raw_sha256_cid
 from tests.interop.go_build import build_cluster_daemon
 from tests.interop_cluster.cluster import ADDRESS, PATIENCE_S
-from tests.system.daemons import Daemon, free_ports, made_peers
+from tests.system.daemons import Daemon, free_ports, made_peers, start_together
 
 pytestmark = pytest.mark.ipfs_cluster
 
@@ -57,12 +57,12 @@ def test_members_find_each_other_after_all_of_them_moved(network: None, tmp_path
         daemons[-1].program = (str(build_cluster_daemon()),)
         for daemon in daemons:
             daemon.environment = {"CLUSTER_MDNSINTERVAL": "10s"}
-            daemon.start()
+        start_together(*daemons)
         wait_until_all_have_a_new_pin(daemons, "before the move")
 
         for daemon in daemons:
             daemon.stop()
         for daemon, port in zip(daemons, free_ports(3), strict=True):
             move(daemon, port)
-            daemon.start()
+        start_together(*daemons)
         wait_until_all_have_a_new_pin(daemons, "after the move")

@@ -15,7 +15,7 @@ import pytest
 from tests.interop.go_build import build_cluster_ctl, build_promtool
 from tests.interop_cluster.cluster import PATIENCE_S, Member, open_cluster, replace
 from tests.node.short_folder import short_folder
-from tests.system.daemons import free_ports
+from tests.system.daemons import free_ports, start_together
 
 __all__ = ["short_folder"]
 
@@ -101,7 +101,7 @@ def test_metrics_have_the_names_types_and_values_of_go(tmp_path: Path) -> None:
                 "CLUSTER_METRICS_ENABLESTATS": "true",
                 "CLUSTER_METRICS_PROMETHEUSENDPOINT": address,
             }
-            member.daemon.start()
+        start_together(go.daemon, python.daemon)
         cluster.wait_until_ready()
 
         for member in cluster.members:

@@ -55,6 +55,10 @@ class Daemon:
     def log(self) -> Path:
         return self.folder.with_suffix(".log")
 
+    @property
+    def is_go(self) -> bool:
+        return self.program[-1].endswith("ipfs-cluster-service")
+
     def set_secrets(self, secret: str, previous: str = "") -> None:
         """Change the cluster's secret, from the next start on."""
         with self.settings() as service:
@@ -134,6 +138,23 @@ class Daemon:
     def http(self) -> httpx.Client:
         # Loading the certificates of the system takes 40 ms of processor time, and this is polled.
         return httpx.Client(base_url=self.url, timeout=PATIENCE_S, verify=False)  # noqa: S501
+
+
+def start_together(*daemons: Daemon) -> None:
+    """Start ``daemons``. If the Go daemons need Python's votes, they start when Python answers.
+
+    A Go daemon shuts down if it finds no leader within 15 s. On a busy machine, the imports of a
+    Python daemon can take as long.
+    """
+    go = [daemon for daemon in daemons if daemon.is_go]
+    python = [daemon for daemon in daemons if not daemon.is_go]
+    for daemon in python:
+        daemon.start()
+    if 0 < len(go) <= len(python):
+        for daemon in python:
+            daemon.wait_until(bool)
+    for daemon in go:
+        daemon.start()
 
 
 def _candidates() -> Iterator[int]:
