@@ -171,15 +171,14 @@ async def test_page_tells_certain_copies_only_while_it_is_live_and_shows_the_che
     notes = ["the scrub is off on <b>node-2"]
     async with _page(tmp_path, copies=copies, members=members, notes=notes) as (browser, peer):
         shown = await browser.text("main")
+        about_members = await browser.text("[aria-labelledby=members-title]")
         peer.stop.set()
         await _state(browser, "stale")
         outdated = await browser.text("#copies")
 
     assert f"At least 2 copies {reason}" in shown
-    assert (
-        "node-1 0 3 every 30 days 2 h ago node-2 1 3 off \N{EN DASH} "
-        "Note: the scrub is off on <b>node-2"
-    ) in shown
+    assert "node-1 0 3 every 30 days 2 h ago node-2 1 3 off \N{EN DASH} " in shown
+    assert about_members.endswith("Note: the scrub is off on <b>node-2")
     assert outdated.startswith("Unknown this page is not up to date")
 
 
