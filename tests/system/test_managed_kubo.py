@@ -1,5 +1,6 @@
 """Daemons that run a real Kubo themselves."""
 
+import json
 import os
 import re
 import shlex
@@ -164,6 +165,23 @@ def test_no_command_deletes_the_repository(tmp_path, stack):
     assert "whoever knows a CID" not in run(peer, "init")
     assert "whoever knows a CID" in run(peer, "init", "--force", "--ipfs", "/ip4/127.0.0.1/tcp/1")
     assert "content" == ipfs(peer, "cat", cid)
+
+
+def test_survivor_serves_its_content_after_recover_cluster(tmp_path, stack):
+    survivor, lost = stack.enter_context(made_peers(tmp_path, 2, ipfs=("managed",) * 2))
+    start(survivor, lost)
+    cid = add(lost, "before the loss")
+    wait_until(lambda: cid in ipfs(survivor, "pin", "ls"))
+    lost.stop(signal.SIGKILL)
+    survivor.stop()
+    peers = tmp_path / "peers.json"
+    peers.write_text(json.dumps([{"id": survivor.peer_id, "address": survivor.peer_id}]))
+
+    run(survivor, "recover-cluster", str(peers))
+    start(survivor)
+
+    assert "before the loss" == run(survivor, "cat", cid)
+    assert "after it" == run(survivor, "cat", add(survivor, "after it"))
 
 
 def test_content_moves_between_networks_and_into_a_new_repository(tmp_path, stack, ordinary):

@@ -79,6 +79,7 @@ def test_unfinished_drain_fails_with_its_reason(
     ("answer", "count", "said"),
     [
         (round_with(without_copy=2), 2, "warning: 2 pins left without a holder"),
+        (round_with(without_copy=1), 1, "add the peer again with `raft-node peers add`"),
         (round_with(without_copy=2, is_complete=False), None, "at least 2 pins"),
         (round_with(without_copy=2, allocated_elsewhere=2), 0, "2 pins of other holders"),
         (Answer(b"", 404), None, "could not count"),

@@ -344,7 +344,8 @@ async def test_daemon_that_is_not_running_is_named() -> None:
         replace(CONFIG, node_multiaddr=f"/ip4/127.0.0.1/tcp/{port}")
     ) as ipfs:
         with pytest.raises(
-            IPFSUnavailable, match=rf"no IPFS daemon answers at 127.0.0.1 port {port}"
+            IPFSUnavailable,
+            match=rf"no IPFS daemon answers at 127.0.0.1 port {port};.*managed-kubo.md",
         ):
             await ipfs.identity()
 
