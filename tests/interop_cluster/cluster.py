@@ -253,17 +253,6 @@ def pinning(
             thread.join()
 
 
-def replace(member: Member, language: str) -> None:
-    """Stop ``member``, convert its folder, and start the other daemon on it."""
-    member.daemon.stop()
-    folder = str(member.daemon.folder)
-    arguments = ("from-go", folder) if language == "python" else ("to-go",)
-    migrated = member.daemon.command("migrate", *arguments)
-    assert 0 == migrated.returncode, migrated.stderr
-    member.set_language(language)
-    member.daemon.start()
-
-
 def connect(kubos: Sequence[Kubo]) -> None:
     """Connect each IPFS daemon to all others."""
     for number, kubo in enumerate(kubos):

@@ -56,6 +56,16 @@ def start(*members: Member) -> None:
             member.daemon.wait_until(lambda now: now["standing"] == "voter" and now["leader"])
 
 
+def replace(member: Member, language: str) -> None:
+    """Stop ``member``, convert its folder, and start the other daemon on it."""
+    member.daemon.stop()
+    folder = str(member.daemon.folder)
+    arguments = ("from-go", folder) if language == "python" else ("to-go",)
+    run(member, "migrate", *arguments)
+    member.set_language(language)
+    member.daemon.start()
+
+
 def stop(*members: Member) -> None:
     for member in members:
         member.daemon.process.terminate()

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop_cluster.cluster import open_cluster, replace
+from tests.interop_cluster.cluster import open_cluster
+from tests.interop_cluster.manual import replace
 from tests.keys.other_types import go_identity
 
 pytestmark = pytest.mark.ipfs_cluster

@@ -7,8 +7,8 @@ from typing import Final
 
 import pytest
 
-from tests.interop_cluster.cluster import Member, open_cluster, replace
-from tests.interop_cluster.manual import follows
+from tests.interop_cluster.cluster import Member, open_cluster
+from tests.interop_cluster.manual import follows, replace
 from tests.node.config.go_service import patched
 from tests.system.daemons import start_together
 

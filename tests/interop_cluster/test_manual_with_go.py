@@ -11,11 +11,12 @@ from pathlib import Path
 import pytest
 
 from keys.cluster_secret import ClusterSecret
-from tests.interop_cluster.cluster import ADDRESS, Cluster, Member, open_cluster, replace
+from tests.interop_cluster.cluster import ADDRESS, Cluster, Member, open_cluster
 from tests.interop_cluster.manual import (
     PATIENT,
     follows,
     repair,
+    replace,
     run,
     secret_of,
     sole_copies,

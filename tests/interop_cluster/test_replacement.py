@@ -7,7 +7,8 @@ from typing import Final
 
 import pytest
 
-from tests.interop_cluster.cluster import Member, open_cluster, pinning, replace
+from tests.interop_cluster.cluster import Member, open_cluster, pinning
+from tests.interop_cluster.manual import replace
 
 pytestmark = pytest.mark.ipfs_cluster
 
@@ -21,13 +22,18 @@ def make_leader(member: Member) -> None:
         assert 0 == transferred.returncode, transferred.stderr
 
 
+@pytest.mark.parametrize(
+    "pause_s",
+    # The faster clients occupy two cores, so each restart of a daemon takes much longer.
+    [0.25, pytest.param(0.03, marks=[pytest.mark.long, pytest.mark.timeout(300, func_only=True)])],
+)
 def test_three_go_daemons_are_replaced_and_back_and_nothing_is_lost(
-    network: None, tmp_path: Path
+    network: None, tmp_path: Path, pause_s: float
 ) -> None:
     """A fourth peer, in Python, leads while Go daemons start. Under a Go leader they may panic."""
     with open_cluster(tmp_path, "go go go python") as cluster:
         *replaced, leader = cluster.members
-        with pinning(lambda: leader) as acknowledged:
+        with pinning(lambda: leader, pause_s=pause_s) as acknowledged:
             for language in ("python", "go"):
                 if language == "go":
                     make_leader(leader)

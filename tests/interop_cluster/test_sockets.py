@@ -13,7 +13,8 @@ import httpx
 import pytest
 
 from tests.interop.go_build import build_cluster_ctl, build_promtool
-from tests.interop_cluster.cluster import PATIENCE_S, Member, open_cluster, replace
+from tests.interop_cluster.cluster import PATIENCE_S, Member, open_cluster
+from tests.interop_cluster.manual import replace
 from tests.node.short_folder import short_folder
 from tests.system.daemons import free_ports, start_together
 
