@@ -18,11 +18,12 @@ test: $(VENV)/.dev
 	@$(BIN)/python -m pytest -n 2 --dist worksteal -m "not ($(NOT_QUICK) or long)" $(ARGS)
 
 # All other tests but those of interop-cluster and test-long: slow ones, Go peers, real daemons, faults, crash images,
-# the model checker. Many of them wait for timers, so two cores need four workers.
+# the model checker. Many of them wait for timers, so two cores need three workers.
+# With four, daemons on a slow machine miss their deadlines.
 ALONE := tests/content_simulation/test_tasks.py tests/hostile tests/interop_cluster/test_slow_link.py
 test-all: $(VENV)/.dev
 	@$(if $(ARGS),:,$(BIN)/python -m pytest -m "alone and not long" $(ALONE))
-	@$(BIN)/python -m pytest -n 4 --dist worksteal -m "($(NOT_QUICK)) and not (ipfs_cluster or alone or long)" $(ARGS)
+	@$(BIN)/python -m pytest -n 3 --dist worksteal -m "($(NOT_QUICK)) and not (ipfs_cluster or alone or long)" $(ARGS)
 
 # Further seeds and further combinations of the tests above and of interop-cluster. It runs every night.
 test-long: $(VENV)/.dev
@@ -106,7 +107,7 @@ interop: $(VENV)/.dev
 # Clusters of IPFS Cluster's daemons and ours, each with an IPFS daemon; the last line counts the cases.
 # Needs root and go.
 interop-cluster: $(VENV)/.dev
-	@$(BIN)/python -m tests.interop_cluster -n 3 --dist loadfile -m "not (alone or long)" $(ARGS)
+	@$(BIN)/python -m tests.interop_cluster -n 2 --dist loadfile -m "not (alone or long)" $(ARGS)
 
 # Clusters of real peers under faults, judged by porcupine. Needs root, network namespaces and go.
 MINUTES ?= 10
