@@ -20,7 +20,8 @@ test: $(VENV)/.dev
 # All other tests but those of interop-cluster and test-long: slow ones, Go peers, real daemons, faults, crash images,
 # the model checker. Many of them wait for timers, so two cores need three workers.
 # With four, daemons on a slow machine miss their deadlines.
-ALONE := tests/content_simulation/test_tasks.py tests/hostile tests/interop_cluster/test_slow_link.py
+ALONE := tests/content_simulation/test_tasks.py tests/hostile tests/interop_cluster/test_slow_link.py \
+  tests/interop_cluster/test_replacement.py
 test-all: $(VENV)/.dev
 	@$(if $(ARGS),:,$(BIN)/python -m pytest -m "alone and not long" $(ALONE))
 	@$(BIN)/python -m pytest -n 3 --dist worksteal -m "($(NOT_QUICK)) and not (ipfs_cluster or alone or long)" $(ARGS)

@@ -24,8 +24,8 @@ def make_leader(member: Member) -> None:
 
 @pytest.mark.parametrize(
     "pause_s",
-    # The faster clients occupy two cores, so each restart of a daemon takes much longer.
-    [0.25, pytest.param(0.03, marks=[pytest.mark.long, pytest.mark.timeout(300, func_only=True)])],
+    # Clients that pause only 0.03 s between pins keep two cores busy, so that case runs alone.
+    [0.25, pytest.param(0.03, marks=[pytest.mark.long, pytest.mark.alone])],
 )
 def test_three_go_daemons_are_replaced_and_back_and_nothing_is_lost(
     network: None, tmp_path: Path, pause_s: float
