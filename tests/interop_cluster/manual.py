@@ -57,7 +57,7 @@ def start(*members: Member) -> None:
 
 
 def replace(member: Member, language: str) -> None:
-    """Stop ``member``, convert its folder, and start the other daemon on it."""
+    """Stop ``member``, migrate its folder, and restart it as a "go" or a "python" peer."""
     member.daemon.stop()
     folder = str(member.daemon.folder)
     arguments = ("from-go", folder) if language == "python" else ("to-go",)

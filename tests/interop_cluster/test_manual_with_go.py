@@ -159,7 +159,7 @@ def test_go_holder_is_migrated_and_returns_with_a_new_secret(cluster: Cluster) -
         stop(ours)
         ours.daemon.set_secrets(new, old)
         ours.daemon.start()
-        ours.daemon.wait_until(bool)  # Go shuts down if its leader is 15 s late.
+        ours.daemon.wait_until(bool)  # A Go daemon shuts down if it finds no leader within 15 s.
         go.daemon.set_secrets(new)
         replace(go, "go")
 

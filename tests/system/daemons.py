@@ -141,7 +141,7 @@ class Daemon:
 
 
 def start_together(*daemons: Daemon) -> None:
-    """Start ``daemons``. If the Go daemons need Python's votes, they start when Python answers.
+    """Start ``daemons``. Go daemons that are no majority start after all Python daemons respond.
 
     A Go daemon shuts down if it finds no leader within 15 s. On a busy machine, the imports of a
     Python daemon can take as long.
