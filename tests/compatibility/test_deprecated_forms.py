@@ -36,12 +36,12 @@ from raft_over_libp2p.oplog import new_fsm
 from raft_over_libp2p.raft.state_machine import BytesCodec
 from raft_over_libp2p.testing import ClusterServer, MemoryCluster, MemoryNetwork, memory_cluster
 from raft_over_libp2p.wire.outcomes import Outcome, outcome_of
-from tests.node import conftest
+from tests.node import cli_runner
 from tests.node.cli_runner import Run
-from tests.node.maintenance.test_recover_cluster_command import Peer
+from tests.node.maintenance.recovered_peer import Peer
 from tests.pinstate.cluster_vectors import LOG_OPS, cases
 
-run = conftest.run
+run = cli_runner.run
 PIN = Pin.of(raw_sha256_cid(b"a"), name="a", metadata={"k": "v"})
 LOOPBACK = Multiaddr("/ip4/127.0.0.1/tcp/0")
 

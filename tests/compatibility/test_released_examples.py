@@ -23,8 +23,8 @@ from node import ClusterPeer
 from pinstate import cid_text, raw_sha256_cid
 from tests.compatibility.releases import RELEASES, extract_fixture, extract_release
 from tests.compatibility.write_data import cid_of, serve_ipfs
+from tests.examples.documents import blocks, run, started
 from tests.examples.rattler_stand_in import write_stand_in
-from tests.examples.test_documents import blocks, run, started
 from tests.long_cases import first_in_ci
 from tests.node.embedding.peers import ANY_PORT, SETTINGS, local
 from tests.node.fake_ipfs import PEER_IDS, Answer, FakeIPFS, Query

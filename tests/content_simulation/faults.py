@@ -6,10 +6,9 @@ from functools import partial
 
 from tests.content_simulation import (
     collections_watch,
+    fault_scripts,
     rest,
     space_checks,
-    test_fetching,
-    test_lost_pins,
     verdict,
 )
 from tests.content_simulation.seeds import run_seed
@@ -586,9 +585,9 @@ FAULTS = (
     ),
 )
 _SCENARIOS = {
-    "a failed batch counts as pinned": test_fetching.test_pins_of_a_failed_batch_are_made_alone,
+    "a failed batch counts as pinned": fault_scripts.pins_of_a_failed_batch_are_made_alone,
     "a lost pin counts again without a verification": partial(
-        test_lost_pins.test_lost_pins_with_altered_blocks_are_healed,
+        fault_scripts.lost_pins_with_altered_blocks_are_healed,
         way="recover all",
         is_operators=False,
     ),

@@ -27,8 +27,8 @@ from node.work.task import BackgroundTask
 from tests.content_simulation.cluster import Cluster
 from tests.content_simulation.machine import Machine
 from tests.content_simulation.stage import File, lone_block, options_for, pin, scenario
-from tests.content_simulation.test_garbage import stored
-from tests.content_simulation.test_shared_uploads import ADD, before_commands, body_of
+from tests.content_simulation.steps import stored
+from tests.content_simulation.uploading import ADD, before_commands, body_of
 
 WITHIN_S = 90
 _NEVER_S = 100

@@ -12,17 +12,10 @@ from node.blocks.upload_content import AlteredBlock, UploadContent
 from node.ipfs.car import Block
 from node.ipfs.daemon import IPFSDaemon
 from node.tracker.integrity import failed_pins
-from node.tracker.integrity.altered_blocks import AlteredBlocks
-from node.tracker.integrity.crash_guard import CrashGuard
 from tests.content_simulation.cluster import Cluster
 from tests.content_simulation.kubo_client import KuboClient
-from tests.content_simulation.machine import Machine
 from tests.content_simulation.stage import File, pin, scenario
-
-
-def altered_blocks_of(machine: Machine, ipfs: IPFSDaemon) -> AlteredBlocks:
-    damage = machine.backend.tracker.damage
-    return AlteredBlocks(ipfs, machine.folder, damage, CrashGuard(ipfs, damage.deaths))
+from tests.content_simulation.steps import altered_blocks_of
 
 
 async def failed_upload(cluster: Cluster, file: File) -> tuple[UploadContent, IPFSDaemon]:

@@ -2,52 +2,22 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
 from unittest.mock import patch
 
 import pytest
 import trio
 
-from node.errors import IPFSError
 from pinstate.cid import cid_text
+from tests.content_simulation import fault_scripts
 from tests.content_simulation.blocks import links_of, split
 from tests.content_simulation.cluster import Cluster
+from tests.content_simulation.fetching import counted, pin_at_once, provide
 from tests.content_simulation.journal import BLOCKS
 from tests.content_simulation.kubo import KuboPin
-from tests.content_simulation.machine import Machine
 from tests.content_simulation.stage import File, pin, scenario
-from tests.content_simulation.test_shared_uploads import before_commands, files_of
+from tests.content_simulation.uploading import before_commands, files_of
 
 _OWN = KuboPin("recursive", "mine")
-
-
-def provide(cluster: Cluster, count: int) -> list[bytes]:
-    """Put files on the first Kubo, connect the Kubos, and return the roots."""
-    cluster.connect_kubos(cluster.machines)
-    files = [File(str(number)) for number in range(count)]
-    for file in files:
-        cluster.machines[0].kubo.add_blocks(file.blocks)
-    return [file.cid for file in files]
-
-
-async def pin_at_once(holder: Machine, cids: Sequence[bytes]) -> None:
-    async with trio.open_nursery() as nursery:
-        for cid in cids:
-            nursery.start_soon(pin, holder, cid, holder)
-
-
-@contextmanager
-def counted(machine: Machine) -> Iterator[Counter[str]]:
-    calls, run = Counter(), machine.kubo.run
-
-    def count(command, request):
-        calls[command] += 1
-        return run(command, request)
-
-    with patch.object(machine.kubo, "run", count):
-        yield calls
 
 
 @scenario(kubo_s=0.0002)
@@ -87,21 +57,9 @@ async def test_content_that_does_not_arrive_holds_up_no_other_pin(
     assert "no block arrived" in repr(await holder.request(status))
 
 
-@scenario(kubo_s=0.0002)
-async def test_pins_of_a_failed_batch_are_made_alone(cluster: Cluster) -> None:
-    cids, holder, refused = provide(cluster, 10), cluster.machines[1], []
-
-    def refuse_batches(command, request):
-        if command == "pin/add" and len(request.cids) > 1:
-            refused.extend(request.cids)
-            raise IPFSError("seeded")
-
-    before_commands(holder, refuse_batches)
-    await pin_at_once(holder, cids)
-    await trio.sleep(2)
-
-    assert refused
-    cluster.journal.check(set(cids) == holder.kubo.pins.keys(), "progress", "pins are missing")
+@pytest.mark.slow
+def test_pins_of_a_failed_batch_are_made_alone() -> None:
+    fault_scripts.pins_of_a_failed_batch_are_made_alone()
 
 
 @scenario(kubo_s=0.0002)

@@ -11,36 +11,11 @@ from node.content.upkeep import garbage_collection
 from node.ipfs.repo_info import REPO_GC, encode_garbage
 from node.rpc.methods import REPO_GC_LOCAL
 from node.rpc.wire import EMPTY_STRUCT
-from pinstate.cid import cid_text, raw_sha256_cid
+from pinstate.cid import cid_text
 from tests.content_simulation.cluster import Cluster
 from tests.content_simulation.machine import Machine
 from tests.content_simulation.stage import File, lone_block, pin, scenario
-
-RUBBISH = raw_sha256_cid(b"rubbish")
-
-
-async def collect(asked: Machine, query: str = "") -> dict[Machine, Any]:
-    """Return the pins that each member names, its error if it names none, or None if it collected."""
-    machines = asked.cluster.machines
-    for machine in machines:
-        machine.kubo.add_blocks({RUBBISH: b"rubbish"})
-    [answer] = (await asked.request(f"POST /ipfs/gc?{query}")).objects
-    found = {}
-    for machine in machines:
-        if result := answer["peer_map"].get(str(machine.peer)):
-            found[machine] = {p["cid"] for p in result.get("pins", ())} or result.get("error")
-        has_collected = RUBBISH not in machine.kubo.blocks
-        assert has_collected == (found.get(machine, "not asked") is None), answer
-    return found
-
-
-async def stored(file: File, *holders: Machine) -> File:
-    for holder in holders:
-        holder.kubo.add_blocks(file.blocks)
-    await pin(holders[0], file.cid, *holders)
-    await trio.sleep(3)
-    assert all(file.cid in holder.kubo.pins for holder in holders)
-    return file
+from tests.content_simulation.steps import collect, stored
 
 
 def serves_only_the_method_of_go(monkeypatch: pytest.MonkeyPatch, machine: Machine) -> None:

@@ -35,7 +35,6 @@ from tests.content_simulation.blocks import (
 from tests.content_simulation.blockstore import DAMAGES, DISK_BYTES
 from tests.content_simulation.kubo import KuboModel
 from tests.content_simulation.kubo_client import KuboClient
-from tests.interop.conftest import go_binaries  # noqa: F401 - a fixture
 from tests.interop.go_build import build_ipfs
 from tests.interop.kubo import Kubo
 from tests.node.cars import car
@@ -141,7 +140,7 @@ class API:
 
 @pytest.fixture(scope="module")
 def real_daemons(
-    go_binaries: Callable[[str], Path],  # noqa: F811
+    go_binaries: Callable[[str], Path],
     tmp_path_factory: pytest.TempPathFactory,
 ) -> Iterator[list[Kubo]]:
     with _connected(

@@ -19,9 +19,8 @@ from tests.content_simulation.cluster import Cluster
 from tests.content_simulation.kubo import KuboPin
 from tests.content_simulation.machine import Machine
 from tests.content_simulation.stage import File, pin, scenario
-from tests.content_simulation.test_block_removal import altered_blocks_of
-from tests.content_simulation.test_garbage import collect, stored
-from tests.content_simulation.test_shared_uploads import count_commands, upload_each
+from tests.content_simulation.steps import altered_blocks_of, collect, stored
+from tests.content_simulation.uploading import count_commands, upload_each
 
 
 async def long_pin(cluster: Cluster) -> File:

@@ -14,8 +14,8 @@ from node.tracker.integrity.healer import Healer
 from tests.content_simulation.cluster import Cluster
 from tests.content_simulation.machine import Machine
 from tests.content_simulation.stage import File, options_for, pin, scenario
-from tests.content_simulation.test_garbage import collect, stored
-from tests.content_simulation.test_shared_uploads import before_commands, upload_each
+from tests.content_simulation.steps import collect, stored
+from tests.content_simulation.uploading import before_commands, upload_each
 
 
 def incomplete_on(holder: Machine, file: File) -> Counter[str]:

@@ -27,7 +27,7 @@ from tests.content_simulation.journal import BLOCKS
 from tests.content_simulation.machine import Machine
 from tests.content_simulation.seams import CURRENT
 from tests.content_simulation.stage import lone_block, pin, scenario
-from tests.content_simulation.test_transfers import stored_on
+from tests.content_simulation.steps import stored_on
 
 _ROOT = Path(__file__).resolve().parents[2]
 _ALL_TASKS = {"repins": True, "has_database": True, "scrub_interval_s": 200, "repair_after_s": 20}

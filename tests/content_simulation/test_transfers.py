@@ -22,16 +22,7 @@ from raft_over_libp2p.errors import InconsistentState
 from tests.content_simulation.cluster import Cluster
 from tests.content_simulation.machine import Machine
 from tests.content_simulation.stage import File, pin, scenario
-from tests.content_simulation.test_garbage import stored
-
-
-async def stored_on(holder: Machine, count: int) -> list[File]:
-    files = [File(str(number)) for number in range(count)]
-    for file in files:
-        holder.kubo.add_blocks(file.blocks)
-        await pin(holder, file.cid, holder)
-    await trio.sleep(5)
-    return files
+from tests.content_simulation.steps import stored, stored_on
 
 
 def has(machine: Machine, file: File) -> bool:

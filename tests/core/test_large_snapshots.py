@@ -12,10 +12,9 @@ from raft_over_libp2p.core.events import SnapshotTaken
 from raft_over_libp2p.core.membership_change import ChangeKind
 from raft_over_libp2p.core.ready import Call
 from raft_over_libp2p.types import LogEntry
+from tests.core.leaders import install, installed, keep_in_touch, leader, suffrages
 from tests.core.logs import entry
 from tests.core.solo import Solo, append, snapshot
-from tests.core.test_mixed_rule_19 import keep_in_touch, suffrages
-from tests.core.test_sending_snapshots import install, installed, leader
 
 EAGER = RaftConfig(trailing_logs=0, snapshot_threshold=1, snapshot_interval_s=5.0)
 LARGE_BYTES = 2 * limits.SMALL_SNAPSHOT_BYTES

@@ -8,6 +8,7 @@ from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.core.membership_change import ChangeKind
 from raft_over_libp2p.types import Suffrage
 from tests.core.cluster import Cluster
+from tests.core.leaders import keep_in_touch, suffrages
 from tests.core.solo import Solo
 
 JOIN = ChangeKind.ADD_STAGING
@@ -28,20 +29,6 @@ def joining() -> Solo:
     solo.acknowledge_all("b")
     solo.acknowledge_all("c")
     return solo
-
-
-def suffrages(solo: Solo) -> dict[str, Suffrage]:
-    return {str(m.id): m.suffrage for m in solo.status.configuration.servers}
-
-
-def keep_in_touch(solo: Solo, seconds: float, *peers: str) -> None:
-    end = solo.now + seconds
-    while solo.now < end:
-        solo.wait(0.1)
-        for peer in peers:
-            for call in [*solo.heartbeats(peer), *solo.appends(peer)]:
-                solo.respond(call, solo.success())
-        solo.persist()
 
 
 def test_who_joins_becomes_a_voter_when_it_has_caught_up() -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from raft_over_libp2p import limits
-from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.core.events import SnapshotNotTaken
 from raft_over_libp2p.core.membership_change import ChangeKind
 from raft_over_libp2p.core.messages import (
@@ -14,44 +13,12 @@ from raft_over_libp2p.core.messages import (
     InstallSnapshotRequest,
     InstallSnapshotResponse,
 )
-from raft_over_libp2p.core.ready import Call, Role, SnapshotMeta
+from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.core.status import ProgressMode
 from raft_over_libp2p.types import Configuration, Index, LogType, Term
-from tests.core.logs import MemoryLog, entry, ids
+from tests.core.leaders import install, installed, leader, sent
+from tests.core.logs import entry, ids
 from tests.core.solo import Solo
-
-NO_TRAIL = RaftConfig(trailing_logs=0)
-
-
-def leader(*voters: str, last: int = 14) -> Solo:
-    """Return the leader of term 4 with a snapshot at index 10, entries 11 to ``last``, and a no-op."""
-    voters = voters or ("a", "b", "c")
-    meta = SnapshotMeta(
-        index=Index(10),
-        term=Term(2),
-        configuration=Configuration.of_voters(*ids(*voters)),
-        configuration_index=Index(4),
-    )
-    kept = MemoryLog([entry(i, 3) for i in range(11, last + 1)], first=11)
-    solo = Solo(snapshot=meta, kept=kept, term=3, config=NO_TRAIL)
-    solo.lead()
-    return solo
-
-
-def sent(solo: Solo, peer: str) -> list[Call]:
-    return solo.take_calls(InstallSnapshotRequest, peer)
-
-
-def install(solo: Solo, peer: str, last_log: int = 3) -> Call:
-    """Let ``peer`` reject entries until the leader sends a snapshot. Return that call."""
-    while calls := solo.appends(peer):
-        solo.respond(calls[0], solo.reject(last_log))
-    (call,) = sent(solo, peer)
-    return call
-
-
-def installed(solo: Solo) -> InstallSnapshotResponse:
-    return InstallSnapshotResponse(term=solo.term, success=True)
 
 
 def keep_in_touch(solo: Solo, seconds: float, *peers: str) -> None:

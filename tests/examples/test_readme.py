@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from benchmarks.pages import MANUAL_PAGE, headline_table
-from tests.examples.test_documents import PROJECT
+from tests.examples.documents import PROJECT
 
 README: Final = PROJECT / "README.md"
 

@@ -40,8 +40,8 @@ from raft_over_libp2p.host.yamux import (
 )
 from raft_over_libp2p.transport.negotiation import preamble
 from tests.fuzz.target import Target, cuts
+from tests.host.connections import UPGRADE
 from tests.host.pipes import PlainSession, peer_id, pipe_pair
-from tests.host.test_websocket import UPGRADE
 from tests.pinstate.cluster_vectors import VECTORS
 
 _RAFT = "/raft/1.0.0/rpc"

@@ -14,7 +14,7 @@ from libp2p.stream_muxer.exceptions import MuxedStreamError, MuxedStreamReset
 from raft_over_libp2p.host.host import AnnouncingHost, PeerSwarm
 from raft_over_libp2p.host.yamux import YamuxStream
 from raft_over_libp2p.transport.negotiation import MULTISTREAM_HEADER, preamble
-from tests.host.test_host import ECHO, echo, echoed, swarm_pair
+from tests.host.connections import ECHO, echo, echoed, swarm_pair
 
 OURS = TProtocol("/test/ours")
 AGREED = preamble(OURS)

@@ -15,6 +15,7 @@ from raft_over_libp2p.host import limits
 from raft_over_libp2p.host.dialing import AddressBook
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.host.host import open_swarm
+from tests.host.connections import refusing
 from tests.host.pipes import peer_id
 
 LOOPBACK = Multiaddr("/ip4/127.0.0.1/tcp/0")
@@ -27,12 +28,6 @@ def silent() -> Iterator[Multiaddr]:
         listener.bind(("127.0.0.1", 0))
         listener.listen()
         yield Multiaddr(f"/ip4/127.0.0.1/tcp/{listener.getsockname()[1]}")
-
-
-def refusing() -> Multiaddr:
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return Multiaddr(f"/ip4/127.0.0.1/tcp/{listener.getsockname()[1]}")
 
 
 async def test_a_peer_is_reached_at_once_after_a_failed_dial() -> None:

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import logging
 import socket
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import Callable
 
 import pytest
 import trio
@@ -21,38 +20,12 @@ from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
 from raft_over_libp2p.host.errors import DialFailed, ListenFailed
 from raft_over_libp2p.host.host import PeerSwarm, open_swarm
-
-LOOPBACK = Multiaddr("/ip4/127.0.0.1/tcp/0")
-ECHO = TProtocol("/test/echo")
-
-
-@asynccontextmanager
-async def swarm_pair(
-    secret_one: ClusterSecret | None = None, secret_two: ClusterSecret | None = None
-) -> AsyncIterator[tuple[PeerSwarm, PeerSwarm]]:
-    async with (
-        open_swarm(Identity.generate(), secret_one, [LOOPBACK]) as one,
-        open_swarm(Identity.generate(), secret_two, [LOOPBACK]) as two,
-    ):
-        yield one, two
-
-
-async def echo(stream: INetStream) -> None:
-    await stream.write(await stream.read(100))
-    await stream.close()
+from tests.host.connections import ECHO, LOOPBACK, echo, echoed, swarm_pair
 
 
 async def _read_to_the_end(stream: IMuxedStream) -> None:
     while True:
         await stream.read(100)
-
-
-async def echoed(one: PeerSwarm, two: PeerSwarm) -> bytes:
-    stream = await one.host.new_stream(two.host.get_id(), [ECHO])
-    await stream.write(b"echo")
-    data = await stream.read(100)
-    await stream.close()
-    return data
 
 
 async def test_two_hosts_with_the_same_secret_communicate() -> None:

@@ -21,17 +21,12 @@ from raft_over_libp2p.host import limits
 from raft_over_libp2p.host.errors import DialFailed, ListenFailed
 from raft_over_libp2p.host.host import PeerSwarm, open_swarm
 from raft_over_libp2p.host.websocket import WebSocketConnection
+from tests.host.connections import UPGRADE, refusing
 from tests.host.pipes import Pipe, pipe_pair
-from tests.host.test_dialing import refusing
 from tests.node.certificates import self_signed
 
 WEBSOCKET = Multiaddr("/ip4/127.0.0.1/tcp/0/ws")
 OLD, NEW = ClusterSecret.generate(), ClusterSecret.generate()
-UPGRADE = (
-    b"GET / HTTP/1.1\r\nHost: a.test\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
-    b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n"
-)
-"""Without the empty line at its end."""
 
 
 def port_of(swarm: PeerSwarm) -> int:

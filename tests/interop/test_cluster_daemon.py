@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import signal
 import time
@@ -17,22 +16,12 @@ from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
 from keys.peer_id import PeerID
 from raft_over_libp2p.host.host import open_swarm
+from tests.interop.go_daemons import STARTED, run_by_go
 from tests.system.daemons import PATIENCE_S, Daemon, made_peers, pins_of, writing
 
 pytestmark = [pytest.mark.go, pytest.mark.slow]
 
 _RESTARTS: Final = 50 if os.environ.get("INTEROP_FULL") else 5
-_STARTED: Final = "Waiting for IPFS to be ready"
-"""A Go daemon logs this when its Raft is in sync. These tests run no IPFS daemon."""
-
-
-def run_by_go(daemon: Daemon, binary: Path) -> None:
-    """Configure ``daemon`` to run ``ipfs-cluster-service``."""
-    file = daemon.folder / "service.json"
-    service = json.loads(file.read_text())
-    service["ipfs_connector"]["ipfshttp"]["node_multiaddress"] = "/ip4/127.0.0.1/tcp/1"
-    file.write_text(json.dumps(service))
-    daemon.program = (str(binary),)
 
 
 @pytest.mark.timeout(60 + 20 * _RESTARTS, func_only=True)
@@ -50,11 +39,11 @@ def test_a_go_daemon_restarted_under_a_python_leader_does_not_panic(
         with writing(leader) as acknowledged:
             for number in range(_RESTARTS):
                 go.start()
-                go.wait_for(_STARTED)
+                go.wait_for(STARTED)
                 go.stop(signal.SIGTERM if number % 2 else signal.SIGKILL)
                 go.log.unlink()
             go.start()
-            go.wait_for(_STARTED)
+            go.wait_for(STARTED)
         deadline = time.monotonic() + 20
         while not acknowledged <= pins_of(go) and time.monotonic() < deadline:
             time.sleep(0.1)
@@ -71,7 +60,7 @@ def test_a_python_member_adds_peers_under_a_go_leader(tmp_path: Path, cluster_da
             run_by_go(daemon, cluster_daemon)
             daemon.start()
         for daemon in go:
-            daemon.wait_for(_STARTED)
+            daemon.wait_for(STARTED)
         asked.start()
         asked.wait_until(lambda status: status["standing"] == "voter" and status["leader"])
         new.start()
@@ -106,7 +95,7 @@ def test_python_peers_with_two_secrets_reach_a_go_peer_with_either(
         for secret in (old, new):
             go.set_secrets(secret)
             go.start()
-            go.wait_for(_STARTED)
+            go.wait_for(STARTED)
             trio.run(_dial_from_outside, go, new, old)
             go.stop()
             go.log.unlink()

@@ -4,26 +4,22 @@ from __future__ import annotations
 
 import json
 import signal
-from base64 import b32encode
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, suppress
-from dataclasses import replace
 from pathlib import Path
 from secrets import token_hex
 
 import pytest
 
 from node.errors import IPFSError
-from node.ipfs.blocks import codec_and_multihash
-from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.integrity import Fault, Flaw
 from node.tracker.interface import TrackerStatus
 from node.tracker.verification import UNHEALABLE, Finding
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
 from tests.interop.go_build import build_ipfs
 from tests.interop.kubo import Kubo
-from tests.node.fake_ipfs import CONFIG
-from tests.node.tracker.integrity.test_healer import Holder, holder
+from tests.interop.kubo_blocks import connected, file_of
+from tests.node.tracker.integrity.healing_rig import Holder, holder
 from tests.node.tracker_rig import pin
 from tests.system.daemons import made_peers
 
@@ -49,10 +45,6 @@ def kubos(
             kubo.stop()
 
 
-def connected(kubo: Kubo):
-    return IPFSDaemon.open(replace(CONFIG, node_multiaddr=kubo.api_multiaddr))
-
-
 @asynccontextmanager
 async def holding(kubos: list[Kubo], folder: Path, root: str) -> AsyncIterator[Holder]:
     pins = [pin("file").replace(cid=parse_cid(root))]
@@ -63,11 +55,6 @@ async def holding(kubos: list[Kubo], folder: Path, root: str) -> AsyncIterator[H
     ):
         await peer.until(TrackerStatus.PINNED, parse_cid(root))
         yield peer
-
-
-def file_of(kubo: Kubo, cid: str) -> Path:
-    key = b32encode(codec_and_multihash(parse_cid(cid))[1]).decode().rstrip("=")
-    return kubo.folder / "blocks" / key[-3:-1] / f"{key}.data"
 
 
 def add(kubos: list[Kubo], text: str, **options: str) -> str:

@@ -16,7 +16,7 @@ from node.ipfs.links import links_in_steps
 from pinstate.cid import cid_text, parse_cid, varint
 from tests.interop.go_build import build_ipfs
 from tests.interop.kubo import Kubo
-from tests.interop.test_kubo_healing import connected, file_of
+from tests.interop.kubo_blocks import connected, file_of
 from tests.node.odd_dags import block, chain, git_history, link
 
 pytestmark = pytest.mark.go

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import ast
 from itertools import product
+from pathlib import Path
 
 import pytest
 
-from tests.interop import test_matrix, test_rolling_replacement
 from tests.interop.matrix.pairwise import cover_pairs, pairs_of
 from tests.interop.matrix.settings import AXES, CASES, Setting, setting_in_ci, settings_of
 
@@ -45,10 +46,11 @@ def test_the_full_matrix_has_every_combination_once() -> None:
 
 def test_the_cases_are_the_tests_that_run_in_a_setting() -> None:
     tests = {
-        name
-        for module in (test_matrix, test_rolling_replacement)
-        for name, test in vars(module).items()
-        if name.startswith("test_") and "mixed" in test.__code__.co_varnames
+        test.name
+        for file in Path(__file__).parent.glob("test_*.py")
+        for test in ast.parse(file.read_text()).body
+        if isinstance(test, ast.AsyncFunctionDef) and test.name.startswith("test_")
+        if "mixed" in (argument.arg for argument in test.args.args)
     }
 
     assert set(CASES) == tests

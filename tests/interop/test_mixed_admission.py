@@ -13,10 +13,10 @@ import pytest
 
 from pinstate.cid import cid_text, raw_sha256_cid
 from tests.interop.cluster import Launch, agree, assert_one_log, await_applied, start_blank
+from tests.interop.go_daemons import STARTED, run_by_go
 from tests.interop.peer_process import PeerOptions, id_of, introduce
-from tests.interop.test_cluster_daemon import _STARTED, run_by_go
 from tests.system.daemons import PATIENCE_S, Daemon, made_peers
-from tests.system.test_lost_folder import lose
+from tests.system.steps import lose
 
 pytestmark = [pytest.mark.go, pytest.mark.slow, pytest.mark.timeout(180, func_only=True)]
 
@@ -29,7 +29,7 @@ def _start_go(daemons: list[Daemon], binary: Path, **environment: str) -> None:
         daemon.environment = environment
         daemon.start()
     for daemon in daemons:
-        daemon.wait_for(_STARTED)
+        daemon.wait_for(STARTED)
 
 
 def _pin(daemon: Daemon, count: int) -> None:

@@ -2,29 +2,14 @@
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
 
 import pytest
 
-from pinstate.cid import cid_text, raw_sha256_cid
-from tests.interop.test_cluster_daemon import run_by_go
-from tests.system.daemons import PATIENCE_S, Daemon, made_peers, pins_of, start_together
+from tests.interop.go_daemons import STARTED, pin_until_go_has_it, run_by_go
+from tests.system.daemons import made_peers, start_together
 
 pytestmark = [pytest.mark.go, pytest.mark.slow]
-
-_STARTED = "Waiting for IPFS to be ready"
-
-
-def _write(at: Daemon, go: Daemon, name: str) -> None:
-    """Pin at ``at``, and wait until ``go`` has applied the pin."""
-    cid = cid_text(raw_sha256_cid(name.encode()))
-    with at.http() as http:
-        http.post(f"/pins/{cid}").raise_for_status()
-    deadline = time.monotonic() + PATIENCE_S
-    while cid not in pins_of(go):
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
 
 
 def test_non_voter_works_beside_a_go_member_and_under_a_go_leader(
@@ -33,7 +18,7 @@ def test_non_voter_works_beside_a_go_member_and_under_a_go_leader(
     with made_peers(tmp_path, 3, founders=2) as [voter, go, holder]:
         run_by_go(go, cluster_daemon)
         start_together(voter, go)
-        go.wait_for(_STARTED)
+        go.wait_for(STARTED)
         if voter.wait_until(lambda status: status["leader"])["leader"] != go.peer_id:
             with voter.http() as http:
                 http.post("/raft/leader/transfer").raise_for_status()
@@ -54,8 +39,8 @@ def test_non_voter_works_beside_a_go_member_and_under_a_go_leader(
             service["consensus"]["raft"] |= {"heartbeat_timeout": "30s", "election_timeout": "30s"}
         go.start()
         holder.wait_until(lambda status: status["standing"] == "nonvoter")
-        go.wait_for(_STARTED)
-        _write(holder, go, "under a Python leader")
+        go.wait_for(STARTED)
+        pin_until_go_has_it(holder, go, "under a Python leader")
         with holder.http() as http:
             refused = http.delete(f"/raft/voters/{go.peer_id}")
         assert 409 == refused.status_code
@@ -66,16 +51,16 @@ def test_non_voter_works_beside_a_go_member_and_under_a_go_leader(
         with go.settings() as service:
             service["consensus"]["raft"] |= {"heartbeat_timeout": "1s", "election_timeout": "1s"}
         go.start()
-        go.wait_for(_STARTED)
+        go.wait_for(STARTED)
         # A transfer is refused until the leader has heard from its target. This write needs that, too.
-        _write(holder, go, "after the restart")
+        pin_until_go_has_it(holder, go, "after the restart")
         with holder.http() as http:
             http.post("/raft/leader/transfer", params={"to": go.peer_id}).raise_for_status()
             holder.wait_until(lambda status: status["leader"] == go.peer_id)
             refused = http.post(f"/raft/voters/{holder.peer_id}")
         with go.http() as http:
             http.post("/peers", json={"peer_id": holder.peer_id}).raise_for_status()
-        _write(holder, go, "under a Go leader")
+        pin_until_go_has_it(holder, go, "under a Go leader")
 
         assert 409 == refused.status_code
         assert f"the leader {go.peer_id} is a Go peer" in refused.text

@@ -6,8 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.test_cluster_daemon import run_by_go
-from tests.interop.test_non_voters import _STARTED, _write
+from tests.interop.go_daemons import STARTED, pin_until_go_has_it, run_by_go
 from tests.system.daemons import made_peers
 
 pytestmark = [pytest.mark.go, pytest.mark.slow]
@@ -27,11 +26,11 @@ def test_running_voter_stays_and_dead_voter_is_removed(
             daemon.start()
         python.wait_until(lambda status: status["leader"])
         go.start()
-        go.wait_for(_STARTED)
+        go.wait_for(STARTED)
         with python.http() as http:
             http.post("/raft/leader/transfer", params={"to": leader.peer_id}).raise_for_status()
         python.wait_until(lambda status: status["leader"] == leader.peer_id)
-        _write(python, go, "before")
+        pin_until_go_has_it(python, go, "before")
         dead.stop()
 
         with asked.http() as http:
@@ -43,5 +42,5 @@ def test_running_voter_stays_and_dead_voter_is_removed(
             removed = http.delete(f"/peers/{dead.peer_id}")
             assert removed.is_success, removed.text
 
-        _write(python, go, "after")
+        pin_until_go_has_it(python, go, "after")
         assert 2 == len(python.status()["members"])

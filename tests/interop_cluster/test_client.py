@@ -24,7 +24,7 @@ from node import (
     Unsupported,
 )
 from pinstate import Pin, PinMode
-from tests.examples.test_documents import PAGES, blocks, run, save
+from tests.examples.documents import PAGES, blocks, run, save
 from tests.interop_cluster.cluster import Cluster, Member, open_cluster
 
 pytestmark = pytest.mark.ipfs_cluster

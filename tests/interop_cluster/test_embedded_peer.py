@@ -14,7 +14,7 @@ import httpx
 import pytest
 
 from node import BlockingClusterPeer, StatusChanged
-from tests.examples.test_documents import PAGES, blocks, run, save
+from tests.examples.documents import PAGES, blocks, run, save
 from tests.interop_cluster.cluster import ADDRESS, PATIENCE_S, Cluster, open_cluster, running_kubo
 
 pytestmark = pytest.mark.ipfs_cluster

@@ -10,7 +10,7 @@ import pytest
 from pinstate.cid import cid_text, raw_sha256_cid
 from pinstate.pin import Pin
 from tests.interop_cluster.cluster import open_cluster
-from tests.node.embedding.test_accepted_pins import FALSE_HOLDER, ORIGINS
+from tests.node.embedding.odd_pins import FALSE_HOLDER, ORIGINS
 
 pytestmark = pytest.mark.ipfs_cluster
 

@@ -10,7 +10,7 @@ from secrets import token_hex
 import pytest
 
 from pinstate.cid import cid_text, raw_sha256_cid
-from tests.interop.test_kubo_healing import file_of
+from tests.interop.kubo_blocks import file_of
 from tests.interop_cluster.cluster import Member
 from tests.interop_cluster.manual import Files, follows, run, secret_of, start, stop
 from tests.interop_cluster.nat import NatCluster, answers, open_nat_cluster, pair_of, relays

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.test_kubo_healing import file_of
+from tests.interop.kubo_blocks import file_of
 from tests.interop_cluster.cluster import Cluster, Member, apart, open_cluster
 
 pytestmark = pytest.mark.ipfs_cluster

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import io
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+import pytest
 import trio
 
+from node.cli.main import main
 from node.content.cluster_pins import Amend
 from node.http.rest.app import build_app
 from node.http.server.server import APIServer
@@ -77,3 +81,19 @@ def serving(
     finally:
         tokens[0].run_sync_soon(scope.cancel)
         thread.join()
+
+
+@pytest.fixture
+def run(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Run:
+    """Run a command line in this process, in a folder of its own."""
+    monkeypatch.setenv("RAFT_NODE_PATH", str(tmp_path / "peer"))
+    monkeypatch.delenv("CLUSTER_SECRET", raising=False)
+
+    def run_it(*arguments: str, stdin: bytes = b"") -> Ran:
+        monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(stdin)))
+        with pytest.raises(SystemExit) as ended:
+            main(arguments)
+        captured = capsys.readouterr()
+        return Ran(int(ended.value.code or 0), captured.out, captured.err)
+
+    return run_it

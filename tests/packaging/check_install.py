@@ -22,7 +22,7 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from tests.examples.test_documents import PROJECT, blocks
+from tests.examples.documents import PROJECT, blocks
 from tests.system.daemons import Daemon, free_ports
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]

@@ -14,7 +14,7 @@ from keys.identity import Identity
 from raft_over_libp2p import limits
 from raft_over_libp2p.host.host import open_swarm
 from tests.raft.libp2p_server import Blob, Libp2pServer
-from tests.transport.test_libp2p_transport import LOOPBACK, introduce
+from tests.transport.servers import LOOPBACK, introduce
 
 SIZE_BYTES = 24 * limits.MIB
 

@@ -15,7 +15,7 @@ from raft_over_libp2p.testing import ContractBroken, check_state_machine
 from raft_over_libp2p.transport.memory import MemoryNetwork
 from raft_over_libp2p.types import Configuration, LogEntry
 from raft_over_libp2p.wire.configuration import GoConfigurationCodec
-from tests.raft.test_state_machine import ENTRIES, N1, Decimal, disk, single
+from tests.raft.sums import ENTRIES, N1, Decimal, disk, single
 
 
 class OldSum:

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 
 import pytest
 import trio
@@ -27,18 +26,9 @@ from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.testing import memory_cluster
 from raft_over_libp2p.types import CallID, ServerID, Term
 from tests.long_cases import first_in_ci
-from tests.raft.cluster import Cluster, Node, running
+from tests.raft.cluster import Node, running
+from tests.raft.steps import three
 from tests.testing.counting import Add, AddCodec, Counters
-
-
-@asynccontextmanager
-async def three(config: RaftConfig | None = None) -> AsyncIterator[tuple[Cluster, Node, Node]]:
-    """Run three servers, and yield the cluster, its leader and a follower."""
-    async with running(3, config) as cluster:
-        leader = await cluster.leader()
-        follower = cluster.followers(leader)[0]
-        await follower.raft.read_index()
-        yield cluster, leader, follower
 
 
 async def test_operation_proposed_on_a_follower_is_applied_there_on_return(autojump_clock) -> None:

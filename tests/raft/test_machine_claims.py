@@ -16,8 +16,8 @@ from raft_over_libp2p.storage.memory import MemoryStores
 from raft_over_libp2p.testing import memory_cluster
 from raft_over_libp2p.transport.memory import MemoryNetwork
 from tests.raft.cluster import ListFSM
-from tests.raft.test_recover_cluster import ALONE, ME, fill
-from tests.raft.test_state_machine import ENTRIES, Sum, disk, single
+from tests.raft.stopped_folders import ALONE, ME, fill
+from tests.raft.sums import ENTRIES, Sum, disk, single
 
 
 @pytest.mark.parametrize(("make", "op"), [(Sum, 1), (Counters, Add("n"))])

@@ -13,8 +13,7 @@ from raft_over_libp2p.raft.disk_writer import DiskWriter
 from raft_over_libp2p.raft.pending import PendingProposals, PendingReads, Proposal
 from raft_over_libp2p.storage.memory import MemoryLog, MemoryStable
 from raft_over_libp2p.types import LogType
-from tests.raft.test_forwarding import three
-from tests.raft.test_waits_end import record
+from tests.raft.steps import record, three
 
 
 async def test_abandoned_forwards_behind_a_patient_one_are_not_sent_again(autojump_clock) -> None:

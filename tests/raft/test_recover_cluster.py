@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from contextlib import AsyncExitStack
 
 import pytest
@@ -18,64 +17,29 @@ from raft_over_libp2p.errors import (
     StorageError,
 )
 from raft_over_libp2p.raft.recover_cluster import recover_cluster
-from raft_over_libp2p.storage.bootstrap import bootstrap_cluster, get_configuration
-from raft_over_libp2p.storage.data_folder import DataFolder
+from raft_over_libp2p.storage.bootstrap import get_configuration
 from raft_over_libp2p.storage.interface import Stores
 from raft_over_libp2p.storage.memory import MemoryStores
-from raft_over_libp2p.storage.recovery import load_initial_state
 from raft_over_libp2p.transport.memory import MemoryNetwork
-from raft_over_libp2p.types import Configuration, Index, LogType, Server, Suffrage, Term
-from raft_over_libp2p.wire.configuration import GoConfigurationCodec
-from tests.raft.cluster import IDS, Cluster, ListFSM, Node, running, wait_until_equal
-from tests.storage.entries import entry
-from tests.storage.fake_filesystem import FakeFileSystem
+from raft_over_libp2p.types import Configuration, Server, Suffrage, Term
+from tests.raft.cluster import IDS, Cluster, ListFSM, running, wait_until_equal
+from tests.raft.stopped_folders import (
+    ALONE,
+    ME,
+    OTHER,
+    THREE,
+    fill,
+    new_disk,
+    open_folder,
+    open_stopped,
+    start_of,
+)
 from tests.storage.snapshots import meta
-
-ME, OTHER = IDS[:2]
-THREE = Configuration.of_voters(*IDS[:3])
-ALONE = Configuration.of_voters(ME)
-CODEC = GoConfigurationCodec()
-
-
-def open_folder(fs: FakeFileSystem) -> DataFolder:
-    return DataFolder.open("/peer/raft", ME, fs=fs, segment_bytes=4096, entropy=bytes)
-
-
-def new_disk() -> FakeFileSystem:
-    fs = FakeFileSystem()
-    fs.mkdir("/peer")
-    fs.sync_directory("/")
-    return fs
 
 
 @pytest.fixture(params=["file", "memory"])
 def stores(request: pytest.FixtureRequest) -> Stores:
     return MemoryStores(ME) if request.param == "memory" else open_folder(new_disk())
-
-
-def fill(stores: Stores) -> None:
-    """Store a snapshot at 4, commands at 5 and 7, and a membership change at 6, as a member of three."""
-    bootstrap_cluster(stores, THREE)
-    stores.stable.save(HardState(Term(2), OTHER))
-    change = entry(6, 2, CODEC.encode(Configuration.of_voters(*IDS[:4])), LogType.CONFIGURATION)
-    stores.log.write(None, [entry(n, 2, b"old") for n in (2, 3, 4)])
-    stores.log.write(None, [entry(5, 2, b"five"), change, entry(7, 2, b"seven")])
-    sink = stores.snapshots.create(meta(4, 2, THREE), 1000)
-    sink.write(json.dumps([b"snapshot".hex()]).encode())
-    sink.finish()
-
-
-def start_of(stores: Stores) -> tuple[list[bytes], Configuration, int]:
-    """Return the state, members and last index of a server that starts and applies its whole log."""
-    initial = load_initial_state(stores, CODEC)
-    fsm = ListFSM()
-    info = stores.snapshots.newest_restorable()
-    if info is not None:
-        fsm.adopt(fsm.decode_snapshot([stores.snapshots.open(info).read(1 << 20)]))
-    first, last = Index(initial.applied_index + 1), stores.log.last_index()
-    kept = stores.log.entries(first, last, 1 << 20)
-    fsm.apply([e for e in kept if e.type is LogType.COMMAND])
-    return fsm.applied, get_configuration(stores), last
 
 
 def test_snapshot_and_log_become_one_snapshot_with_the_new_members(stores: Stores) -> None:
@@ -256,7 +220,3 @@ async def test_what_is_left_of_five_goes_on_with_all_that_one_of_them_had(
         await leader.raft.apply(b"after", timeout_s=5)
         await wait_until_equal(left, [*(b"%d" % n for n in range(20)), b"after"])
         assert members == leader.raft.configuration()
-
-
-def open_stopped(node: Node) -> DataFolder:
-    return DataFolder.open("/peer/raft", node.server_id, fs=node.fs, segment_bytes=65536)

@@ -13,7 +13,7 @@ from raft_over_libp2p.raft.recover_cluster import restore_cluster
 from raft_over_libp2p.storage.bootstrap import bootstrap_cluster, has_existing_state
 from raft_over_libp2p.types import Configuration, Index, Term
 from tests.raft.cluster import IDS, Cluster, ListFSM, Node, wait_until_equal
-from tests.raft.test_recover_cluster import (
+from tests.raft.stopped_folders import (
     ALONE,
     ME,
     THREE,

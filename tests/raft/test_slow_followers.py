@@ -20,7 +20,7 @@ from raft_over_libp2p.types import ServerID
 from raft_over_libp2p.wire.framing import RequestReader
 from raft_over_libp2p.wire.responses import encode_response
 from tests.raft.libp2p_server import Blob, Libp2pServer
-from tests.transport.test_libp2p_transport import LOOPBACK, introduce
+from tests.transport.servers import LOOPBACK, introduce
 
 ENTRY_BYTES = 256 * limits.KIB
 ENTRIES = 512

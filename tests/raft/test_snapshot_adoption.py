@@ -2,40 +2,19 @@
 
 from __future__ import annotations
 
-import json
 from dataclasses import replace
 
 import pytest
 import trio
 
 from raft_over_libp2p.core.events import RequestReceived
-from raft_over_libp2p.core.messages import AppendEntriesRequest, InstallSnapshotRequest
+from raft_over_libp2p.core.messages import AppendEntriesRequest
 from raft_over_libp2p.core.ready import Call
 from raft_over_libp2p.errors import DurabilityLost
-from raft_over_libp2p.types import CallID, Configuration, Index, ServerID, Term
+from raft_over_libp2p.types import CallID, ServerID, Term
 from tests.core.solo import snapshot
-from tests.raft.cluster import Cluster, Node, running, wait_until_equal
-
-FIRST_CALL = 10**9
-
-
-def send_snapshot(node: Node, leader: ServerID, cluster: Cluster) -> None:
-    """Send ``node`` a snapshot that is newer than every log, as Go does after a user's restore."""
-    body = json.dumps([b"IMPORTED".hex()]).encode()
-    request = InstallSnapshotRequest(
-        term=node.raft.current_term,
-        leader=leader,
-        last_log_index=Index(node.raft.last_index + 5),
-        last_log_term=node.raft.current_term,
-        configuration=Configuration.of_voters(*cluster.nodes),
-        configuration_index=Index(1),
-        size_bytes=len(body),
-    )
-    driver = node.raft._driver
-    spool = driver.snapshots.spool(CallID(FIRST_CALL), leader, request)
-    assert spool is not None
-    spool.write(body)
-    driver.deliver(RequestReceived(CallID(FIRST_CALL), leader, request))
+from tests.raft.cluster import running, wait_until_equal
+from tests.raft.steps import FIRST_CALL, send_snapshot
 
 
 async def test_a_snapshot_overtaken_by_a_new_leader_is_gone_after_a_restart(autojump_clock) -> None:

@@ -13,7 +13,7 @@ from rpds import HashTrieMap
 from pinstate import OpCodec, PinState
 from raft_over_libp2p.oplog import OpFSM
 from raft_over_libp2p.raft.state_machine import DecodingFSM, GuardedFSM
-from tests.raft.test_state_machine import Sum
+from tests.raft.sums import Sum
 
 
 @dataclass(frozen=True)

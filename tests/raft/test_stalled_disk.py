@@ -24,8 +24,7 @@ from raft_over_libp2p.storage.snapshot_store import (
 )
 from raft_over_libp2p.types import CallID, Term
 from tests.raft.cluster import IDS, Cluster, Node, wait_until_equal
-from tests.raft.test_snapshot_adoption import send_snapshot
-from tests.raft.test_waits_end import record
+from tests.raft.steps import record, send_snapshot
 
 
 @contextmanager

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import Sequence
 
 import pytest
 
@@ -12,43 +11,12 @@ from raft_over_libp2p.errors import LocalProtocolError, ProposalRefused
 from raft_over_libp2p.limits import MAX_ENTRY_DATA_BYTES
 from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.raft.request_ids import RequestID
-from raft_over_libp2p.raft.state_machine import DecodingFSM, OpCodec, apply_batch
+from raft_over_libp2p.raft.state_machine import DecodingFSM, apply_batch
 from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.transport.memory import MemoryNetwork
-from raft_over_libp2p.types import Configuration, Index, LogEntry, ServerID, Term
+from raft_over_libp2p.types import Configuration, Index, LogEntry
 from raft_over_libp2p.wire.configuration import GoConfigurationCodec
-from tests.storage.fake_filesystem import FakeFileSystem
-
-N1 = ServerID("n1")
-
-
-class Sum:
-    """Adds numbers. The result of an operation is the sum after it."""
-
-    def __init__(self) -> None:
-        self.total = 0
-
-    def apply(self, op: int, now_s: float) -> int:
-        self.total += op
-        self.now_s = now_s
-        return self.total
-
-    def snapshot(self) -> Iterator[bytes]:
-        return iter([b"%d" % self.total])
-
-    def decode_snapshot(self, chunks: Iterable[bytes]) -> int:
-        return int(b"".join(chunks))
-
-    def adopt(self, image: int) -> None:
-        self.total = image
-
-
-class Decimal:
-    def encode(self, op: int) -> bytes:
-        return b"%d" % op
-
-    def decode(self, data: bytes) -> int:
-        return int(data)
+from tests.raft.sums import ENTRIES, N1, Decimal, Sum, disk, single
 
 
 class AsBytes:
@@ -59,32 +27,6 @@ class AsBytes:
 
     def decode(self, data: bytes) -> int:
         return 0
-
-
-def disk() -> FakeFileSystem:
-    fs = FakeFileSystem()
-    fs.mkdir("/peer")
-    return fs
-
-
-@asynccontextmanager
-async def single(
-    machine: Sum, fs: FakeFileSystem, codec: OpCodec[int] | None = None, clock_s: int = 0
-) -> AsyncIterator[Raft[int, int]]:
-    with DataFolder.open("/peer/raft", N1, fs=fs, segment_bytes=65536) as folder:
-        if folder.is_fresh:
-            folder.bootstrap(Configuration.of_voters(N1), GoConfigurationCodec())
-        async with Raft.open(
-            folder=folder,
-            transport=MemoryNetwork().transport(N1),
-            state_machine=machine,
-            codec=codec or Decimal(),
-            clock_ns=lambda: clock_s * 10**9,
-            rng=random.Random(1),
-            sync_inline=True,
-        ) as raft:
-            await raft.wait_for_leader(timeout_s=10)
-            yield raft
 
 
 async def test_an_operation_gives_the_state_machines_result(autojump_clock) -> None:
@@ -214,9 +156,6 @@ async def test_an_operation_that_cannot_be_applied_is_named_at_each_start_until_
         await start(Picky())
 
     assert 20 == await start(Sum())
-
-
-ENTRIES = [LogEntry(Index(n), Term(2), data=data) for n, data in enumerate([b"1", b"x", b"3"], 3)]
 
 
 def test_fsm_with_too_few_results_stops_the_server() -> None:

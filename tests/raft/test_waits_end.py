@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -12,18 +11,10 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from raft_over_libp2p import DiskFull, NotLeader, OutcomeUnknown, ProposalRefused, RaftError, Role
+from raft_over_libp2p import DiskFull, NotLeader, OutcomeUnknown, ProposalRefused, Role
 from raft_over_libp2p.types import Index
 from tests.raft.cluster import running
-from tests.raft.test_snapshot_adoption import send_snapshot
-
-
-async def record(outcomes: list[object], call: Callable[[], Awaitable[object]]) -> None:
-    """Append the result of ``call``, or the type of its error."""
-    try:
-        outcomes.append(await call())
-    except RaftError as error:
-        outcomes.append(type(error))
+from tests.raft.steps import record, send_snapshot
 
 
 def fill_disk(*_: object) -> None:

@@ -12,7 +12,7 @@ from raft_over_libp2p.core.ready import SnapshotMeta
 from raft_over_libp2p.storage.interface import SnapshotInfo, SnapshotStore
 from raft_over_libp2p.storage.snapshot_store import FileSnapshotStore
 from raft_over_libp2p.types import Configuration, Index, ServerID, Term
-from tests.storage.conftest import Disk
+from tests.storage.disks import Disk
 
 VECTORS = Path(__file__).parent.parent / "vectors"
 FIXTURES = VECTORS / "fixtures"

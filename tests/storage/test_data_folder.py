@@ -13,7 +13,7 @@ from raft_over_libp2p.errors import CorruptLog, DataDirLocked, DiskFull, Storage
 from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.types import Configuration, Index, LogType, ServerID, Term
 from raft_over_libp2p.wire.configuration import GoConfigurationCodec
-from tests.storage.conftest import Disk
+from tests.storage.disks import Disk
 from tests.storage.entries import entries, entry
 from tests.storage.fake_filesystem import FakeFileSystem
 

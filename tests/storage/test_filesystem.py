@@ -17,7 +17,7 @@ from raft_over_libp2p.errors import (
     TooManyOpenFiles,
 )
 from raft_over_libp2p.storage.filesystem import RealFileSystem
-from tests.storage.conftest import Disk
+from tests.storage.disks import Disk
 
 
 def test_what_is_written_is_read_back(disk: Disk) -> None:

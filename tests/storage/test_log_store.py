@@ -12,7 +12,7 @@ from raft_over_libp2p.storage.interface import LogStore
 from raft_over_libp2p.storage.log_store import SegmentedLog
 from raft_over_libp2p.storage.segment import SEGMENT_HEADER_BYTES
 from raft_over_libp2p.types import Index, LogEntry, LogType
-from tests.storage.conftest import Disk
+from tests.storage.disks import Disk
 from tests.storage.entries import entries, entry
 from tests.storage.fake_filesystem import FakeFileSystem
 

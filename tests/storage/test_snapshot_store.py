@@ -26,7 +26,7 @@ from raft_over_libp2p.storage.interface import SnapshotInfo, SnapshotStore
 from raft_over_libp2p.storage.snapshot_meta import encode_meta, parse_meta, with_checksum
 from raft_over_libp2p.storage.snapshot_store import FileSnapshotStore, open_snapshot_folder
 from raft_over_libp2p.types import Index
-from tests.storage.conftest import Disk
+from tests.storage.disks import Disk
 from tests.storage.fake_filesystem import FakeFileSystem
 from tests.storage.snapshots import (
     FIXTURES,

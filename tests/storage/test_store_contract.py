@@ -31,7 +31,7 @@ from raft_over_libp2p.testing.store_contract import (
     check_stable_store,
 )
 from raft_over_libp2p.types import Index, LogEntry, Term
-from tests.storage.conftest import Disk
+from tests.storage.disks import Disk
 from tests.storage.snapshots import meta
 
 FOLDER_ID = b"folder id 16 byt"

@@ -12,7 +12,7 @@ from raft_over_libp2p.errors import (
 )
 from raft_over_libp2p.storage.vote_store import MAX_VOTE_BYTES, VoteStore
 from raft_over_libp2p.types import ServerID, Term
-from tests.storage.conftest import Disk
+from tests.storage.disks import Disk
 from tests.storage.fake_filesystem import FakeFileSystem
 
 RIVAL = ServerID("12D3KooWRival")

@@ -13,8 +13,8 @@ from pathlib import Path
 import httpx
 import pytest
 
-from pinstate.cid import cid_text, raw_sha256_cid
 from tests.system.daemons import Daemon, made_peers, pins_of
+from tests.system.steps import pin_large
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 
@@ -28,11 +28,6 @@ main()
 
 def lead(daemon: Daemon) -> None:
     daemon.wait_until(lambda status: status["role"] == "Leader")
-
-
-def pin_large(http: httpx.Client, number: int) -> tuple[str, int]:
-    cid = cid_text(raw_sha256_cid(b"%d" % number))
-    return cid, http.post(f"/pins/{cid}", params={"meta-text": "x" * 7000}).status_code
 
 
 def first_run(daemon: Daemon, pins: int) -> Path:

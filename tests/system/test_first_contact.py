@@ -18,7 +18,7 @@ import pytest
 
 from tests.chaos.namespaces import Namespace, missing_for_namespaces
 from tests.chaos.network import open_network
-from tests.examples.test_documents import blocks
+from tests.examples.documents import blocks
 from tests.interop.go_build import build_ipfs
 from tests.node.kubo.stand_in import wait_until
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.system.daemons import Daemon, made_peers
-from tests.system.test_database import pin_large
+from tests.system.steps import pin_large
 
 pytestmark = [
     pytest.mark.slow,

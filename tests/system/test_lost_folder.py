@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
 from pathlib import Path
 
 import pytest
@@ -12,6 +11,7 @@ import pytest
 from tests.long_cases import first_in_ci
 from tests.node.fakes import CID_V0
 from tests.system.daemons import Daemon, made_peers, pins_of
+from tests.system.steps import lose
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 
@@ -31,14 +31,6 @@ def start_with_a_pin(daemons: list[Daemon], *, joins: bool) -> None:
         assert 200 == http.post(f"/pins/{CID_V0}").status_code
     for daemon in daemons:
         daemon.wait_until(lambda status: status["pins"] == 1)
-
-
-def lose(daemon: Daemon, *, only_key_survives: bool) -> None:
-    daemon.stop()
-    daemon.log.unlink()
-    shutil.rmtree(daemon.folder / "raft")
-    for name in ("raft.member", "peerstore") if only_key_survives else ():
-        (daemon.folder / name).unlink()
 
 
 def test_joined_peer_waits_for_its_removal_and_then_joins_by_itself(tmp_path: Path) -> None:

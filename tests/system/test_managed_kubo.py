@@ -17,7 +17,7 @@ import pytest
 
 from pinstate import cid_text, raw_sha256_cid
 from tests.chaos.namespaces import missing_for_namespaces
-from tests.examples.test_documents import PROJECT, blocks
+from tests.examples.documents import PROJECT, blocks
 from tests.interop.go_build import build_ipfs
 from tests.interop.kubo import Kubo
 from tests.interop_cluster.cluster import Member

@@ -10,7 +10,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from pinstate.cid import cid_text, raw_sha256_cid
-from tests.node.maintenance.test_owners import (
+from tests.node.maintenance.folder_owners import (
     USER,
     add_group_rights,
     give_away,

@@ -22,7 +22,7 @@ from raft_over_libp2p.transport.timing import TransportTiming
 from raft_over_libp2p.types import ServerID
 from raft_over_libp2p.wire.requests import encode_request
 from tests.transport.contract import PATIENT, FakeSnapshots, Server, accepted, heartbeat, serving
-from tests.transport.test_libp2p_transport import LOOPBACK
+from tests.transport.servers import LOOPBACK
 
 PREAMBLE = b"\x13/multistream/1.0.0\n\x10/raft/1.0.0/rpc\n"
 """A Go peer sends this before its first request, in the same write."""

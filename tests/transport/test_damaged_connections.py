@@ -28,6 +28,7 @@ from raft_over_libp2p.transport.streams import (
     RaftStream,
     StreamBroken,
 )
+from tests.transport.echoes import LONG_S, MESSAGE, SHORT_S, echo
 from tests.transport.hosts import (
     OWN_KINDS,
     STOCK_KINDS,
@@ -36,10 +37,7 @@ from tests.transport.hosts import (
     running_host,
 )
 from tests.transport.proxy import FAULTS, Damage, Proxy, proxy_to
-from tests.transport.test_libp2p_transport import LOOPBACK
-
-MESSAGE = Random(0).randbytes(20_000)
-SHORT_S, LONG_S = 1.5, 20
+from tests.transport.servers import LOOPBACK
 
 log = logging.getLogger(__name__)
 log.setLevel(logging.INFO)  # The report of a failure shows each damage.
@@ -53,13 +51,6 @@ def draw(rng: Random, fault: str, sizes: list[int]) -> Damage:
     """Return a damage within ``sizes``, the bytes in each direction."""
     direction = rng.choice([each for each in (0, 1) if sizes[each]])
     return Damage(fault, direction, rng.randrange(sizes[direction]), 1 << rng.randrange(8))
-
-
-async def echo(stream: RaftStream) -> None:
-    with suppress(StreamBroken):
-        while data := await stream.read():
-            await stream.write(data, LONG_S)
-    await stream.close()
 
 
 @dataclass

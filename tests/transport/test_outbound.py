@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
 from dataclasses import replace
 
 import pytest
 import trio
-from libp2p import new_host
-from libp2p.abc import IHost, INetStream
-from libp2p.crypto.ed25519 import create_new_key_pair
+from libp2p.abc import INetStream
 from libp2p.peer.id import ID
 
 from keys.cluster_secret import ClusterSecret
@@ -24,45 +20,23 @@ from raft_over_libp2p.core.events import (
     ResponseReceived,
 )
 from raft_over_libp2p.core.messages import ReadIndexRequest, RequestVoteResponse
-from raft_over_libp2p.host.host import PeerSwarm, open_swarm
+from raft_over_libp2p.host.host import open_swarm
 from raft_over_libp2p.host.yamux import YamuxConnection
 from raft_over_libp2p.transport import outbound
 from raft_over_libp2p.transport.libp2p_transport import Libp2pTransport
-from raft_over_libp2p.transport.streams import RAFT_PROTOCOL
-from raft_over_libp2p.transport.timing import TransportTiming
 from raft_over_libp2p.types import CallID, ServerID, Term
 from raft_over_libp2p.wire.responses import encode_response
 from tests.transport.contract import (
     PATIENT,
     SHORT,
-    Server,
     accepted,
     append,
     heartbeat,
     serving,
     vote,
 )
-from tests.transport.test_libp2p_transport import LOOPBACK, pair, server
-
-
-@asynccontextmanager
-async def against(
-    handler: Callable[[INetStream], object] | None, timing: TransportTiming
-) -> AsyncIterator[tuple[Server, PeerSwarm]]:
-    """Run a server, and a peer whose Raft streams are served by ``handler``."""
-    async with (
-        open_swarm(Identity.generate(), None, [LOOPBACK]) as calling,
-        open_swarm(Identity.generate(), None, [LOOPBACK]) as called,
-    ):
-        if handler is not None:
-            called.host.set_stream_handler(RAFT_PROTOCOL, handler)
-        calling.book.set(called.host.get_id(), called.listen_addrs)
-        async with server(calling, timing) as a:
-            yield a, called
-
-
-def id_of(swarm: PeerSwarm) -> ServerID:
-    return ServerID(str(swarm.peer_id))
+from tests.transport.servers import LOOPBACK, pair, server
+from tests.transport.stock_peers import against, id_of, stock_host
 
 
 async def test_invalid_response_fails_the_call() -> None:
@@ -301,19 +275,6 @@ async def test_a_member_that_comes_back_is_connected_to_again() -> None:
                 a.call(1, b, vote(a))
 
                 assert await b.inbox.next(RequestReceived)
-
-
-@asynccontextmanager
-async def stock_host() -> AsyncIterator[IHost]:
-    host = new_host(key_pair=create_new_key_pair(), listen_addrs=[LOOPBACK])
-    async with host.run(listen_addrs=[LOOPBACK]):
-        try:
-            yield host
-        finally:
-            # When a plain host is cancelled, the sockets of its outgoing connections stay open.
-            with trio.CancelScope(shield=True):
-                for peer in list(host.get_connected_peers()):
-                    await host.disconnect(peer)
 
 
 @pytest.mark.slow

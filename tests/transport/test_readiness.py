@@ -17,7 +17,7 @@ from raft_over_libp2p.host.host import PeerSwarm, open_swarm
 from raft_over_libp2p.transport.libp2p_transport import Libp2pTransport
 from raft_over_libp2p.types import CallID, Index, ServerID
 from tests.transport.contract import PATIENT, Server, accepted, append, heartbeat, serving
-from tests.transport.test_libp2p_transport import LOOPBACK, introduce, server
+from tests.transport.servers import LOOPBACK, introduce, server
 
 
 class Program:

@@ -32,6 +32,7 @@ from raft_over_libp2p.transport.streams import (
     StreamBroken,
 )
 from tests.transport.contract import SHORT, serving, vote
+from tests.transport.echoes import MESSAGE, echo, know, refusing
 from tests.transport.hosts import (
     STOCK_KINDS,
     address_of,
@@ -40,8 +41,6 @@ from tests.transport.hosts import (
     id_of,
     running_host,
 )
-from tests.transport.test_damaged_connections import MESSAGE, echo
-from tests.transport.test_streams import know, refusing
 
 pytestmark = pytest.mark.slow
 

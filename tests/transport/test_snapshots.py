@@ -33,7 +33,7 @@ from tests.transport.contract import (
     spools_are_cancelled,
 )
 from tests.transport.raw_peer import World, raw_world, rest_of
-from tests.transport.test_outbound import against, id_of
+from tests.transport.stock_peers import against, id_of
 
 
 def request(world: World, size_bytes: int) -> InstallSnapshotRequest:

@@ -24,19 +24,14 @@ from raft_over_libp2p.transport.streams import (
     StreamBroken,
 )
 from raft_over_libp2p.types import ServerID
-from tests.transport.test_outbound import stock_host
+from tests.transport.echoes import know, refusing
+from tests.transport.stock_peers import stock_host
 
 NOBODY = ServerID("12D3KooWD3eckifWpRn9wQpMG9R9hX3sD158z7EqHWmweQAJU5SA")
 
 
 def id_of(host: IHost) -> ServerID:
     return ServerID(str(host.get_id()))
-
-
-def know(host: IHost, peer: ServerID, *addresses: Multiaddr) -> None:
-    from libp2p.peer.id import ID
-
-    host.get_peerstore().add_addrs(ID.from_base58(peer), addresses, 3600)
 
 
 @asynccontextmanager
@@ -55,11 +50,6 @@ async def adapter_pair() -> AsyncIterator[tuple[HostAdapter, HostAdapter, IHost,
 def silent() -> Iterator[Multiaddr]:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         yield Multiaddr(f"/ip4/127.0.0.1/tcp/{listener.getsockname()[1]}")
-
-
-def refusing() -> Multiaddr:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return Multiaddr(f"/ip4/127.0.0.1/tcp/{listener.getsockname()[1]}")
 
 
 @pytest.mark.slow

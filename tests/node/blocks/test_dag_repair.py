@@ -14,7 +14,7 @@ from node.blocks.sources import MAX_CALLS, BlockSearch
 from node.ipfs.block_list import BlockList
 from node.rpc.blocks import BlocksRequest
 from pinstate.cid import raw_sha256_cid
-from tests.node.tracker.integrity.test_healer import Kubo, Members, daemon_of
+from tests.node.tracker.integrity.healing_rig import Kubo, Members, daemon_of
 
 BLOCKS = {raw_sha256_cid(data): data for data in (bytes([n]) * 2**18 for n in range(64))}
 

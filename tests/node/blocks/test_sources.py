@@ -10,7 +10,7 @@ import trio
 from node.blocks.sources import BlockSearch
 from node.rpc.blocks import READ_BLOCKS, BlocksReply
 from node.rpc.errors import CallOutcomeUnknown
-from tests.node.content.transfer.test_reads import BLOCKS, CIDS, OTHERS, PIN, World, read
+from tests.node.content.transfer.reads_rig import BLOCKS, CIDS, OTHERS, PIN, World, read
 
 
 class OneLink(World):

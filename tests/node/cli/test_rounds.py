@@ -12,6 +12,7 @@ import trio
 from node import limits
 from node.api import rounds
 from node.content.replication.progress import Progress, Unfinished
+from tests.node.cli.round_lines import line_of, shares
 from tests.node.cli_runner import Run
 from tests.node.fake_daemon import Answer, FakeDaemon, ndjson
 from tests.node.fakes import CID_V0, C
@@ -117,21 +118,6 @@ def test_repair_reports_stored_copies(
 
     assert code == ran.code
     assert said in ran.out
-
-
-def line_of(*, is_complete: bool = True, **fields: object) -> dict[str, object]:
-    is_done = is_complete and not fields.get("unfinished")
-    ending = {"is_complete": is_complete, "is_done": is_done}
-    return asdict(Progress(total=5, checked=5)) | fields | ending
-
-
-def shares(before_mb: int, after_mb: int) -> list[dict[str, object]]:
-    sizes = {
-        "limit_bytes": 10**8,
-        "before_bytes": before_mb * 10**6,
-        "after_bytes": after_mb * 10**6,
-    }
-    return [{"id": C, "name": "a\x1b[2J", **sizes}]
 
 
 def test_rebalance_adds_up_its_rounds_and_shows_each_member_before_the_first(

@@ -11,7 +11,7 @@ from node.monitoring.usage import usage_of
 from tests.node.cli_runner import Run
 from tests.node.fake_daemon import Answer, FakeDaemon, ndjson
 from tests.node.fakes import CID_V1
-from tests.node.monitoring.test_usage import NO_SIZES, view
+from tests.node.monitoring.usage_views import NO_SIZES, view
 
 LARGE = dict.fromkeys(("limit_bytes", "used_bytes", "pinned_bytes", "free_bytes"), 10**8)
 USAGE = usage_of(

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack
 
 import pytest
 from anyio.from_thread import BlockingPortal, start_blocking_portal
 
 from node import AsyncClusterClient, BlockingCluster, ClusterClient
+from tests.node.client.connecting import Connect
 from tests.node.fake_daemon import FakeDaemon, fake_daemon
-
-Connect = Callable[..., BlockingCluster]
 
 
 class InEventLoop(BlockingCluster):

@@ -18,8 +18,8 @@ import trio
 from node import InvalidRequest, NotDone, Unavailable, limits
 from node.api.upload import Upload, parts_of
 from node.client.transport import run_now
+from tests.node.client.faulty_daemons import client_of, with_faults
 from tests.node.client.simulation import CIDS
-from tests.node.client.test_failover import client_of, with_faults
 from tests.node.fake_daemon import Answer, FakeDaemon
 
 CHUNK_BYTES = limits.CLIENT_UPLOAD_CHUNK_BYTES

@@ -15,8 +15,8 @@ from node.api import pin_lists
 from node.client.transport import iterate_now, run_now
 from node.content.replication.progress import Progress
 from pinstate.pin import Pin
+from tests.node.client.faulty_daemons import client_of, with_faults
 from tests.node.client.simulation import CIDS, FAULTS, World
-from tests.node.client.test_failover import client_of, with_faults
 from tests.node.embedding.peers import cid
 from tests.node.fakes import C
 

@@ -28,7 +28,7 @@ from node.http.errors import Failure
 from raft_over_libp2p import ReadIndexUnsupported
 from tests.node.certificates import self_signed
 from tests.node.cli_runner import Run, serving
-from tests.node.client.conftest import Connect
+from tests.node.client.connecting import Connect
 from tests.node.fake_daemon import Answer, FakeDaemon, ndjson
 from tests.node.fakes import CID_V0, CID_V1, A, B, FakeConsensus
 

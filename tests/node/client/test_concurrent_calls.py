@@ -16,7 +16,7 @@ import pytest
 
 from node import AsyncClusterClient, BlockingClusterPeer, ClusterClient, NotDone, Unavailable
 from node.client.connections import PLACES, Queue
-from tests.node.client.conftest import Connect
+from tests.node.client.connecting import Connect
 from tests.node.embedding.peers import cid, local
 
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")]

@@ -13,18 +13,10 @@ from node import ClusterError, NotDone, OutcomeUnknown, Unavailable, WaitFailed
 from node.client.http_cluster import HTTPCluster
 from node.client.transport import iterate_now, run_now
 from node.errors import ExitCode
+from tests.node.client.faulty_daemons import TIMEOUT_S, client_of, with_faults
 from tests.node.client.simulation import CIDS, FAULTS, NOT_DONE, World
 
-TIMEOUT_S = 30.0
 OVERRUN_S = 2.1
-
-
-def client_of(world: World, hosts: str = "abc") -> HTTPCluster:
-    return HTTPCluster(world, list(hosts), None, None, TIMEOUT_S)
-
-
-def with_faults(**faults: str) -> World:
-    return World(random.Random(0), lambda host: faults.get(host, ""))
 
 
 def _check_change(world: World, client: HTTPCluster, method: str) -> str:

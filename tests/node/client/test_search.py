@@ -16,7 +16,7 @@ from node.embedding.local_cluster import LocalCluster
 from pinstate import PinState, pin_to_json
 from raft_over_libp2p.errors import NoLeader, StorageError
 from tests.node.cli_runner import Run, serving
-from tests.node.client.conftest import Connect
+from tests.node.client.connecting import Connect
 from tests.node.fake_daemon import Answer, FakeDaemon
 from tests.node.fakes import CID_V0, A, B, FakeConsensus, api_config, fake_backend
 from tests.node.searched_pins import ODD_NAME, PINS, PINSET, pin_on

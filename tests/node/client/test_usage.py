@@ -6,10 +6,10 @@ import pytest
 
 from node import MemberShare, Unfinished, Unsupported
 from node.monitoring.usage import usage_of
-from tests.node.cli.test_rounds import line_of, shares
-from tests.node.client.conftest import Connect
+from tests.node.cli.round_lines import line_of, shares
+from tests.node.client.connecting import Connect
 from tests.node.fake_daemon import FakeDaemon, ndjson
-from tests.node.monitoring.test_usage import NOTHING, view
+from tests.node.monitoring.usage_views import NOTHING, view
 
 
 def test_usage_arrives_as_the_daemon_made_it(connect: Connect, other: FakeDaemon) -> None:

@@ -19,7 +19,7 @@ from node import (
     Unsupported,
     limits,
 )
-from tests.node.client.conftest import Connect
+from tests.node.client.connecting import Connect
 from tests.node.fake_daemon import Answer, FakeDaemon
 
 WATCH = "GET /raft/watch"

@@ -20,7 +20,7 @@ from pinstate import Pin, PinState
 from raft_over_libp2p import RaftConfig
 from tests.node.embedding.peers import cid, local
 from tests.node.world import PEERS, a_world, pin
-from tests.transport.test_outbound import stock_host
+from tests.transport.stock_peers import stock_host
 
 A, B, C = PEERS
 ADDRESS = "/ip4/127.0.0.1/tcp/9096"

@@ -40,8 +40,8 @@ from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin, PinType
 from pinstate.pin_msgpack import decode_pin, encode_pin
 from raft_over_libp2p.host.host import PeerSwarm, open_swarm
-from tests.node.swarm.test_plain_host import ANY, FAST, two_swarms
-from tests.transport.test_outbound import stock_host
+from tests.node.swarm.swarms import ANY, FAST, two_swarms
+from tests.transport.stock_peers import stock_host
 
 PIN = Pin.of(raw_sha256_cid(b"a"), name="a", timestamp=10**18, metadata={"k": "v"})
 ROOT = Pin.of(raw_sha256_cid(b"root")).replace(type=PinType.META)

@@ -20,12 +20,12 @@ from pinstate.origins import parse_origin
 from pinstate.pin import PinType
 from pinstate.pin_json import pin_to_json
 from tests.long_cases import first_in_ci
+from tests.node.embedding.odd_pins import FALSE_HOLDER, ORIGINS, PEER
 from tests.node.embedding.peers import ANY_PORT, local
 from tests.system.daemons import free_ports
 
 pytestmark = pytest.mark.slow
 
-PEER = "12D3KooWQVHH5M6nE71dHvAqcBFRb9VK3nFQBSVbYFaJpzGmzUwb"
 LETTERS = [
     *"aZ0 ,;|\"'\\/%&=<>",
     "\0",
@@ -42,14 +42,6 @@ LETTERS = [
 EXPIRIES = [
     "2999-01-01T00:00:00.123456789Z", "9999-12-31T23:59:59Z", "9999-12-31T23:59:59-05:00",
     "9999-12-31T23:59:59.999999999-23:59", "0001-01-01T00:00:00+14:00", "1970-01-01T00:00:00Z",
-]  # fmt: skip
-ORIGINS = [
-    f"/ip4/192.0.2.1/tcp/4001/p2p/{PEER}", f"/dnsaddr/東京.example/p2p/{PEER}", f"/ipfs/{PEER}",
-    f"/ip6zone/eth0/ip6/fe80::1/udp/1/quic-v1/webtransport/p2p/{PEER}", "/unix/a b/c",
-    f"/dns/a.example/tcp/443/tls/sni/b.example/ws/p2p/{PEER}/p2p-circuit/p2p/{PEER}",
-    "/dns/a.example/tcp/80/http/http-path/a%2Fb%25", "/ip6/::ffff:192.0.2.1/tcp/0",
-    "/onion3/vww6ybal4bd7szmgncyruucpgfkqahzddi37ktceo3ah7ngmcopnpyyd:1234", "/memory/4",
-    f"/dns4/ipfs_1/tcp/4001/p2p/{PEER}", "/dns/a..b \n/plaintextv2",
 ]  # fmt: skip
 GO_TIMES_S = [2**31, 2**33, 253_402_300_799, 253_402_300_800, 2**53, 2**63 - 1]
 """A user of a Go peer can choose an expiry beyond 9999, and its clock gives the timestamp."""
@@ -188,9 +180,6 @@ async def test_an_expiry_beyond_the_year_9999_is_stored_a_day_before_its_end(tmp
 @pytest.mark.parametrize("seconds", PAST_TIMES_S[:2])
 def test_an_expiry_before_the_year_1_is_not_listed_as_never(seconds):
     assert pin_to_json(Pin(expire_at=seconds * 10**9))["expire_at"] == "0001-01-01T00:00:01Z"
-
-
-FALSE_HOLDER = b"\x11\x14" + bytes(20)
 
 
 async def test_stored_pin_that_go_cannot_list_is_corrected_by_a_merge_and_is_removable(tmp_path):

@@ -24,7 +24,7 @@ from pinstate.pin_msgpack import encode_pin
 from raft_over_libp2p.errors import PeerNotAdded
 from raft_over_libp2p.host.dialing import Dialler
 from tests.node.embedding.peers import local
-from tests.node.swarm.test_plain_host import FAST, two_swarms
+from tests.node.swarm.swarms import FAST, two_swarms
 from tests.system.daemons import free_ports
 
 pytestmark = pytest.mark.slow

@@ -13,20 +13,10 @@ from node.config.folder import PINNED_BY_GO
 from node.errors import ConfigError
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 from tests.node.cli_runner import Ran, Run
+from tests.node.maintenance.crdt_folder import crdt_peer
 from tests.node.maintenance.stopped_peer import OTHER, StoppedPeer, crash_images, export_of, pin
 
 MEMBER = f"/ip4/127.0.0.1/tcp/9096/p2p/{OTHER}"
-
-
-def crdt_peer(run: Run, tmp_path: Path, trusted: str = "*", **cluster: object) -> StoppedPeer:
-    assert 0 == run("init", "--ipfs", "none").code
-    peer = StoppedPeer(run, tmp_path / "peer")
-    service = json.loads(peer.folder.service_json.read_text())
-    service["consensus"] = {"crdt": {"cluster_name": "c", "trusted_peers": [trusted]}}
-    service["datastore"] = {"pebble": {}}
-    service["cluster"] |= cluster
-    peer.folder.service_json.write_text(json.dumps(service))
-    return peer
 
 
 def migrate(peer: StoppedPeer, exports: list[list[Pin]], *options: str) -> Ran:

@@ -15,8 +15,8 @@ from raft_over_libp2p import limits
 from raft_over_libp2p.storage.filesystem import RealFileSystem
 from raft_over_libp2p.storage.progress import snapshot_chunks
 from tests.node.cli_runner import Run
-from tests.node.maintenance.test_snapshot_restore_command import GO_SNAPSHOT, Peer
-from tests.node.migration.test_migrate import CLUSTER, look, make_go_peer
+from tests.node.maintenance.restored_peer import GO_SNAPSHOT, Peer
+from tests.node.migration.go_folder import CLUSTER, look, make_go_peer
 
 
 @pytest.fixture(autouse=True)

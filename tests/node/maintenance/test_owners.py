@@ -22,12 +22,19 @@ from node.maintenance.own_files import make_private
 from pinstate.log_op import LogOp
 from raft_over_libp2p import limits
 from tests.node.cli_runner import Run
+from tests.node.maintenance.crdt_folder import crdt_peer
+from tests.node.maintenance.folder_owners import (
+    USER,
+    add_group_rights,
+    give_away,
+    needs_root,
+    of_root,
+    tree,
+)
+from tests.node.maintenance.restored_peer import GO_SNAPSHOT
 from tests.node.maintenance.stopped_peer import StoppedPeer, export_of, pin
-from tests.node.maintenance.test_from_crdt import crdt_peer
-from tests.node.maintenance.test_snapshot_restore_command import GO_SNAPSHOT
-from tests.node.migration.test_migrate import CLUSTER, change_settings, make_go_peer
+from tests.node.migration.go_folder import CLUSTER, change_settings, make_go_peer
 
-USER = 9096
 READERS = [
     ("member", "state export -f {out}/export.json"),
     ("member", "recover-cluster {out}/peers.json --dry-run"),
@@ -51,7 +58,6 @@ WRITERS = [
 CLIENTS = ["id", "reload", "status", "check", "pin ls", "snapshot save {out}/saved"]
 
 pytestmark = pytest.mark.slow
-needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="changes owners or mounts")
 
 
 def prepare(run: Run, out: Path, kind: str, command: str) -> list[str]:
@@ -79,27 +85,6 @@ def prepare(run: Run, out: Path, kind: str, command: str) -> list[str]:
         (peer / "raft/snapshots/1-1-1.tmp").mkdir()
         (peer / "cluster.lock").unlink()
     return ["-c", str(peer), *(word.format(out=out, peer=peer) for word in command.split())]
-
-
-def tree(folder: Path) -> list[Path]:
-    return [folder, *sorted(folder.rglob("*"))]
-
-
-def give_away(folder: Path) -> None:
-    for path in tree(folder):
-        os.chown(path, USER, USER)
-
-
-def add_group_rights(folder: Path) -> None:
-    """Change the modes as Kubernetes does for ``fsGroup``."""
-    for path in tree(folder):
-        path.chmod(path.stat().st_mode | (0o2770 if path.is_dir() else 0o660))
-
-
-def of_root(folder: Path) -> list[Path]:
-    return [
-        path for path in tree(folder) if (path.stat().st_uid, path.stat().st_gid) != (USER, USER)
-    ]
 
 
 def look(folder: Path) -> dict[Path, object]:

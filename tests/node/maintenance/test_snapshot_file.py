@@ -15,7 +15,7 @@ from raft_over_libp2p.errors import NoLeader
 from tests.compatibility.releases import extract_archive
 from tests.node.cli_runner import Run
 from tests.node.fakes import CID_V0, A, B, C, FakeConsensus
-from tests.node.maintenance.test_snapshot_restore_command import GO_SNAPSHOT, Peer
+from tests.node.maintenance.restored_peer import GO_SNAPSHOT, Peer
 
 
 @pytest.fixture

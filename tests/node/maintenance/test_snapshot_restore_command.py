@@ -8,34 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from keys.identity import Identity
-from node.config import Folder, load_config
 from raft_over_libp2p.storage.bootstrap import get_configuration, has_existing_state
-from raft_over_libp2p.storage.data_folder import DataFolder
-from raft_over_libp2p.types import Configuration, ServerID
-from tests.node.cli_runner import Ran, Run
+from raft_over_libp2p.types import Configuration
+from tests.node.cli_runner import Run
 from tests.node.fakes import A
-from tests.node.migration.test_migrate import CLUSTER, look
-
-(GO_SNAPSHOT,) = (CLUSTER / "snapshot-three/snapshots").iterdir()
-"""Three pins, written by ipfs-cluster-service."""
-
-
-class Peer:
-    """A folder made by ``raft-node init``."""
-
-    def __init__(self, run: Run, path: Path, *options: str) -> None:
-        self.run = run
-        self.folder = Folder(path / "peer")
-        assert 0 == run("-c", str(self.folder.path), "init", *options).code
-        self.id = ServerID(str(Identity.load(self.folder.identity_json).peer_id))
-        self.data = load_config(self.folder, {}).data_folder
-
-    def open(self) -> DataFolder:
-        return DataFolder.open(self.data, self.id)
-
-    def restore(self, snapshot: Path = GO_SNAPSHOT, *options: str) -> Ran:
-        return self.run("snapshot", "restore", str(snapshot), "-c", str(self.folder.path), *options)
+from tests.node.maintenance.restored_peer import GO_SNAPSHOT, Peer
+from tests.node.migration.go_folder import look
 
 
 @pytest.fixture

@@ -29,7 +29,7 @@ from tests.node.maintenance.stopped_peer import (
     export_of,
     pin,
 )
-from tests.node.migration.test_migrate import CLUSTER
+from tests.node.migration.go_folder import CLUSTER
 from tests.storage import snapshots
 
 OLD, NEW = LogOp.pin(pin("old")), export_of(pin("new"))

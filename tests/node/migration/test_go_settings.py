@@ -23,7 +23,7 @@ from node.http.services import bind_servers
 from tests.node.certificates import self_signed
 from tests.node.cli_runner import Run
 from tests.node.config.go_service import go_service, patched
-from tests.node.migration.test_migrate import CLUSTER, GO_ID, LEADER_ID, look, make_go_peer
+from tests.node.migration.go_folder import CLUSTER, GO_ID, LEADER_ID, look, make_go_peer
 
 _FREE = {"http_listen_multiaddress": "/ip4/127.0.0.1/tcp/0"}
 _ALONE = {

@@ -18,7 +18,7 @@ from pinstate.state import PinState
 from raft_over_libp2p.errors import MalformedMessage
 from tests.node.cluster_fakes import Client
 from tests.node.fakes import A, B, C
-from tests.node.monitoring.test_content_overview import OTHER, _counts, _gather, _metrics
+from tests.node.monitoring.overview_rig import OTHER, counts_with, gathered, metrics_with
 
 CIDS = sorted(cid_text(raw_sha256_cid(b"%d" % number)) for number in range(9))
 WHOLE = ChecksReport(healed=2, scrub_interval_s=2_592_000, oldest_check_age_s=1_000_000)
@@ -41,30 +41,30 @@ def _shown(body: dict, capsys: pytest.CaptureFixture[str]) -> str:
 @pytest.mark.parametrize(
     ("counts", "certain", "line"),
     [
-        (_counts(**C_IS_DOWN), 2, "2 copies of every pin are certain; node-c does not respond"),
+        (counts_with(**C_IS_DOWN), 2, "2 copies of every pin are certain; node-c does not respond"),
         (
-            _counts(**C_IS_DOWN, new=1),
+            counts_with(**C_IS_DOWN, new=1),
             2,
             "2 copies of every older pin are certain; node-c does not respond",
         ),
         (
-            _counts(holders=(A, B, C), certain_copies=2),
+            counts_with(holders=(A, B, C), certain_copies=2),
             1,
             "1 copy of every pin is certain; node-c does not respond",
         ),
         (
-            _counts(holders=(A, C, "gone"), certain_copies=1),
+            counts_with(holders=(A, C, "gone"), certain_copies=1),
             0,
             "unknown: a pin may have no copy; node-c does not respond",
         ),
-        (_counts(**C_IS_DOWN, age_s=60), None, "unknown: the counts are out of date"),
-        (_counts(holders=(A, C)), None, "unknown: node-c does not respond"),
+        (counts_with(**C_IS_DOWN, age_s=60), None, "unknown: the counts are out of date"),
+        (counts_with(holders=(A, C)), None, "unknown: node-c does not respond"),
     ],
 )
 async def test_verdict_tells_the_copies_that_are_still_certain(
     counts: CopyCounts, certain: int | None, line: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    body = await _gather(counts=lambda: counts)
+    body = await gathered(counts=lambda: counts)
 
     assert ("unknown", certain) == (body["copies"]["verdict"], body["copies"]["certain_copies"])
     assert f"\ncopies  {line}\n" in _shown(body, capsys)
@@ -74,14 +74,14 @@ async def test_verdict_tells_the_copies_that_are_still_certain(
     ("counts", "damage_age_s", "reason"),
     [
         (None, 0, "1 copy is damaged"),
-        (_counts(certain_copies=1), 0, "1 copy is damaged; a pin may have no copy"),
+        (counts_with(certain_copies=1), 0, "1 copy is damaged; a pin may have no copy"),
         (
-            _counts(certain_copies=2, age_s=9),
+            counts_with(certain_copies=2, age_s=9),
             8,
             "1 copy is damaged; 1 copy of every pin is certain",
         ),
         (
-            _counts(certain_copies=2, too_few=1, age_s=9),
+            counts_with(certain_copies=2, too_few=1, age_s=9),
             60,
             "1 copy is damaged; 2 copies of every pin are certain",
         ),
@@ -92,7 +92,7 @@ async def test_damaged_copy_is_not_safe_and_not_certain_even_if_the_count_missed
 ) -> None:
     client = _other_member(ChecksReport(damaged=1, damage_age_s=damage_age_s))
 
-    body = await _gather(client, counts=lambda: counts)
+    body = await gathered(client, counts=lambda: counts)
 
     assert ("degraded", reason) == (body["copies"]["verdict"], body["copies"]["reason"])
     assert (
@@ -101,7 +101,7 @@ async def test_damaged_copy_is_not_safe_and_not_certain_even_if_the_count_missed
 
 
 async def test_status_shows_the_checks_of_each_member_that_can_tell(capsys) -> None:
-    body = await _gather(_other_member(ChecksReport(scrub_interval_s=1)), checks=lambda: WHOLE)
+    body = await gathered(_other_member(ChecksReport(scrub_interval_s=1)), checks=lambda: WHOLE)
 
     assert (
         "MEMBER  USED  FREE  DAMAGED  HEALED  SCRUB       OLDEST CHECK\n"
@@ -117,7 +117,7 @@ async def test_status_names_a_few_pins_with_a_lost_block_as_plain_text(capsys, m
     monkeypatch.setattr("node.monitoring.overview.pinset_of", lambda _: pins)
     client = _other_member(ChecksReport(damaged=9, damage_age_s=99, without_source=tuple(CIDS)))
 
-    body = await _gather(client, counts=lambda: _counts(certain_copies=1))
+    body = await gathered(client, counts=lambda: counts_with(certain_copies=1))
 
     shown = _shown(body, capsys)
     assert f"! no member has a block of {CIDS[0]} (a\\x1b[2Jb{'c' * 54}...)\n" in shown
@@ -140,7 +140,7 @@ def test_report_with_malformed_checks_is_refused(checks: dict) -> None:
 async def test_scrub_and_repair_that_are_off_are_notes_and_no_problems(capsys) -> None:
     client = _other_member(ChecksReport(), repair_after_s=0)
 
-    body = await _gather(client, checks=lambda: WHOLE, repair_after_s=0, counts=_counts)
+    body = await gathered(client, checks=lambda: WHOLE, repair_after_s=0, counts=counts_with)
 
     assert _shown(body, capsys).endswith(
         "note: the scrub is off on node-b; set consensus.raft_node.scrub_interval\n"
@@ -153,7 +153,9 @@ async def test_scrub_and_repair_that_are_off_are_notes_and_no_problems(capsys) -
 async def test_pin_repair_is_advised_only_if_no_member_repairs_by_itself(
     repair_after_s: float | None, advises: bool
 ) -> None:
-    body = await _gather(_other_member(None, repair_after_s), counts=lambda: _counts(too_few=1))
+    body = await gathered(
+        _other_member(None, repair_after_s), counts=lambda: counts_with(too_few=1)
+    )
 
     assert "1 pin has too few copies" in body["problems"][-1]
     assert advises == ("`pin repair`" in body["problems"][-1])
@@ -167,12 +169,12 @@ async def test_pin_repair_is_advised_only_if_no_member_repairs_by_itself(
     ],
 )
 async def test_scrub_that_is_stuck_is_a_problem(checks: ChecksReport, problem: str) -> None:
-    assert f"node-a: {problem}" in (await _gather(checks=lambda: checks))["problems"][-1]
+    assert f"node-a: {problem}" in (await gathered(checks=lambda: checks))["problems"][-1]
 
 
 async def test_metrics_tell_damage_healing_and_the_oldest_check(tmp_path: Path) -> None:
-    text = await _metrics(tmp_path, checks=lambda: WHOLE)
-    first_round = await _metrics(tmp_path, checks=lambda: ChecksReport(damaged=4))
+    text = await metrics_with(tmp_path, checks=lambda: WHOLE)
+    first_round = await metrics_with(tmp_path, checks=lambda: ChecksReport(damaged=4))
 
     assert "\nipfscluster_copies_healed_total 2.0" in text
     assert "\nipfscluster_scrub_oldest_check_age_seconds 1e+06" in text

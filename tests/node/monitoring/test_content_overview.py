@@ -9,11 +9,9 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from keys.peer_id import PeerID
 from node.cli.overview import print_overview
 from node.content.counts.copy_counts import CopyCounts, GroupCounts
 from node.content.members.member_trackers import MemberTrackers
-from node.http.rest.app import build_app
 from node.ipfs.daemon import RepoStat
 from node.ipfs.repo_info import encode_repo_stat
 from node.monitoring.ipfs_space import IPFSSpace
@@ -33,14 +31,9 @@ from tests.node.fakes import (
     C,
     FakeConsensus,
     FakeDirectory,
-    FakeTracker,
-    api_config,
-    client_of,
-    fake_backend,
-    fake_overview,
 )
+from tests.node.monitoring.overview_rig import OTHER, OWN, counts_with, gathered, metrics_with
 
-OWN, OTHER = PeerID.parse(A), PeerID.parse(B)
 NO_IPFS = SimpleNamespace(is_configured=False)
 SPACES = [
     (9, "no provider", ""),
@@ -49,76 +42,56 @@ SPACES = [
 ]
 
 
-def _counts(**fields: object) -> CopyCounts:
-    return CopyCounts(**{"complete": 5, "index": 7, "holders": (A, B)} | fields)
-
-
 def _failed(error: str) -> PinInfo:
     return PinInfo(
         cid=raw_sha256_cid(b""), status=TrackerStatus.PIN_ERROR, since=1, peer=OWN, error=error
     )
 
 
-async def _gather(client: Client | None = None, leader: str | None = A, **content: object) -> dict:
-    return await fake_overview(
-        FakeConsensus(leader=leader), FakeDirectory(), FakeTracker(), client, **content
-    ).gather()
-
-
-async def _metrics(folder: Path, **content: object) -> str:
-    backend = fake_backend(
-        FakeConsensus(),
-        api_config(folder),
-        overview=fake_overview(FakeConsensus(), None, None, **content),
-    )
-    async with client_of(build_app(backend)) as client:
-        return (await client.get("/metrics")).text
-
-
 @pytest.mark.parametrize(
     ("counts", "said"),
     [
-        (_counts(), "safe: every pin has all its copies"),
-        (_counts(age_s=3600, took_s=200, pause_s=4000), "safe: every pin has all its copies"),
+        (counts_with(), "safe: every pin has all its copies"),
+        (counts_with(age_s=3600, took_s=200, pause_s=4000), "safe: every pin has all its copies"),
         (None, "unknown: the copies are not counted yet"),
-        (_counts(age_s=60), "unknown: the counts are out of date"),
-        (_counts(holders=(A, C)), "unknown: node-c does not respond"),
-        (_counts(holders=("gone",)), "unknown: a holder left the cluster after the count"),
-        (_counts(unknown=1, unknown_members={B: "it lags"}), "unknown: node-b: it lags"),
-        (_counts(index=6), "pending: the latest changes are not counted yet"),
-        (_counts(new=1), "pending: new pins are being stored"),
-        (_counts(too_few=2), "degraded: 2 pins have too few copies"),
-        (_counts(too_few=2, none=1), "missing: 1 pin has no copy"),
+        (counts_with(age_s=60), "unknown: the counts are out of date"),
+        (counts_with(holders=(A, C)), "unknown: node-c does not respond"),
+        (counts_with(holders=("gone",)), "unknown: a holder left the cluster after the count"),
+        (counts_with(unknown=1, unknown_members={B: "it lags"}), "unknown: node-b: it lags"),
+        (counts_with(index=6), "pending: the latest changes are not counted yet"),
+        (counts_with(new=1), "pending: new pins are being stored"),
+        (counts_with(too_few=2), "degraded: 2 pins have too few copies"),
+        (counts_with(too_few=2, none=1), "missing: 1 pin has no copy"),
     ],
 )
 async def test_content_is_safe_only_by_current_and_complete_counts(
     counts: CopyCounts | None, said: str
 ) -> None:
-    body = await _gather(counts=lambda: counts)
+    body = await gathered(counts=lambda: counts)
 
     assert said == "{verdict}: {reason}".format(**body["copies"])
 
 
 async def test_verdict_does_not_blame_the_ipfs_daemon_for_an_unwritable_record() -> None:
-    body = await _gather(counts=_counts, ipfs_error=lambda: "cannot write ipfs-pins.sqlite")
+    body = await gathered(counts=counts_with, ipfs_error=lambda: "cannot write ipfs-pins.sqlite")
 
     assert "node-a cannot confirm its copies" == body["copies"]["reason"]
     assert "node-a: cannot write ipfs-pins.sqlite" in body["problems"]
 
 
 async def test_peer_without_a_leader_does_not_call_the_content_safe() -> None:
-    body = await _gather(leader=None, counts=lambda: _counts(holders=(A,)))
+    body = await gathered(leader=None, counts=lambda: counts_with(holders=(A,)))
 
     assert "unknown" == body["copies"]["verdict"]
 
 
 @pytest.mark.parametrize(
-    ("counts", "is_stale"), [(_counts(), 0), (_counts(age_s=60), 1), (None, 1)]
+    ("counts", "is_stale"), [(counts_with(), 0), (counts_with(age_s=60), 1), (None, 1)]
 )
 async def test_metrics_have_no_stale_counts(
     tmp_path: Path, counts: CopyCounts | None, is_stale: int
 ) -> None:
-    text = await _metrics(tmp_path, counts=lambda: counts)
+    text = await metrics_with(tmp_path, counts=lambda: counts)
 
     assert f"\nipfscluster_copies_are_stale {is_stale}.0" in text
     assert is_stale != ('ipfscluster_pins_by_copies{copies="complete"} 5.0' in text)
@@ -129,7 +102,7 @@ async def test_overview_tells_space_leftovers_drain_and_clock_of_another_member(
     report = PeerReport(has_ipfs=True, is_disk_full=False, leader=None, content=content)
     client = Client({(OTHER, "Cluster.Report"): encode_report(report)})
 
-    body = await _gather(client, clock_offsets_s=lambda: {OTHER: -90.2})
+    body = await gathered(client, clock_offsets_s=lambda: {OTHER: -90.2})
 
     assert [False, True, None] == [member["is_draining"] for member in body["members"]]
     assert body["problems"][1:] == [
@@ -152,8 +125,8 @@ async def test_own_full_ipfs_daemon_is_shown(
         kubo.nursery.start_soon(space.tasks[0].run)
         await ipfs.repo_stat()
 
-        body = await _gather(space=space)
-        metrics = await _metrics(tmp_path, space=space)
+        body = await gathered(space=space)
+        metrics = await metrics_with(tmp_path, space=space)
 
     own = body["members"][0]
     assert ("full" if problem else "ok", problem) == (own["ipfs"], own["problem"])
@@ -167,7 +140,7 @@ async def test_full_member_of_release_0_4_gets_advice_that_frees_space() -> None
     content = ContentReport(why_full=why_full, leftovers=0, is_draining=False)
     report = PeerReport(has_ipfs=True, is_disk_full=False, leader=None, content=content)
 
-    body = await _gather(Client({(OTHER, "Cluster.Report"): encode_report(report)}))
+    body = await gathered(Client({(OTHER, "Cluster.Report"): encode_report(report)}))
 
     assert "`raft-node ipfs gc`" in body["members"][1]["problem"]
 
@@ -177,7 +150,7 @@ async def test_obstacle_of_the_automatic_collection_is_a_problem_of_its_member()
     report = PeerReport(has_ipfs=True, is_disk_full=False, leader=None, content=content)
     client = Client({(OTHER, "Cluster.Report"): encode_report(report)})
 
-    body = await _gather(client, gc_obstacle=lambda: "ours")
+    body = await gathered(client, gc_obstacle=lambda: "ours")
 
     assert ["node-a: ours", "node-b: theirs"] == body["problems"][-2:]
 
@@ -202,7 +175,7 @@ async def test_member_that_reports_no_space_is_asked_for_it(
     )
 
     other = (
-        await _gather(
+        await gathered(
             client,
             space=IPFSSpace(
                 OWN, MemberTrackers(FakeConsensus(peer_id=OWN), None, client, None), NO_IPFS
@@ -231,7 +204,7 @@ async def test_member_of_release_0_4_shows_its_limit(space: dict, limit_bytes: i
     client.replies[OTHER, "IPFSConnector.RepoStat"] = encode_repo_stat(stat)
     asker = IPFSSpace(OWN, MemberTrackers(FakeConsensus(peer_id=OWN), None, client, None), NO_IPFS)
 
-    other = (await _gather(client, space=asker))["members"][1]
+    other = (await gathered(client, space=asker))["members"][1]
 
     assert (limit_bytes, None) == (other["limit_bytes"], other["pinned_bytes"])
 
@@ -241,7 +214,7 @@ async def test_overview_shows_the_sizes_that_a_member_reports() -> None:
     content = ContentReport(why_full="", leftovers=0, is_draining=False, space=space)
     report = PeerReport(has_ipfs=True, is_disk_full=False, leader=None, content=content)
 
-    other = (await _gather(Client({(OTHER, "Cluster.Report"): encode_report(report)})))["members"][
+    other = (await gathered(Client({(OTHER, "Cluster.Report"): encode_report(report)})))["members"][
         1
     ]
 
@@ -263,10 +236,10 @@ async def test_member_of_release_0_3_shows_its_space_until_the_measurement_is_ol
     client.replies[OTHER, "IPFSConnector.RepoStat"] = encode_repo_stat(stat)
     space = IPFSSpace(OWN, MemberTrackers(FakeConsensus(peer_id=OWN), None, client, None), NO_IPFS)
 
-    fresh = (await _gather(client, space=space))["members"][1]
+    fresh = (await gathered(client, space=space))["members"][1]
     client.replies[OTHER, "IPFSConnector.RepoStat"] = RemoteError("down", ErrorType.SERVER)
     await trio.sleep(60)
-    old = (await _gather(client, space=space))["members"][1]
+    old = (await gathered(client, space=space))["members"][1]
 
     assert (fresh["used_bytes"], fresh["free_bytes"]) == (used_bytes, 6)
     assert fresh["limit_bytes"] == (used_bytes and 10)
@@ -277,7 +250,7 @@ async def test_members_that_share_an_ipfs_daemon_are_named_and_not_safe(monkeypa
     shared = FakeDirectory().latest(OWN)
     monkeypatch.setattr(FakeDirectory, "latest", lambda *_: shared)
 
-    body = await _gather(counts=_counts)
+    body = await gathered(counts=counts_with)
 
     assert "degraded" == body["copies"]["verdict"]
     assert "node-a, node-b and node-c share one IPFS daemon" in str(body["problems"])
@@ -287,7 +260,7 @@ async def test_go_member_that_does_not_describe_itself_is_a_problem(monkeypatch)
     silent = PeerDescription(id=B, error=f"{B} did not answer in time")
     monkeypatch.setattr(FakeDirectory, "latest", lambda *_: silent)
 
-    assert "node-b: it did not describe itself" in str((await _gather())["problems"])
+    assert "node-b: it did not describe itself" in str((await gathered())["problems"])
 
 
 _SPREAD = GroupCounts(groups=2, certain_groups=2)
@@ -297,14 +270,24 @@ _CROWDED = GroupCounts(groups=2, certain_groups=1, in_one_group=1, spreadable=1)
 @pytest.mark.parametrize(
     ("counts", "members", "group", "words"),
     [
-        (_counts(certain_copies=3, spread=_SPREAD), 2, True, "any 2 members, or of a group\n"),
-        (_counts(certain_copies=2, spread=_CROWDED), 1, False, "one member, but not of a group\n"),
-        (_counts(certain_copies=1, spread=_CROWDED, new=1), 0, False, "a single certain copy"),
-        (_counts(certain_copies=3, spread=_SPREAD, holders=(A, C)), 1, None, "any one member\n"),
-        (_counts(certain_copies=2), 1, None, "any one member\n"),
-        (_counts(certain_copies=2, spread=_SPREAD, new=1), None, None, ""),
-        (_counts(certain_copies=2, spread=_SPREAD, index=6), None, None, ""),
-        (_counts(certain_copies=2, spread=_SPREAD, age_s=60), None, None, ""),
+        (counts_with(certain_copies=3, spread=_SPREAD), 2, True, "any 2 members, or of a group\n"),
+        (
+            counts_with(certain_copies=2, spread=_CROWDED),
+            1,
+            False,
+            "one member, but not of a group\n",
+        ),
+        (counts_with(certain_copies=1, spread=_CROWDED, new=1), 0, False, "a single certain copy"),
+        (
+            counts_with(certain_copies=3, spread=_SPREAD, holders=(A, C)),
+            1,
+            None,
+            "any one member\n",
+        ),
+        (counts_with(certain_copies=2), 1, None, "any one member\n"),
+        (counts_with(certain_copies=2, spread=_SPREAD, new=1), None, None, ""),
+        (counts_with(certain_copies=2, spread=_SPREAD, index=6), None, None, ""),
+        (counts_with(certain_copies=2, spread=_SPREAD, age_s=60), None, None, ""),
     ],
 )
 async def test_status_promises_to_survive_only_what_every_pin_survives(
@@ -314,7 +297,7 @@ async def test_status_promises_to_survive_only_what_every_pin_survives(
     group: bool | None,
     words: str,
 ) -> None:
-    body = await _gather(counts=lambda: counts)
+    body = await gathered(counts=lambda: counts)
     print_overview(body, is_verbose=False)
 
     assert (members, group) == (

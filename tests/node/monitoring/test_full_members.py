@@ -18,7 +18,7 @@ from node.tracker.interface import TrackerStatus
 from tests.content_simulation.cluster import Cluster
 from tests.content_simulation.machine import Machine
 from tests.content_simulation.stage import File, pin, scenario
-from tests.content_simulation.test_shared_uploads import ADD, body_of
+from tests.content_simulation.uploading import ADD, body_of
 
 _RARE_RETRIES = {"pin_recover_interval_s": 7200}
 

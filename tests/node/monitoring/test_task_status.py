@@ -7,7 +7,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-import trio
 
 from node.cli.overview import print_tasks
 from node.http.rest.metrics import MetricsHandlers
@@ -16,34 +15,14 @@ from node.monitoring.task_status import failing_tasks, task_status
 from node.rpc.methods import PEER_REPORT
 from node.rpc.peer_report import ContentReport, FailingTasks, PeerReport, encode_report
 from node.rpc.wire import decode_bytes
-from node.work.backoff import Backoff
-from node.work.task import TaskFailed, run_all
-from node.work.worker import Worker
 from raft_over_libp2p.errors import MalformedMessage
 from tests.node.cluster_fakes import Client
 from tests.node.fakes import A, FakeConsensus, ListingTracker, api_config, fake_backend
-from tests.node.monitoring.test_content_overview import OTHER, _gather
+from tests.node.monitoring.overview_rig import OTHER, gathered
+from tests.node.monitoring.sample_tasks import ERROR, three_tasks
 
 HEALTHY = PeerReport(has_ipfs=True, is_disk_full=False, leader=None)
 CONTENT = ContentReport(why_full="", leftovers=0, is_draining=False)
-ERROR = "bad\x1b[2J\nnews"
-
-
-async def three_tasks() -> list[Worker]:
-    """Return a task that works, one that has failed once, and one that keeps failing."""
-
-    async def fail() -> None:
-        raise TaskFailed(ERROR)
-
-    options = {"retry": Backoff(60, 60)}
-    tasks = [
-        Worker("good", trio.lowlevel.checkpoint, **options),
-        Worker("late", fail, delay_s=100, **options),
-        Worker("bad", fail, queue_length=lambda: 7, **options),
-    ]
-    with trio.move_on_after(130):
-        await run_all(tasks)
-    return tasks
 
 
 async def test_table_has_a_line_for_each_task_and_escapes_errors(autojump_clock, capsys) -> None:
@@ -113,7 +92,7 @@ async def test_ten_failing_tasks_are_one_problem_unless_their_cause_is_shown(
 ) -> None:
     async def problems(failing: FailingTasks | None) -> list[str]:
         report = encode_report(replace(HEALTHY, failing_tasks=failing, **fields))
-        return (await _gather(Client({(OTHER, "Cluster.Report"): report}), leader))["problems"]
+        return (await gathered(Client({(OTHER, "Cluster.Report"): report}), leader))["problems"]
 
     shown = await problems(FailingTasks(count=10, name="expiry", error=f"{A} refuses"))
 

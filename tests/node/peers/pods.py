@@ -19,7 +19,7 @@ from node.rpc.client import RpcClient
 from node.rpc.peer_report import PeerReport, encode_report
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.storage.cluster_store import MemberFile
-from tests.node.peers.test_join import FakeSwarm, line, serve
+from tests.node.peers.join_rig import FakeSwarm, line, serve
 from tests.node.world import FIVE_PEERS, PEERS, World, a_world
 
 

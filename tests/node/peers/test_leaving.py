@@ -20,8 +20,8 @@ from raft_over_libp2p.errors import DiskFull, OutcomeUnknown, RaftError, Storage
 from raft_over_libp2p.storage.filesystem import replace_file
 from raft_over_libp2p.types import Suffrage
 from tests.long_cases import first_in_ci
+from tests.node.peers.join_rig import line, serve
 from tests.node.peers.pods import running
-from tests.node.peers.test_join import line, serve
 from tests.node.world import FIVE_PEERS, PEERS, pin
 from tests.storage.fake_filesystem import FakeFileSystem
 

@@ -15,8 +15,8 @@ from node.maintenance.folder_setup import NewPeer, create_folder
 from node.peers.leaving import Departure, Outcome
 from node.peers.returning import replace_log, settle_replacement
 from tests.long_cases import first_in_ci
+from tests.node.peers.join_rig import line, serve
 from tests.node.peers.pods import Pods, running
-from tests.node.peers.test_join import line, serve
 from tests.node.world import PEERS, pin
 
 A, B, C = PEERS

@@ -18,11 +18,11 @@ from node.pinset.database import Database, DatabaseDamaged
 from node.pinset.search import PinSearch
 from pinstate.state import PinState
 from raft_over_libp2p.errors import DiskFull
+from tests.node.pinset.database_rig import PINS, alone, fill, hits_of
 from tests.node.pinset.digests import read_head
 from tests.node.pinset.entries import check_entries
+from tests.node.pinset.indexed_pinset import Pinset
 from tests.node.pinset.random_pins import HOLDERS, random_op
-from tests.node.pinset.test_database import PINS, alone, fill, hits_of
-from tests.node.pinset.test_index import Pinset
 from tests.node.world import a_world
 
 

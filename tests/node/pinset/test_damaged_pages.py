@@ -22,7 +22,7 @@ from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.errors import RaftError
-from tests.node.pinset.test_database import alone, execute
+from tests.node.pinset.database_rig import alone, execute
 from tests.node.sqlite_damage import SEEDS, Damage, damages, shrink_pages
 from tests.node.tracker_rig import running
 from tests.node.world import PEERS, a_world

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import logging
-import sqlite3
-from contextlib import AsyncExitStack, closing, suppress
+from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 
 import pytest
@@ -13,11 +12,9 @@ import trio
 from node.pinset import limits, loading
 from node.pinset.database import DatabaseDamaged
 from node.pinset.scratch import scratch_pinset
-from node.pinset.search import PinSearch
 from node.pinset.writer import Writer
 from pinstate.errors import MalformedSnapshot
 from pinstate.log_op import LogOp
-from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.errors import (
     CorruptSnapshot,
@@ -29,35 +26,9 @@ from raft_over_libp2p.errors import (
 from raft_over_libp2p.oplog import OpFSM
 from raft_over_libp2p.raft.snapshots import write_snapshot
 from raft_over_libp2p.storage.snapshot_store import FileSnapshotStore
-from tests.node.pinset.random_pins import CIDS
+from tests.node.pinset.database_rig import PINS, alone, execute, fill, hits_of, pin_all
 from tests.node.watched_pins import numbered_pins
 from tests.node.world import PEERS, a_world
-
-PINS = [Pin.of(cid, name=f"pin {n}", timestamp=10**18) for n, cid in enumerate(CIDS)]
-
-
-def alone(world, folder):
-    return world.peer(PEERS[0], PEERS[:1], database=folder)
-
-
-async def pin_all(peer) -> None:
-    for pin in PINS:
-        await peer.log_pin(pin)
-
-
-async def fill(world, folder) -> list:
-    async with alone(world, folder) as peer:
-        await pin_all(peer)
-        return await hits_of(peer)
-
-
-async def hits_of(peer) -> list:
-    return [hit async for page in peer.index.find(PinSearch()) for hit in page]
-
-
-def execute(folder, statement: str) -> None:
-    with closing(sqlite3.connect(next(folder.glob("*.sqlite")))) as connection:
-        connection.executescript(statement)
 
 
 async def test_a_restart_reads_no_snapshot_and_applies_no_entry_again(

@@ -17,9 +17,9 @@ from pinstate.log_op import LogOp, OpCodec
 from pinstate.pin import NANOSECONDS_PER_S, ZERO_TIME_UNIX_S, Pin, PinMode
 from pinstate.snapshot import read_records
 from pinstate.state import PinState
+from tests.node.pinset.database_rig import PINS, alone, fill, hits_of
 from tests.node.pinset.digests import digest_of_state, read_head, rewrite_head
 from tests.node.pinset.random_pins import CIDS, HOLDERS
-from tests.node.pinset.test_database import PINS, alone, fill, hits_of
 from tests.node.world import a_world
 
 PIN = PINS[0]

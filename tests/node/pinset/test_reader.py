@@ -1,61 +1,20 @@
 """The event loop reads the database only while the disk is fast, and only a little at a time."""
 
+# ruff: noqa: F811 - the tests take an imported fixture
 from __future__ import annotations
 
-import threading
-from collections.abc import Iterator
-from contextlib import closing
-from pathlib import Path
 from random import Random
 
 import pytest
 import trio
 
-from node.pinset import limits, reader
-from node.pinset.database import Database, Position
-from node.pinset.loading import load
+from node.pinset import limits
 from node.pinset.lookahead import Lookahead
-from node.pinset.reader import Reader
-from node.pinset.stored_state import StoredPinState, look_up, pages_of
-from node.pinset.writer import Writer
-from pinstate.cid import raw_sha256_cid
+from node.pinset.stored_state import look_up, pages_of
 from pinstate.log_op import LogOp
 from pinstate.pin import Pin
-from pinstate.pin_protobuf import encode_pin
 from pinstate.state import PinState
-
-CIDS = sorted(raw_sha256_cid(b"%d" % number) for number in range(300))
-
-
-class Disk:
-    """A database whose queries take ``query_s`` on the reader's clock."""
-
-    def __init__(self, database: Database, patch: pytest.MonkeyPatch) -> None:
-        self.now = self.query_s = 0.0
-        self.loop_queries = 0
-        self.state = StoredPinState(database.newest(), Reader(is_inline=False))
-        self.writer = Writer(database)
-        borrow = database._borrow
-
-        def counted() -> object:
-            self.now += self.query_s
-            self.loop_queries += threading.current_thread() is threading.main_thread()
-            return borrow()
-
-        patch.setattr(database, "_borrow", counted)
-        patch.setattr(reader, "monotonic", lambda: self.now)
-
-    def write(self, *ops: LogOp) -> None:
-        self.state = self.state.apply(ops).handed_to(self.writer, Position())
-        self.writer.write(self.writer.added_steps)
-
-
-@pytest.fixture
-def disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Disk]:
-    with closing(load(tmp_path, [(cid, encode_pin(Pin.of(cid))) for cid in CIDS])) as database:
-        disk = Disk(database, monkeypatch)
-        with closing(disk.writer):
-            yield disk
+from tests.node.pinset.slow_disk import CIDS, Disk, disk  # noqa: F401 - a fixture
 
 
 async def test_a_thread_reads_all_pages(disk: Disk) -> None:

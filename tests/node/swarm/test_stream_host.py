@@ -16,7 +16,7 @@ from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID, ServiceID, encode_bytes
 from node.swarm.stream_host import SwarmStreams
 from raft_over_libp2p.host.host import PeerSwarm
-from tests.host.test_host import swarm_pair
+from tests.host.connections import swarm_pair
 
 LOG_PIN = ServiceID("Consensus", "LogPin")
 ECHO = ServiceID("Test", "Echo")

@@ -17,7 +17,7 @@ from pinstate.pin import PinMode
 from raft_over_libp2p.errors import DiskFull
 from tests.content_simulation.blocks import split
 from tests.content_simulation.kubo import KuboPin
-from tests.node.tracker.integrity.test_healer import (
+from tests.node.tracker.integrity.healing_rig import (
     BLOCKS,
     LEAVES,
     PIN,

@@ -12,7 +12,7 @@ import trio
 from node.tracker.interface import TrackerStatus
 from node.tracker.pinning import pin_batches
 from pinstate.pin import PinMode
-from tests.node.pinset.test_reader import CIDS, disk  # noqa: F401
+from tests.node.pinset.slow_disk import CIDS, disk  # noqa: F401
 from tests.node.tracker_rig import cid, pin, running
 
 

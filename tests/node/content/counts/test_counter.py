@@ -10,12 +10,10 @@ from unittest.mock import patch
 import pytest
 import trio
 
-from node.consensus import Consensus
 from node.content.counts.copy_counts import COPY_COUNTS, CopyCounts
 from node.content.counts.counter import PAUSE_FACTOR, CopyCounter
 from node.content.members.go_services import ContentServices
 from node.content.members.member_trackers import MemberTrackers
-from node.content.status.survey_result import status_without_asking
 from node.pinset.completion import Completion
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
@@ -23,42 +21,14 @@ from node.rpc.wire import PROTOCOL_ID, encode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
-from pinstate.state import PinState
 from raft_over_libp2p.errors import MalformedMessage, StorageError
 from tests.node.cluster_fakes import THIRD
+from tests.node.content.counts.counted_tracker import Tracker
 from tests.node.world import PEERS, World, three_peers
 
 NOW_NS = 1_800_000_000 * NANOSECONDS_PER_S
 HOLDERS = dict(zip("abcx", (*PEERS, THIRD), strict=True))
 """x is no member."""
-
-
-@dataclass
-class Tracker:
-    """Reports the status ``held`` for all pins that are allocated to its member."""
-
-    consensus: Consensus
-    held: TrackerStatus = TrackerStatus.PINNED
-    old_state: PinState | None = None
-    listing_s: float = 0.0
-    listings: int = 0
-    listed: int = 0
-    ipfs_id: str = ""
-
-    async def status(self, cid: bytes) -> PinInfo:
-        peer, pin = self.consensus.peer_id, (self.old_state or self.consensus.state()).get(cid)
-        status = (status_without_asking(peer, pin) or self.held) if pin else TrackerStatus.UNPINNED
-        return PinInfo(
-            cid=cid, status=status, since=1, peer=peer, pin=pin or Pin(), ipfs_id=self.ipfs_id
-        )
-
-    async def status_all(self, wanted: TrackerStatus) -> AsyncIterator[PinInfo]:
-        self.listings += 1
-        await trio.sleep(self.listing_s)
-        for pin in self.consensus.state().list():
-            if (info := await self.status(pin.cid)).status & wanted:
-                self.listed += 1
-                yield info
 
 
 @dataclass

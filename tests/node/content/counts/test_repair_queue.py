@@ -14,7 +14,7 @@ from node.limits import BACKGROUND_BATCH_PINS
 from pinstate.cid import raw_sha256_cid
 from pinstate.state import PinState
 from tests.node.cluster_fakes import OTHER, OWN, THIRD, Consensus, Member
-from tests.node.content.replication.test_drain_and_repair import CID, pin_on
+from tests.node.content.replication.rounds_rig import CID, pin_on
 from tests.node.content.upkeep_rig import task_of
 
 AFTER_S = 60

@@ -25,7 +25,7 @@ from node.tracker.verification import DAMAGED, UNHEALABLE, Finding, Verification
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
 from tests.node.cluster_fakes import THIRD, Member, MetricStore
-from tests.node.content.counts.test_counter import Tracker
+from tests.node.content.counts.counted_tracker import Tracker
 from tests.node.world import PEERS, World, three_peers
 
 pytestmark = pytest.mark.slow

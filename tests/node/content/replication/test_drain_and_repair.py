@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator
 from contextlib import aclosing
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -16,7 +15,7 @@ from node import limits
 from node.content.members.member_trackers import VERIFY_WAIT_S
 from node.content.placement.allocation import NotEnoughPeers
 from node.content.placement.planner import Plan
-from node.content.replication.drain import BLOCKED, COMMIT_S, NOT_HELD, Drain
+from node.content.replication.drain import BLOCKED, COMMIT_S, NOT_HELD
 from node.content.replication.manual_repair import MEMBER_DOWN
 from node.content.replication.progress import (
     ALLOCATOR_FAILED,
@@ -27,10 +26,8 @@ from node.content.replication.progress import (
     NOT_VERIFIED,
     SHARED,
     TOO_FEW,
-    Progress,
 )
 from node.http.rest.app import build_app
-from node.rpc.errors import CallNotSent
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
 from node.tracker.verification import DAMAGED, UNHEALABLE, Finding
@@ -39,74 +36,21 @@ from pinstate.pin import Pin, PinType
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NotAMember, ProposalRefused
 from tests.node.cluster_fakes import OTHER, OWN, THIRD, Member
+from tests.node.content.replication.rounds_rig import (
+    CID,
+    Cordon,
+    drain,
+    drain_of,
+    last_of,
+    member_with,
+    pin_on,
+    repair,
+)
 from tests.node.fakes import api_config, client_of, fake_backend
-
-CID = raw_sha256_cid(b"content")
-
-
-def pin_on(*holders: PeerID, least: int = 0, most: int = 0, cid: bytes = CID) -> Pin:
-    least = least or len(holders) or -1
-    return Pin.of(
-        cid,
-        allocations=[peer.multihash for peer in holders],
-        replication_factor_min=least,
-        replication_factor_max=most or least,
-    )
-
-
-def member_with(*pins: Pin, lacking: tuple[PeerID, ...] = ()) -> Member:
-    member = Member(lacking={(peer, pin.cid) for peer in lacking for pin in pins}).answer_statuses()
-    member.consensus.pins = PinState(pins)
-    return member
 
 
 def holders(member: Member) -> list[PeerID]:
     return [PeerID(peer) for peer in member.consensus.pins.get(CID).allocations]
-
-
-@dataclass
-class Cordon:
-    member: Member
-    is_go: bool = False
-    is_late: bool = False
-    """The member's metrics do not expire."""
-    counts_until: dict[PeerID, float] = field(default_factory=dict)
-    """When other members stop counting these metrics."""
-    mute: tuple[PeerID, ...] = ()
-    """Members that do not say whether they count them."""
-    lifetime_s: float = 30
-
-    async def allocates(self, member: PeerID, peer: PeerID) -> bool | None:
-        is_late = trio.current_time() < self.counts_until.get(member, 0)
-        return None if member in self.mute else is_late or peer in self.member.monitor.space
-
-    async def forget_drain(self, peer: PeerID, members: object) -> None:
-        pass
-
-    async def set_draining(self, peer: PeerID, *, is_draining: bool) -> bool:
-        if peer in self.member.monitor.silent:
-            raise CallNotSent("connection refused")
-        if not is_draining:
-            self.member.monitor.space[peer] = 1
-        elif not (self.is_go or self.is_late):
-            self.member.monitor.space.pop(peer, None)
-        return not self.is_go
-
-
-def drain_of(member: Member, **cordon: object) -> Drain:
-    return member.content(cordon=Cordon(member, **cordon)).drain
-
-
-async def last_of(steps: AsyncIterator[Progress]) -> Progress:
-    return [progress async for progress in steps][-1]
-
-
-async def drain(member: Member, **cordon: object) -> Progress:
-    return await last_of(drain_of(member, **cordon).run_round(THIRD, timeout_s=5))
-
-
-async def repair(member: Member, **options: bool) -> Progress:
-    return await last_of(member.content().repair.run_round(timeout_s=5, **options))
 
 
 @pytest.mark.parametrize("is_go", [False, True])

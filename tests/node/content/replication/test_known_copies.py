@@ -14,7 +14,7 @@ from node.pinset.scratch_tables import ScratchFailed
 from node.tracker.interface import TrackerStatus
 from pinstate.state import PinState
 from tests.node.cluster_fakes import OTHER, OWN, THIRD
-from tests.node.content.replication.test_drain_and_repair import CID, member_with, pin_on
+from tests.node.content.replication.rounds_rig import CID, member_with, pin_on
 
 
 async def confirmed(

@@ -21,7 +21,7 @@ from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import ProposalRefused
 from tests.node.cluster_fakes import OTHER, OWN, THIRD, Member
-from tests.node.content.replication.test_drain_and_repair import (
+from tests.node.content.replication.rounds_rig import (
     drain,
     drain_of,
     last_of,

@@ -18,7 +18,7 @@ from node.content.status.survey_result import Surveyed
 from node.content.status.survey_round import SurveyRound
 from node.rpc.unusual import Lineage, Opening
 from node.tracker.interface import TrackerStatus
-from tests.node.pinset.test_reader import CIDS, disk  # noqa: F401
+from tests.node.pinset.slow_disk import CIDS, disk  # noqa: F401
 from tests.node.survey_rig import pin_of, surveying
 
 

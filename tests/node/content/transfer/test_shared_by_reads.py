@@ -20,7 +20,7 @@ from node.unixfs.memory import OWN_BYTES, WALKS_BYTES, Budget, Share
 from pinstate.cid import parse_cid
 from pinstate.pin import Pin, PinMode
 from tests.long_cases import first_in_ci
-from tests.node.content.transfer.test_reads import OTHERS, World
+from tests.node.content.transfer.reads_rig import OTHERS, World
 from tests.node.dags import MemoryBlocks
 
 ONE_BLOCK = Selection("block", is_trustless=True)

@@ -9,7 +9,7 @@ from pinstate.cid import raw_sha256_cid
 from pinstate.limits import PAGE_PINS
 from raft_over_libp2p.errors import NoLeader
 from tests.node.cluster_fakes import OTHER
-from tests.node.content.upkeep.test_verify_round import member_with, pin_on
+from tests.node.content.upkeep.verify_rig import member_with, pin_on
 
 
 async def test_member_that_is_down_is_not_asked_to_verify_each_page(autojump_clock) -> None:

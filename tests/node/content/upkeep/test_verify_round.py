@@ -24,23 +24,8 @@ from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NoLeader
 from tests.node.cluster_fakes import OTHER, OWN, THIRD, Member
+from tests.node.content.upkeep.verify_rig import ABSENT, CID, member_with, pin_on
 from tests.node.fakes import api_config, client_of, fake_backend
-
-CID, ABSENT = raw_sha256_cid(b"pinned"), raw_sha256_cid(b"absent")
-
-
-def pin_on(*holders: PeerID, cid: bytes = CID, least: int = 0) -> Pin:
-    factor = least or len(holders) or -1
-    allocations = [peer.multihash for peer in holders]
-    return Pin.of(
-        cid, replication_factor_min=factor, replication_factor_max=factor, allocations=allocations
-    )
-
-
-def member_with(*pins: Pin) -> Member:
-    member = Member().answer_statuses()
-    member.consensus.pins = PinState(pins)
-    return member
 
 
 def round_of(member: Member, *, heals: bool = True) -> VerifyRound:

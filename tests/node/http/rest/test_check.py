@@ -3,16 +3,9 @@
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator, Sequence
-from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 
-from keys.peer_id import PeerID
-from node.consensus.services import member_streams
 from node.http.rest.app import build_app
-from node.rpc.errors import CallNotSent
-from node.rpc.methods import PINSET
-from node.rpc.wire import ServiceID
 from pinstate.cid import parse_cid
 from pinstate.pin import Pin
 from pinstate.state import PinState
@@ -27,25 +20,9 @@ from tests.node.fakes import (
     client_of,
     fake_backend,
 )
+from tests.node.http.rest.one_peer import OneReachablePeer
 
 PIN, OTHER = (Pin.of(parse_cid(cid), name="n", timestamp=10**18) for cid in (CID_V0, CID_V1))
-
-
-class OneReachablePeer:
-    """An RPC client that reaches only B, which has ``pins``."""
-
-    def __init__(self, pins: Sequence[Pin]) -> None:
-        self._serve = member_streams(FakeConsensus(PinState(pins)))[str(PINSET)]
-
-    @asynccontextmanager
-    async def stream(
-        self, peer: PeerID, service_id: ServiceID, arguments: Sequence[bytes], *, timeout_s: float
-    ) -> AsyncIterator[AsyncIterator[bytes]]:
-        assert (PINSET, (b"\x07",)) == (service_id, arguments)
-        if str(peer) != B:
-            raise CallNotSent("connection refused")
-        async with aclosing(self._serve(peer, _nothing())) as replies:
-            yield replies
 
 
 async def test_members_are_compared_one_after_another(tmp_path: Path) -> None:
@@ -77,8 +54,3 @@ async def test_peer_that_lags_compares_nothing(tmp_path: Path) -> None:
 
     error = "the peer that was asked lags: not in sync within 10 s"
     assert [error, error] == [line["error"] for line in lines]
-
-
-async def _nothing() -> AsyncIterator[bytes]:
-    return
-    yield b""

@@ -19,7 +19,7 @@ from tests.node.fakes import (
     fake_backend,
     fake_overview,
 )
-from tests.node.monitoring.test_task_status import three_tasks
+from tests.node.monitoring.sample_tasks import three_tasks
 
 ALERTS = Path(__file__).resolve().parents[4] / "docs/alerts.yml"
 

@@ -10,9 +10,9 @@ import trio
 from node.http.rest.app import build_app
 from pinstate.limits import PAGE_PINS
 from tests.node.cluster_fakes import THIRD, Member
-from tests.node.content.replication.test_drain_and_repair import Cordon
+from tests.node.content.replication.rounds_rig import Cordon
 from tests.node.fakes import FakeConsensus, api_config, client_of, fake_backend
-from tests.node.http.rest.test_check import OneReachablePeer
+from tests.node.http.rest.one_peer import OneReachablePeer
 from tests.node.watched_pins import WatchedPins, numbered_pins
 
 

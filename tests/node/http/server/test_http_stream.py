@@ -17,7 +17,7 @@ from node.http.server.http_stream import HTTP_PROTOCOL, HTTPStream
 from node.http.server.server import APIServer
 from node.swarm.stream_host import SwarmStreams
 from raft_over_libp2p.transport.streams import RaftStream
-from tests.host.test_host import swarm_pair
+from tests.host.connections import swarm_pair
 from tests.node.fakes import api_config
 from tests.node.http_wire import echo, parse, read_all, respond
 

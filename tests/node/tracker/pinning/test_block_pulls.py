@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from node.tracker.interface import TrackerStatus
-from tests.node.tracker.integrity.test_healer import ROOT, Kubo, daemon_of, holder
+from tests.node.tracker.integrity.healing_rig import ROOT, Kubo, daemon_of, holder
 from tests.node.tracker_rig import cid, pin
 
 

@@ -14,7 +14,7 @@ from node.tracker import limits as tracker_limits
 from node.tracker.interface import ANY_ERROR
 from tests.content_simulation.blocks import split
 from tests.node.fake_ipfs import PEER_IDS
-from tests.node.tracker.integrity.test_healer import Kubo, daemon_of, holder
+from tests.node.tracker.integrity.healing_rig import Kubo, daemon_of, holder
 from tests.node.tracker_rig import cid, pin, running
 
 pytestmark = pytest.mark.slow
