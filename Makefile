@@ -20,8 +20,8 @@ test: $(VENV)/.dev
 # All other tests but those of interop-cluster and test-long: slow ones, Go peers, real daemons, faults, crash images,
 # the model checker. Many of them wait for timers, so two cores need three workers.
 # With four, daemons on a slow machine miss their deadlines.
-ALONE := tests/content_simulation/test_tasks.py tests/hostile tests/interop_cluster/test_slow_link.py \
-  tests/interop_cluster/test_replacement.py
+ALONE := tests/scenarios/content/test_tasks.py tests/system/hostile tests/system/interop_cluster/test_slow_link.py \
+  tests/system/interop_cluster/test_replacement.py
 test-all: $(VENV)/.dev
 	@$(if $(ARGS),:,$(BIN)/python -m pytest -m "alone and not long" $(ALONE))
 	@$(BIN)/python -m pytest -n 3 --dist worksteal -m "($(NOT_QUICK)) and not (ipfs_cluster or alone or long)" $(ARGS)
@@ -34,7 +34,7 @@ test-long: $(VENV)/.dev
 # The quick tests on Python 3.12 and 3.13, and the contract with Kubo on old and new releases. Downloads them, and
 # needs go. ARGS=--help lists the runs.
 test-versions: $(VENV)/.dev
-	@$(BIN)/python -m tests.versions $(ARGS)
+	@$(BIN)/python -m tests.project.versions $(ARGS)
 
 # The documentation with the API reference.
 docs: $(VENV)/.dev
@@ -63,68 +63,68 @@ imports: $(VENV)/.dev
 	@$(BIN)/deptry .
 
 # Many seeded worlds, on all cores; SEEDS=n, a range: SEEDS=1000-1999, or fresh ones for HOURS=n.
-# Replay one: python -m tests.simulation --seed N.
+# Replay one: python -m tests.simulation.core --seed N.
 SEEDS ?= 200
 simulate: $(VENV)/.dev
-	@$(BIN)/python -m tests.simulation $(if $(HOURS),--hours $(HOURS),--seeds $(SEEDS)) $(ARGS)
+	@$(BIN)/python -m tests.simulation.core $(if $(HOURS),--hours $(HOURS),--seeds $(SEEDS)) $(ARGS)
 
 # Whole servers through the public API, with lost folders; SEEDS as above.
-# Replay one: python -m tests.server_simulation --seed N.
+# Replay one: python -m tests.simulation.server --seed N.
 simulate-server: $(VENV)/.dev
-	@$(BIN)/python -m tests.server_simulation --seeds $(SEEDS) $(ARGS)
+	@$(BIN)/python -m tests.simulation.server --seeds $(SEEDS) $(ARGS)
 
 # Peers that have only a list of founders, with lost keys; SEEDS as above.
-# Replay one: python -m tests.founders_simulation --seed N.
+# Replay one: python -m tests.simulation.founders --seed N.
 simulate-founders: $(VENV)/.dev
-	@$(BIN)/python -m tests.founders_simulation --seeds $(SEEDS) $(ARGS)
+	@$(BIN)/python -m tests.simulation.founders --seeds $(SEEDS) $(ARGS)
 
 # Members with a model of Kubo; SEEDS as above. ARGS=--faults runs the seeded faults instead.
-# Replay one: python -m tests.content_simulation --seed N.
+# Replay one: python -m tests.simulation.content --seed N.
 simulate-content: $(VENV)/.dev
-	@$(BIN)/python -m tests.content_simulation --seeds $(SEEDS) $(ARGS)
+	@$(BIN)/python -m tests.simulation.content --seeds $(SEEDS) $(ARGS)
 
 # Raft in TLA+, within bounds and then at random; FULL=1: larger ones. Needs java and mvn.
 model: $(VENV)/.dev
-	@$(BIN)/python -m tests.model
+	@$(BIN)/python -m tests.simulation.model
 
 # The numbered list of seeded faults: each must be caught by a checker it names. FULL=1 lets dice search
 # 20 000 seeds for those that a scenario or a transcript shows (hours).
 mutants: $(VENV)/.dev
-	@$(BIN)/python -m tests.simulation.mutants $(if $(FULL),--seeds 20000) $(ARGS)
+	@$(BIN)/python -m tests.simulation.core.mutants $(if $(FULL),--seeds 20000) $(ARGS)
 
 # The data folder crashed at every moment of random workloads, in every way a disk may leave it.
 IMAGES ?= 100000
 crash-images: $(VENV)/.dev
-	@$(BIN)/python -m tests.storage --images $(IMAGES) $(ARGS)
+	@$(BIN)/python -m tests.unit.raft_over_libp2p.storage --images $(IMAGES) $(ARGS)
 
 # The Go programs of the tests. A test that finds its program missing builds it, too. Needs go.
 go-peers:
-	@$(PYTHON) -m tests.interop.go_build
+	@$(PYTHON) -m tests.support.processes.go_build
 
 # Clusters of Go and Python peers; the last line counts the cases. FULL=1: all of the matrix. Needs go.
 interop: $(VENV)/.dev
-	@$(BIN)/python -m tests.interop $(if $(FULL),--full) -n 2 --dist worksteal $(ARGS)
+	@$(BIN)/python -m tests.system.interop $(if $(FULL),--full) -n 2 --dist worksteal $(ARGS)
 
 # Clusters of IPFS Cluster's daemons and ours, each with an IPFS daemon; the last line counts the cases.
 # Needs root and go.
 interop-cluster: $(VENV)/.dev
-	@$(BIN)/python -m tests.interop_cluster -n 2 --dist loadfile -m "not (alone or long)" $(ARGS)
+	@$(BIN)/python -m tests.system.interop_cluster -n 2 --dist loadfile -m "not (alone or long)" $(ARGS)
 
 # Clusters of real peers under faults, judged by porcupine. Needs root, network namespaces and go.
 MINUTES ?= 10
 chaos: $(VENV)/.dev
-	@$(BIN)/python -m tests.chaos --minutes $(MINUTES) $(ARGS)
+	@$(BIN)/python -m tests.system.chaos --minutes $(MINUTES) $(ARGS)
 
 # Five real peers with Kubo under uploads, moves, kills, lost machines and damaged blocks. Needs root and go.
 chaos-content: $(VENV)/.dev
-	@$(BIN)/python -m tests.content_chaos --minutes $(MINUTES) $(ARGS)
+	@$(BIN)/python -m tests.system.content_chaos --minutes $(MINUTES) $(ARGS)
 
 # Every decoder, guided by coverage; needs atheris (the command says how). TARGET=name, SECONDS=n each.
 TARGET ?= all
 SECONDS ?= 60
 fuzz: $(VENV)/.dev
-	@$(BIN)/python -m tests.fuzz $(TARGET) --seconds $(SECONDS)
-	@[ "$(TARGET)" != all ] || $(BIN)/python -m tests.fuzz.against_go --seconds $(SECONDS)
+	@$(BIN)/python -m tests.simulation.fuzz $(TARGET) --seconds $(SECONDS)
+	@[ "$(TARGET)" != all ] || $(BIN)/python -m tests.simulation.fuzz.against_go --seconds $(SECONDS)
 
 # Ours, Go and PySyncObj side by side; updates the pages with figures. QUICK=1: small sizes, and no update.
 # Needs go, and root for the parts with a router. ARGS=--help lists the parts.
@@ -137,15 +137,15 @@ bench-embedding: $(VENV)/.bench
 
 # The commands of docs/install.md, from a clone, a wheel and a git URL. Downloads the dependencies.
 install-check: $(VENV)/.dev
-	@$(BIN)/python -m pytest -n 2 --dist worksteal tests/packaging/check_install.py $(ARGS)
+	@$(BIN)/python -m pytest -n 2 --dist worksteal tests/project/packaging/check_install.py $(ARGS)
 
 # The files of packaging/ under real systemd, Compose and Kubernetes; the last line counts the cases. Needs root.
 deploy-check: $(VENV)/.dev
-	@$(BIN)/python -m tests.deploy $(ARGS)
+	@$(BIN)/python -m tests.system.deploy $(ARGS)
 
 # The README's picture, from a cluster that runs for five minutes. Needs chromium.
 picture: $(VENV)/.dev
-	@PYTHONPATH=examples/demo $(BIN)/python -m tests.browser.picture docs/images/status-page.png
+	@PYTHONPATH=examples/demo $(BIN)/python -m tests.system.browser.picture docs/images/status-page.png
 
 # The lock files: every package with its version and hashes. Needs uv (https://docs.astral.sh/uv).
 LOCK := uv pip compile --quiet --universal --generate-hashes --no-emit-find-links --no-emit-index-url \

@@ -8,13 +8,13 @@ from dataclasses import dataclass
 from typing import Final
 
 from benchmarks.results import OURS
-from tests.interop.go_build import build_go_peer
-from tests.interop.processes import PYTHON_PEER
+from tests.support.processes.go_build import build_go_peer
+from tests.support.processes.processes import PYTHON_PEER
 
 
 @dataclass(frozen=True, slots=True)
 class Contender:
-    """A program that runs one peer: a test peer of ``tests/interop``, or a ``library_peer``."""
+    """A program that runs one peer: a test peer of ``tests/system/interop``, or a ``library_peer``."""
 
     name: str
     command: Callable[[], Sequence[str]]

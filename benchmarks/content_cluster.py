@@ -19,8 +19,8 @@ from benchmarks.kubos import running_kubos
 from benchmarks.plan import CACHE, LeftOut, scratch_folder
 from benchmarks.prepared_pinset import PreparedPinset
 from benchmarks.results import OURS
-from tests.interop.kubo import Kubo
-from tests.system.daemons import Daemon, made_peers
+from tests.support.processes.daemons import Daemon, made_peers
+from tests.support.processes.kubo import Kubo
 
 CALLS: Final = "calls to Kubo"
 RAFT_NODE: Final = str(Path(sys.executable).with_name("raft-node"))

@@ -21,9 +21,9 @@ from benchmarks.http_load import send_pins
 from benchmarks.results import OURS
 from benchmarks.usage import processor_s
 from benchmarks.validity import SETTLE_S, InvalidRun, State, check_states
-from tests.interop.go_build import build_cluster_daemon
-from tests.interop.python_peer.load_meter import Figures, LoadMeter
-from tests.system.daemons import Daemon
+from tests.support.processes.daemons import Daemon
+from tests.support.processes.go_build import build_cluster_daemon
+from tests.support.processes.python_peer.load_meter import Figures, LoadMeter
 
 LAUNCHER: Final = ("setpriv", "--pdeathsig", "KILL", "--") if shutil.which("setpriv") else ()
 """Ends a daemon even if the benchmark is killed."""

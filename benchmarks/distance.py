@@ -12,9 +12,9 @@ from typing import Final
 
 from benchmarks.plan import LeftOut
 from benchmarks.validity import InvalidRun
-from tests.chaos.namespaces import missing_for_namespaces
-from tests.chaos.network import open_network
-from tests.chaos.router import Condition
+from tests.support.processes.namespaces import missing_for_namespaces
+from tests.system.chaos.network import open_network
+from tests.system.chaos.router import Condition
 
 _ADDRESS: Final = "10.78.0.1"
 _ROUTING: Final = (

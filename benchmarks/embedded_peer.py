@@ -16,7 +16,7 @@ import trio
 from benchmarks.library_peer import KEYS, PeerFlags, ReplicatedDict, serve
 from raft_over_libp2p import AsyncioRaft, BlockingRaft, JSONState, Raft
 from raft_over_libp2p.host import open_host
-from tests.interop.python_peer.load_meter import Figures, LoadMeter
+from tests.support.processes.python_peer.load_meter import Figures, LoadMeter
 
 
 class Store(JSONState):

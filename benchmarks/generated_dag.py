@@ -8,7 +8,7 @@ from typing import Final
 from node.ipfs.car import Block
 from node.work.batches import batched
 from pinstate.cid import cid_text, raw_sha256_cid
-from tests.node.cars import list_of
+from tests.support.node.cars import list_of
 
 _LINKS: Final = 1000
 _NUMBER_BYTES: Final = 8

@@ -13,7 +13,7 @@ from typing import Final
 from httptools import HttpResponseParser
 
 from benchmarks.validity import InvalidRun
-from tests.interop.python_peer.load_meter import Figures, LoadMeter
+from tests.support.processes.python_peer.load_meter import Figures, LoadMeter
 
 _TIMEOUT_S: Final = 30.0
 _BASE32: Final = b"abcdefghijklmnopqrstuvwxyz234567" * 8

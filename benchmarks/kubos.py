@@ -18,8 +18,8 @@ from benchmarks.plan import scratch_folder
 from benchmarks.prepared_pinset import PreparedPinset
 from benchmarks.validity import InvalidRun
 from node.work.batches import batched
-from tests.interop.go_build import build_ipfs
-from tests.interop.kubo import Kubo
+from tests.support.processes.go_build import build_ipfs
+from tests.support.processes.kubo import Kubo
 
 _EXPORT: Final = (
     b"POST /api/v0/dag/export?offline=true&arg=%b HTTP/1.1\r\n"

@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Final
 
 from keys.identity import Identity
-from tests.interop.python_peer.bench import closed_loop
-from tests.interop.python_peer.console import Command, Console
-from tests.interop.python_peer.load_meter import Figures, LoadMeter
+from tests.support.processes.python_peer.bench import closed_loop
+from tests.support.processes.python_peer.console import Command, Console
+from tests.support.processes.python_peer.load_meter import Figures, LoadMeter
 
 KEYS: Final = cycle([f"key {number}" for number in range(1000)])
 """Writes reuse their keys, so that a faster contender does not get a larger state."""

@@ -21,8 +21,8 @@ from benchmarks.plan import Plan
 from benchmarks.results import OURS, Goal, Metric, Results
 from benchmarks.steps import Steps, wait_until_idle
 from benchmarks.validity import InvalidRun
-from tests.interop.go_build import build_ipfs
-from tests.system.daemons import Daemon
+from tests.support.processes.daemons import Daemon
+from tests.support.processes.go_build import build_ipfs
 
 _CLIENTS: Final = 32
 _FILE_BYTES: Final = 4000

@@ -26,7 +26,7 @@ from benchmarks.plan import scratch_folder
 from benchmarks.prepared_pinset import PreparedPinset
 from benchmarks.usage import peak_bytes, processor_s
 from benchmarks.validity import InvalidRun
-from tests.system.daemons import Daemon, made_peers
+from tests.support.processes.daemons import Daemon, made_peers
 
 _TIMEOUTS: Final = dict.fromkeys(
     ("heartbeat_timeout", "election_timeout", "leader_lease_timeout"), "3s"

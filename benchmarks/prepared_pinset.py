@@ -29,7 +29,7 @@ from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.storage.filesystem import RealFileSystem
 from raft_over_libp2p.storage.snapshot_store import FileSnapshotStore
 from raft_over_libp2p.types import Configuration, Index, ServerID, Term
-from tests.system.daemons import Daemon
+from tests.support.processes.daemons import Daemon
 
 _FIRST_UNIX_S: Final = 1_600_000_000
 _USERS: Final = 1000

@@ -12,8 +12,8 @@ import trio
 from pysyncobj import FAIL_REASON, SyncObj, SyncObjConf, replicated
 
 from benchmarks.library_peer import KEYS, PeerFlags, ReplicatedDict, serve
-from tests.interop.python_peer.console import CommandFailed
-from tests.interop.python_peer.load_meter import Figures, LoadMeter
+from tests.support.processes.python_peer.console import CommandFailed
+from tests.support.processes.python_peer.load_meter import Figures, LoadMeter
 
 
 class _Store(SyncObj):

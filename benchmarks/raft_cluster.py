@@ -15,11 +15,11 @@ import trio
 from benchmarks.contenders import PYTHON, Contender
 from benchmarks.plan import Plan, scratch_folder
 from benchmarks.validity import SETTLE_S, InvalidRun, State, check_states
-from tests.chaos.namespaces import Namespace
-from tests.interop.peer_process import PeerOptions, PeerProcess, id_of
-from tests.interop.processes import PythonForks, spawn
-from tests.interop.python_peer.load_meter import Figures
-from tests.system.daemons import free_ports
+from tests.support.processes.daemons import free_ports
+from tests.support.processes.namespaces import Namespace
+from tests.support.processes.peer_process import PeerOptions, PeerProcess, id_of
+from tests.support.processes.processes import PythonForks, spawn
+from tests.support.processes.python_peer.load_meter import Figures
 
 _PAYLOAD_BYTES: Final = 128
 _BATCH_ENTRIES: Final = 50

@@ -7,8 +7,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from benchmarks.validity import InvalidRun
-from tests.interop.kubo import Kubo
-from tests.system.daemons import Daemon
+from tests.support.processes.daemons import Daemon
+from tests.support.processes.kubo import Kubo
 
 
 def peak_bytes(daemon: Daemon) -> int:

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.model.tlc import is_java_here
+from tests.simulation.model.tlc import is_java_here
 
 # Hypothesis generates the same examples on every run, so that every failure can be reproduced.
 settings.register_profile(

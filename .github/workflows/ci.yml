@@ -26,7 +26,7 @@ jobs:
           python-version: "3.11"
       - uses: actions/setup-go@v6
         with:
-          go-version-file: tests/interop/go/peer/go.mod
+          go-version-file: tests/support/processes/go/peer/go.mod
           cache-dependency-path: tests/**/go.sum
       # Root creates the network namespaces of the tests.
       - run: sudo --preserve-env env "PATH=$PATH" PYTHON=python3 .ci/run

@@ -24,7 +24,7 @@ from benchmarks.results import OURS, Goal, Metric, Results
 from benchmarks.steps import wait_until_idle
 from benchmarks.validity import InvalidRun
 from pinstate.cid import cid_text
-from tests.system.daemons import Daemon, made_peers
+from tests.support.processes.daemons import Daemon, made_peers
 
 _USUAL: Final = "Undisturbed mean"
 _HELD_PINS: Final = 20_000

@@ -16,7 +16,7 @@ from benchmarks.http_calls import port_of
 from benchmarks.plan import Part, Plan
 from benchmarks.results import OURS, Goal, Metric, Results
 from benchmarks.validity import InvalidRun
-from tests.interop.go_build import build_cluster_ctl
+from tests.support.processes.go_build import build_cluster_ctl
 
 _CTL: Final = "ipfs-cluster-ctl"
 _BARE: Final = "the libraries alone"

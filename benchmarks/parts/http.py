@@ -8,8 +8,8 @@ from benchmarks.daemon_cluster import CLUSTERS, DaemonCluster, GoDaemons
 from benchmarks.fake_ipfs import fake_ipfs
 from benchmarks.plan import Part, Plan, scratch_folder
 from benchmarks.results import Goal, Metric, Results
-from tests.interop.python_peer.load_meter import LoadMeter
-from tests.system.daemons import made_peers
+from tests.support.processes.daemons import made_peers
+from tests.support.processes.python_peer.load_meter import LoadMeter
 
 _GOALS: Final = (Goal(">=", 1.5, GoDaemons.name),)
 _GOALS_OF_64: Final = (Goal(">=", 1, GoDaemons.name),)

@@ -21,7 +21,7 @@ from benchmarks.prepared_pinset import PreparedPinset
 from benchmarks.results import OURS, Goal, Metric, Results
 from benchmarks.steps import ELECTIONS, FAILED_WRITES, MEMORY, SLOWEST_WRITE, Steps
 from benchmarks.validity import InvalidRun
-from tests.system.daemons import Daemon, made_peers
+from tests.support.processes.daemons import Daemon, made_peers
 
 _GO: Final = GoDaemons.name
 _GO_SEARCH: Final = "Go's newest 10"

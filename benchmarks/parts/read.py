@@ -25,9 +25,9 @@ from benchmarks.steps import wait_until_idle
 from benchmarks.usage import peak_bytes, reset_peak
 from benchmarks.validity import InvalidRun
 from pinstate.cid import cid_text, raw_sha256_cid
-from tests.interop.go_build import build_ipfs
-from tests.interop.kubo import Kubo
-from tests.system.daemons import Daemon, made_peers
+from tests.support.processes.daemons import Daemon, made_peers
+from tests.support.processes.go_build import build_ipfs
+from tests.support.processes.kubo import Kubo
 
 _MB: Final = 10**6
 _READERS: Final = 10

@@ -28,7 +28,7 @@ from pinstate.cid import parse_cid
 from pinstate.pin import Pin
 from pinstate.pin_protobuf import encode_pin
 from pinstate.snapshot import write_records
-from tests.system.daemons import Daemon, made_peers
+from tests.support.processes.daemons import Daemon, made_peers
 
 _DRAIN: Final = "Drain"
 _MOVED_PINS: Final = 600

@@ -12,7 +12,13 @@ from benchmarks.plan import LeftOut, Part, Plan, scratch_folder
 from benchmarks.results import OURS, Goal, Metric, Results
 from benchmarks.steps import Steps, wait_until_idle
 from benchmarks.validity import InvalidRun
-from tests.interop_cluster.nat import NatCluster, missing_for_nat, open_nat_cluster, pair_of, relays
+from tests.system.interop_cluster.nat import (
+    NatCluster,
+    missing_for_nat,
+    open_nat_cluster,
+    pair_of,
+    relays,
+)
 
 _DIRECT: Final = "Without a relay"
 

@@ -25,8 +25,8 @@ from benchmarks.usage import kubo_peak_bytes, peak_bytes
 from benchmarks.validity import InvalidRun
 from node.ipfs.car import encode_header, encode_section
 from pinstate.cid import cid_text
-from tests.node.odd_dags import chain
-from tests.system.daemons import Daemon, made_peers
+from tests.support.node.odd_dags import chain
+from tests.support.processes.daemons import Daemon, made_peers
 
 _ALONE: Final = "Kubo alone"
 _TIME_GOALS: Final = (Goal("<=", 1.5, _ALONE),)

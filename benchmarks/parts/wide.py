@@ -16,10 +16,10 @@ from benchmarks.plan import LeftOut, Part, Plan
 from benchmarks.raft_cluster import RaftCluster, open_cluster
 from benchmarks.results import Goal, Metric, Results
 from node.monitoring.timeout_advice import TIMEOUT_KEYS, fitting_timeout_s
-from tests.chaos.namespaces import missing_for_namespaces
-from tests.chaos.network import Network, open_network
-from tests.chaos.router import Condition
-from tests.interop.peer_process import PeerError
+from tests.support.processes.namespaces import missing_for_namespaces
+from tests.support.processes.peer_process import PeerError
+from tests.system.chaos.network import Network, open_network
+from tests.system.chaos.router import Condition
 
 _ADDRESSES: Final = ("10.78.0.1", "10.78.0.2", "10.78.0.3")
 _EXPECTED: Final = "RTT + local"

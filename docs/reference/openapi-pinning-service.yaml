@@ -1,4 +1,4 @@
-# The source of pinning-service.md (`make reference`). tests/reference compares it with a running daemon.
+# The source of pinning-service.md (`make reference`). tests/project/reference compares it with a running daemon.
 openapi: 3.1.0
 info:
   title: Pinning service API

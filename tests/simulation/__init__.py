@@ -1,1 +1,0 @@
-"""A deterministic simulator of Raft clusters under random faults."""

@@ -1,0 +1,305 @@
+"""What a release stored opens whole. ``write_data.py`` describes the data."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import sqlite3
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from keys import Identity
+from node import ClusterPeer, open_host
+from node.config import Folder, load_config
+from node.peers.places import Places
+from node.tracker.integrity.scrub_record import ScrubRecord
+from node.tracker.ownership.pin_record import PinRecord
+from pinstate import PinMode, cid_text, parse_cid, raw_sha256_cid
+from raft_over_libp2p import DataFolder, Raft, RaftConfig, RequestID, ServerID, StateLost
+from raft_over_libp2p.replicated import Add, Store
+from raft_over_libp2p.storage.filesystem import RealFileSystem
+from raft_over_libp2p.types import LogPosition
+from tests.project.compatibility.write_data import (
+    ADOPTED,
+    ANY_PORT,
+    DAMAGED,
+    REMOVED,
+    UPKEEP_TABLES,
+    Shelf,
+    cid_of,
+    hits_of,
+    leftovers_of,
+    listed_ipfs,
+    pinset_of,
+    rows_of,
+    serve_ipfs,
+    state_of,
+    wait_for_content,
+)
+from tests.support.node.fake_ipfs import FakeIPFS
+from tests.support.node.tracker_rig import recorded
+from tests.support.processes.daemons import PATIENCE_S, Daemon, made_peers
+from tests.support.releases import RELEASES, extract_fixture, extract_release, python_of
+
+pytestmark = pytest.mark.slow
+
+SOON = RaftConfig(heartbeat_timeout_s=0.05, election_timeout_s=0.05, leader_lease_timeout_s=0.05)
+
+
+@pytest.fixture(
+    params=RELEASES[1:]
+)  # tests/unit/node/consensus/test_old_data_folder.py covers the first release.
+def data(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+    return extract_fixture(f"data-of-{request.param}", tmp_path / "data")
+
+
+@pytest.fixture(params=RELEASES[2:])
+def data_since_0_3(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+    return extract_fixture(f"data-of-{request.param}", tmp_path / "data")
+
+
+@pytest.fixture(params=RELEASES[3:])
+def data_since_0_4(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+    return extract_fixture(f"data-of-{request.param}", tmp_path / "data")
+
+
+@contextmanager
+def _daemon_in(folder: Path, tmp_path: Path, ipfs: str = "") -> Iterator[Daemon]:
+    """Yield a daemon that runs in ``folder``, on free ports."""
+    with made_peers(tmp_path) as [daemon]:
+        [api] = load_config(Folder(daemon.folder), {}).api.listen_multiaddrs
+        daemon.folder = folder
+        daemon.environment = {
+            "CLUSTER_LISTENMULTIADDRESS": ANY_PORT,
+            "CLUSTER_RESTAPI_HTTPLISTENMULTIADDRESS": api,
+            "CLUSTER_IPFSHTTP_NODEMULTIADDRESS": ipfs,
+        }
+        yield daemon
+
+
+def _expected(data: Path, name: str) -> Any:
+    return json.loads((data / f"{name}.json").read_text())
+
+
+def _pins_at_start(daemon: Daemon) -> dict[str, Any]:
+    """Start ``daemon``, return its pins, and check that it accepts a write."""
+    daemon.start()
+    daemon.wait_until(lambda status: status["leader"])
+    pins = pinset_of(daemon)
+    with daemon.http() as http:
+        assert 200 == http.post(f"/pins/{cid_text(raw_sha256_cid(b'new'))}").status_code
+    return pins
+
+
+def test_daemon_continues_from_the_folder_of_a_release(data: Path, tmp_path: Path) -> None:
+    with _daemon_in(data / "daemon", tmp_path) as daemon:
+        pins = _pins_at_start(daemon)
+
+    assert (25, _expected(data, "daemon")) == (len(pins), pins)
+
+
+def test_backup_of_a_release_is_restored(data: Path, tmp_path: Path) -> None:
+    with made_peers(tmp_path) as [daemon]:
+        restored = daemon.command("snapshot", "restore", str(data / "backup.tar"))
+        assert 0 == restored.returncode, restored.stderr
+        pins = _pins_at_start(daemon)
+
+    assert (20, _expected(data, "backup")) == (len(pins), pins)
+
+
+def test_record_of_ipfs_pins_of_a_release_is_read(data: Path) -> None:
+    with PinRecord.open(Folder(data / "daemon").ipfs_pins) as record:
+        assert set(_expected(data, "daemon")) == set(map(cid_text, recorded(record)))
+
+
+def test_term_vote_and_catch_up_position_of_0725d88_are_read(tmp_path: Path) -> None:
+    folder = Folder(extract_fixture("data-of-0725d88", tmp_path) / "daemon")
+    own = ServerID(str(Identity.load(folder.identity_json).peer_id))
+
+    with DataFolder.open(folder.raft, own) as stores:
+        state = stores.stable.load()
+
+    assert (3, own, LogPosition(2, 24)) == (state.term, state.vote, state.catch_up_to)
+
+
+async def test_library_continues_from_the_folder_of_a_release(data: Path) -> None:
+    expected, store = _expected(data, "library"), Store()
+    host = open_host(data / "library/key", ANY_PORT)
+
+    async with Raft.serve(host, data / "library/raft", store, config=SOON) as raft:
+        assert expected["state"] == await raft.read(lambda: state_of(store))
+        repeated = await raft.apply_once(Add("visits"), RequestID.parse(expected["request"]))
+        assert not repeated.is_new
+        assert 2**60 + 2 == await raft.propose(Add("visits"))
+
+
+def test_data_of_0_3_has_all_that_the_release_added(tmp_path: Path) -> None:
+    data = extract_fixture("data-of-aa3958b", tmp_path)
+    raft = data / "recovered/raft"
+    [database] = raft.glob("pinset/*.sqlite")
+    snapshot_index = max(int(path.name.split("-")[1]) for path in raft.glob("snapshots/*"))
+
+    def value(path: Path, query: str) -> Any:
+        with closing(sqlite3.connect(path)) as connection:
+            return connection.execute(query).fetchone()[0]
+
+    for name in ("raft/CLUSTER", "raft/HISTORY", "raft.member"):
+        assert json.loads((raft.parent / name).read_text())
+    assert 27 == value(database, "SELECT count(*) FROM pins")
+    assert 2 <= value(database, "SELECT count(*) FROM replaced")
+    assert (
+        snapshot_index < json.loads(value(database, "SELECT json FROM head"))["position"]["index"]
+    )
+    assert 2 == value(raft.parent / "ipfs-pins.sqlite", "SELECT count(DISTINCT history) FROM pins")
+    assert 4 == value(data / "embedded/store/pins.sqlite", "SELECT count(*) FROM pins")
+
+
+def _check_recovered(daemon: Daemon, ipfs: FakeIPFS, expected: dict[str, Any]) -> None:
+    pins, leftovers = expected["pins"], set(map(cid_of, range(20, 30)))
+    daemon.start()
+    assert (
+        expected["cluster_id"] == daemon.wait_until(lambda status: status["leader"])["cluster_id"]
+    )
+    assert (27, pins) == (len(pins), pinset_of(daemon))
+    # A database that is built again from the snapshot has other values of ``created``.
+    assert expected["hits"] == hits_of(daemon)
+    # In another history, the three unfinished unpins would become leftovers.
+    wait_for_content(ipfs, {*pins, *leftovers})
+    assert leftovers == set(leftovers_of(daemon))
+
+    with daemon.http() as http:  # Replace and remove rows that the release wrote.
+        changed = http.post(f"/pins/{cid_of(3)}?name=again").raise_for_status().json()
+        http.delete(f"/pins/{cid_of(36)}").raise_for_status()
+    assert 0 == daemon.stop(), daemon.said()
+    daemon.start()
+    daemon.wait_until(lambda status: status["leader"])
+    names = {cid: pin["name"] for cid, pin in pins.items() if cid != cid_of(36)}
+    assert names | {changed["cid"]: "again"} == {c: p["name"] for c, p in pinset_of(daemon).items()}
+    assert [] == hits_of(daemon)["name=renamed"]
+
+
+@pytest.mark.timeout(120)
+async def test_recovered_daemon_of_a_release_keeps_its_cluster_database_and_history(
+    data_since_0_3: Path, tmp_path: Path, nursery: trio.Nursery
+) -> None:
+    expected, ipfs = _expected(data_since_0_3, "recovered"), FakeIPFS(nursery)
+    for cid, (mode, name) in expected["ipfs"].items():
+        ipfs.pinned[parse_cid(cid)], ipfs.names[parse_cid(cid)] = PinMode(mode), name
+
+    with _daemon_in(data_since_0_3 / "recovered", tmp_path, await serve_ipfs(ipfs)) as daemon:
+        await trio.to_thread.run_sync(_check_recovered, daemon, ipfs, expected)
+
+
+async def test_embedded_peer_of_a_release_unpins_only_its_own_content_in_the_store(
+    data_since_0_3: Path,
+) -> None:
+    expected = _expected(data_since_0_3, "embedded")
+    shelf = Shelf([*expected["store"], cid_of(99)])
+
+    async with ClusterPeer.open(data_since_0_3 / "embedded", store=shelf) as peer:
+        assert expected["names"] == {pin.cid_text: pin.name async for pin in peer.pins()}
+        await peer.unpin(cid_of(1))
+        with trio.move_on_after(PATIENCE_S):
+            while shelf.cids & {cid_of(0), cid_of(1)}:  # noqa: ASYNC110 - the store has no event
+                await trio.sleep(0.05)
+
+    assert set(map(cid_of, (2, 3, 99))) == shelf.cids
+
+
+async def test_member_file_of_a_release_reveals_a_lost_folder(data_since_0_3: Path) -> None:
+    folder = data_since_0_3 / "library"
+    shutil.rmtree(folder / "raft")
+
+    with pytest.raises(StateLost, match=r"raft\.member says"):
+        async with Raft.serve(open_host(folder / "key", ANY_PORT), folder / "raft", Store()):
+            pass
+
+
+async def test_damage_adoption_removals_and_scrub_of_a_release_are_read(
+    data_since_0_4: Path, tmp_path: Path
+) -> None:
+    path = Folder(data_since_0_4 / "listed").ipfs_pins
+    untouched = shutil.copytree(path.parent, tmp_path / "copy") / path.name
+    written = {table: rows_of(untouched, table) for table in UPKEEP_TABLES}
+    [(cursor, *_)], ranges = written["scrub"], dict(written["scrub_ranges"])
+    assert all(written.values())
+    assert cursor
+
+    with PinRecord.open(path) as record:
+        scrub = ScrubRecord(record, time.time_ns)
+        assert written == {table: rows_of(path, table) for table in UPKEEP_TABLES}
+        assert "of the operator" == record.get(parse_cid(cid_of(ADOPTED))).adopted_name
+        assert (cursor, ranges[cursor]) == (scrub.cursor, scrub.latest_range_at)
+        assert {row[0] for row in written["scrub_due"]} == set(scrub.due(100))
+
+
+def test_founders_of_a_release_are_read(data_since_0_4: Path) -> None:
+    founders = _expected(data_since_0_4, "listed")["founders"]
+
+    places = Places(RealFileSystem(), data_since_0_4 / "listed/raft", tuple(sorted(founders)))
+
+    assert founders == {entry: holder.peer for entry, holder in places.holders.items()}
+    assert [founders[entry] for entry in places.entries] == [s.server_id for s in places.seats]
+
+
+def _digest_in(folder: Path) -> str:
+    [database] = folder.glob("raft/pinset/*.sqlite")
+    [(head, _)] = rows_of(database, "head")
+    return json.loads(head)["digest"]
+
+
+def _check_listed(daemon: Daemon, ipfs: FakeIPFS, expected: dict[str, Any]) -> None:
+    # The stored entries have ports that other programs may use by now.
+    (daemon.folder / "peerstore").unlink()
+    own = daemon.multiaddr.partition("/p2p/")[0]
+    daemon.environment |= {
+        "CLUSTER_LISTENMULTIADDRESS": own,
+        "CLUSTER_RAFTNODE_FOUNDERS": f"{own},{own.replace('/ip4/127.0.0.1', '/dns4/localhost')}",
+        "CLUSTER_RAFTNODE_SCRUBINTERVAL": "0s",  # So only the record knows of the damage.
+    }
+    daemon.start()
+    status = daemon.wait_until(lambda status: status["leader"])
+    assert expected["cluster_id"] == status["cluster_id"]
+    assert (11, expected["pins"]) == (len(expected["pins"]), pinset_of(daemon))
+    # A database that does not match its digest is built again, with other values of ``created``.
+    assert expected["hits"] == hits_of(daemon)
+
+    with daemon.http() as http:
+        http.delete(f"/pins/{cid_of(ADOPTED)}").raise_for_status()
+        wait_for_content(ipfs, {*expected["pins"], cid_of(REMOVED)} - {cid_of(ADOPTED)})
+        [copy] = http.get(f"/pins/{cid_of(DAMAGED)}").json()["peer_map"].values()
+    assert ("pin_error", True) == (copy["status"], "damaged" in copy["error"])
+    daemon.wait_until(lambda _: {cid_of(REMOVED)} == set(leftovers_of(daemon)))
+
+
+@pytest.mark.timeout(120)
+async def test_daemon_of_a_release_remembers_damaged_adopted_and_removed_copies(
+    data_since_0_4: Path, tmp_path: Path, nursery: trio.Nursery
+) -> None:
+    expected, ipfs = _expected(data_since_0_4, "listed"), listed_ipfs(nursery)
+    ipfs.torn.add(parse_cid(cid_of(DAMAGED)))
+    # The removed pin is back, as after a restore of the IPFS repository.
+    for cid, name in (expected["ipfs"] | expected["removed"]).items():
+        ipfs.pinned[parse_cid(cid)], ipfs.names[parse_cid(cid)] = PinMode.RECURSIVE, name
+    assert _digest_in(shutil.copytree(data_since_0_4 / "listed", tmp_path / "copy"))
+
+    with _daemon_in(data_since_0_4 / "listed", tmp_path, await serve_ipfs(ipfs)) as daemon:
+        await trio.to_thread.run_sync(_check_listed, daemon, ipfs, expected)
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_folder_from_init_of_a_release_keeps_its_apis(tmp_path: Path, release: str) -> None:
+    python, folder = python_of(extract_release(release, tmp_path / "release")), tmp_path / "peer"
+    subprocess.run([*python, "-m", "node.cli.main", "init", "-c", str(folder)], check=True)
+
+    config = load_config(Folder(folder), {})
+
+    assert ("/ip4/127.0.0.1/tcp/9094",) == config.api.listen_multiaddrs
+    assert (release != "1bc56ef") == config.pinning_service.is_enabled  # That release had none.

@@ -1,0 +1,334 @@
+"""Writes the stored data of a release, and what the release itself reads from it.
+
+Run it with the code of that release, as the README.md beside it shows. The target folder gets::
+
+    daemon/, daemon.json     a peer that joined, became the only member, and was killed
+    backup.tar, backup.json  a backup that this peer saved before its last writes
+    library/, library.json   a ``replicated.Store`` with a snapshot and later entries
+
+The data of 0.2 has only these. Since 0.3, the folders also have ``raft/CLUSTER`` and ``raft.member``,
+those of peers have ``raft/pinset/``, and there are two more::
+
+    recovered/, recovered.json  the same peer after a restore and a recovery, so with ``raft/HISTORY``
+                                and leftovers. Its pinset's database is ahead of the last snapshot, and
+                                has replaced rows. It was killed while its IPFS daemon hung in unpins.
+    embedded/, embedded.json    a ``ClusterPeer`` with a store, so with ``store/pins.sqlite``. It was
+                                closed after its store had refused an unpin.
+
+Since 0.4, each database of a pinset has a digest, and there is one more::
+
+    listed/, listed.json  the remaining one of two peers with a list of founders, so with ``raft/FOUNDERS``.
+                          Each of its ``UPKEEP_TABLES`` has rows. It was killed in a round of its scrub.
+
+The keys and the secret in these files protect nothing.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import signal
+import sqlite3
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterable
+from contextlib import closing
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+import trio
+
+from node import AsyncContentStore, ClusterPeer, open_host
+from node.config import Folder, load_config
+from pinstate import PinMode, cid_text, parse_cid, raw_sha256_cid
+from raft_over_libp2p import Raft
+from raft_over_libp2p.replicated import Acquire, Add, CompareAndSet, Delete, Put, Store
+from tests.support.node.fake_ipfs import FakeIPFS
+from tests.support.processes.daemons import PATIENCE_S, Daemon, made_peers
+
+ANY_PORT: Final = "/ip4/127.0.0.1/tcp/0"
+SEARCHES: Final = ("", "name=renamed", "name-prefix=Z", "meta-owner=ann")
+"""Queries that use the indexes of the database."""
+UPKEEP_TABLES: Final = (
+    "damaged", "adopted", "forgotten", "scrub", "scrub_ranges", "scrub_stored", "scrub_due",
+)  # fmt: skip
+"""The tables that 0.4 added to ``ipfs-pins.sqlite``."""
+DAMAGED, UNREADABLE, REMOVED, ADOPTED = range(4)
+"""The numbers of the special pins in ``listed/``."""
+
+
+class Shelf(AsyncContentStore):
+    """A store that only notes the CIDs."""
+
+    def __init__(self, cids: Iterable[str] = ()) -> None:
+        self.cids = set(cids)
+        self.is_read_only = False
+
+    async def pin(self, cid: str) -> None:
+        self.cids.add(cid)
+
+    async def unpin(self, cid: str) -> None:
+        if self.is_read_only:
+            raise PermissionError(cid)
+        self.cids.discard(cid)
+
+    async def list(self) -> set[str]:
+        return self.cids.copy()
+
+    async def free_bytes(self) -> int:
+        return 10**9
+
+
+def cid_of(number: int) -> str:
+    """Return the CID of the pin with this number."""
+    return cid_text(raw_sha256_cid(bytes([number])))
+
+
+async def serve_ipfs(ipfs: FakeIPFS) -> str:
+    """Serve the API of ``ipfs`` on loopback, and return its multiaddr."""
+    [listener] = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    ipfs.nursery.start_soon(trio.serve_listeners, ipfs._serve, [listener])
+    return f"/ip4/127.0.0.1/tcp/{listener.socket.getsockname()[1]}"
+
+
+def wait_for_content(ipfs: FakeIPFS, cids: Iterable[str]) -> None:
+    """Wait until ``ipfs`` has exactly these pins. Call this outside of its event loop."""
+    wanted, deadline = set(cids), time.monotonic() + PATIENCE_S
+    while differing := set(map(cid_text, ipfs.pinned.copy())) ^ wanted:
+        assert time.monotonic() < deadline, differing
+        time.sleep(0.05)
+
+
+def init_again(daemon: Daemon, *membership: str, ipfs: str = "none") -> None:
+    """Let the daemon's own program create its folder, with the same key, secret and addresses."""
+    config = load_config(Folder(daemon.folder), {})
+    for file in set(daemon.folder.iterdir()) - {config.folder.identity_json}:
+        file.unlink()
+    options = (
+        "--force", "--custom-secret", "--ipfs", ipfs, *membership,
+        "--listen", *config.cluster.listen_multiaddrs, "--api-listen", *config.api.listen_multiaddrs,
+    )  # fmt: skip
+    subprocess.run(
+        [*daemon.program, "-c", str(daemon.folder), "init", *options],
+        env=os.environ | {"CLUSTER_SECRET": config.cluster.secret_hex},
+        check=True,
+    )
+
+
+def rows_of(database: Path, table: str) -> list[Any]:
+    """Return all rows of a table."""
+    with closing(sqlite3.connect(database)) as connection:
+        return connection.execute(f"SELECT * FROM {table}").fetchall()  # noqa: S608
+
+
+def leftovers_of(daemon: Daemon) -> dict[str, str]:
+    """Return the modes of the leftovers, by CID."""
+    with daemon.http() as http:
+        listed = http.get("/raft/leftovers").raise_for_status()
+    *lines, last = map(json.loads, listed.text.splitlines())
+    assert {"is_complete": True} == last
+    return {line["cid"]: line["mode"] for line in lines}
+
+
+def hits_of(daemon: Daemon) -> dict[str, list[list[str]]]:
+    """Return the CID and ``created`` of what each of ``SEARCHES`` finds, in the order of the answer."""
+    with daemon.http() as http:
+        pages = {
+            query: http.get(f"/raft/search?limit=100&{query}").raise_for_status().json()
+            for query in SEARCHES
+        }
+    return {
+        query: [[hit["pin"]["cid"], hit["created"]] for hit in page["hits"]]
+        for query, page in pages.items()
+    }
+
+
+def pinset_of(daemon: Daemon) -> dict[str, Any]:
+    """Return all fields of all pins, by CID."""
+    with daemon.http() as http:
+        listed = http.get("/allocations?consistency=linearizable").raise_for_status()
+    return {pin["cid"]: pin for pin in map(json.loads, listed.text.splitlines())}
+
+
+def _change_pins(daemon: Daemon, method: str, numbers: range) -> None:
+    with daemon.http() as http:
+        for number in numbers:
+            options = (
+                {},
+                {"name": f"Zürich {number}", "meta-owner": "ann"},
+                {"mode": "direct", "expire-at": "2200-01-01T00:00:00Z"},
+            )[number % 3]
+            http.request(method, f"/pins/{cid_of(number)}", params=options).raise_for_status()
+
+
+def _use_cluster(founder: Daemon, joined: Daemon, target: Path) -> None:
+    founder.start()
+    joined.start()
+    founder.wait_until(lambda status: status["leader"])
+    joined.wait_until(bool)
+    _change_pins(founder, "POST", range(20))
+    founder.command("peers", "add", joined.multiaddr).check_returncode()
+    founder.command("leader", "transfer").check_returncode()
+    joined.command("peers", "rm", founder.peer_id).check_returncode()
+    founder.stop()
+    joined.command("snapshot", "save", str(target / "backup.tar")).check_returncode()
+    (target / "backup.json").write_text(json.dumps(pinset_of(joined)))
+    _change_pins(joined, "DELETE", range(5))
+    _change_pins(joined, "POST", range(20, 30))
+
+
+def _kill_and_keep(daemon: Daemon, folder: Path, expected: object) -> None:
+    time.sleep(2)  # The record follows an unpin, and the database follows the log.
+    daemon.stop(signal.SIGKILL)
+    shutil.copytree(daemon.folder, folder, ignore=shutil.ignore_patterns("raft.old-*"))
+    folder.with_suffix(".json").write_text(json.dumps(expected))
+
+
+def _restore_and_recover(daemon: Daemon, backup: Path) -> None:
+    daemon.command("state", "cleanup", "--force").check_returncode()
+    daemon.command("snapshot", "restore", str(backup)).check_returncode()
+    peers = daemon.folder.with_name("peers.json")
+    peers.write_text(json.dumps([{"id": daemon.peer_id, "address": daemon.peer_id}]))
+    daemon.command("recover-cluster", str(peers)).check_returncode()
+    daemon.start()
+    daemon.wait_until(lambda status: status["leader"])
+
+
+def _use_recovered(daemon: Daemon, ipfs: FakeIPFS) -> dict[str, Any]:
+    """Write before and after a snapshot. The pins 20 to 29 are leftovers, because the backup lacks them."""
+    _change_pins(daemon, "POST", range(30, 36))
+    daemon.command("snapshot", "save", str(daemon.folder.with_suffix(".tar"))).check_returncode()
+    _change_pins(daemon, "POST", range(36, 40))
+    wait_for_content(ipfs, map(cid_of, range(40)))
+    ipfs.is_hanging = True
+    _change_pins(daemon, "DELETE", range(9, 12))
+    with daemon.http() as http:  # The last transaction keeps the rows that it replaces.
+        for number in (3, 36):
+            http.post(f"/pins/{cid_of(number)}?name=renamed").raise_for_status()
+    return {
+        "cluster_id": daemon.status()["cluster_id"],
+        "pins": pinset_of(daemon),
+        "hits": hits_of(daemon),
+        "ipfs": {cid_text(cid): [mode, ipfs.names[cid]] for cid, mode in ipfs.pinned.items()},
+    }
+
+
+def _write_folders(founder: Daemon, joined: Daemon, ipfs: FakeIPFS, target: Path) -> None:
+    _use_cluster(founder, joined, target)
+    pins = pinset_of(joined)
+    wait_for_content(ipfs, pins)
+    _kill_and_keep(joined, target / "daemon", pins)
+    _restore_and_recover(joined, target / "backup.tar")
+    _kill_and_keep(joined, target / "recovered", _use_recovered(joined, ipfs))
+
+
+async def _write_daemon(scratch: Path, target: Path) -> None:
+    async with trio.open_nursery() as nursery:
+        ipfs = FakeIPFS(nursery)
+        with made_peers(scratch, 2, founders=1, ipfs=("", await serve_ipfs(ipfs))) as daemons:
+            await trio.to_thread.run_sync(_write_folders, *daemons, ipfs, target)
+        nursery.cancel_scope.cancel()
+
+
+def listed_ipfs(nursery: trio.Nursery) -> FakeIPFS:
+    """Return the IPFS daemon of ``listed/``, without its pins."""
+    data = {parse_cid(cid_of(n)): bytes([n]) for n in range(12) if n != UNREADABLE}
+    return FakeIPFS(nursery, data=data)
+
+
+def _use_listed(daemon: Daemon, other: Daemon, ipfs: FakeIPFS, address: str, target: Path) -> None:
+    entries = {each.multiaddr.partition("/p2p/")[0]: each.peer_id for each in (daemon, other)}
+    init_again(daemon, "--founders", ",".join(entries), ipfs=address)
+    init_again(other, "--founders", ",".join(entries))
+    daemon.environment = {"CLUSTER_RAFTNODE_SCRUBINTERVAL": "1m"}
+    adopted = parse_cid(cid_of(ADOPTED))
+    ipfs.pinned[adopted], ipfs.names[adopted] = PinMode.RECURSIVE, "of the operator"
+    daemon.start()
+    other.start()
+    daemon.wait_until(lambda status: status["leader"] and status["cluster_id"])
+    daemon.command("peers", "rm", other.peer_id).check_returncode()
+    other.stop()
+    daemon.wait_until(lambda status: status["leader"] == daemon.peer_id)
+    with daemon.http() as http:
+        for number in set(range(12)) - {ADOPTED}:
+            http.post(f"/pins/{cid_of(number)}").raise_for_status()
+        wait_for_content(ipfs, map(cid_of, range(12)))
+        http.post(f"/raft/adopt/{cid_of(ADOPTED)}").raise_for_status()
+        removed = {cid_of(REMOVED): ipfs.names[parse_cid(cid_of(REMOVED))]}
+        http.delete(f"/pins/{cid_of(REMOVED)}").raise_for_status()
+    ipfs.torn.add(parse_cid(cid_of(DAMAGED)))
+    assert 1 == daemon.command("pin", "verify", "--dry-run", cid_of(DAMAGED)).returncode
+    record, deadline = Folder(daemon.folder).ipfs_pins, time.monotonic() + 60
+    while not (all(rows_of(record, t) for t in UPKEEP_TABLES) and rows_of(record, "scrub")[0][0]):
+        assert time.monotonic() < deadline, daemon.said()
+        time.sleep(0.1)
+    expected = {
+        "founders": entries,
+        "cluster_id": daemon.status()["cluster_id"],
+        "pins": pinset_of(daemon),
+        "hits": hits_of(daemon),
+        "ipfs": {cid_text(cid): name for cid, name in ipfs.names.items()},
+        "removed": removed,
+    }
+    _kill_and_keep(daemon, target / "listed", expected)
+
+
+async def _write_listed(scratch: Path, target: Path) -> None:
+    async with trio.open_nursery() as nursery:
+        ipfs = listed_ipfs(nursery)
+        address = await serve_ipfs(ipfs)
+        with made_peers(scratch, 2) as daemons:
+            await trio.to_thread.run_sync(_use_listed, *daemons, ipfs, address, target)
+        nursery.cancel_scope.cancel()
+
+
+async def _write_library(folder: Path, target: Path) -> None:
+    store = Store()
+    host = open_host(folder / "key", ANY_PORT)
+    async with Raft.serve(host, folder / "raft", store) as raft:
+        await raft.propose(Put("nested", {"list": [1, 2.5, None, True], "text": "Zürich"}))
+        await raft.propose(Put("deleted", 1))
+        await raft.propose(Add("visits", 2**60))
+        await raft.propose(Acquire("in snapshot", "ann", 60))
+        await raft.snapshot()
+        await raft.propose(Delete("deleted"))
+        await raft.propose(CompareAndSet("swapped", None, ["new"]))
+        await raft.propose(Acquire("in log", "bob", 60))
+        request = await raft.new_request_id()
+        await raft.apply_once(Add("visits"), request)
+        shutil.copytree(folder, target / "library")
+    expected = {"state": state_of(store), "request": str(request)}
+    (target / "library.json").write_text(json.dumps(expected))
+
+
+async def _write_embedded(folder: Path, target: Path) -> None:
+    shelf, settings = Shelf(), {"cluster.mdns_interval": "0s"}
+    async with ClusterPeer.open(
+        folder / "peer", listen=ANY_PORT, name="embedded", store=shelf, settings=settings
+    ) as peer:
+        for number in range(4):
+            await peer.pin(cid_of(number), name=f"Zürich {number}", wait=True)
+        shelf.is_read_only = True
+        await peer.unpin(cid_of(0))
+        names = {pin.cid_text: pin.name async for pin in peer.pins()}
+    shutil.copytree(folder / "peer", target / "embedded")
+    (target / "embedded.json").write_text(json.dumps({"names": names, "store": sorted(shelf.cids)}))
+
+
+def state_of(store: Store) -> Any:
+    """Return the contents of ``store`` as JSON values."""
+    locks = store.locks
+    return msgspec.to_builtins(
+        [store.dictionary.data, store.counters.counts, locks.leases, locks.last_token]
+    )
+
+
+if __name__ == "__main__":
+    Path(sys.argv[1]).mkdir()
+    for write in (_write_daemon, _write_listed, _write_library, _write_embedded):
+        with tempfile.TemporaryDirectory() as temporary:
+            trio.run(write, Path(temporary), Path(sys.argv[1]))

@@ -1,0 +1,138 @@
+"""Runs the code of the documentation, checks its types, and builds the documentation."""
+
+from __future__ import annotations
+
+import pkgutil
+import re
+import shutil
+import socket
+import subprocess
+from contextlib import ExitStack
+from pathlib import Path
+
+import httpx
+import pytest
+
+from tests.project.compatibility.interface import PACKAGES
+from tests.support.documents import PAGES, blocks, run, save, started
+from tests.support.paths import PROJECT
+from tests.support.processes.daemons import free_ports
+
+KV = PROJECT / "examples/kv.py"
+KV_PYSYNCOBJ = Path(__file__).with_name("kv_pysyncobj.py")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "name", sorted(set(PAGES) - {"api", "asyncio", "client", "cluster-peer", "testing", "tutorial"})
+)
+def test_program_of_a_page_prints_what_the_page_shows(name: str, tmp_path: Path) -> None:
+    printed = run("python", save(name, tmp_path / "program.py"), cwd=tmp_path, is_silent=True)
+
+    assert blocks(PAGES[name], "text") == [printed]
+
+
+@pytest.mark.slow
+def test_tests_on_the_page_about_testing_pass(tmp_path: Path) -> None:
+    save("testing", tmp_path / "test_jobs.py")
+
+    assert "3 passed" in run("pytest", "-W", "error::UserWarning", cwd=tmp_path)
+
+
+@pytest.mark.slow
+def test_fastapi_application_of_the_documentation_runs_on_uvicorn(tmp_path: Path) -> None:
+    save("asyncio", tmp_path / "app.py")
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        started(
+            f"uvicorn app:app --fd {listener.fileno()}", tmp_path, pass_fds=[listener.fileno()]
+        ),
+        httpx.Client(timeout=50, trust_env=False) as client,
+    ):
+        url = f"http://127.0.0.1:{listener.getsockname()[1]}/counters/visits"
+
+        assert [1, 2, 2] == [client.request(verb, url).json() for verb in ("POST", "POST", "GET")]
+
+
+def ask(server: subprocess.Popen[str], line: str) -> str:
+    server.stdin.write(f"{line}\n")
+    return server.stdout.readline().strip()
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(120)
+def test_store_of_the_tutorial_survives_the_loss_of_its_leader(tmp_path: Path) -> None:
+    save("tutorial", tmp_path / "kv.py")
+    ports = dict(zip(("9001", "9002", "9003"), map(str, free_ports(3)), strict=True))
+    create_keys, start = (
+        re.sub("900[123]", lambda port: ports[port[0]], block)
+        for block in blocks(PAGES["tutorial"], "sh")
+    )
+    run("sh", "-c", create_keys, cwd=tmp_path)
+    ids = [line.rpartition("/")[2] for line in (tmp_path / "founders.txt").read_text().split()]
+    commands = start.splitlines()
+    with ExitStack() as stack:
+        errors = stack.enter_context((tmp_path / "errors.txt").open("a"))
+        servers = [stack.enter_context(started(each, tmp_path, stderr=errors)) for each in commands]
+        for server in servers:
+            ask(server, "")
+        assert "stored" == ask(servers[0], "set colour blue")
+        assert "blue" == ask(servers[1], "get colour")
+
+        leader = ids.index(ask(servers[1], "").split()[-1])
+        servers[leader].kill()
+        assert "stored" == ask(servers[leader - 1], "set colour green")
+
+        restarted = stack.enter_context(started(commands[leader], tmp_path, stderr=errors))
+        assert "green" == ask(restarted, "get colour")
+
+    assert "" == (tmp_path / "errors.txt").read_text()
+
+
+def test_store_of_the_tutorial_has_at_most_40_lines_and_no_more_than_with_pysyncobj() -> None:
+    ours, theirs = KV.read_text(), KV_PYSYNCOBJ.read_text()
+
+    assert [ours] == blocks(PAGES["tutorial"])
+    assert ours.count("\n") <= min(40, theirs.count("\n"))
+
+
+@pytest.mark.slow
+def test_store_with_pysyncobj_is_a_working_program(tmp_path: Path) -> None:
+    port = str(free_ports(1)[0])
+
+    assert "stored\nb\n" == run(
+        "python", KV_PYSYNCOBJ, port, cwd=tmp_path, stdin="set a b\nget a\n"
+    )
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(240)
+@pytest.mark.parametrize(
+    "checker",
+    [
+        "mypy",
+        pytest.param(
+            "pyright", marks=pytest.mark.skipif(not shutil.which("node"), reason="needs Node.js")
+        ),
+    ],
+)
+def test_checker_infers_operations_and_results_and_accepts_every_page(
+    checker: str, tmp_path: Path
+) -> None:
+    files = [save(name, tmp_path / f"page_{name}.py") for name in PAGES]
+    inferred = shutil.copy(Path(__file__).with_name("inferred_types.py"), tmp_path)
+
+    run(checker, inferred, *files, cwd=PROJECT)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(240)
+def test_documentation_builds_without_broken_links(tmp_path: Path) -> None:
+    run("sphinx-build", "--quiet", "--fail-on-warning", "-c", "docs", ".", tmp_path, cwd=PROJECT)
+
+    page = (tmp_path / "docs/embedding/api.html").read_text()
+    described = {path.rpartition(".")[2] for path in re.findall(r'<dt [^>]*id="([\w.]+)"', page)}
+    exported = {name for package in PACKAGES for name in pkgutil.resolve_name(package).__all__}
+
+    assert "raft_over_libp2p.Raft.propose" in page
+    assert set() == exported - described

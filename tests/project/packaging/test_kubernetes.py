@@ -1,0 +1,93 @@
+"""The manifests in ``packaging/kubernetes`` agree with each other and with the daemon.
+
+``make deploy-check`` runs them on a real Kubernetes.
+"""
+
+import os
+import re
+import subprocess
+
+import pytest
+import yaml
+
+from node.config.founders import dns_names_of
+from tests.support.paths import PROJECT
+
+FOLDER = PROJECT / "packaging/kubernetes"
+KUSTOMIZATION = yaml.safe_load((FOLDER / "kustomization.yaml").read_text())
+OBJECTS = {
+    (each["kind"], each["metadata"]["name"]): each["spec"]
+    for name in KUSTOMIZATION["resources"]
+    for each in yaml.safe_load_all((FOLDER / name).read_text())
+}
+SET = OBJECTS["StatefulSet", "raft-node"]
+POD = SET["template"]["spec"]
+[PEER], [KUBO] = POD["containers"], POD["initContainers"]
+VARIABLES = {each["name"]: each.get("value") or each["valueFrom"] for each in PEER["env"]}
+
+
+def test_founders_are_the_names_that_the_first_pods_announce_before_they_are_ready() -> None:
+    announced = VARIABLES["CLUSTER_ANNOUNCEMULTIADDRESS"]
+    names = [announced.replace("$(CLUSTER_PEERNAME)", f"raft-node-{n}") for n in range(3)]
+
+    assert VARIABLES["CLUSTER_RAFTNODE_FOUNDERS"].split(",") == names == list(dns_names_of(names))
+    assert f".{SET['serviceName']}/" in announced
+    assert OBJECTS["Service", SET["serviceName"]]["publishNotReadyAddresses"]
+    assert "Parallel" == SET["podManagementPolicy"]
+
+
+def test_services_and_the_budget_select_the_pods() -> None:
+    selectors = [each["selector"].get("matchLabels", each["selector"]) for each in OBJECTS.values()]
+
+    assert [SET["template"]["metadata"]["labels"]] * 4 == selectors
+
+
+@pytest.mark.slow
+def test_variables_and_probes_of_the_pod_are_in_the_manual() -> None:
+    pages = ("reference/settings.md", "access.md")
+    settings = "".join((PROJECT / "docs" / page).read_text() for page in pages)
+    routes = yaml.safe_load((PROJECT / "docs/reference/openapi.yaml").read_text())
+
+    assert set(VARIABLES) - {"NAMESPACE"} <= set(re.findall(r"CLUSTER_\w+", settings))
+    for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
+        path, _, query = PEER[probe]["httpGet"]["path"].partition("?")
+        route = routes["paths"][path]["get"]
+        assert [] == route["security"]
+        assert set(re.findall(r"(\w+)=", query)) <= {p["name"] for p in route.get("parameters", ())}
+
+
+@pytest.mark.parametrize("container", [PEER, KUBO], ids=["peer", "kubo"])
+def test_container_meets_the_restricted_standard_with_a_read_only_root(container: dict) -> None:
+    context = POD["securityContext"] | container["securityContext"]
+    wanted = {
+        "runAsNonRoot": True,
+        "seccompProfile": {"type": "RuntimeDefault"},
+        "allowPrivilegeEscalation": False,
+        "capabilities": {"drop": ["ALL"]},
+        "readOnlyRootFilesystem": True,
+    }
+
+    assert wanted == {name: context[name] for name in wanted}
+
+
+def test_pod_has_no_default_secret_and_refuses_an_empty_one() -> None:
+    started = subprocess.run(
+        PEER["command"], env={"PATH": os.defpath, "CLUSTER_SECRET": ""}, capture_output=True
+    )
+
+    assert b"CLUSTER_SECRET: is empty" in started.stderr
+    assert 0 != started.returncode
+    assert "secretGenerator" not in KUSTOMIZATION
+    for name in ("CLUSTER_SECRET", "CLUSTER_RAFTNODE_APIUSERS"):
+        assert {"name", "key"} == VARIABLES[name]["secretKeyRef"].keys()
+
+
+def test_api_of_kubo_listens_only_inside_the_pod() -> None:
+    [generated] = KUSTOMIZATION["configMapGenerator"]
+    [volume] = [each for each in POD["volumes"] if each["configMap"]["name"] == generated["name"]]
+    mounts = {each["mountPath"]: each["name"] for each in KUBO["volumeMounts"]}
+    script = (FOLDER / generated["files"][0]).read_text()
+
+    assert volume["name"] == mounts["/container-init.d"]
+    assert "command" not in KUBO, "only the image's entry point runs the script"
+    assert "\nipfs config Addresses.API /ip4/127.0.0.1/tcp/5001\n" in script

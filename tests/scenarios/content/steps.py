@@ -1,0 +1,55 @@
+"""Steps that several scenarios about content share."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import trio
+
+from node.ipfs.daemon import IPFSDaemon
+from node.tracker.integrity.altered_blocks import AlteredBlocks
+from node.tracker.integrity.crash_guard import CrashGuard
+from pinstate.cid import raw_sha256_cid
+from tests.simulation.content.machine import Machine
+from tests.simulation.content.stage import File, pin
+
+
+def altered_blocks_of(machine: Machine, ipfs: IPFSDaemon) -> AlteredBlocks:
+    damage = machine.backend.tracker.damage
+    return AlteredBlocks(ipfs, machine.folder, damage, CrashGuard(ipfs, damage.deaths))
+
+
+RUBBISH = raw_sha256_cid(b"rubbish")
+
+
+async def collect(asked: Machine, query: str = "") -> dict[Machine, Any]:
+    """Return the pins that each member names, its error if it names none, or None if it collected."""
+    machines = asked.cluster.machines
+    for machine in machines:
+        machine.kubo.add_blocks({RUBBISH: b"rubbish"})
+    [answer] = (await asked.request(f"POST /ipfs/gc?{query}")).objects
+    found = {}
+    for machine in machines:
+        if result := answer["peer_map"].get(str(machine.peer)):
+            found[machine] = {p["cid"] for p in result.get("pins", ())} or result.get("error")
+        has_collected = RUBBISH not in machine.kubo.blocks
+        assert has_collected == (found.get(machine, "not asked") is None), answer
+    return found
+
+
+async def stored(file: File, *holders: Machine) -> File:
+    for holder in holders:
+        holder.kubo.add_blocks(file.blocks)
+    await pin(holders[0], file.cid, *holders)
+    await trio.sleep(3)
+    assert all(file.cid in holder.kubo.pins for holder in holders)
+    return file
+
+
+async def stored_on(holder: Machine, count: int) -> list[File]:
+    files = [File(str(number)) for number in range(count)]
+    for file in files:
+        holder.kubo.add_blocks(file.blocks)
+        await pin(holder, file.cid, holder)
+    await trio.sleep(5)
+    return files

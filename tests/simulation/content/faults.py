@@ -1,0 +1,612 @@
+"""Breaks one rule about content at a time. The simulation must notice each."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from tests.simulation.content import (
+    collections_watch,
+    fault_scripts,
+    rest,
+    space_checks,
+    verdict,
+)
+from tests.simulation.content.seeds import run_seed
+from tests.simulation.core.faults import Fault, fault_of
+
+_fault = partial(fault_of, package="node", within_seeds=20)
+
+_LOST = ("the last copy stays", "make before break", "an upload has its copies")
+_UNREADABLE = ("the last readable copy stays", "an upload has its copies")
+_NO_VERIFICATION = (
+    "content.members.holders:Holders.verified",
+    "await ask_all(self._consensus.peers(), verify)",
+    "whole = reported",
+)
+_EXPORT = (
+    "ipfs.integrity:IntegrityCommands.find_fault",
+    "async with aclosing(",
+    'await self._http.read("dag/export", {"arg": cid_texts([root])}, timeout_s=9)\n    async with aclosing(',
+)
+_NO_SHORTCUT = _fault(
+    "no DAG counts as small",
+    "ipfs.integrity:IntegrityCommands.sizes_of_small",
+    "_SMALL_DAGS_BYTES",
+    "0",
+)
+_UNDONE = ("no write is undone", "nothing expires early")
+
+
+def _world(*requests: str, **fields: object) -> dict[str, object]:
+    """Return the fields of a profile in which many seeds show a fault."""
+    calm = {
+        "faults": (),
+        "procedures": (),
+        "has_go_holder": False,
+        "loses_member": False,
+        "interference": 0,
+        "has_database": False,  # A member that restarts then goes through all its old pinsets.
+    }
+    short = {"size": 3, "faults_s": 60, "request_pause_s": 1, "fault_pause_s": 8, "files": 12}
+    return calm | short | {"requests": requests} | fields
+
+
+def _healing(*requests: str, **fields: object) -> dict[str, object]:
+    """Return such fields for a short run with a scrub and the automatic repair."""
+    quick = {"kubo_s": 0.002, "delay_s": 0.001, "garbage_pause_s": 1000, "recovery_s": 80}
+    short = {"faults_s": 30, "request_pause_s": 2, "fault_pause_s": 2, "files": 4}
+    healing = {"scrub_interval_s": 20, "repair_after_s": 20, "repins": False}
+    return _world(*requests, **quick | short | healing | fields)
+
+
+def _brief(*requests: str, **fields: object) -> dict[str, object]:
+    """Return such fields for a few pins with two copies each, so that the schedule hardly matters."""
+    few = {"size": 2, "faults_s": 8, "request_pause_s": 1, "factors": ((2, 2),), "recovery_s": 60}
+    return _healing(*requests, **few | fields)
+
+
+def _calm(*steps: str, **fields: object) -> dict[str, object]:
+    """Return such fields for a run that has only these steps of the calm phase."""
+    empty = {"faults_s": 0, "scrub_interval_s": 0, "repair_after_s": 0, "manners": ("alone",)}
+    return _brief(**empty | {"calm_steps": steps, "calm_factors": (1,)} | fields)
+
+
+_COLLECTION = "content.upkeep.automatic_collection:AutomaticCollection"
+
+FAULTS = (
+    # Unpin only on evidence.
+    _fault(
+        "a new history counts as the old one",
+        "tracker.ownership.pin_record:PinRecord.enter",
+        "if not is_same:",
+        "if False:",
+        *_LOST,
+        world=_world("upload", procedures=("found_again", "restore"), files=40, request_pause_s=2),
+    ),
+    _fault(
+        "a member unpins while it catches up",
+        "tracker.ownership.pinset_histories:PinsetHistories.is_in_sync",
+        "self._consensus.raft.is_in_sync",
+        "True",
+        *_LOST,
+        world=_world("upload", faults=("crash",), compacts_log=False, files=40),
+        with_=(
+            _fault(
+                "no sync",
+                "tracker.pinning.unpin_evidence:UnpinEvidence._check",
+                "await self._owned_pins.histories.sync()",
+                "pass",
+            ),
+            _fault(
+                "no wait",
+                "tracker.tracker:IPFSTracker._get_ready",
+                "await self._consensus.ready()",
+                "pass",
+            ),
+        ),
+    ),
+    _fault(
+        "a removed pin stays on Kubo",
+        "tracker.ownership.owned_pins:OwnedPins._remove",
+        "await self._ipfs.unpin(*ours)",
+        "pass",
+        "no pin stays behind",
+        world=_world("upload", "remove", faults_s=10, recovery_s=60),
+    ),
+    # Make before break.
+    _fault(
+        "allocated counts as stored",
+        "content.members.holders:Holders.reporting",
+        "self._is_copy(info, allocated[info.cid])",
+        "True",
+        *_LOST,
+        world=_world("upload", "move", faults=("partition_kubos",)),
+        with_=(_fault("no verification", *_NO_VERIFICATION),),
+    ),
+    _fault(
+        "a Go holder is dropped in the first commit",
+        "content.moves:Moves.with_old_holders",
+        "stored is None",
+        "True",
+        *_LOST,
+        world=_world("upload", "move", has_go_holder=True, size=2, files=40, faults_s=140),
+    ),
+    _fault(
+        "a replaced pin goes at once",
+        "content.replication.reconciler:Reconciler._remove_replaced",
+        "len(verified[new.cid]) >=",
+        "99 >=",
+        *_LOST,
+        world=_world("upload", "replace", faults=("partition_kubos",), files=40),
+    ),
+    _fault(
+        "a member removes the pin of an operator",
+        "tracker.ownership.owned_pins:OwnedPins._remove",
+        " and _is_ours(entry, held)",
+        "",
+        "an operator's pin stays",
+        world=_world(
+            "upload",
+            "upload",
+            "pin_on_kubo",
+            "pin_on_kubo",
+            "pin_on_kubo",
+            "remove",
+            files=8,
+            size=2,
+            kubo_s=0.002,
+        ),
+    ),
+    # Batches, and queues on disk.
+    _fault(
+        "a batch pins what is pinned already",
+        "tracker.ownership.owned_pins:OwnedPins.pin_present",
+        "await self._pinned_among(free)",
+        "{}",
+        "an operator's pin stays",
+        *_LOST,
+        world=_world("pin_many", "pin_on_kubo", request_pause_s=3, kubo_s=0.002),
+    ),
+    _fault(
+        "a batch does not record its pins",
+        "tracker.ownership.owned_pins:OwnedPins.pin_present",
+        "self._record.add(new,",
+        "self._record.add([],",
+        "no pin stays behind",
+        world=_world("pin_many", "remove", faults_s=15, recovery_s=60, files=40, kubo_s=0.002),
+    ),
+    _fault(
+        "a failed batch counts as pinned",
+        "tracker.pinning.pin_batches:PinBatches._pin",
+        "pin.cid not in stored",
+        "False",
+        "progress",
+    ),
+    _fault(
+        "a listing skips parked operations",
+        "tracker.pinning.operation_queue:Operations.after",
+        "[*parked, ",
+        "[",
+        "status is true",
+        first_seed=1,
+        world=_world("pin_many", "list_statuses", faults_s=30, files=40, has_tiny_limits=True),
+    ),
+    # A successful upload is safe.
+    _fault(
+        "an upload does not wait for its holders",
+        "content.transfer.uploads:Uploads._pin",
+        "if is_safe_here else",
+        "if True else",
+        "an upload has its copies",
+        world=_world("upload"),
+    ),
+    _fault(
+        "an upload makes no pin of its own",
+        "tracker.ownership.owned_pins:OwnedPins.keep",
+        "if not (pin_together and await pin_together(cid)):",
+        "if False:",
+        "an upload has its copies",
+        world=_world("upload", files=40),
+    ),
+    _fault(
+        "a partial CAR is sent in part",
+        "http.upload.car_blocks:CarBlocks.blocks",
+        "fromhex, page)",
+        "fromhex, page[:1])",
+        "an upload has its copies",
+        world=_world("upload_car", files=40, faults_s=30),
+    ),
+    # Status tells the truth.
+    _fault(
+        "status does not depend on Kubo",
+        "tracker.statuses:Statuses.info",
+        "status, error = TrackerStatus.CLUSTER_ERROR, outage",
+        "status = TrackerStatus.PINNED",
+        "status is true",
+        world=_world("pin", "read_status", faults=("empty_kubo",), files=40),
+    ),
+    _fault(
+        "the count takes allocations for copies",
+        "content.counts.tally:Tally._correct_lacks",
+        "self._missing.lacks()",
+        "()",
+        "status is true",
+        verdict.CHECK,
+        world=_world(
+            "pin", faults=("empty_kubo",), fault_pause_s=3, faults_s=12, files=40, recovery_s=60
+        ),
+    ),
+    _fault(
+        "a member that is behind denies a pin",
+        "content.cluster_pins:ClusterPins.unpin",
+        "await self._sync(deadline)",
+        "pass",
+        "responses are true",
+        world=_world("pin", "remove", faults=("crash", "partition")),
+    ),
+    # One wrong clock removes nothing.
+    _fault(
+        "a member expires pins by its own clock",
+        "content.members.clocks:Clocks.agreed_time",
+        "None if agreed is None else agreed + _elapsed_ns()",
+        "self._clock()",
+        "nothing expires early",
+        world=_world(
+            "pin_with_expiry", faults=("shift_clock",), files=40, request_pause_s=2, faults_s=140
+        ),
+    ),
+    _fault(
+        "a duty writes a pin that has changed",
+        "content.moves:Moves._log",
+        "changes, timeout_s",
+        "[(self._consensus.state().get(o.cid) or o, n) for o, n in changes], timeout_s",
+        *_UNDONE,
+        world=_world("pin_with_expiry", "pin_again", interference=1),
+    ),
+    # Verify before giving up.
+    _fault(
+        "a verification reads only the root",
+        "ipfs.integrity:IntegrityCommands.find_fault",
+        "if not is_recursive:",
+        "if True:",
+        *_UNREADABLE,
+        "copies heal",
+        world=_healing("upload", "move", "move", faults=("damage_garbage",), request_pause_s=1),
+    ),
+    _fault(
+        "a move needs no verification",
+        *_NO_VERIFICATION,
+        *_UNREADABLE,
+        world=_healing("upload", "move", "move", faults=("damage_garbage",), request_pause_s=1),
+    ),
+    # Heal.
+    _fault(
+        "a restart forgets damage",
+        "tracker.ownership.damage_marks:DamageMarks.open",
+        "self._record, self.latest_error, self.is_open =",
+        "self._count = 0; self._record, self.latest_error, self.is_open =",
+        "known damage is reported",
+        first_seed=1,
+        world=_healing(
+            "upload",
+            faults=("damage_all_copies", "damage_all_copies", "crash_briefly"),
+            size=2,
+            files=40,
+            scrub_interval_s=10,
+            fault_pause_s=3,
+            faults_s=60,
+            recovery_s=1200,
+        ),
+        with_=(
+            _fault(
+                "no check after a stop",
+                "tracker.integrity.scrub:Scrub._next_batch",
+                "record.due(PAGE_PINS)",
+                "[]",
+            ),
+        ),
+    ),
+    _fault(
+        "healing drops blocks without a check",
+        "tracker.integrity.altered_blocks:AlteredBlocks.replace",
+        "await self._check_repository()",
+        "pass",
+        "healing removes no good block",
+        world=_healing(
+            "upload", faults=("damage_block", "hide_block"), size=2, scrub_interval_s=5, files=12
+        ),
+    ),
+    _fault(
+        "healing needs a connection between the Kubos",
+        "tracker.integrity.healer:Healer._heal_blocks",
+        "BlockSearch(self.sources,",
+        "BlockSearch(None,",
+        "copies heal",
+        world=_healing(
+            "upload", size=2, faults_s=12, request_pause_s=1, last_outage="kubos", recovery_s=40
+        ),
+    ),
+    _fault(
+        "a lost pin counts again without a verification",
+        "tracker.ownership.owned_pins:OwnedPins.note_lost",
+        "await self.damage.suspect(cids)",
+        "pass",
+        "copies heal",
+    ),
+    # Repair without an operator.
+    _fault(
+        "no pin is repaired",
+        "content.counts.repair_queue:RepairQueue._enqueue",
+        "if rows:",
+        "if False:",
+        "pins get their copies",
+        first_seed=1,
+        world=_healing(
+            "upload", faults_s=20, request_pause_s=1, files=40, last_outage="member", recovery_s=100
+        ),
+    ),
+    _fault(
+        "a short outage moves pins",
+        "content.counts.repair_queue:RepairQueue.end",
+        ">= self.after_s",
+        ">= 0",
+        "a short restart moves nothing",
+        world=_healing(
+            "upload",
+            faults_s=20,
+            request_pause_s=1,
+            files=40,
+            last_outage="member",
+            repair_after_s=90,
+        ),
+    ),
+    # An adoption loses nothing, and an unpin removes the adopted copy.
+    _fault(
+        "a member adopts a copy before its pin is committed",
+        "content.cluster_pins:ClusterPins.adopt",
+        "new = await self._commit(",
+        "(held := hand_over.args[1]) and "
+        "await owned_pins._record.adopt(pin.cid, held.mode, held.name, is_upload=False); "
+        "new = await self._commit(",
+        "an operator's pin stays",
+        world=_world("adopt", faults=("crash",), files=40, faults_s=30, kubo_s=0.002),
+    ),
+    _fault(
+        "a member forgets the name of an adopted pin",
+        "tracker.ownership.owned_pins:OwnedPins._adopt",
+        "held.name",
+        "None",
+        "no pin stays behind",
+        world=_healing("adopt", "remove", files=40, request_pause_s=1, recovery_s=20),
+    ),
+    # Our own commands destroy nothing.
+    _fault(
+        "a member does not keep content for its holders",
+        "tracker.ownership.temporary_pins:TemporaryPins._pin_of",
+        "return pin if pin and self._is_for_others(pin) else None",
+        "return None",
+        "content stays until it is stored",
+        world=_healing("pin_own_content", faults=("partition_kubos",), files=40),
+    ),
+    _fault(
+        "the garbage collection ignores pins without a copy",
+        "content.upkeep.garbage_collection:GarbageCollection._risk_of",
+        "if is_damaged or not copies:",
+        "if False:",
+        "our garbage collection keeps the last block",
+        world=_healing(
+            "pin_rare_file",
+            "collect_garbage",
+            factors=((1, 1),),
+            size=2,
+            faults_s=60,
+            request_pause_s=4,
+        ),
+    ),
+    # Upkeep does no harm.
+    _fault(
+        "a verification exports a deep DAG",
+        *_EXPORT,
+        "no Kubo swells",
+        world=_brief("add_deep_file"),
+        with_=(_NO_SHORTCUT,),
+    ),
+    _fault(
+        "a verification exports a long hash",
+        *_EXPORT,
+        "no Kubo ends",
+        world=_brief("add_long_hash"),
+        with_=(_NO_SHORTCUT,),
+    ),
+    _fault(
+        "an incomplete pin is retried at once",
+        "tracker.pinning.scheduler:Scheduler._pin",
+        "if operation.blocks:",
+        "if False:",
+        rest.CHECK,
+        world=_brief("pin_rare_file", factors=((1, 1),), pin_recover_interval_s=720, rest_s=120),
+    ),
+    _fault(
+        "a check goes on although Kubo dies under it",
+        "tracker.ownership.doubts:DaemonDeaths.is_stopped",
+        "self.count(cid) < MAX_DEATHS",
+        "True",
+        "no Kubo ends",
+        world=_brief("upload", files=1, last_outage="fatal block", scrub_interval_s=60),
+    ),
+    _fault(
+        "the verdict ignores a stopped check",
+        "monitoring.content_overview:_doubts",
+        "check_doubts(body)",
+        "()",
+        verdict.CHECK,
+        world=_brief("upload", files=1, last_outage="fatal block", scrub_interval_s=60),
+    ),
+    _fault(
+        "a bad sector is no damage",
+        "ipfs.checked_reads:CheckedReads.read_checked",
+        "return Flaw.UNREADABLE",
+        'raise IPFSError("input/output error")',
+        "pins get their copies",
+        "status is true",
+        world=_brief("pin", size=3, faults=("break_sector",), fault_pause_s=1, files=12),
+    ),
+    _fault(
+        "a returning member takes nothing back",
+        "content.replication.take_back:TakeBack.decide",
+        "self._absences.moved_in_absence(moved)",
+        "()",
+        "groups stay covered",
+        world=_brief("upload", size=3, groups="aba", last_outage="group", recovery_s=100),
+    ),
+    _fault(
+        "each copy counts as a group",
+        "content.counts.tally:_groups_of",
+        "groups[name]",
+        "groups[peer]",
+        verdict.CHECK,
+        world=_brief("upload", groups="aa"),
+    ),
+    _fault(
+        "a collection pauses no pin",
+        "ipfs.pin_gate:PinGate.attempt",
+        ", self._pins.running(scope):",
+        ":",
+        "no collection waits behind a fetch",
+        world=_brief("pin_rare_file", "force_collection", faults_s=15),
+        with_=(
+            _fault(
+                "no refusal",
+                "content.upkeep.garbage_collection:GarbageCollection.pins_paused",
+                "self._ipfs.gate.unfinished",
+                "[]",
+            ),
+        ),
+    ),
+    # Space.
+    _fault(
+        "a size lacks a byte",
+        "tracker.ownership.size_record:SizeRecord.store",
+        "(n, cid, mode)",
+        "(n - 1, cid, mode)",
+        space_checks.SIZES,
+        world=_brief("upload", faults_s=3, recovery_s=20),
+    ),
+    _fault(
+        "a rebalance moves nothing",
+        "content.placement.balance:Balance._helps",
+        "if not size_bytes or",
+        "if True or",
+        space_checks.EVEN,
+        world=_calm("even_out"),
+    ),
+    _fault(
+        "a rebalance follows the size of the repository",
+        "content.replication.rebalance_plan:RebalancePlan.choose",
+        "self.before.copy()",
+        "Counter({member: repo.size_bytes for member, repo in self._repos.items()})",
+        space_checks.EVEN,
+        world=_calm("even_out"),
+    ),
+    _fault(
+        "a rebalance ignores groups",
+        "content.placement.planner:Candidates.keeps_spread",
+        "return is_known and",
+        "return True or",
+        "groups stay covered",
+        world=_calm("even_out", size=3, groups="aba", calm_factors=(2,)),
+    ),
+    _fault(
+        "a move turns back",
+        "content.replication.rebalance:_Mover._begin",
+        "    await rest(began)",
+        "    await self._reconciler._moves.commit([(p.new, p.new.replace(allocations=p.new.allocations[::-1])) for p in plans[:1]])\n"
+        "    await self._reconciler._moves.commit([(p.new.replace(allocations=p.new.allocations[::-1]), p.new) for p in plans[:1]])",
+        space_checks.BACK_AND_FORTH,
+        world=_calm("even_out"),
+    ),
+    _fault(
+        "a drain forgets what is on its way",
+        "content.placement.room:Room.left_bytes",
+        " - self.booked_bytes[member]",
+        "",
+        space_checks.LIMIT,
+        world=_calm("drain_tightly"),
+    ),
+    _fault(
+        "a refused probe counts as room",
+        "monitoring.disk_probe:DiskProbe._write",
+        "return False",
+        "return True",
+        space_checks.FULL,
+        world=_calm("fill_disk"),
+    ),
+    _fault(
+        "the watermark is no reason to collect",
+        f"{_COLLECTION}._is_due",
+        "return is_above or",
+        "return",
+        collections_watch.RETURNS,
+        world=_calm("await_space", gc_watermark=50),
+    ),
+    _fault(
+        "a collection does not wait for moved copies",
+        f"{_COLLECTION}._step",
+        " + QUIET_S",
+        "",
+        collections_watch.WAITS,
+        world=_calm("even_out", "await_space", gc_watermark=50),
+    ),
+    _fault(
+        "a collection needs no garbage",
+        f"{_COLLECTION}._is_due",
+        "self._leavings",
+        "Leavings.UNPIN",
+        rest.CHECK,
+        world=_calm("await_space", "stay_idle", gc_watermark=50),
+    ),
+    _fault(
+        "an automatic collection has no guard",
+        "content.upkeep.garbage_collection:GarbageCollection.collect_unattended",
+        "self._collect(own, risks)",
+        "self._collect(own, _Risks())",
+        "our garbage collection keeps the last block",
+        world=_healing(
+            "pin_rare_file",
+            "upload",
+            "remove",
+            factors=((1, 1),),
+            size=2,
+            faults_s=80,
+            request_pause_s=4,
+            limits=(1, 1),
+            gc_watermark=1,
+        ),
+    ),
+)
+_SCENARIOS = {
+    "a failed batch counts as pinned": fault_scripts.pins_of_a_failed_batch_are_made_alone,
+    "a lost pin counts again without a verification": partial(
+        fault_scripts.lost_pins_with_altered_blocks_are_healed,
+        way="recover all",
+        is_operators=False,
+    ),
+}
+"""The scripts for the faults that need events which the nemesis does not cause."""
+
+
+def try_fault(fault: Fault) -> tuple[bool, str]:
+    """Return whether one of the checks that ``fault`` names catches it, and a line that says how."""
+    if play := _SCENARIOS.get(fault.name):
+        try:
+            with fault.seeded():
+                play()
+        except AssertionError as error:
+            return any(check in str(error) for check in fault.caught_by), f"{fault}: {error}"
+        return False, f"{fault}: not caught by its scenario"
+    for seed in range(fault.first_seed, fault.first_seed + fault.within_seeds):
+        with fault.seeded():
+            violation = run_seed(seed, **fault.world).violation
+        if violation:
+            return violation.checker in fault.caught_by, f"{fault}: seed {seed}: {violation}"
+    return False, f"{fault}: not caught in {fault.within_seeds} seeds"

@@ -1,0 +1,49 @@
+"""Checks that no member ends, swells or blocks its Kubo."""
+
+from __future__ import annotations
+
+import trio
+
+from pinstate.cid import cid_text
+from tests.simulation.content.journal import BLOCKS
+from tests.simulation.content.machine import Machine
+
+MAX_ENDS = 2
+"""For each pin with a fatal block, in one scrub interval."""
+_LOOK_EVERY_S = 2
+_PIN_STEPS = 20
+"""More steps than Kubo needs to pin any file whose blocks it has."""
+
+
+async def watch_kubo(machine: Machine) -> None:
+    cluster, kubo = machine.cluster, machine.kubo
+    journal, seen, up_s = cluster.journal, 0, 0
+    while True:
+        await trio.sleep(_LOOK_EVERY_S)
+        for end in kubo.ends[seen:]:
+            text = f"{end.command} at {cid_text(end.cid)}"
+            journal.note(machine, "has ended its Kubo", f"with {text}")
+            is_injected = (machine, end.cid) in cluster.damage.fatal
+            journal.check(is_injected, "no Kubo ends", f"{machine} ran {text}")
+        seen, up_s = len(kubo.ends), up_s + _LOOK_EVERY_S if kubo.is_up else 0
+        if kubo.has_swollen:
+            journal.fail("no Kubo swells", f"{machine} exported {kubo.export_depth} levels")
+        is_long = min(up_s, kubo.lock.wait_s) > 1 + _PIN_STEPS * cluster.profile.kubo_s
+        if is_long and machine.can_verify:
+            journal.fail(
+                "no collection waits behind a fetch",
+                f"{machine} goes on pinning {' '.join(map(cid_text, kubo.lock.pins))}",
+            )
+
+
+def check_ends(machine: Machine, block: bytes, since: float) -> None:
+    """Check how often the fatal ``block`` has ended Kubo. No user has asked for it after ``since``."""
+    cluster, kubo = machine.cluster, machine.kubo
+    since = max(since, trio.current_time() - cluster.profile.scrub_interval_s)
+    commands = [end.command for end in kubo.ends if end.at > since]
+    pins = sum(block in BLOCKS[pin.cid] for pin in cluster.pinset.state.list())
+    cluster.journal.check(
+        len(commands) <= MAX_ENDS * (max(pins, 1) + ("repo/verify" in commands)),
+        "no Kubo ends",
+        f"{cid_text(block)} is in {pins} pins, and {machine} read it with {commands}",
+    )

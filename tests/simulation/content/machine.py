@@ -1,0 +1,271 @@
+"""One machine: its folders, its clock, its Kubo, and the process of its member."""
+
+from __future__ import annotations
+
+import math
+import shutil
+import tempfile
+import traceback
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path, PurePosixPath
+from types import SimpleNamespace
+from typing import TYPE_CHECKING
+
+import trio
+from starlette.types import ASGIApp
+
+from keys.peer_id import PeerID
+from node.config import Folder
+from node.consensus import Consensus
+from node.http.backend import Backend
+from node.http.pinning_service import build_pinning_service
+from node.http.rest.app import build_app
+from node.ipfs.daemon import IPFSDaemon
+from node.ipfs.store import StoreConnector
+from node.member import Member
+from node.monitoring.events import Events
+from pinstate.log_op import LogOp
+from raft_over_libp2p import DataFolder, LogEntry
+from tests.simulation.content.asgi import Reply, send_request
+from tests.simulation.content.go_tracker import GoTracker
+from tests.simulation.content.journal import IDENTITIES
+from tests.simulation.content.kubo_store import KuboStore
+from tests.simulation.content.network import Host
+from tests.simulation.content.seams import CURRENT
+from tests.support.kubo.client import KuboClient
+from tests.support.kubo.model import KuboModel
+from tests.support.raft.fake_filesystem import FakeFileSystem
+
+if TYPE_CHECKING:
+    from tests.simulation.content.cluster import Cluster
+
+_RAFT = PurePosixPath("/raft")
+
+
+class Process:
+    """One run of a member. After a crash it runs to its end, but has no effect any more."""
+
+    def __init__(self, machine: Machine) -> None:
+        cluster = machine.cluster
+        self.machine = machine
+        self.has_crashed = False
+        self.fsm: object = None
+        self.member: Member | None = None
+        self.backend: Backend | None = None
+        """Set while the member serves requests."""
+        self.applied: list[tuple[float, int]] = []
+        """When it applied each log index."""
+        self._files = machine.files
+        self._config = replace(
+            cluster.config,
+            folder=Folder(machine.folder),
+            cluster=replace(
+                cluster.config.cluster,
+                peername=str(machine),
+                gc_watermark=0 if machine.is_go else cluster.config.cluster.gc_watermark,
+            ),
+            metrics=replace(cluster.config.metrics, tags={"group": machine.group}),
+        )
+        self._host = Host(cluster.network, machine.peer)
+        self._kubo = KuboClient(machine.kubo)
+        self._serving = trio.CancelScope()
+        self._apps: dict[str, ASGIApp] = {}
+
+    async def run(self) -> None:
+        machine = self.machine
+        CURRENT.set(self)
+        database = self._config.folder.path / "pinset"
+        try:
+            async with Consensus.open_on(
+                self._host,
+                machine.founders,
+                machine.peer,
+                _RAFT,
+                config=self._config.consensus,
+                addresses=self._host,
+                fs=self._files,
+                sync_inline=True,
+                database=database if machine.cluster.profile.has_database else None,
+            ) as consensus:
+                self.fsm = consensus._oplog._fsm
+                with self._serving:
+                    await self._serve(consensus)
+        except Exception as error:  # noqa: BLE001 - every error is a violation
+            if not self.has_crashed:
+                machine.cluster.journal.fail(
+                    "no member fails", "".join(traceback.format_exception(error))
+                )
+        finally:
+            self._host.unplug()
+            if not self.has_crashed:
+                machine.process = None
+
+    async def _serve(self, consensus: Consensus) -> None:
+        machine, config, host = self.machine, self._config, self._host
+        ipfs = IPFSDaemon(self._kubo, config.ipfs)
+        tracker = GoTracker(consensus, ipfs, machine) if machine.is_go else None
+        relay, circuits = SimpleNamespace(is_enabled=False, pairs=set), SimpleNamespace(relays=dict)
+        swarm = SimpleNamespace(host=host, dial=None, relay=relay, circuits=circuits)
+        async with trio.open_nursery() as nursery:
+            await trio.lowlevel.checkpoint()
+            if machine.has_store:
+                impatient = IPFSDaemon(self._kubo, replace(config.ipfs, pin_timeout_s=5))
+                store = KuboStore(impatient, machine.fetched_until)
+                ipfs = StoreConnector(self._kubo, config.ipfs, store, machine.peer, nursery)
+            member = self.member = Member(
+                swarm, host, consensus, ipfs, config, machine.identity, Events(), tracker=tracker
+            )
+            self._apps = {
+                "rest": build_app(member.backend),
+                "pinning": build_pinning_service(member.backend, config.pinning_service),
+            }
+            self.backend = member.backend
+            host.start_serving(nursery)
+            if machine.restores:
+                machine.restores = False
+                nursery.start_soon(member.backend.content.restore.run)
+            try:
+                await member.run()
+            finally:
+                self.stop()
+
+    def on_apply(self, ops: Sequence[LogOp], entries: Sequence[LogEntry]) -> None:
+        if not self.has_crashed:
+            for op, entry in zip(ops, entries, strict=True):
+                self.machine.cluster.pinset.apply(entry.index, op)
+                self.applied.append((trio.current_time(), entry.index))
+
+    async def request(self, line: str, body: bytes, api: str, leaves_after_s: float) -> Reply:
+        reply, ended = Reply(), trio.Event()
+
+        async def serve() -> None:
+            nonlocal reply
+            try:
+                with trio.move_on_after(leaves_after_s):
+                    reply = await send_request(self._apps[api], line, body)
+            finally:
+                ended.set()
+
+        self._host.start_task(serve)
+        await ended.wait()
+        return Reply() if self.has_crashed else reply
+
+    def stop(self) -> None:
+        self.backend = None
+        self._host.stop_serving()
+        self._serving.cancel()
+
+    def kill(self) -> None:
+        self.has_crashed = True
+        self._host.unplug()
+        self._kubo.close()
+        self.stop()
+
+
+class Machine:
+    def __init__(self, cluster: Cluster, number: int) -> None:
+        profile = cluster.profile
+        self.cluster = cluster
+        self.identity = IDENTITIES[number - 1]
+        self.peer = self.identity.peer_id
+        self.group = profile.groups[number - 1] if profile.groups else "default"
+        self.is_go = profile.has_go_holder and number == profile.size
+        self.has_store = profile.has_store and number == 1
+        self.fetched_until: dict[bytes, float] = {}
+        """When the last pin of each CID in its store ended; infinite while it runs."""
+        self.recovered_at: dict[bytes, float] = defaultdict(lambda: -math.inf)
+        """When its tracker last carried out ``Recover`` for each CID."""
+        self.kubo = KuboModel(number, lambda: cluster.rng.random() ** 2 * profile.kubo_s)
+        self.kubo.has_drop = not (profile.has_old_kubo and number == 2)
+        self.can_verify = not (self.is_go or self.has_store)
+        self.pinned_at: dict[bytes, float] = defaultdict(lambda: -math.inf)
+        """When its Kubo last got a pin of each CID."""
+        self.clock_offset_s = 0.0
+        self.is_clock_checked = False
+        """Whether the operator keeps the clock right."""
+        self.founders: list[PeerID] | None = [i.peer_id for i in IDENTITIES[: profile.size]]
+        self.files = FakeFileSystem()
+        """Contains the Raft folder."""
+        self.folder = self._new_folder()
+        """Contains the record of pins. SQLite needs real files."""
+        self.may_have_leftovers = False
+        self.process: Process | None = None
+        self.down_until = 0.0
+        self.crashes_at_next_pin = False
+        self.restores = False
+        """Whether its next process acts as a peer that has just joined with a list of founders."""
+        self._name = f"n{number}"
+
+    def __repr__(self) -> str:
+        return self._name
+
+    @property
+    def backend(self) -> Backend | None:
+        return self.process.backend if self.process else None
+
+    async def keep_running(self) -> None:
+        async with trio.open_nursery() as nursery:
+            while True:
+                if not self.process and trio.current_time() >= self.down_until:
+                    self.cluster.journal.note(self, "starts")
+                    self.process = Process(self)
+                    nursery.start_soon(self.process.run)
+                await trio.sleep(2)
+
+    async def request(
+        self, line: str, body: bytes = b"", *, api: str = "rest", leaves_after_s: float = math.inf
+    ) -> Reply:
+        """Send an HTTP request to the member. The journal gets all but reads.
+
+        After ``leaves_after_s`` the client hangs up, which cancels the request.
+        """
+        if not self.backend:
+            return Reply()
+        if line.startswith("GET"):
+            return await self.process.request(line, body, api, leaves_after_s)
+        self.cluster.journal.note(self, "gets", line)
+        reply = await self.process.request(line, body, api, leaves_after_s)
+        self.cluster.journal.note(self, "answers", f"{line}: {reply}")
+        return reply
+
+    def crash(self, down_s: float = 1) -> None:
+        self.cluster.journal.note(self, "crashes")
+        if self.process:
+            self.process.kill()
+        self.process, self.down_until = None, trio.current_time() + down_s
+        self.files = self.files.crash(self.cluster.rng)
+        self.folder = shutil.copytree(self.folder, self._new_folder(), dirs_exist_ok=True)
+
+    def switch_off(self) -> None:
+        """End the member and its Kubo until :meth:`switch_on`. The disks stay intact."""
+        self.crash(math.inf)
+        self.kubo.is_up = False
+        self.kubo.restart()
+
+    def switch_on(self) -> None:
+        self.down_until, self.kubo.is_up = 0, True
+
+    def lose_raft_folder(self) -> None:
+        self.crash()
+        self.cluster.journal.note(self, "loses its Raft folder")
+        self.files, self.founders, self.may_have_leftovers = FakeFileSystem(), None, True
+        self.restores = self.cluster.profile.restores
+
+    def lose_record(self) -> None:
+        self.crash()
+        self.cluster.journal.note(self, "loses its record")
+        self.cluster.damage.forget(self)
+        self.folder, self.may_have_leftovers = self._new_folder(), True
+        # The member finds its pins again by their name. Adopted pins and those in a store lack it.
+        copies = self.cluster.copies
+        copies.operator_pins |= {
+            (self, cid) for cid in self.kubo.pins if self.has_store or copies.offers[self, cid]
+        }
+
+    def open_raft_folder(self) -> DataFolder:
+        return DataFolder.open(_RAFT, str(self.peer), fs=self.files)
+
+    def _new_folder(self) -> Path:
+        return Path(tempfile.mkdtemp(dir=self.cluster.config.folder.path))

@@ -1,0 +1,185 @@
+"""Replaces what a ``Member`` gets from outside: libp2p, threads, clocks and random numbers."""
+
+from __future__ import annotations
+
+import inspect
+import logging
+import sys
+import time
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import ExitStack, contextmanager, nullcontext
+from contextvars import ContextVar
+from functools import cache
+from random import Random
+from typing import TYPE_CHECKING, Any
+from unittest.mock import patch
+
+import trio
+
+from node.content.moves import Moves
+from node.content.upkeep.garbage_collection import GarbageCollection
+from node.tracker.tracker import IPFSTracker
+from raft_over_libp2p import DataFolder
+from raft_over_libp2p.oplog import OpFSM
+from tests.simulation.content.journal import Journal
+from tests.support.node.fake_floodsub import wall_clock
+
+if TYPE_CHECKING:
+    from tests.simulation.content.machine import Process
+
+CURRENT: ContextVar[Process | None] = ContextVar("process", default=None)
+"""The process to which the current task belongs."""
+UNATTENDED_SINCE: ContextVar[float | None] = ContextVar("collection", default=None)
+"""When the automatic collection began that the current task runs."""
+_SEGMENT_BYTES = 8192
+_THREAD_S = 0.02
+PROBE_BYTES = 300
+"""The size of a member's probe of a full disk. It is that of two or three files."""
+_TINY_LIMITS = {
+    "node.limits.SLOW_PINS": 1,
+    "node.tracker.limits.QUEUE_MEMORY_PINS": 1,
+    "node.tracker.limits.PAGE_PINS": 2,
+    "node.tracker.limits.SORTED_RUN_PINS": 3,
+    "node.tracker.limits.SORTED_BLOCK_PINS": 2,
+    "node.tracker.limits.BATCH_PINS": 2,
+    "node.limits.RECORD_PAGE_PINS": 2,
+    "node.ipfs.daemon._LISTED_PER_QUESTION": 1,
+}
+
+
+class _Idle:
+    """Stands in for the parts that find members."""
+
+    def __init__(self, *_: object) -> None:
+        pass
+
+    def methods(self) -> dict[str, object]:
+        return {}
+
+    async def run(self, **_: object) -> None:
+        pass
+
+
+async def _idle_step(_part: object) -> None:
+    await trio.sleep_forever()
+
+
+class _JournalHandler(logging.Handler):
+    def __init__(self, journal: Journal) -> None:
+        super().__init__(logging.WARNING)
+        self._journal = journal
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if (process := CURRENT.get()) and not process.has_crashed:
+            self._journal.note(process.machine, "logs", record.getMessage())
+
+
+def _report_difference(_check: object, name: str, index: int, **_: object) -> None:
+    process = CURRENT.get()
+    if not process.has_crashed:
+        text = f"the digests of {process.machine} and {name} differ at {index}"
+        process.machine.cluster.journal.fail("no false alarm", text)
+
+
+def _reporting(collect: Callable[..., Awaitable[object]]) -> Callable[..., Awaitable[object]]:
+    async def collect_and_report(*arguments: object, **options: object) -> object:
+        machine, token = CURRENT.get().machine, UNATTENDED_SINCE.set(trio.current_time())
+        machine.cluster.journal.note(machine, "begins a collection by itself")
+        if machine.cluster.on_collection:
+            machine.cluster.on_collection()
+        try:
+            return await collect(*arguments, **options)
+        finally:
+            UNATTENDED_SINCE.reset(token)
+
+    return collect_and_report
+
+
+def _time_ns() -> int:
+    process = CURRENT.get()
+    return wall_clock() + (int(process.machine.clock_offset_s * 1e9) if process else 0)
+
+
+@cache
+def _clock_defaults() -> list[tuple[dict[str, Any], str]]:
+    """Return where ``time.time_ns`` is the default of a method's keyword argument."""
+    found = []
+    for name, module in list(sys.modules.items()):
+        if name.startswith(("node.", "raft_over_libp2p.")):
+            classes = [
+                v for v in vars(module).values() if inspect.isclass(v) and v.__module__ == name
+            ]
+            for method in (method for each in classes for method in vars(each).values()):
+                defaults = getattr(inspect.unwrap(method), "__kwdefaults__", None) or {}
+                found += [(defaults, key) for key in defaults if defaults[key] is time.time_ns]
+    return found
+
+
+@contextmanager
+def replaced(rng: Random, journal: Journal, *, has_tiny_limits: bool) -> Iterator[None]:
+    """Make every member of the block depend on ``rng`` alone."""
+    apply, commit, recover = OpFSM._apply, Moves.commit, IPFSTracker.recover
+
+    async def recover_and_report(tracker, cid):
+        info = await recover(tracker, cid)
+        CURRENT.get().machine.recovered_at[cid] = trio.current_time()
+        return info
+
+    async def commit_late(moves, changes):
+        if changes:
+            await CURRENT.get().machine.cluster.before_duty(rng.choice(changes)[0].cid)
+        return await commit(moves, changes)
+
+    def apply_and_report(fsm, ops, entries) -> None:
+        # A leader also applies uncommitted entries to a copy, to check conditional writes.
+        if (process := CURRENT.get()) and process.fsm is fsm:
+            process.on_apply(ops, entries)
+        apply(fsm, ops, entries)
+
+    async def run_sync(work, *arguments, limiter=None, abandon_on_cancel=False):
+        await trio.lowlevel.checkpoint_if_cancelled()
+        async with limiter or nullcontext():
+            with trio.CancelScope(shield=not abandon_on_cancel):
+                await trio.sleep(rng.random() * _THREAD_S)
+                return work(*arguments)
+
+    stand_ins = {
+        "node.member.SwarmStreams": lambda host, _dial, **_: host,
+        "node.member.Floodsub": lambda host, *_, **__: host.floodsub,
+        "node.peers.address_sync.AddressSync._sync": _idle_step,
+        "node.member.MemberFinder": _Idle,
+        "node.monitoring.condition_monitor.ConditionMonitor._check": _idle_step,
+        "node.monitoring.disk_space.DiskSpace._check": _idle_step,
+        "node.monitoring.digest_check.DigestCheck._report": _report_difference,
+        "node.monitoring.digest_check.INTERVAL_S": 15,
+        "node.content.moves.Moves.commit": commit_late,
+        "node.tracker.tracker.IPFSTracker.recover": recover_and_report,
+        f"{GarbageCollection.__module__}.GarbageCollection.collect_unattended": _reporting(
+            GarbageCollection.collect_unattended
+        ),
+        "node.member.DHT": _Idle,
+        "node.ipfs.disk.PROBE_BYTES": PROBE_BYTES,
+        "node.monitoring.ipfs_space.PROBE_BYTES": PROBE_BYTES,
+        "raft_over_libp2p.oplog.OpFSM._apply": apply_and_report,
+        "raft_over_libp2p.raft.driver.SystemRandom": lambda: rng,
+        "raft_over_libp2p.raft.recover_cluster.token_bytes": rng.randbytes,
+        "raft_over_libp2p.gate.standing.token_bytes": rng.randbytes,
+        "pinstate.state.PinState.unordered": lambda state: iter(state.list()),
+        "secrets.token_bytes": lambda count: rng.randbytes(count or 32),
+        "time.time_ns": _time_ns,
+        "trio.to_thread.run_sync": run_sync,
+        "trio._core._run._ALLOW_DETERMINISTIC_SCHEDULING": True,
+        "trio._core._run._r": Random(rng.random()),
+    }
+    with ExitStack() as stack:
+        for defaults, key in _clock_defaults():
+            stack.enter_context(patch.dict(defaults, {key: _time_ns}))
+        folder = {"segment_bytes": _SEGMENT_BYTES, "entropy": rng.randbytes}
+        stack.enter_context(patch.dict(DataFolder.open.__kwdefaults__, folder))
+        for name, stand_in in (stand_ins | (_TINY_LIMITS if has_tiny_limits else {})).items():
+            stack.enter_context(patch(name, stand_in))
+        for log in map(logging.getLogger, ("node", "raft_over_libp2p")):
+            stack.enter_context(
+                patch.multiple(log, handlers=[_JournalHandler(journal)], propagate=False)
+            )
+        yield

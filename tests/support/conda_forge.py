@@ -1,0 +1,22 @@
+"""Keeps the programs that the checks install from conda-forge, such as Kubernetes and other Pythons."""
+
+from node.kubo.program import download, locked
+from tests.support.paths import PROJECT
+
+CACHE = PROJECT / ".cache" / "conda-forge"
+
+
+def install(specs, folder):
+    """Install ``specs`` into ``folder`` unless it has them, and return the folder of their programs.
+
+    Packages may contain the folder's path, so a moved folder is replaced. Raises ``OSError``.
+    """
+    folder = folder.resolve()
+    marker, wanted = folder / ".installed", "\n".join([str(folder), *sorted(specs), ""])
+    folder.parent.mkdir(parents=True, exist_ok=True)
+    with locked(folder.parent):
+        if not (marker.exists() and marker.read_text() == wanted):
+            marker.unlink(missing_ok=True)
+            download(specs, folder)
+            marker.write_text(wanted)
+    return folder / "bin"

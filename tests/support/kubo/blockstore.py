@@ -1,0 +1,143 @@
+"""The blocks of a model of Kubo: their files, the cache of their keys, and the damage that they can have."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter, defaultdict
+from collections.abc import Callable, Mapping
+
+import trio
+
+from node.errors import IPFSError
+from pinstate.cid import cid_text
+from tests.support.kubo.blocks import as_raw, is_intact
+
+DISK_BYTES = 1_000_000
+DAMAGES: Mapping[str, Callable[[bytes], bytes | None]] = {
+    "missing": lambda _: None,
+    "empty": lambda _: b"",
+    "altered": lambda block: _flipped(block, len(block) - 1),
+    "garbled": lambda block: b"\xff" + block[1:],
+    "misleading": lambda block: _flipped(block, min(20, len(block) - 1)),
+}
+"""What a fault leaves of a block. An altered node keeps its links, a garbled one cannot be decoded,
+and a misleading one links to a block that never existed."""
+BAD_SECTOR = b"\xffsector"
+FATAL = b"\xfffatal"
+READ_FAULTS = {"bad sector": BAD_SECTOR, "fatal": FATAL}
+"""More kinds of damage, with the bytes that stand for them in a file. Each read of a bad sector fails
+with EIO. A read of a fatal block ends Kubo, as a flipped bit does on pebble."""
+
+
+def _flipped(block: bytes, place: int) -> bytes:
+    return block[:place] + bytes(byte ^ 0x40 for byte in block[place:][:1]) + block[place + 1 :]
+
+
+class MissingBlock(IPFSError):
+    def __init__(self, cid: bytes) -> None:
+        super().__init__(
+            f"block was not found locally (offline): ipld: could not find {cid_text(cid)}"
+        )
+
+
+class Panic(Exception):
+    """Ends the daemon at the block ``cid``."""
+
+    def __init__(self, cid: bytes) -> None:
+        self.cid = cid
+
+
+class Blockstore:
+    """Checks no hash, and trusts its cache, as Kubo does."""
+
+    def __init__(self) -> None:
+        self.blocks: dict[bytes, bytes] = {}
+        """The files. A change here bypasses the cache."""
+        self.unreadable: set[bytes] = set()
+        """The blocks whose files cannot be opened at the moment. That is no damage."""
+        self.denied: set[bytes] = set()
+        """The blocks on a denylist. That is no damage either."""
+        self.reads: Counter[bytes] = Counter()
+        """How often a command has tried to read the file of each block."""
+        self.read_bytes = 0
+        self.max_bytes = DISK_BYTES
+        """The size of the disk, which refuses a write beyond it."""
+        self.limit_bytes: int | None = None
+        """``StorageMax``, which refuses nothing. None stands for the size of the disk."""
+        self.refusals = 0
+        """The number of writes that the full disk has refused."""
+        self.stored_at: dict[bytes, float] = defaultdict(lambda: -math.inf)
+        """When a command last wrote each block, or skipped the write."""
+        self.on_removal: Callable[[str, dict[bytes, bytes]], None] = lambda _command, _blocks: None
+        """Called after a command removed blocks."""
+        self._cache: set[bytes] = set()
+        """The blocks that Kubo believes it has."""
+        self._keys: dict[bytes, bytes] = {}
+        """The CID with which each block was first stored, by its raw form."""
+
+    @property
+    def size_bytes(self) -> int:
+        return sum(map(len, self.blocks.values()))
+
+    def has_intact(self, cid: bytes) -> bool:
+        return cid in self.blocks and is_intact(cid, self.blocks[cid])
+
+    def add_blocks(self, blocks: Mapping[bytes, bytes]) -> None:
+        """Store ``blocks`` at once, also on a full disk."""
+        for cid, block in blocks.items():
+            self._keys.setdefault(as_raw(cid), cid)
+            if cid not in self._cache:
+                self.blocks[cid] = block
+                self._cache.add(cid)
+
+    def damage(self, cid: bytes, kind: str) -> None:
+        if (left := READ_FAULTS.get(kind) or DAMAGES[kind](self.blocks[cid])) is None:
+            del self.blocks[cid]
+        else:
+            self.blocks[cid] = left
+
+    def _key(self, cid: bytes) -> bytes:
+        """Kubo stores a block under its hash, so a CID with another codec names it, too."""
+        return self._keys.get(as_raw(cid), cid)
+
+    def _store(self, cid: bytes, block: bytes) -> None:
+        cid = self._key(cid)
+        is_new = cid not in self.blocks and cid not in self._cache
+        if is_new and self.size_bytes + len(block) > self.max_bytes:
+            self.refusals += 1
+            raise IPFSError("write blocks: no space left on device")
+        self.add_blocks({cid: block})
+        self.stored_at[cid] = trio.current_time()
+
+    def load(self, cid: bytes) -> bytes:
+        if self._key(cid) in self.denied:
+            raise IPFSError(f"{cid_text(cid)} is blocked and cannot be provided")
+        return self.load_file(cid)
+
+    def load_file(self, cid: bytes) -> bytes:
+        """Read a block in spite of a denylist. Only this corrects the cache."""
+        key = self._key(cid)
+        if key not in self.blocks:
+            self._cache.discard(key)
+            raise MissingBlock(cid)
+        if error := self._try_reading(key):
+            raise IPFSError(error)
+        self._cache.add(key)
+        return self.blocks[key]
+
+    def _try_reading(self, key: bytes) -> str:
+        """Read a file that exists, and return the error or an empty text."""
+        block, path = self.blocks[key], f"/ipfs/blocks/{key[-4:].hex()}.data"
+        self.reads[key] += 1
+        if key in self.unreadable:
+            return f"open {path}: too many open files"
+        if block == BAD_SECTOR:
+            return f"read {path}: input/output error"
+        if block == FATAL:
+            raise Panic(key)
+        self.read_bytes += len(block)
+        return ""
+
+    def _remove(self, command: str, cids: list[bytes]) -> None:
+        self._cache.difference_update(cids)
+        self.on_removal(command, {cid: self.blocks.pop(cid) for cid in cids if cid in self.blocks})

@@ -1,0 +1,120 @@
+"""The HTTP API of a Go peer, which answers each request as a real one did."""
+
+from __future__ import annotations
+
+import json
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import Any, NamedTuple
+from urllib.parse import parse_qsl, urlsplit
+
+from tests.support.paths import VECTORS
+
+EXAMPLES = VECTORS / "fixtures/ipfs-cluster/service/rest-examples.json"
+
+
+class Request(NamedTuple):
+    name: str
+    """Method and path."""
+    query: dict[str, str]
+    headers: dict[str, str]
+    body: bytes
+
+
+class Answer(NamedTuple):
+    body: bytes | Iterable[bytes] = b""
+    """An iterable is sent in chunks. If it raises, the connection is closed without the last chunk."""
+    status: int = 200
+    headers: tuple[tuple[str, str], ...] = ()
+
+
+def ndjson(*items: object) -> Answer:
+    return Answer(b"".join(json.dumps(item).encode() + b"\n" for item in items))
+
+
+@dataclass
+class FakeDaemon:
+    url: str = ""
+    answers: dict[str, Answer | Callable[[Request], Answer]] = field(default_factory=dict)
+    """By method and path. The last one wins over the recorded answer of a real peer."""
+    requests: list[Request] = field(default_factory=list)
+
+    def example(self, name: str) -> Any:
+        """Return a recorded answer."""
+        return json.loads(json.loads(EXAMPLES.read_bytes())[name]["body"].splitlines()[0])
+
+    def answer(self, request: Request) -> Answer:
+        self.requests.append(request)
+        found = self.answers.get(request.name, Answer(b'{"code":404,"message":"not found"}', 404))
+        return found if isinstance(found, Answer) else found(request)
+
+
+def _read_body(handler: BaseHTTPRequestHandler) -> bytes:
+    if "Transfer-Encoding" not in handler.headers:
+        return handler.rfile.read(int(handler.headers.get("Content-Length", 0)))
+    chunks = []
+    while size := int(handler.rfile.readline(), 16):
+        chunks.append(handler.rfile.read(size + 2)[:-2])
+    handler.rfile.readline()
+    return b"".join(chunks)
+
+
+def _send(handler: BaseHTTPRequestHandler, answer: Answer) -> None:
+    handler.send_response(answer.status)
+    for header in answer.headers:
+        handler.send_header(*header)
+    if isinstance(answer.body, bytes):
+        handler.send_header("Content-Length", str(len(answer.body)))
+        handler.end_headers()
+        handler.wfile.write(answer.body)
+        return
+    handler.send_header("Transfer-Encoding", "chunked")
+    handler.end_headers()
+    for chunk in answer.body:
+        handler.wfile.write(b"%x\r\n%s\r\n" % (len(chunk), chunk))
+    handler.wfile.write(b"0\r\n\r\n")
+
+
+@contextmanager
+def fake_daemon() -> Iterator[FakeDaemon]:
+    """Serve a fake daemon on a free port."""
+    daemon = FakeDaemon()
+    for example in json.loads(EXAMPLES.read_bytes()).values():
+        name = example["request"].partition("?")[0]
+        daemon.answers.setdefault(name, Answer(example["body"].encode(), example["status"]))
+
+    class Handler(BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+        disable_nagle_algorithm = True
+
+        def handle_request(self) -> None:
+            target = urlsplit(self.path)
+            body = _read_body(self)
+            headers = {name.lower(): value for name, value in self.headers.items()}
+            query = dict(parse_qsl(target.query))
+            request = Request(f"{self.command} {target.path}", query, headers, body)
+            _send(self, daemon.answer(request))
+
+        do_GET = do_POST = do_DELETE = handle_request  # noqa: N815 - names of http.server
+
+        def log_message(self, *_: object) -> None:
+            pass
+
+    class Server(ThreadingHTTPServer):
+        daemon_threads = True
+
+        def handle_error(self, *_: object) -> None:
+            pass  # A client may disconnect during an upload.
+
+    with Server(("127.0.0.1", 0), Handler) as server:
+        daemon.url = f"http://127.0.0.1:{server.server_port}"
+        thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
+        thread.start()
+        try:
+            yield daemon
+        finally:
+            server.shutdown()
+            thread.join()

@@ -1,0 +1,56 @@
+"""Waits for a condition that no event announces. Every wait has a limit."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from inspect import isawaitable
+from typing import Any, Final
+
+import trio
+
+PATIENCE_S: Final = 40.0
+
+
+def until(
+    find: Callable[[], Any],
+    holds: Callable[[Any], object] = bool,
+    *,
+    within_s: float = PATIENCE_S,
+    every_s: float = 0.05,
+    explain: Callable[[], object] = str,
+) -> Any:
+    """Call ``find`` until its result ``holds``, and return that result. This blocks the thread.
+
+    After ``within_s``, the test fails with the last result and with what ``explain`` returns.
+    """
+    deadline = time.monotonic() + within_s
+    while not holds(found := find()):
+        if time.monotonic() >= deadline:
+            raise _gave_up(within_s, found, explain())
+        time.sleep(every_s)
+    return found
+
+
+async def eventually(
+    find: Callable[[], Any],
+    holds: Callable[[Any], object] = bool,
+    *,
+    within_s: float = PATIENCE_S,
+    every_s: float = 0.05,
+    explain: Callable[[], object] = str,
+) -> Any:
+    """Like :func:`until`, on trio's clock. ``find`` may be async, and the limit also cancels it."""
+    found = None
+    with trio.move_on_after(within_s):
+        while True:
+            result = find()
+            found = await result if isawaitable(result) else result
+            if holds(found):
+                return found
+            await trio.sleep(every_s)
+    raise _gave_up(within_s, found, explain())
+
+
+def _gave_up(within_s: float, found: object, explanation: object) -> AssertionError:
+    return AssertionError(f"after {within_s:g} s, the result is still {found!r}\n{explanation}")

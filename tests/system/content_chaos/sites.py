@@ -1,0 +1,93 @@
+"""Where the machines stand: their network, their group, their kind of datastore and their space."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from tests.support.processes.cluster import ADDRESS, Member
+from tests.support.processes.go_build import build_ipfs
+from tests.support.processes.kubo import Kubo
+from tests.support.processes.namespaces import Namespace, keep_mounts_private, open_namespace
+from tests.system.content_chaos.disks import mount_blocks, unmount_blocks, write_limit
+from tests.system.interop_cluster.nat import Nat, make_public, move_behind, port_of
+
+OFFICE: Final = "office"
+OFFSITE: Final = "offsite"
+_SLOW_LINK: Final = "rate 6mbit burst 32kb latency 50ms"
+
+
+@dataclass(frozen=True, slots=True)
+class Site:
+    """The place of one machine, and of each machine that replaces it."""
+
+    public: Namespace
+    router: Nat | None = None
+    """The office can dial both daemons through it. The clients' requests do not pass it."""
+    has_pebble: bool = False
+    limit_bytes: int = 10**10
+    """Kubo's ``StorageMax``."""
+    has_own_disk: bool = False
+    """Whether the block files are on a file system that a fault can fill."""
+
+    @property
+    def group(self) -> str:
+        return OFFSITE if self.router else OFFICE
+
+    @property
+    def home(self) -> Namespace:
+        return self.router.home if self.router else self.public
+
+    def start_kubo(self, folder: Path, stack: ExitStack) -> Kubo:
+        """Run a new Kubo until ``stack`` closes."""
+        kubo = Kubo(
+            build_ipfs(),
+            folder,
+            address=self.home.address,
+            launcher=self.home.command,
+            has_pebble=self.has_pebble,
+        )
+        if self.router:
+            self.router.expose_api(port_of(kubo.api_multiaddr))
+            self.router.let_through(port_of(kubo.swarm_multiaddr))
+        stack.callback(unmount_blocks, folder)
+        stack.callback(kubo.stop)
+        self.prepare(folder)
+        kubo.start()
+        return kubo
+
+    def prepare(self, repository: Path) -> None:
+        """Give a new repository its limit and its disk."""
+        write_limit(repository, self.limit_bytes)
+        if self.has_own_disk:
+            mount_blocks(repository)
+
+    def place(self, member: Member) -> None:
+        """Configure a peer that has not started yet."""
+        member.daemon.environment["CLUSTER_TAGS_TAGS"] = f"group:{self.group}"
+        if self.router:
+            move_behind(self.router, member)
+            self.router.let_through(port_of(member.daemon.multiaddr))
+
+
+@contextmanager
+def open_sites(*, is_hard: bool) -> Iterator[list[Site]]:
+    """Yield five sites. The calling thread is in the network of the office during the block."""
+    with closing(open_namespace(ADDRESS)) as public, public.entered(), ExitStack() as stack:
+        if not is_hard:
+            yield [Site(public)] * 5
+            return
+        keep_mounts_private()
+        make_public(public)
+        router = Nat(public, 0, "cone", stack)
+        router.throttle(_SLOW_LINK)
+        yield [
+            Site(public, limit_bytes=200_000_000),
+            Site(public, limit_bytes=100_000_000, has_own_disk=True),
+            Site(public, limit_bytes=300_000_000, has_pebble=True),
+            Site(public, router, limit_bytes=100_000_000),
+            Site(public, router, limit_bytes=200_000_000, has_own_disk=True),
+        ]

@@ -1,0 +1,219 @@
+"""``packaging/kubernetes`` and the commands of ``docs/kubernetes.md``, on one real node.
+
+The cases share the node and the cluster. Each first scales the cluster to the size that it needs.
+"""
+
+import json
+import re
+import secrets
+import shlex
+import shutil
+from pathlib import Path
+
+import pytest
+
+from keys.identity import Identity
+from tests.system.deploy.kubernetes_cluster import Cluster, commands_of_manual
+from tests.system.deploy.kubernetes_node import start_node, wait_for
+from tests.system.deploy.sandbox import Sandbox
+
+_MANIFESTS = "packaging/kubernetes"
+_OFFLINE_KUBO = """
+ipfs config profile apply test > /dev/null
+ipfs config --json Addresses.Swarm '["/ip4/0.0.0.0/tcp/4001"]'
+ipfs config Routing.Type none
+ipfs config Plugins.Plugins.telemetry.Config.Mode off
+"""
+"""Kubo then dials nobody by itself, so only the peers can connect the daemons."""
+_SCRIPT_WITH_BOOTSTRAP = """
+export CLUSTER_ANNOUNCEMULTIADDRESS=/dns4/$(hostname).cluster/tcp/9096
+[ -f "$IPFS_CLUSTER_PATH/service.json" ] || ipfs-cluster-service init
+if [ "$(hostname)" = cluster-0 ]; then
+    export CLUSTER_ID=$BOOTSTRAP_PEER_ID CLUSTER_PRIVATEKEY=$BOOTSTRAP_PEER_PRIV_KEY
+fi
+exec ipfs-cluster-service daemon --bootstrap "/dns4/cluster-0.cluster/tcp/9096/p2p/$BOOTSTRAP_PEER_ID"
+"""
+
+
+@pytest.fixture(scope="module")
+def node(images, programs, tmp_path_factory):
+    folder = tmp_path_factory.mktemp("kubernetes")
+    with Sandbox(folder, programs) as sandbox:
+        start_node(sandbox, [images[name] for name in ("pause", "kubo", "raft-node")])
+        yield sandbox
+    for name in ("containerd", "volumes"):
+        shutil.rmtree(folder / name)
+
+
+def _applied(node, source, user=None):
+    """Yield the cluster that the manual starts. Only Kubo's network and the ``user`` differ."""
+    folder = node.folder / _MANIFESTS
+    shutil.copytree(source / _MANIFESTS, folder, dirs_exist_ok=True)
+    _edit(folder / "configure-kubo.sh", "^ipfs repo migrate$", rf"\g<0>{_OFFLINE_KUBO}")
+    if user:
+        _edit(folder / "statefulset.yaml", r"(runAsUser|fsGroup): \d+", rf"\1: {user}")
+    try:
+        node.run(commands_of_manual("create secret"))
+        users = node.run(commands_of_manual("get secret")).stdout
+        yield Cluster(node, "raft-node", "raft-node", users.split(":")[2])
+    finally:
+        node.run("kubectl delete namespace raft-node")
+
+
+def _edit(path, pattern, replacement):
+    text, count = re.subn(pattern, replacement, path.read_text(), flags=re.MULTILINE)
+    assert count, f"{path} lacks {pattern}"
+    path.write_text(text)
+
+
+def _set_count(sandbox, count):
+    _edit(sandbox.folder / _MANIFESTS / "kustomization.yaml", r"count: \d+", f"count: {count}")
+
+
+def _scale_up(cluster):
+    _set_count(cluster.sandbox, 5)
+    cluster.sandbox.run(f"kubectl apply -k {_MANIFESTS}")
+    cluster.wait_until_ready(5)
+
+
+def _replace_all_pods(cluster, action):
+    """Check that ``action`` gives each pod a new IP address, and changes no member."""
+    members, before = cluster.members(), cluster.pods()
+    with cluster.under_writes(pods_afterwards=len(before)):
+        action()
+    assert cluster.members() == members
+    for name, pod in cluster.pods().items():
+        assert pod["status"]["podIP"] != before[name]["status"]["podIP"]
+
+
+def _check_daemons_are_connected(cluster):
+    """Pin content that one Kubo has. The others can get it only over IPFS."""
+    pod = f"{cluster.name}-0"
+    add = f"echo {secrets.token_hex()} | ipfs add --quiet"
+    cid = cluster.kubectl(f"exec {pod} -c kubo -- sh -c '{add}'").strip()
+    cluster.kubectl(f"exec {pod} -c peer -- raft-node pin add --wait --wait-timeout 4m {cid}")
+    assert all(cid in cluster.held_by(name) for name in cluster.pods())
+
+
+class TestManifests:
+    @pytest.fixture(scope="class")
+    @classmethod
+    def cluster(cls, node, source):
+        yield from _applied(node, source)
+
+    def test_other_pod_reaches_only_the_api_and_needs_a_password(self, cluster):
+        address = cluster.pods()["raft-node-0"]["status"]["podIP"]
+        curl = "exec raft-node-1 -- curl -s -m 60 -o /dev/null -w '%{http_code} %{exitcode}'"
+        service = "http://raft-node.raft-node:9094/id"
+        refused = "000 7"
+
+        assert cluster.kubectl(f"{curl} {service}") == "401 0"
+        assert cluster.kubectl(f"{curl} -u admin:{cluster.password} {service}") == "200 0"
+        assert cluster.kubectl(f"{curl} -X POST http://127.0.0.1:5001/api/v0/id") == "200 0"
+        for port in (5001, 8080):
+            assert cluster.kubectl(f"{curl} http://{address}:{port} || :") == refused
+
+    def test_budget_refuses_a_second_eviction(self, cluster):
+        def evict(pod):
+            eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}}
+            command = f"kubectl create --raw /api/v1/namespaces/raft-node/pods/{pod}/eviction -f -"
+            return cluster.sandbox.run(command, stdin=json.dumps(eviction), check=False)
+
+        with cluster.under_writes(pods_afterwards=len(cluster.pods())):
+            assert evict("raft-node-1").returncode == 0
+            assert "disruption budget" in evict("raft-node-2").stderr
+
+    def test_rolling_restart(self, cluster):
+        _replace_all_pods(cluster, lambda: cluster.follow_manual("rollout restart"))
+
+    def test_deletion_of_all_pods(self, cluster):
+        _replace_all_pods(cluster, lambda: cluster.kubectl("delete pods --all"))
+        _check_daemons_are_connected(cluster)
+
+    def test_loss_of_the_first_volume(self, cluster):
+        self._lose_volume(cluster, "raft-node-0")
+
+    def test_scaling_from_three_to_five(self, cluster):
+        with cluster.under_writes(pods_afterwards=5):
+            _scale_up(cluster)
+
+    def test_loss_of_the_volume_of_an_added_pod(self, cluster):
+        _scale_up(cluster)
+        self._lose_volume(cluster, "raft-node-4")
+
+    def test_drain_from_five_to_three(self, cluster):
+        _scale_up(cluster)
+        with cluster.under_writes(pods_afterwards=3):
+            cluster.follow_manual("peers drain")
+            assert len(cluster.members()) == 3
+            _set_count(cluster.sandbox, 3)
+            cluster.follow_manual("delete pvc data-")
+
+    def _lose_volume(self, cluster, pod):
+        def has_allocation():
+            pins, cids = cluster.get("/allocations"), cluster.acknowledged()
+            return any(before[pod] in pin["allocations"] for pin in pins if pin["cid"] in cids)
+
+        before = cluster.members()
+        with cluster.under_writes(pods_afterwards=len(before)):
+            wait_for(has_allocation, f"a pin that is allocated to {pod}")
+            older = cluster.acknowledged()
+            cluster.sandbox.run(commands_of_manual("pvc/").replace("raft-node-0", pod))
+            cluster.wait_until_ready(len(before))
+
+            # A ready pod lets a rollout stop the next one, so it must have its copies by now.
+            held, new = cluster.held_by(pod), cluster.members()[pod]
+            for pin in cluster.get("/allocations"):
+                if pin["cid"] in older:
+                    assert before[pod] not in pin["allocations"]
+                    assert pin["cid"] in held or new not in (pin["allocations"] or [new])
+        assert new != before[pod]
+        assert cluster.members() == before | {pod: new}
+
+
+class TestOtherUser:
+    @pytest.fixture(scope="class")
+    @classmethod
+    def cluster(cls, node, source):
+        yield from _applied(node, source, user=1000650000)
+
+    def test_deletion_of_all_pods(self, cluster):
+        for container in ("peer", "kubo"):
+            assert cluster.kubectl(f"exec raft-node-0 -c {container} -- id -u") == "1000650000\n"
+        _replace_all_pods(cluster, lambda: cluster.kubectl("delete pods --all"))
+
+
+class TestExistingChart:
+    @pytest.fixture(scope="class")
+    @classmethod
+    def cluster(cls, node):
+        password, key = secrets.token_hex(), json.loads(Identity.generate().to_json())
+        node.run(f"""
+            kubectl create namespace cluster
+            kubectl label namespace cluster pod-security.kubernetes.io/enforce=restricted
+            kubectl -n cluster create configmap kubo-settings --from-literal \
+              offline.sh={shlex.quote(_OFFLINE_KUBO + "ipfs config Addresses.API /ip4/127.0.0.1/tcp/5001")}
+            kubectl -n cluster create secret generic cluster \
+              --from-literal CLUSTER_SECRET={secrets.token_hex()} \
+              --from-literal CLUSTER_RESTAPI_BASICAUTHCREDENTIALS=admin:{password} \
+              --from-literal BOOTSTRAP_PEER_ID={key["id"]} \
+              --from-literal BOOTSTRAP_PEER_PRIV_KEY={key["private_key"]}
+        """)
+        cls._apply(node, _SCRIPT_WITH_BOOTSTRAP)
+        return Cluster(node, "cluster", "api", password)
+
+    @staticmethod
+    def _apply(node, script):
+        chart = Path(__file__).with_name("kubernetes_chart.yaml").read_text()
+        chart = chart.replace("$(START_SCRIPT)", json.dumps(script))
+        node.run("kubectl -n cluster apply -f -", stdin=chart)
+        node.run("kubectl -n cluster rollout status statefulset/cluster")
+
+    def test_change_to_the_script_of_the_manual(self, cluster):
+        script = commands_of_manual("ipfs-cluster-service")
+        _replace_all_pods(cluster, lambda: self._apply(cluster.sandbox, script))
+
+    def test_rolling_restart(self, cluster):
+        self._apply(cluster.sandbox, commands_of_manual("ipfs-cluster-service"))
+        restart = commands_of_manual("rollout restart").replace("raft-node", "cluster")
+        _replace_all_pods(cluster, lambda: cluster.sandbox.run(restart))

@@ -1,0 +1,176 @@
+"""What an operator does in the tests of the manual, and the files that must survive it."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any, TypeVar
+from uuid import uuid4
+
+import pytest
+from click.testing import CliRunner
+
+from node.cli.main import main
+from tests.support.processes.cluster import PATIENCE_S, Cluster, Member
+from tests.support.processes.daemons import start_together
+
+_Test = TypeVar("_Test", bound=Callable[..., None])
+
+PATIENT = ("--stall-timeout", f"{PATIENCE_S}s")
+
+
+def follows(*headings: str) -> Callable[[_Test], _Test]:
+    """Name the sections of the manual that a test runs. ``test_manual_is_covered`` reads them."""
+
+    def mark(test: _Test) -> _Test:
+        test.procedures = (*getattr(test, "procedures", ()), *headings)
+        return test
+
+    return mark
+
+
+def run(member: Member, *arguments: str, stdin: str = "", code: int = 0) -> str:
+    """Run ``raft-node`` in the folder of ``member``, and return its output with its messages.
+
+    The command runs in this process, because most of its time would be that of its imports.
+    """
+    with CliRunner().isolation(stdin, {"CLUSTER_SECRET": None}) as (_, _, output):
+        with pytest.raises(SystemExit) as ended:
+            main(["-c", str(member.daemon.folder), *arguments])
+        said = output.getvalue().decode()
+    assert code == ended.value.code, said
+    return said
+
+
+def repair(member: Member) -> None:
+    run(member, "pin", "repair", "--wait", *PATIENT)
+
+
+def start(*members: Member) -> None:
+    """Start the daemons, and wait until they are ready."""
+    start_together(*(member.daemon for member in members))
+    for member in members:
+        if member.is_python:
+            member.daemon.wait_until(lambda now: now["standing"] == "voter" and now["leader"])
+
+
+def replace(member: Member, language: str) -> None:
+    """Stop ``member``, migrate its folder, and restart it as a "go" or a "python" peer."""
+    member.daemon.stop()
+    folder = str(member.daemon.folder)
+    arguments = ("from-go", folder) if language == "python" else ("to-go",)
+    run(member, "migrate", *arguments)
+    member.set_language(language)
+    member.daemon.start()
+
+
+def stop(*members: Member) -> None:
+    for member in members:
+        member.daemon.process.terminate()
+    for member in members:
+        member.daemon.wait()
+
+
+def secret_of(member: Member) -> str:
+    with member.daemon.settings() as service:
+        return service["cluster"]["secret"]
+
+
+def init(member: Member, *options: str, secret: str = "") -> None:
+    """Run ``raft-node init`` with the addresses of ``member``. Without ``--force``, its folder is new."""
+    daemon = member.daemon
+    if "--force" not in options:
+        shutil.rmtree(daemon.folder, ignore_errors=True)
+    listen = daemon.multiaddr.partition("/p2p/")[0]
+    options += ("--peername", member.name, "--ipfs", member.kubo.api_multiaddr, "--listen", listen)
+    options += ("--api-listen", f"/ip4/127.0.0.1/tcp/{daemon.url.rpartition(':')[2]}")
+    run(member, "init", *options, *(["--custom-secret"] if secret else []), stdin=f"{secret}\n")
+    daemon.peer_id = json.loads((daemon.folder / "identity.json").read_text())["id"]
+    daemon.multiaddr = f"{listen}/p2p/{daemon.peer_id}"
+
+
+def join(peers: Sequence[Member], member: Member, *options: str) -> None:
+    for new in peers:
+        init(new, "--join", member.daemon.multiaddr, *options, secret=secret_of(member))
+    start(*peers)
+
+
+def empty_ipfs(member: Member) -> None:
+    """Remove all pins and blocks from the IPFS daemon of ``member``."""
+    for cid in member.kubo.post("pin/ls", type="recursive").get("Keys") or ():
+        member.kubo.post("pin/rm", arg=cid)
+    member.kubo.collect_garbage()
+
+
+def stored_pin(member: Member, cid: str) -> dict[str, Any]:
+    [pin] = member.get(f"/allocations/{cid}")
+    return pin
+
+
+class Files:
+    """Files of several blocks that a cluster must keep."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.texts: dict[str, str] = {}
+        self._cluster = cluster
+
+    def create(self, member: Member) -> str:
+        """Put a new file on the IPFS daemon of ``member`` without a pin, and return its CID."""
+        text = uuid4().hex
+        cid = member.kubo.add(text, chunker="size-16")
+        self.texts[cid] = text
+        return cid
+
+    def add(self, *holders: Member, **options: str) -> str:
+        """Pin a new file, and return its CID when ``holders`` have its only copies."""
+        cid = self.create(holders[0])
+        allocations = ",".join(holder.peer_id for holder in holders)
+        query = {"replication": len(holders), "user-allocations": allocations, "name": "kept"}
+        with holders[0].daemon.http() as http:
+            pin = http.post(f"/pins/{cid}", params=query | options).raise_for_status().json()
+        assert set(allocations.split(",")) == set(pin["allocations"])
+        self._cluster.wait_until(lambda: all(h.holds(cid) for h in holders), "the file is stored")
+        assert {holder.name for holder in holders} == self.readers(cid)
+        return cid
+
+    def readers(self, cid: str) -> set[str]:
+        """Return the names of the members that have all blocks of the file."""
+        return {m.name for m in self._cluster.members if m.kubo.read(cid) == self.texts[cid]}
+
+    def collect_garbage(self, members: Sequence[Member]) -> None:
+        """Collect garbage after each of ``members`` has shown that it pins and unpins by now."""
+        wait_until = self._cluster.wait_until
+        marker = members[0].kubo.add(uuid4().hex)
+        with members[0].daemon.http() as http:
+            http.post(f"/pins/{marker}").raise_for_status()
+            wait_until(lambda: all(m.holds(marker) for m in members), "all members pin")
+            http.delete(f"/pins/{marker}").raise_for_status()
+            wait_until(lambda: not any(m.holds(marker) for m in members), "all members unpin")
+        for member in self._cluster.members:
+            member.kubo.collect_garbage()
+
+    def read_back(self, *members: Member) -> None:
+        """Collect garbage, and read each file from enough of its holders among ``members`` (all)."""
+        members = members or tuple(self._cluster.members)
+        self.collect_garbage(members)
+        for cid in self.texts:
+            pin = stored_pin(members[0], cid)
+            factor = pin["replication_factor_min"]
+            holders = {m.name for m in members if factor < 0 or m.peer_id in pin["allocations"]}
+            needed = len(members) if factor < 0 else min(factor, len(members))
+            assert len(holders & self.readers(cid)) >= needed, (pin, self.readers(cid))
+
+
+@contextmanager
+def sole_copies(cluster: Cluster) -> Iterator[Files]:
+    """Give each member the only copy of a file. After the block, read all files back and unpin them."""
+    cluster.wait_until_ready()
+    files = Files(cluster)
+    for member in cluster.members:
+        files.add(member)
+    yield files
+    cluster.wait_until_ready()
+    files.read_back()
+    cluster.remove_all_pins()

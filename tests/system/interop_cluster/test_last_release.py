@@ -1,0 +1,133 @@
+"""A member of the last release and one of this release work on each other's content.
+
+Their IPFS daemons cannot reach each other, so each block travels through the members' own methods.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from pinstate.cid import parse_cid
+from tests.support.processes.cluster import Cluster, Member, apart, open_cluster
+from tests.support.releases import RELEASES, program_of
+from tests.system.content_chaos.disks import block_file
+
+pytestmark = pytest.mark.ipfs_cluster
+
+_SAVE_CAR = """
+import node, sys
+assert "/release/" in node.__file__
+with node.ClusterClient(sys.argv[1]) as client:
+    client.download(*sys.argv[2:], car=True)
+"""
+
+
+@pytest.fixture(scope="module")
+def cluster(network: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    folder = tmp_path_factory.mktemp("releases")
+    with open_cluster(folder, "python python") as cluster:
+        old = cluster.members[0].daemon
+        old.stop()
+        old.program = program_of(RELEASES[-1], folder / "release")
+        old.start()
+        cluster.wait_until_ready()
+        [overview] = cluster.members[1].get("/raft/overview")
+        assert 2 == len({member["version"] for member in overview["members"]})
+        with apart([member.kubo for member in cluster.members]):
+            yield cluster
+
+
+@pytest.fixture(params=[1, -1], ids=["old asks new", "new asks old"])
+def members(cluster: Cluster, request: pytest.FixtureRequest) -> list[Member]:
+    cluster.remove_all_pins()
+    cluster.wait_until_ready()
+    return cluster.members[:: request.param]
+
+
+def run(member: Member, *arguments: object) -> str:
+    done = member.daemon.command(*map(str, arguments))
+    assert 0 == done.returncode, done.stdout + done.stderr
+    return done.stdout
+
+
+def upload(asked: Member, text: str, *holders: Member) -> str:
+    query = f"replication={len(holders)}&user-allocations={','.join(h.peer_id for h in holders)}"
+    with asked.daemon.http() as http:
+        response = http.post(f"/add?{query}&stream-channels=false", files={"file": text.encode()})
+    return response.raise_for_status().json()[-1]["cid"]
+
+
+def test_uploads_are_read_from_the_holder_and_return_by_a_drain(
+    cluster: Cluster, members: list[Member], tmp_path: Path
+) -> None:
+    asked, holder = members
+    texts = [os.urandom(size).hex() for size in (10, 1_500_000)]
+    files = {upload(asked, text, holder): text for text in texts}
+    assert texts == list(map(holder.kubo.read, files))
+    cluster.wait_until(lambda: not any(map(asked.holds, files)), "the uploader has unpinned")
+    asked.kubo.collect_garbage()
+
+    for cid, text in files.items():
+        run(asked, "get", cid, "-o", tmp_path / cid)
+        assert (None, text) == (asked.kubo.read(cid), (tmp_path / cid).read_text())
+
+    run(asked, "peers", "drain", holder.peer_id)
+    run(asked, "peers", "drain", "--cancel", holder.peer_id)
+    assert texts == list(map(asked.kubo.read, files))
+    cluster.wait_until(lambda: not any(map(holder.holds, files)), "the drained member has unpinned")
+
+
+def test_clients_of_both_releases_save_the_whole_dag_of_a_path(
+    cluster: Cluster, members: list[Member], tmp_path: Path
+) -> None:
+    asked, other = members
+    (tmp_path / "in/sub").mkdir(parents=True)
+    (tmp_path / "in/sub/file").write_text(text := os.urandom(200_000).hex())
+    options = "-rQ", "--rmin=1", "--rmax=1", f"--allocations={asked.peer_id}"
+    path, car = run(asked, "add", *options, tmp_path / "in").strip() + "/sub", tmp_path / "sub.car"
+    if asked is cluster.members[0]:
+        run(asked, "get", "--car", path, "-o", car)
+    else:
+        python = other.daemon.program[: other.daemon.program.index("-m")]
+        subprocess.run([*python, "-c", _SAVE_CAR, asked.daemon.url, path, car], check=True)
+
+    imported = other.kubo.run("--offline", "dag", "import", str(car)).split()
+
+    assert ("success", text) == (imported[-1], other.kubo.read(f"{imported[-2]}/file"))
+    assert imported[-2] == run(asked, "add", "-Q", "--format=car", car).strip()
+
+
+def test_verification_heals_the_other_member(members: list[Member]) -> None:
+    asked, damaged = members
+    cid = upload(asked, text := os.urandom(400_000).hex(), asked, damaged)
+    missing, altered, *_ = map(parse_cid, damaged.kubo.run("refs", cid).split())
+    block_file(damaged.kubo.folder, missing).unlink()
+    block_file(damaged.kubo.folder, altered).write_bytes(b"altered")
+
+    assert "healed       1 copy" in run(asked, "pin", "verify", cid)
+
+    assert text == damaged.kubo.read(cid)
+
+
+def test_options_are_kept_or_the_old_member_refuses(cluster: Cluster, tmp_path: Path) -> None:
+    old, new = cluster.members
+    cluster.remove_all_pins()
+    cluster.wait_until_ready()
+    file = tmp_path / "file"
+    file.write_bytes(os.urandom(5_000_000))
+    cid = run(new, "add", "-Q", "--name", "contract", file).strip()
+
+    for command in ("add", str(file)), ("pin", "add", cid):
+        refused = new.daemon.command("--host", old.daemon.url, *command, "--keep-options")
+        assert refused.returncode
+        assert "earlier release" in refused.stderr
+        kept = new.daemon.command(*command, "--keep-options", "--wait")
+        assert 0 == kept.returncode
+        assert "warning" not in kept.stderr
+
+    assert 'name: "contract" -> "file"' in new.daemon.command("add", str(file)).stderr

@@ -1,0 +1,129 @@
+"""Content and snapshots cross a link of 6 Mbit/s, and the leader stays, with Raft's default timeouts.
+
+There are two voters, so the lease depends on that link. The IPFS daemons cannot reach each other.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import random
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
+from tests.support.processes.cluster import Member
+from tests.system.content_chaos.disks import damage
+from tests.system.interop_cluster.nat import NatCluster, open_nat_cluster, pair_of, relays
+
+pytestmark = [pytest.mark.alone, pytest.mark.go, pytest.mark.root]
+
+_FILE_BYTES = 1 << 19
+_ENVIRONMENT = {"CLUSTER_RAFT_TRAILINGLOGS": "1"}
+
+
+def run(member: Member, *arguments: str) -> None:
+    done = member.daemon.command(*arguments)
+    assert 0 == done.returncode, done.stdout + done.stderr
+
+
+def allocation(*holders: Member) -> dict[str, object]:
+    return {"replication": len(holders), "user-allocations": ",".join(h.peer_id for h in holders)}
+
+
+def upload(sender: Member, *holders: Member) -> dict[str, bytes]:
+    """Upload four files at once, and return their contents by CID."""
+
+    def upload_one(data: bytes) -> tuple[str, bytes]:
+        query = {"stream-channels": "false", "cid-version": 1, **allocation(*holders)}
+        with sender.daemon.http() as http:
+            answer = http.post("/add", params=query, files={"file": data})
+        return answer.raise_for_status().json()[-1]["cid"], data
+
+    with ThreadPoolExecutor(4) as pool:
+        return dict(
+            pool.map(upload_one, [os.urandom(_FILE_BYTES // 2).hex().encode() for _ in range(4)])
+        )
+
+
+def is_stored(holder: Member, files: dict[str, bytes]) -> bool:
+    return holder.holds(*files) and all(holder.kubo.read(c) == d.decode() for c, d in files.items())
+
+
+def move_content(cluster: NatCluster, sender: Member, receiver: Member) -> None:
+    """Send content over the link in each way: by an upload, a read, a move and a healing."""
+    assert is_stored(receiver, upload(sender, sender, receiver))
+
+    files = upload(sender, sender)
+    with receiver.daemon.http() as http, ThreadPoolExecutor(4) as pool:
+        read = pool.map(lambda cid: http.get(f"/ipfs/{cid}").content, files)
+        assert list(files.values()) == list(read)
+
+    with sender.daemon.http() as http:
+        for cid in files:
+            http.post(f"/pins/{cid}", params=allocation(sender, receiver)).raise_for_status()
+    cluster.wait_until(lambda: is_stored(receiver, files), "the new holder has the files")
+
+    for leaf in receiver.kubo.run("refs", *files).split():
+        assert damage(receiver.kubo.folder, parse_cid(leaf), "block deleted", random.Random(0))
+    run(receiver, "pin", "verify", *files)
+    assert is_stored(receiver, files)
+
+
+def send_snapshot(cluster: NatCluster, leader: Member, newcomer: Member, folder: Path) -> None:
+    """Let ``newcomer`` join when 2 MB of pins are only in a snapshot."""
+    pins = [
+        {"cid": cid_text(raw_sha256_cid(bytes([n]))), "metadata": {"x": os.urandom(4000).hex()}}
+        for n in range(250)
+    ]
+    (folder / "pins.json").write_text("\n".join(map(json.dumps, pins)))
+    run(leader, "pin", "import", str(folder / "pins.json"))
+    run(leader, "snapshot", "save", str(folder / "backup"))
+    cluster.join(newcomer)
+    cluster.wait_until(lambda: newcomer.pins() == leader.pins(), "the newcomer has the pinset")
+    assert 0 < newcomer.daemon.status()["snapshot_index"]
+
+
+@pytest.mark.timeout(300, func_only=True)
+@pytest.mark.parametrize(
+    ("is_relayed", "is_leader_slow"),
+    [
+        (True, False),
+        pytest.param(True, True, marks=pytest.mark.long),
+        pytest.param(False, False, marks=pytest.mark.long),
+        pytest.param(False, True, marks=pytest.mark.long),
+    ],
+)
+def test_no_transfer_causes_an_election(
+    nftables: None, tmp_path: Path, is_relayed: bool, is_leader_slow: bool
+) -> None:
+    places = "python python:cone" + " python:cone" * (is_relayed + is_leader_slow)
+    with open_nat_cluster(tmp_path, places, environment=_ENVIRONMENT) as cluster:
+        hub, slow, *others = cluster.members
+        # A NAT lets its Kubo dial the public one, and no peer can pace a transfer between two Kubos.
+        slow.kubo.run("swarm", "filters", "add", "/ip4/0.0.0.0/ipcidr/0")
+        fast = others.pop(0) if is_relayed else hub
+        cluster.join(*(member for member in (slow, fast) if member is not hub))
+        cluster.wait_until_ready(*(m for m in cluster.members if m not in others))
+        leader, follower = (slow, fast) if is_leader_slow else (fast, slow)
+        cluster.wait_until(lambda: hub.daemon.status()["quorum"] == 2, "a second voter")
+        if is_relayed:
+            cluster.wait_until(lambda: pair_of(slow, fast) in relays(hub), "the pair is relayed")
+            cluster.wait_until(
+                lambda: 0 == hub.daemon.command("peers", "demote", hub.peer_id).returncode,
+                "the relay is no voter",
+            )
+        if leader.daemon.status()["role"] != "Leader":
+            run(leader, "leader", "transfer", leader.peer_id)
+        term = leader.daemon.wait_until(lambda status: status["role"] == "Leader")["term"]
+        cluster.nats[slow.name].throttle("rate 6mbit burst 32kb latency 50ms")
+
+        move_content(cluster, leader, follower)
+        assert 0 == follower.kubo.post("bitswap/stat")["DataReceived"]
+        if is_leader_slow:
+            send_snapshot(cluster, leader, others[0], tmp_path)
+
+        status = leader.daemon.status()
+        assert ("Leader", term) == (status["role"], status["term"])

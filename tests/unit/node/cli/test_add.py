@@ -1,0 +1,279 @@
+"""`raft-node add` against a fake daemon."""
+
+from __future__ import annotations
+
+import json
+import os
+from email import message_from_bytes
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from urllib.parse import unquote_plus
+
+import httpx
+import pytest
+
+from node import limits
+from tests.support.node.cli_runner import Run
+from tests.support.node.fake_daemon import Answer, FakeDaemon, Request, ndjson
+from tests.support.node.fakes import CID_V0, CID_V1
+
+ADDED = [{"name": "a", "cid": CID_V1, "size": 4}, {"name": "", "cid": CID_V0, "size": 60}]
+
+
+@pytest.fixture
+def folder(tmp_path: Path) -> Path:
+    folder = tmp_path / "my folder"
+    (folder / "below").mkdir(parents=True)
+    (folder / "below/ä&b").write_bytes(b"\r\n--binary\0")
+    (folder / "empty").touch()
+    (folder / "link").symlink_to("below")
+    (folder / ".hidden").write_text("hidden")
+    return folder
+
+
+@pytest.fixture(autouse=True)
+def answer(daemon: FakeDaemon) -> None:
+    daemon.answers["POST /add"] = ndjson(ADDED)
+
+
+def parts_of(request: Request) -> dict[str, tuple[str, bytes]]:
+    """Return the names, types and contents of the uploaded parts."""
+    head = f"Content-Type: {request.headers['content-type']}\n\n".encode()
+    parts = message_from_bytes(head + request.body).get_payload()
+    return {
+        unquote_plus(part.get_filename()): (part.get_content_type(), part.get_payload(decode=True))
+        for part in parts
+    }
+
+
+def test_add_uploads_a_folder_as_ipfs_add_does(
+    run: Run, daemon: FakeDaemon, folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "CLIENT_UPLOAD_CHUNK_BYTES", 3)
+
+    ran = run("--host", daemon.url, "add", "-r", str(folder))
+
+    assert (0, f"added {CID_V1} a\nadded {CID_V0} \n", "") == ran
+    assert {
+        "my folder": ("application/x-directory", b""),
+        "my folder/below": ("application/x-directory", b""),
+        "my folder/below/ä&b": ("application/octet-stream", b"\r\n--binary\0"),
+        "my folder/empty": ("application/octet-stream", b""),
+        "my folder/link": ("application/symlink", b"below"),
+    } == parts_of(daemon.requests[0])
+
+
+def test_add_takes_one_file_as_a_car(run: Run, daemon: FakeDaemon, folder: Path) -> None:
+    add, file = ("--host", daemon.url, "add", "--format", "car"), str(folder / "empty")
+
+    for paths in ([file, file], ["-r", str(folder)]):
+        assert "takes one file" in run(*add, *paths).err
+    assert [] == daemon.requests
+
+
+def test_add_includes_hidden_files_if_asked(run: Run, daemon: FakeDaemon, folder: Path) -> None:
+    run("--host", daemon.url, "add", "-r", "--hidden", str(folder))
+
+    assert "my folder/.hidden" in parts_of(daemon.requests[0])
+
+
+def test_add_sends_its_options_under_the_names_of_ipfs_cluster(
+    run: Run, daemon: FakeDaemon, folder: Path
+) -> None:
+    file = str(folder / "empty")
+
+    run("--host", daemon.url, "add", file, file, "-n", "x", "--rmin", "1", "--hash", "blake2b-256",
+        "--layout", "trickle", "--chunker", "rabin", "--local", "--no-pin")  # fmt: skip
+
+    assert {
+        "name": "x", "replication-min": "1", "hash": "blake2b-256", "cid-version": "1",
+        "layout": "trickle", "chunker": "rabin", "local": "true", "no-pin": "true",
+        "wrap-with-directory": "true", "stream-channels": "false", "show-replaced": "true",
+    } == daemon.requests[-1].query  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("option", "out"), [("-q", f"{CID_V1}\n{CID_V0}\n"), ("-Q", f"{CID_V0}\n"), ("--json", None)]
+)
+def test_add_prints_what_scripts_need(
+    run: Run, daemon: FakeDaemon, folder: Path, option: str, out: str | None
+) -> None:
+    ran = run("--host", daemon.url, "add", str(folder / "empty"), option)
+
+    assert (out or "".join(f"{json.dumps(item)}\n" for item in ADDED)) == ran.out
+
+
+def test_add_wait_returns_when_the_peers_hold_the_content(
+    run: Run, daemon: FakeDaemon, folder: Path
+) -> None:
+    ran = run("--host", daemon.url, "add", str(folder / "empty"), "--wait")
+
+    assert 0 == ran.code
+    assert ["POST /add", f"GET /pins/{CID_V0}"] == [request.name for request in daemon.requests]
+
+
+def test_add_refuses_a_folder_without_recursive(run: Run, daemon: FakeDaemon, folder: Path) -> None:
+    ran = run("--host", daemon.url, "add", str(folder))
+
+    assert 2 == ran.code
+    assert "is a folder; use --recursive" in ran.err
+    assert [] == daemon.requests
+
+
+def test_add_fails_if_a_file_becomes_shorter_during_the_upload(
+    run: Run, daemon: FakeDaemon, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file = tmp_path / "file"
+    file.write_bytes(b"12345")
+    send = httpx.HTTPTransport.handle_request
+
+    def shorten_first(*arguments: Any, **named: Any) -> httpx.Response:
+        file.write_bytes(b"123")
+        return send(*arguments, **named)
+
+    monkeypatch.setattr(httpx.HTTPTransport, "handle_request", shorten_first)
+    ran = run("--host", daemon.url, "add", str(file))
+
+    assert 1 == ran.code
+    assert f"{file} became shorter during the upload; nothing is pinned" in ran.err
+
+
+@pytest.mark.parametrize("before", [b"", b"123"])
+def test_add_reads_a_growing_file_to_its_end(
+    run: Run, daemon: FakeDaemon, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, before: bytes
+) -> None:
+    file = tmp_path / "file"
+    file.write_bytes(before)
+    send = httpx.HTTPTransport.handle_request
+
+    def grow_first(*arguments: Any, **named: Any) -> httpx.Response:
+        file.write_bytes(b"12345")
+        return send(*arguments, **named)
+
+    monkeypatch.setattr(httpx.HTTPTransport, "handle_request", grow_first)
+    run("--host", daemon.url, "add", str(file))
+
+    assert b"12345" == parts_of(daemon.requests[0])["file"][1]
+
+
+@pytest.mark.parametrize("file", [Path("/proc/version"), Path("/sys/devices/system/cpu/online")])
+def test_add_reads_a_virtual_file_whose_size_is_wrong(
+    run: Run, daemon: FakeDaemon, file: Path
+) -> None:
+    if not file.exists():
+        pytest.skip(f"this system has no {file}")
+
+    assert 0 == run("--host", daemon.url, "add", str(file)).code
+    assert file.read_bytes() == parts_of(daemon.requests[0])[file.name][1]
+
+
+def test_add_reads_a_pipe(run: Run, daemon: FakeDaemon) -> None:
+    reading, writing = os.pipe()
+    os.write(writing, b"piped")
+    os.close(writing)
+    with os.fdopen(reading):
+        run("--host", daemon.url, "add", f"/dev/fd/{reading}")
+
+    assert [("application/octet-stream", b"piped")] == [*parts_of(daemon.requests[0]).values()]
+
+
+def test_add_refuses_a_pipe_within_a_folder(run: Run, daemon: FakeDaemon, folder: Path) -> None:
+    os.mkfifo(folder / "pipe")
+
+    assert (2, []) == (run("--host", daemon.url, "add", "-r", str(folder)).code, daemon.requests)
+
+
+def test_add_shows_the_error_of_the_daemon(run: Run, daemon: FakeDaemon, folder: Path) -> None:
+    daemon.answers["POST /add"] = Answer(b'{"message": "no IPFS daemon"}', 502)
+
+    ran = run("--host", daemon.url, "add", str(folder / "empty"))
+
+    assert 3 == ran.code
+    assert "no IPFS daemon" in ran.err
+
+
+def test_add_without_a_pin_has_nothing_to_wait_for(
+    run: Run, daemon: FakeDaemon, folder: Path
+) -> None:
+    ran = run("--host", daemon.url, "add", str(folder / "empty"), "--wait", "--no-pin")
+
+    assert (0, ["POST /add"]) == (ran.code, [request.name for request in daemon.requests])
+
+
+@pytest.mark.parametrize("report", [{}, {"replaced": {}}])
+def test_keep_options_warns_if_the_upload_makes_a_new_pin(
+    run: Run, daemon: FakeDaemon, folder: Path, report: dict
+) -> None:
+    daemon.answers["POST /raft/keep-options/add"] = ndjson([ADDED[0], ADDED[1] | report])
+
+    ran = run("--host", daemon.url, "add", "--keep-options", str(folder / "empty"))
+
+    assert (0, not report) == (ran.code, f"{CID_V0} is a new pin" in ran.err)
+
+
+@pytest.mark.parametrize(
+    ("words", "name"),
+    [
+        (["below/ä&b"], "ä&b"),
+        (["-r", "."], "my folder"),
+        (["-r", "link/"], "link"),
+        (["-w", "empty"], "empty"),
+        (["--format", "car", "empty"], "empty"),
+        (["-r", "empty", "-", "below"], "empty, below"),
+        (["-"], None),
+        (["--name", "", "empty"], None),
+        (["--keep-options", "empty"], None),
+    ],
+)
+def test_add_names_the_pin_after_its_files(
+    run: Run,
+    daemon: FakeDaemon,
+    folder: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    words: list[str],
+    name: str | None,
+) -> None:
+    monkeypatch.chdir(folder)
+
+    run("--host", daemon.url, "add", *words)
+
+    assert name == daemon.requests[0].query.get("name")
+
+
+def test_add_makes_a_valid_name_of_a_long_file_name_that_is_not_utf8(
+    run: Run, daemon: FakeDaemon, folder: Path
+) -> None:
+    (file := folder / os.fsdecode(b"a" + b"\xff" * 200)).touch()
+
+    run("--host", daemon.url, "add", str(file))
+
+    assert "a" + "\ufffd" * 84 == daemon.requests[0].query["name"]
+
+
+@pytest.mark.parametrize("content", [b"", b"\r\n\0\xff" * 2**19], ids=["empty", "large"])
+def test_add_reads_standard_input(run: Run, daemon: FakeDaemon, content: bytes) -> None:
+    assert 0 == run("--host", daemon.url, "add", "-", stdin=content).code
+    assert {"stdin": ("application/octet-stream", content)} == parts_of(daemon.requests[0])
+
+
+@pytest.mark.parametrize("stdin", [None, SimpleNamespace(isatty=lambda: True)])
+def test_add_refuses_standard_input_that_is_closed_or_a_terminal(
+    run: Run, daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch, stdin: object
+) -> None:
+    monkeypatch.setattr("node.cli.add.sys", SimpleNamespace(stdin=stdin))
+
+    assert "needs a pipe or a file" in run("--host", daemon.url, "add", "-").err
+
+
+@pytest.mark.parametrize(
+    ("word", "problem"),
+    [("-", "only once"), ("--name=\udcff", "not Unicode"), ("--metadata=a=\udcff", "not Unicode")],
+)
+def test_add_refuses_bad_arguments_before_the_upload(
+    run: Run, daemon: FakeDaemon, word: str, problem: str
+) -> None:
+    ran = run("--host", daemon.url, "add", "-", word)
+
+    assert (2, []) == (ran.code, daemon.requests)
+    assert problem in ran.err

@@ -1,0 +1,30 @@
+"""What the tests of the commands share."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.support.node.cli_runner import run, serving  # noqa: F401 - run is a fixture
+from tests.support.node.fake_daemon import FakeDaemon, fake_daemon
+from tests.support.node.fakes import FakeConsensus
+
+
+@pytest.fixture
+def consensus() -> FakeConsensus:
+    return FakeConsensus()
+
+
+@pytest.fixture
+def url(consensus: FakeConsensus, tmp_path: Path) -> Iterator[str]:
+    with serving(consensus, tmp_path) as url:
+        yield url
+
+
+@pytest.fixture
+def daemon() -> Iterator[FakeDaemon]:
+    """A Go peer that answers every request as a real one did."""
+    with fake_daemon() as daemon:
+        yield daemon

@@ -1,0 +1,67 @@
+"""``log_pin`` commits a pin that nobody will store, and warns."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+
+from keys.identity import Identity
+from node.consensus.unstored_pins import WARN_EVERY_S, problem_of
+from pinstate.cid import raw_sha256_cid
+from pinstate.pin import Pin, PinMode, PinType
+from tests.support.node.world import PEERS, pin, three_peers
+
+CID = raw_sha256_cid(b"content")
+MEMBERS = ["not a peer ID", *map(str, PEERS)]
+STRANGER = Identity(bytes([9]) * 32).peer_id.multihash
+EVERYWHERE = Pin.of(CID)
+TWICE = Pin.of(CID, replication_factor_min=2, replication_factor_max=2)
+
+
+@pytest.mark.parametrize(
+    ("unstored", "problem"),
+    [
+        (Pin(cid=CID), "no member will store it: its replication factors are (0, 0)"),
+        (Pin.of(CID, replication_factor_min=0, replication_factor_max=0), "no member will"),
+        (TWICE, "it has no allocations"),
+        (TWICE.replace(user_allocations=(PEERS[0].multihash,)), "it has no allocations"),
+        (TWICE.replace(allocations=(STRANGER,)), "none of its allocations is a member"),
+        (Pin.of(CID, replication_factor_max=2), "no Go member will store it"),
+        (EVERYWHERE.replace(type=0), "Go members cannot unpin it: its type is 0"),
+        (EVERYWHERE.replace(type=0, max_depth=0), "members store only its root block"),
+    ],
+)
+def test_problem_of_a_pin_that_is_not_stored_is_named(unstored: Pin, problem: str) -> None:
+    assert problem in problem_of(unstored, MEMBERS)
+
+
+@pytest.mark.parametrize(
+    "stored",
+    [
+        EVERYWHERE,
+        Pin.of(CID, mode=PinMode.DIRECT),
+        TWICE.replace(allocations=(STRANGER, PEERS[2].multihash)),
+        TWICE.replace(type=PinType.SHARD, allocations=(PEERS[0].multihash,)),
+        EVERYWHERE.replace(type=PinType.CLUSTER_DAG),
+        Pin(cid=CID, type=PinType.META),
+    ],
+)
+def test_pin_that_members_store_has_no_problem(stored: Pin) -> None:
+    assert "" == problem_of(stored, MEMBERS)
+
+
+@pytest.mark.slow
+async def test_unstored_pins_are_committed_with_one_warning_a_minute(
+    autojump_clock, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with three_peers() as three:
+        follower = three.followers[0]
+        await follower.log_pin(EVERYWHERE)
+        for name in "abc":
+            await follower.log_pin(pin(name))
+        await trio.sleep(WARN_EVERY_S)
+        await follower.log_pin(pin("d"))
+
+        assert 5 == len(follower.state())
+    warned = [r.getMessage() for r in caplog.records if r.name.endswith("unstored_pins")]
+    assert [pin("a").cid_text, pin("d").cid_text] == [text.split()[0] for text in warned]

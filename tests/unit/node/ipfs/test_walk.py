@@ -1,0 +1,132 @@
+"""Tests of the walk through a DAG, behind a proxy that misbehaves."""
+
+from __future__ import annotations
+
+from collections import Counter
+from contextlib import aclosing, asynccontextmanager
+
+import pytest
+
+from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.block_list import BlockList
+from node.ipfs.car import Block
+from node.ipfs.daemon import IPFSDaemon
+from node.ipfs.dag_pb import Link, Node, encode_node
+from node.ipfs.integrity import Fault, Flaw
+from node.pinset import scratch_tables
+from pinstate.cid import cid_text, parse_cid
+from tests.support.node.fake_ipfs import CONFIG
+from tests.support.node.odd_dags import block, chain
+
+LEAVES = [block(0x55, b"%d" % n) for n in range(100)]
+ROOT = block(0x70, encode_node(Node([Link(b"", leaf.cid, 0) for leaf in LEAVES], {})))
+
+
+class Proxy:
+    """Has the methods of ``HTTPClient`` that a walk uses. Each answer of ``refs`` is cut to nothing."""
+
+    def __init__(self, *blocks: Block) -> None:
+        self.blocks = dict(blocks)
+        self.reads = Counter[bytes]()
+        self.cuts = Counter[bytes]()
+        """How many reads of a block return nothing, without an error."""
+        self.decoded = b""
+        self.can_pipeline = True
+        self.apart, self.hang_ups, self.is_connected = self, 0, True
+        self.post_each = None
+        self.ipfs = IPFSDaemon(self, CONFIG)
+
+    def _body(self, command: str, query) -> bytes | None:
+        if command == "dag/get":
+            return self.decoded
+        self.reads[cid := parse_cid(query["arg"])] += 1
+        return b"" if self.reads[cid] <= self.cuts[cid] else self.blocks.get(cid)
+
+    async def read(self, command: str, query, **_) -> bytes:
+        if (body := self._body(command, query)) is None:
+            raise IPFSError("ipld: could not find it")
+        return body
+
+    async def read_each(self, command: str, queries, **_) -> list[bytes | None]:
+        if len(queries) > 1 and not self.can_pipeline:
+            raise IPFSUnavailable("it closed the connection")
+        return [self._body(command, query) for query in queries[:7]]
+
+    @asynccontextmanager
+    async def post(self, *_, **__):
+        async def nothing():
+            for answer in ():
+                yield answer
+
+        yield nothing()
+
+
+@pytest.mark.parametrize("can_pipeline", [True, False])
+@pytest.mark.parametrize("blocks", [[*LEAVES, ROOT], chain(100, links=3)], ids=["wide", "deep"])
+async def test_each_block_is_read_once(blocks: list[Block], *, can_pipeline: bool) -> None:
+    proxy = Proxy(*blocks)
+    proxy.can_pipeline = can_pipeline
+    assert None is await proxy.ipfs.find_fault(blocks[-1].cid, is_recursive=True)
+    assert dict.fromkeys(proxy.blocks, 1) == proxy.reads
+
+
+async def test_group_reads_no_leaf_of_a_file_that_it_cannot_finish() -> None:
+    large, first, second, tiny = roots = [
+        block(0x70, encode_node(Node([Link(b"", leaf.cid, size_bytes)], {})))
+        for leaf, size_bytes in zip(LEAVES, (3_000_000, 1_500_000, 1_500_000, 1), strict=False)
+    ]
+    proxy = Proxy(*LEAVES, *roots)
+
+    whole = await proxy.ipfs.whole_among([large.cid, first.cid, second.cid, tiny.cid])
+
+    assert {first.cid, tiny.cid} == whole
+    assert [0, 1, 0, 1] == [proxy.reads[leaf.cid] for leaf in LEAVES[:4]]
+
+
+async def test_one_answer_that_is_cut_short_is_no_damage() -> None:
+    proxy = Proxy(*LEAVES, ROOT)
+    proxy.cuts[ROOT.cid] = 1
+    assert None is await proxy.ipfs.find_fault(ROOT.cid, is_recursive=True)
+    assert proxy.blocks.keys() == proxy.reads.keys()
+
+
+async def test_node_that_is_cut_short_is_not_taken_for_a_leaf() -> None:
+    proxy = Proxy(*LEAVES, ROOT)
+    proxy.cuts[ROOT.cid] = 100
+    assert set() == await proxy.ipfs.whole_among([ROOT.cid])
+    with pytest.raises(IPFSError, match="wrong hash"):
+        await proxy.ipfs.check_complete(ROOT.cid)
+    with pytest.raises(IPFSError, match="wrong hash"):
+        _ = [each async for each in proxy.ipfs.blocks(ROOT.cid)]
+
+
+async def test_refs_that_are_cut_short_hide_no_missing_leaf() -> None:
+    with pytest.raises(IPFSError, match="could not find"):
+        await Proxy(*LEAVES[:-1], ROOT).ipfs.check_complete(ROOT.cid)
+
+
+async def test_links_of_an_unknown_codec_need_a_whole_answer_about_an_intact_copy() -> None:
+    proxy = Proxy(unknown := block(0x90, b"data"))
+    whole = proxy.decoded = b'[1,{"/":"%b"}]' % cid_text(ROOT.cid).encode()
+    fault = await proxy.ipfs.find_fault(unknown.cid, is_recursive=True)
+    assert Fault(ROOT.cid, Flaw.MISSING) == fault
+    for decoded, stored in [(b"", b"data"), (whole[:3], b"data"), (whole, b"altered")]:
+        proxy.decoded, proxy.blocks[unknown.cid] = decoded, stored
+        with pytest.raises(IPFSError, match="links are unknown"):
+            await proxy.ipfs.links_in(*unknown)
+
+
+async def test_walk_without_room_for_its_list_fails(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(scratch_tables, "MAX_MEMORY_BYTES", 0)
+    ipfs = Proxy(*LEAVES, ROOT).ipfs
+    ipfs.scratch_folder = tmp_path / "absent"
+    with pytest.raises(IPFSError, match="temporary table"):
+        await ipfs.find_fault(ROOT.cid, is_recursive=True)
+
+
+async def test_links_of_the_last_page_are_visited_first(tmp_path) -> None:
+    async with aclosing(BlockList(tmp_path)) as blocks:
+        await blocks.add([b"a", b"b", b"c"])
+        assert [b"a"] == blocks.take(1)
+        await blocks.add([b"d", b"a", b"c", b"e"])
+        assert [[b"d", b"e", b"b"], [b"c"], []] == [blocks.take(3) for _ in range(3)]

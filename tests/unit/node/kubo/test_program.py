@@ -1,0 +1,106 @@
+"""Kubo is taken from the PATH or installed, with a stand-in for py-rattler."""
+
+import os
+import signal
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import trio
+
+from node import ClusterPeer
+from node.errors import NodeError
+from node.kubo.repository import set_up
+from tests.support.kubo.stand_in import config_of, is_running, wait_until, write_ipfs
+
+pytestmark = pytest.mark.slow
+
+INIT = (sys.executable, "-m", "node", "init", "--ipfs", "managed", "-c")
+
+
+def calls(tools):
+    return [int(pid) for pid in (tools / "calls").read_text().split()]
+
+
+def names(folder):
+    return sorted(path.name for path in folder.iterdir())
+
+
+def test_recent_ipfs_on_the_path_needs_no_download(tmp_path, tools):
+    program = write_ipfs(tools, version="0.39.0")
+
+    assert program == set_up(config_of(tmp_path / "peer"), pytest.fail)
+    assert [] == calls(tools)
+
+
+@pytest.mark.parametrize("version", ["0.38.2", "unknown"])
+def test_kubo_is_installed_once_and_moves_with_the_folder(tmp_path, tools, version):
+    write_ipfs(tools, version=version)
+    told = []
+    with ThreadPoolExecutor() as threads:
+        runs = [threads.submit(set_up, config_of(tmp_path / "a"), told.append) for _ in range(2)]
+    (tmp_path / "a").rename(tmp_path / "b")
+
+    assert [tmp_path / "a/kubo/ipfs"] * 2 == [run.result() for run in runs]
+    assert tmp_path / "b/kubo/ipfs" == set_up(config_of(tmp_path / "b"), told.append)
+    assert 1 == len(calls(tools)) == len(told)
+    assert ["ipfs", "repo"] == names(tmp_path / "b/kubo")
+
+
+def test_init_without_a_network_names_the_remedy_and_leaves_nothing(tmp_path, tools):
+    (tools / "fail").touch()
+    ran = subprocess.run([*INIT, tmp_path / "new/peer"], capture_output=True, text=True)
+
+    assert 1 == ran.returncode
+    for text in ("installing Kubo 0.40.1", "or put Kubo 0.39 or later on the PATH", "no route to"):
+        assert text in ran.stderr
+    assert ["tools"] == names(tmp_path)
+
+
+def test_missing_installer_is_named(tmp_path, tools):
+    (tools / "rattler.py").write_text("raise ModuleNotFoundError(\"No module named 'rattler'\")")
+
+    with pytest.raises(NodeError, match="Install the Python package py-rattler"):
+        set_up(config_of(tmp_path / "peer"), str)
+
+
+def test_killed_init_ends_its_download_and_can_be_repeated(tmp_path, tools):
+    (tools / "hold").touch()
+    with subprocess.Popen([*INIT, tmp_path / "peer"]) as init:
+        try:
+            [installer] = wait_until(lambda: calls(tools))
+        finally:
+            os.kill(init.pid, signal.SIGKILL)
+    try:
+        wait_until(lambda: not is_running(installer))
+    finally:
+        (tools / "hold").unlink()
+
+    subprocess.run([*INIT, tmp_path / "peer"], check=True)
+    assert ["ipfs", "repo"] == names(tmp_path / "peer/kubo")
+
+
+def test_download_that_hangs_ends_at_its_time_limit(tmp_path, tools, monkeypatch):
+    (tools / "hold").touch()
+    monkeypatch.setattr("node.kubo.program.INSTALL_S", 1)
+
+    with pytest.raises(NodeError, match="within 1 s"):
+        set_up(config_of(tmp_path / "peer"), str)
+    assert [] == names(tmp_path / "peer")
+
+
+async def test_cancelled_open_ends_its_download_and_leaves_nothing(tmp_path, tools, caplog):
+    async def open_peer():
+        async with ClusterPeer.open(tmp_path / "peer", ipfs="managed"):
+            pytest.fail("the download never ends")
+
+    (tools / "hold").touch()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(open_peer)
+        [installer] = await trio.to_thread.run_sync(wait_until, lambda: calls(tools))
+        nursery.cancel_scope.cancel()
+
+    assert not is_running(installer)
+    assert ["tools"] == names(tmp_path)
+    assert "installing Kubo" in caplog.text

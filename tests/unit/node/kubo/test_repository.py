@@ -1,0 +1,200 @@
+"""The settings of a managed Kubo, and the files of its repository."""
+
+import json
+import os
+import subprocess
+import sys
+from types import SimpleNamespace
+
+import pytest
+
+from node.config import Folder, load_config
+from node.errors import ConfigError, FolderError
+from node.kubo.repository import prepare_start, set_up
+from node.kubo.reserve import fill_reserve, has_room_for_start, release_reserve
+from node.kubo.settings import swarm_key
+from node.maintenance.folder_setup import NewPeer, create_folder
+from tests.support.kubo.stand_in import config_of, write_ipfs
+
+
+@pytest.fixture
+def config(tmp_path, tools):
+    write_ipfs(tools)
+    create_folder(Folder(tmp_path / "peer"), NewPeer(ipfs_multiaddr="managed"))
+    return load_config(Folder(tmp_path / "peer"), {}).ipfs.managed
+
+
+def document(config):
+    return json.loads((config.repository / "config").read_text())
+
+
+def test_swarm_key_is_the_same_in_every_release(tmp_path):
+    assert (
+        "bfe2d944066a5140277c360dfeaeec9ffbf92b4acd6c20b1a6f7a578738e47c4"
+        == swarm_key(config_of(tmp_path)).split()[2]
+    )
+
+
+def test_new_repository_syncs_and_has_a_limit_that_fits_the_disk(tmp_path, tools, monkeypatch):
+    write_ipfs(tools)
+    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=500_000_000))
+    set_up(config := config_of(tmp_path), str)
+
+    mounts = [{"type": "flatfs", "sync": True}]
+    assert {"Spec": {"mounts": mounts}, "StorageMax": "400MB"} == document(config)["Datastore"]
+
+
+def test_folder_of_the_socket_becomes_private_again(config):
+    config.folder.kubo.chmod(0o777)
+    set_up(config, str)
+
+    assert 0o700 == config.socket.parent.stat().st_mode & 0o777
+
+
+def test_failed_ipfs_init_leaves_no_peer(tmp_path, tools):
+    write_ipfs(tools, init='mkdir "$IPFS_PATH"; echo no space left; exit 1')
+
+    with pytest.raises(FolderError, match="no space left"):
+        create_folder(Folder(tmp_path / "peer"), NewPeer(ipfs_multiaddr="managed"))
+    assert not (tmp_path / "peer").exists()
+
+
+def test_network_can_change_and_only_a_public_kubo_keeps_its_operators_routing(config):
+    private, public = document(config), config_of(config.folder.path, is_private=False)
+    prepare_start(public)
+    assert ["auto"] == document(config)["Bootstrap"]
+    assert not (config.repository / "swarm.key").exists()
+
+    edited = document(config) | {"Routing": {"Type": "dht"}}
+    (config.repository / "config").write_text(json.dumps(edited), encoding="utf-16")
+    prepare_start(public)
+    assert edited == document(config)
+
+    prepare_start(config)
+    assert private == document(config)
+    assert swarm_key(config) == (config.repository / "swarm.key").read_text()
+
+
+def test_ordinary_start_writes_no_file(config, monkeypatch):
+    monkeypatch.setattr(
+        "node.kubo.repository.replace_private_file", lambda *_: pytest.fail("write")
+    )
+    config.socket.touch()
+    prepare_start(config)
+
+    assert not config.socket.exists()
+
+
+@pytest.mark.parametrize("text", ["", "[]", "{}", '{"Addresses": 1}'])
+def test_damaged_configuration_is_named_and_kept(config, text):
+    (config.repository / "config").write_text(text)
+    set_up(config, str)
+
+    with pytest.raises(FolderError, match="config is missing or damaged"):
+        prepare_start(config)
+    assert text == (config.repository / "config").read_text()
+
+
+def test_link_to_a_missing_volume_is_not_replaced(config, tmp_path):
+    config.repository.rename(tmp_path / "unmounted")
+    config.repository.symlink_to(tmp_path / "volume")
+    set_up(config, str)
+
+    with pytest.raises(FolderError):
+        prepare_start(config)
+    assert config.repository.is_symlink()
+
+    config.folder.kubo.rename(tmp_path / "whole")
+    config.folder.kubo.symlink_to(tmp_path / "volume")
+    with pytest.raises(FolderError, match="is its disk mounted"):
+        set_up(config, str)
+
+
+@pytest.mark.slow
+def test_files_of_a_running_kubo_are_left_alone(config, monkeypatch):
+    monkeypatch.setattr("node.kubo.repository.LOCK_WAIT_S", 0.2)
+    hold = "import fcntl; fcntl.lockf(f := open('repo.lock', 'w'), 2); print(); open(0).read()"
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    config.socket.touch()
+    with subprocess.Popen([sys.executable, "-uc", hold], cwd=config.repository, **pipes) as other:
+        other.stdout.readline()
+        with pytest.raises(FolderError, match="another `ipfs` process"):
+            prepare_start(config)
+        assert config.socket.exists()
+
+    prepare_start(config)
+    assert (config.repository / "repo.lock").exists()
+
+
+def test_root_runs_no_program_from_the_folder_of_another_user(config, monkeypatch):
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setattr(Folder, "owner", lambda _: SimpleNamespace(st_uid=12345))
+
+    with pytest.raises(FolderError, match="Run this command as that user"):
+        set_up(config, str)
+
+
+@pytest.mark.parametrize(
+    ("peer", "problem"),
+    [
+        (NewPeer(ipfs_multiaddr="managed", secret_hex=""), "needs cluster.secret"),
+        (NewPeer(ipfs_network="private"), "only to a managed Kubo"),
+        (NewPeer(ipfs_multiaddr="managed", ipfs_network="Public"), '"private" or "public"'),
+    ],
+)
+def test_wrong_settings_are_refused_before_a_download(tmp_path, tools, peer, problem):
+    with pytest.raises(ConfigError, match=problem):
+        create_folder(Folder(tmp_path / "peer"), peer, tell=pytest.fail)
+
+
+def test_forced_init_keeps_a_managed_kubo_unless_it_names_another_daemon(config):
+    def rewrite(**fields):
+        create_folder(config.folder, NewPeer(is_rewritten=True, **fields))
+        return load_config(config.folder, {}).ipfs.managed
+
+    (config.repository / "block").touch()
+    assert rewrite().is_private
+    assert not rewrite(ipfs_network="public").is_private
+    assert not rewrite().is_private
+    config.folder.service_json.unlink()
+    assert rewrite().is_private
+    assert rewrite(ipfs_multiaddr="") is None
+    assert rewrite() is None
+    assert (config.repository / "block").exists()
+
+
+def test_only_a_managed_kubo_collects_garbage_by_default(config):
+    def watermark(environ, **options):
+        return load_config(config.folder, environ, **options).cluster.gc_watermark
+
+    assert 90 == watermark({})
+    assert 0 == watermark({"CLUSTER_IPFSHTTP_NODEMULTIADDRESS": "/ip4/127.0.0.1/tcp/5001"})
+    assert 0 == watermark({"CLUSTER_RAFTNODE_GCWATERMARK": "0"})
+    assert 0 == watermark({}, settings={"consensus.raft_node.gc_watermark": 0})
+
+
+def test_private_network_for_an_ordinary_kubo_is_reported_as_without_effect(config):
+    environ = {"CLUSTER_RAFTNODE_IPFSNETWORK": "private"}
+    assert () == load_config(config.folder, environ).without_effect
+
+    environ["CLUSTER_IPFSHTTP_NODEMULTIADDRESS"] = "/ip4/127.0.0.1/tcp/5001"
+    assert ("consensus.raft_node.ipfs_network",) == load_config(
+        config.folder, environ
+    ).without_effect
+
+
+def test_restarts_on_a_disk_that_fills_again_never_use_the_reserve_up(tmp_path, monkeypatch):
+    def reserved_bytes():
+        return sum(path.stat().st_size for path in tmp_path.iterdir())
+
+    room_bytes, restarts = 1 << 30, 0
+    monkeypatch.setattr(
+        "shutil.disk_usage", lambda _: SimpleNamespace(free=room_bytes - reserved_bytes())
+    )
+    while has_room_for_start(tmp_path):
+        release_reserve(tmp_path)
+        assert 0 == reserved_bytes()
+        fill_reserve(tmp_path)
+        room_bytes, restarts = reserved_bytes(), restarts + 1  # Blocks take all the rest.
+
+    assert (6, 6 << 20) == (restarts, reserved_bytes())

@@ -1,0 +1,116 @@
+"""A seeded simulation of the supervisor: Kubo fails to start, crashes, hangs and fills its disk."""
+
+import math
+import random
+from itertools import pairwise
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from node.errors import IPFSUnavailable, NodeError
+from node.kubo import supervisor
+from node.kubo.supervisor import FIRST_START_S, SILENCE_S, STABLE_S, ManagedKubo
+from tests.support.kubo.stand_in import config_of
+
+FAULTS = ("exit", "exit", "exit", "crash", "crash", "never ready", "hang", "full disk")
+
+
+class Run:
+    """Stands for a ``KuboProcess`` that has ``fault`` at a random time."""
+
+    def __init__(self, fault, dice):
+        self.fault, self.started_at, self.stopped_at = fault, trio.current_time(), math.inf
+        is_ever_ready = fault not in {"exit", "never ready"}
+        self.ready_at = self.started_at + dice.choice([1, 100]) if is_ever_ready else math.inf
+        self.fails_at = self.started_at
+        if is_ever_ready:
+            self.fails_at = self.ready_at + dice.choice([3, 200])
+        self.room_at = self.fails_at + dice.choice([0, 900])
+        self.is_ready = False
+
+    def has(self, *faults):
+        return self.fault in faults and trio.current_time() >= self.fails_at
+
+    async def read(self):
+        await trio.sleep(1)
+        self.is_ready = trio.current_time() >= self.ready_at
+        return f"cause {self.started_at}" if self.has("exit", "crash") else ""
+
+    async def stop(self):
+        self.stopped_at = trio.current_time()
+
+    def earliest_stop(self):
+        delay_s = SILENCE_S - 1 if self.fault in {"never ready", "hang"} else 0
+        return self.room_at if self.fault == "full disk" else self.fails_at + delay_s
+
+
+@pytest.fixture(autouse=True)
+def _without_io(monkeypatch):
+    async def call(work, *arguments):
+        return work(*arguments)
+
+    monkeypatch.setattr(supervisor, "run_in_thread", call)
+    monkeypatch.setattr(supervisor, "set_up", lambda *_: None)
+    monkeypatch.setattr(supervisor, "prepare_start", lambda _: None)
+    monkeypatch.setattr(supervisor, "maintain", lambda _: None)
+    monkeypatch.setattr(supervisor, "time", SimpleNamespace(monotonic=trio.current_time))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(8))
+async def test_kubo_is_restarted_only_for_a_cause_and_with_growing_pauses(
+    tmp_path, monkeypatch, autojump_clock, seed
+):
+    dice, runs = random.Random(seed), []
+    faults = [*dice.choices(FAULTS, k=8), *["exit"] * seed, "none"]
+
+    async def start(*_):
+        if runs and runs[-1].fault in {"exit", "crash"}:
+            with pytest.raises(IPFSUnavailable, match=f"is down: cause {runs[-1].started_at}"):
+                await kubo.connect()
+        runs.append(Run(faults.pop(0), dice))
+        return runs[-1]
+
+    monkeypatch.setattr(supervisor.KuboProcess, "start", start)
+    monkeypatch.setattr(
+        supervisor, "has_room_for_start", lambda _: trio.current_time() >= runs[-1].room_at
+    )
+    async with ManagedKubo.open(config_of(tmp_path)) as kubo:
+        assert min(runs[0].ready_at, runs[0].stopped_at, FIRST_START_S) == trio.current_time()
+        kubo.is_silent = lambda: runs[-1].has("hang")
+        kubo.needs_restart = lambda: runs[-1].has("full disk")
+        with trio.fail_after(20_000):
+            while faults:  # noqa: ASYNC110
+                await trio.sleep(100)
+        await trio.sleep(2 * SILENCE_S)
+        assert kubo.is_ready
+        assert not kubo.task.is_failing
+
+    assert trio.current_time() == runs[-1].stopped_at
+    pause_s = 0
+    for run, following in pairwise(runs):
+        assert 0 <= run.stopped_at - run.earliest_stop() <= 3
+        was_stable = run.stopped_at - run.ready_at > STABLE_S
+        pause_s = 1 if was_stable else min(max(1, 2 * pause_s), 60)
+        assert pause_s == following.started_at - run.stopped_at
+
+
+async def test_failing_download_becomes_rare_and_keeps_its_error(
+    tmp_path, monkeypatch, autojump_clock, caplog
+):
+    downloads = []
+
+    def set_up(_config, tell):
+        tell("installing")
+        downloads.append(trio.current_time())
+        raise NodeError("no network")
+
+    monkeypatch.setattr(supervisor, "set_up", set_up)
+    async with ManagedKubo.open(config_of(tmp_path)) as kubo:
+        await trio.sleep(3600)
+        with pytest.raises(IPFSUnavailable, match="is down: no network"):
+            await kubo.connect()
+
+    assert 6 == len(downloads)
+    assert 1 == caplog.text.count("will be restarted")

@@ -1,0 +1,430 @@
+"""How a peer measures its IPFS daemon, notices a full disk, and probes it."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
+
+import pytest
+import trio
+
+from keys.peer_id import PeerID
+from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.daemon import IPFSDaemon
+from node.ipfs.disk import DISK_IS_FULL, PROBE_BYTES
+from node.ipfs.store import StoreConnector
+from node.monitoring.disk_probe import PAUSES
+from node.monitoring.ipfs_space import CHECK_S, FRESH_S, PAUSE_FACTOR, IPFSSpace
+from node.monitoring.space_advice import DISK_FULL, LIMIT_REACHED, STORE_FULL, advice
+from node.rpc.peer_report import SpaceReport
+from node.work.task import run_all
+from pinstate.cid import raw_sha256_cid
+from tests.support.node.fake_ipfs import CONFIG, FakeIPFS, Refused, fake_ipfs
+from tests.support.node.fakes import A
+from tests.support.node.tracker_rig import pin, running
+
+OWN = PeerID.parse(A)
+CID = raw_sha256_cid(b"data")
+NO_SPACE = "write /ipfs/blocks/.temp/temp-1: no space left on device"
+JOURNAL_FAILED = "pin: write /ipfs/datastore/000003.log: no space left on device"
+
+
+@pytest.fixture(autouse=True)
+def _small_probes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.ipfs.disk.PROBE_BYTES", 100)
+
+
+@asynccontextmanager
+async def measured(
+    flag: Path | None = None,
+) -> AsyncIterator[tuple[FakeIPFS, IPFSDaemon, IPFSSpace]]:
+    async with fake_ipfs() as (kubo, ipfs):
+        space = IPFSSpace(OWN, None, ipfs, flag=flag)
+        kubo.nursery.start_soon(run_all, space.tasks)
+        yield kubo, ipfs, space
+
+
+async def fill(kubo: FakeIPFS, ipfs: IPFSDaemon) -> None:
+    kubo.is_full = True
+    with pytest.raises(IPFSError):
+        await ipfs.pin(CID, max_depth=-1)
+
+
+async def _body() -> AsyncIterator[bytes]:
+    yield b"--a\r\n\r\ndata\r\n--a--"
+
+
+async def _add(ipfs: IPFSDaemon) -> None:
+    async for _ in ipfs.add(_body(), "multipart/form-data; boundary=a", {}):
+        pass
+
+
+# -- refusals
+
+WRITES = {
+    "pin": ("pin_add", lambda ipfs: ipfs.pin(CID, max_depth=-1)),
+    "batch": ("pin_add", lambda ipfs: ipfs.pin_present([CID], name="")),
+    "root": ("block_get", lambda ipfs: ipfs.fetch_block(CID)),
+    "links": ("dag_get", lambda ipfs: ipfs.links(CID, is_offline=False)),
+    "add": ("add", _add),
+    "car": ("dag_import", lambda ipfs: ipfs.import_car(_body())),
+    "put": ("block_put", lambda ipfs: ipfs.put_blocks([(CID, b"data")])),
+}
+
+
+@pytest.mark.parametrize("is_trailer", [False, True])
+@pytest.mark.parametrize("path", WRITES)
+async def test_refused_write_makes_the_member_full(
+    autojump_clock, path: str, is_trailer: bool
+) -> None:
+    async def refuse(*_: object) -> AsyncIterator[dict]:
+        if is_trailer:
+            yield {}
+        raise Refused(NO_SPACE)
+
+    command, write = WRITES[path]
+    async with measured() as (kubo, ipfs, space):
+        setattr(kubo, f"_{command}", refuse)
+
+        with pytest.raises(IPFSError, match=f"^{DISK_IS_FULL}: {NO_SPACE}"):
+            await write(ipfs)
+
+        assert DISK_FULL == space.why_full(OWN)
+
+
+async def test_refusal_inside_a_streamed_answer_makes_the_member_full(autojump_clock) -> None:
+    async def refs(*_: object) -> AsyncIterator[dict]:
+        yield {"Ref": "", "Err": NO_SPACE}
+
+    async with measured() as (kubo, ipfs, space):
+        kubo._refs = refs
+        with pytest.raises(IPFSError):
+            await ipfs.fetch_small([CID], print)
+
+        assert space.is_full
+
+
+async def test_kubo_whose_journal_has_failed_is_full_until_its_restart(autojump_clock) -> None:
+    async with measured() as (kubo, ipfs, space):
+        await ipfs.identity()
+        ipfs.disk.note_error(JOURNAL_FAILED)
+        await trio.sleep(5 * PAUSES.longest_s)
+        assert "restart Kubo" in space.why_full(OWN)
+
+        kubo.stop()
+        await trio.sleep(1)
+        kubo.is_down = False
+        await ipfs.identity()
+        await trio.sleep(PAUSES.longest_s + 1)
+        assert not space.is_full
+
+
+async def test_successful_pin_shows_a_restart_that_a_proxy_has_hidden(autojump_clock) -> None:
+    async with measured() as (_, ipfs, space):
+        await ipfs.identity()
+        ipfs.disk.note_error(JOURNAL_FAILED)
+        await trio.sleep(PAUSES.longest_s + 1)
+        assert space.is_full
+
+        await ipfs.pin(CID, max_depth=-1)
+        await trio.sleep(PAUSES.longest_s + 1)
+        assert not space.is_full
+
+
+async def test_error_that_quotes_a_path_is_no_refusal(autojump_clock) -> None:
+    async def resolve(query: dict, _body: bytes) -> AsyncIterator[dict]:
+        raise Refused(f"no link named {query['arg'][0]}")
+        yield
+
+    async with measured() as (kubo, ipfs, space):
+        kubo._resolve = resolve
+        with pytest.raises(IPFSError):
+            await ipfs.resolve("/ipns/a/no space left on device")
+
+        assert not space.is_full
+
+
+@pytest.mark.slow
+async def test_full_disk_is_noticed_beside_a_thousand_dead_pins(tmp_path, autojump_clock) -> None:
+    dead = [pin(f"dead {number}") for number in range(1000)]
+    async with running(tmp_path, *dead) as peer:
+        kubo, ipfs = peer.ipfs, peer.tracker._ipfs
+        kubo.missing = {each.cid for each in dead}
+        space = IPFSSpace(OWN, None, ipfs)
+        kubo.nursery.start_soon(run_all, space.tasks)
+        await trio.sleep(5)
+        kubo.is_full = True
+        peer.consensus.pin(pin("refused"))
+
+        await trio.sleep(130)
+
+        assert (1001, DISK_FULL) == (peer.tracker.failures[0], space.why_full(OWN))
+        error = (await peer.tracker.status(dead[-1].cid)).error
+        assert f"{DISK_IS_FULL}, or no connected IPFS peer provides it" in error
+
+
+# -- probes
+
+
+async def test_disk_stays_full_until_a_probe_succeeds_and_failing_probes_slow_down(
+    autojump_clock,
+) -> None:
+    async with measured() as (kubo, ipfs, space):
+        await trio.sleep(100)
+        assert "block/put" not in kubo.commands
+        await fill(kubo, ipfs)
+
+        await trio.sleep(10 * PAUSES.longest_s)
+        assert (0, 12) == (space.report(OWN).free_bytes, kubo.commands.count("block/put"))
+        assert not space.tasks[0].total_failures
+
+        kubo.is_full = False
+        await trio.sleep(10 * PAUSES.longest_s)
+        assert ("", 13) == (space.why_full(OWN), kubo.commands.count("block/put"))
+
+
+async def test_room_retries_only_the_refused_pins(tmp_path, autojump_clock) -> None:
+    refused, malformed = pin("refused"), pin("malformed")
+    async with running(tmp_path) as peer:
+        kubo = peer.ipfs
+        kubo.nursery.start_soon(run_all, IPFSSpace(OWN, None, peer.tracker._ipfs).tasks)
+        kubo.is_full, kubo.unpinnable = True, {malformed.cid}
+        peer.consensus.pin(refused, malformed)
+        await trio.sleep(2)
+
+        kubo.is_full = False
+        await trio.sleep(PAUSES.first_s)
+
+        assert [refused.cid] == list(kubo.pinned)
+        assert 1 == (await peer.tracker.status(malformed.cid)).attempts
+
+
+async def test_probe_runs_soon_after_the_recovery_of_one_pin(tmp_path, autojump_clock) -> None:
+    async with running(tmp_path) as peer:
+        space = IPFSSpace(OWN, None, peer.tracker._ipfs)
+        peer.ipfs.nursery.start_soon(run_all, space.tasks)
+        peer.ipfs.is_full = True
+        peer.consensus.pin(refused := pin("refused"))
+        await trio.sleep(40)  # The next probe is due at 75 s.
+
+        peer.ipfs.is_full = False
+        await peer.tracker.recover(refused.cid)
+        await trio.sleep(1)
+
+        assert not space.is_full
+
+
+async def test_each_probe_writes_several_mb_of_new_data(monkeypatch) -> None:
+    monkeypatch.undo()
+    async with fake_ipfs() as (kubo, ipfs):
+        cids = {*await ipfs.probe_disk(), *await ipfs.probe_disk()}
+
+        assert [4_000_000] * 2 == [len(kubo.data[cid]) for cid in cids]
+
+
+@pytest.mark.parametrize("cause", ["collection", "collection by hand"])
+async def test_probe_runs_soon_after_a_collection(autojump_clock, cause: str) -> None:
+    async with measured() as (kubo, ipfs, space):
+        kubo.size_bytes = 2 * PROBE_BYTES
+        await fill(kubo, ipfs)
+        await trio.sleep(140)  # The next probe is due at 195 s.
+
+        kubo.is_full = False
+        if cause == "collection":
+            assert not [block async for block in ipfs.collect_garbage()]
+        else:
+            kubo.size_bytes = 0
+        await trio.sleep(0.1 if cause == "collection" else CHECK_S + 0.1)
+
+        assert not space.is_full
+
+
+@pytest.mark.slow
+async def test_successful_probes_leave_little_garbage_if_writes_keep_failing(
+    autojump_clock,
+) -> None:
+    async with measured() as (kubo, ipfs, space):
+        for _ in range(120):
+            ipfs.disk.note_error(NO_SPACE)
+            await trio.sleep(30)
+        assert space.is_full
+        assert len(kubo.blocks) <= 10
+
+        kubo.missing = {block.cid async for block in ipfs.collect_garbage()}
+        await trio.sleep(3)
+
+        assert not space.is_full
+
+
+async def test_full_disk_is_remembered_across_a_restart(autojump_clock, tmp_path: Path) -> None:
+    flag = tmp_path / "full"
+    async with measured(flag) as (kubo, ipfs, _):
+        await fill(kubo, ipfs)
+
+    async with measured(flag) as (kubo, _, space):
+        kubo.is_full = True
+        await trio.sleep(1)
+        assert space.is_full
+
+        kubo.is_full = False
+        await trio.sleep(PAUSES.first_s)
+        assert (False, False) == (space.is_full, flag.exists())
+
+
+async def test_store_is_full_from_a_refused_pin_until_it_has_free_space(
+    autojump_clock, nursery
+) -> None:
+    async def refuse(_cid: str) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    async def free_bytes() -> int:
+        return store.free
+
+    store = SimpleNamespace(pin=refuse, free_bytes=free_bytes, verify=None, free=99)
+    config = replace(CONFIG, node_multiaddr="")
+    async with StoreConnector.open_store(store, config, OWN) as ipfs:
+        space = IPFSSpace(OWN, None, ipfs)
+        nursery.start_soon(run_all, space.tasks)
+        with pytest.raises(IPFSError):
+            await ipfs.pin(CID)
+        await trio.sleep(100)
+        assert (STORE_FULL, SpaceReport(free_bytes=0)) == (space.why_full(OWN), space.report(OWN))
+
+        store.free = 100
+        await trio.sleep(PAUSES.longest_s)
+        assert not space.is_full
+
+
+async def test_store_that_refuses_the_same_pin_gets_it_ever_more_rarely(
+    autojump_clock, nursery
+) -> None:
+    refuse = AsyncMock(side_effect=OSError(errno.ENOSPC, "No space left on device"))
+    store = SimpleNamespace(pin=refuse, free_bytes=AsyncMock(return_value=10**9), verify=None)
+    async with StoreConnector.open_store(store, replace(CONFIG, node_multiaddr=""), OWN) as ipfs:
+        nursery.start_soon(run_all, IPFSSpace(OWN, None, ipfs).tasks)
+        with trio.move_on_after(3600):
+            while True:
+                if not ipfs.disk.is_full:
+                    with pytest.raises(IPFSError):
+                        await ipfs.pin(CID, max_depth=-1)
+                await trio.sleep(1)
+    assert 5 < refuse.call_count < 15
+
+
+# -- measurements
+
+
+async def test_callers_share_a_size_that_is_at_most_a_second_old(autojump_clock) -> None:
+    async with measured() as (kubo, ipfs, _):
+        for tick in range(100):
+            kubo.size_bytes = tick
+            assert tick - (await ipfs.repo_stat()).size_bytes <= 10 * FRESH_S
+            await trio.sleep(0.1)
+
+        assert kubo.commands.count("repo/stat") <= 10
+
+
+async def test_size_after_a_collection_is_new_even_if_the_daemon_is_slow(autojump_clock) -> None:
+    async with measured() as (kubo, ipfs, _):
+        kubo.stat_s = 7
+        await trio.sleep(35)
+        kubo.size_bytes = 1
+        assert not [block async for block in ipfs.collect_garbage()]
+
+        assert 1 == (await ipfs.repo_stat()).size_bytes
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("stat_s", [7, 40])
+async def test_slow_daemon_is_asked_rarely_and_delays_no_caller(
+    autojump_clock, stat_s: int
+) -> None:
+    async with measured() as (kubo, ipfs, space):
+        kubo.stat_s = stat_s
+        await ipfs.repo_stat()
+        with trio.move_on_after(4 * (1 + PAUSE_FACTOR) * stat_s):
+            while True:
+                with trio.fail_after(FRESH_S + 0.1):
+                    await ipfs.repo_stat()
+                assert 10 == space.report(OWN).used_bytes
+                await trio.sleep(5)
+
+        assert kubo.commands.count("repo/stat") <= 6
+
+
+@pytest.mark.parametrize("stat_s", [0, 7])
+async def test_daemon_that_stops_is_an_error_at_once_and_none_after_its_start(
+    autojump_clock, stat_s: int
+) -> None:
+    async with measured() as (kubo, ipfs, _):
+        kubo.stat_s = stat_s
+        await trio.sleep(31)
+        await ipfs.repo_stat()
+
+        for _ in range(2):
+            kubo.stop()
+            await trio.sleep(0.01)
+            with trio.fail_after(0.1), pytest.raises(IPFSUnavailable):
+                await ipfs.repo_stat()
+            await trio.sleep(2)
+
+        kubo.start()
+        with trio.fail_after(stat_s + 0.1):
+            assert 10 == (await ipfs.repo_stat()).size_bytes
+
+
+async def test_daemon_that_hangs_gives_no_size(autojump_clock) -> None:
+    async with measured() as (kubo, ipfs, _):
+        await ipfs.recent.identity()
+        await trio.sleep(2)
+        kubo.is_hanging = True
+
+        with pytest.raises(trio.TooSlowError), trio.fail_after(30):
+            await ipfs.repo_stat()
+
+
+async def test_limit_is_noticed_soon_after_a_write(autojump_clock) -> None:
+    async with measured() as (kubo, ipfs, space):
+        await trio.sleep(1)
+        kubo.size_bytes = kubo.max_bytes
+        await ipfs.pin(CID, max_depth=-1)
+        await trio.sleep(CHECK_S)
+
+        assert LIMIT_REACHED == space.why_full(OWN)
+
+
+# -- advice
+
+
+@pytest.mark.parametrize(
+    ("pinned_bytes", "unsized_pins", "is_disk_full", "collects", "step"),
+    [
+        (10, 0, False, False, "not pinned; run `raft-node ipfs gc`"),
+        (10, 0, False, True, "not pinned; wait for the automatic collection"),
+        (10, 0, True, True, "not pinned; run `raft-node ipfs gc`"),
+        (95, 0, False, True, "`raft-node pin rebalance`, raise StorageMax, or remove pins and run"),
+        (95, 0, True, False, "free space, add a member"),
+        (10, 1, False, False, "add a member"),
+        (10, 1, False, True, "wait for the automatic collection"),
+        (None, None, False, False, "add a member"),
+    ],
+)
+def test_advice_names_the_step_that_helps(
+    pinned_bytes: int | None,
+    unsized_pins: int | None,
+    is_disk_full: bool,
+    collects: bool,
+    step: str,
+) -> None:
+    space = SpaceReport(used_bytes=100, pinned_bytes=pinned_bytes, unsized_pins=unsized_pins)
+
+    text = advice(space, is_disk_full=is_disk_full, collects=collects)
+
+    assert step in text
+    assert "`raft-node ipfs gc`" in text
+    assert len(text) <= 160
