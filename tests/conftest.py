@@ -9,7 +9,12 @@ from collections.abc import Iterator
 import pytest
 from hypothesis import HealthCheck, settings
 
+from raft_over_libp2p import limits
 from tests.simulation.model.tlc import is_java_here
+
+# Each log preallocates a segment, so the real 16 MiB would add up to gigabytes of memory and files.
+# The stores read this limit when they are imported. Daemons in other processes keep the real size.
+limits.SEGMENT_BYTES = 64 * limits.KIB
 
 # Hypothesis generates the same examples on every run, so that every failure can be reproduced.
 settings.register_profile(
