@@ -8,6 +8,7 @@ other copy is read once in the background. Invariants:
 3. A copy that cannot be read stays without a size. It is read again only on request, after a start, or when
    it is stored again. So this task comes to rest.
 4. Memory is bounded. If too many new copies wait, a search of the record finds them later.
+5. Only pinned content gets a size. The record also lists pins that were never made.
 """
 
 from __future__ import annotations
@@ -248,10 +249,21 @@ class CopySizes:
     async def _store(self, sizes: Mapping[bytes, Size]) -> None:
         """Record ``sizes``. After a failure they stay in memory, so that no copy is read again."""
         try:
-            await self._record.store(sizes)
+            unpinned = await self._unpinned_among(list(sizes))
+            await self._record.store({c: size for c, size in sizes.items() if c not in unpinned})
         except StorageError:
             self._told |= {cid: size.size_bytes for cid, size in sizes.items() if size.is_recursive}
             raise
+
+    async def _unpinned_among(self, cids: Sequence[bytes]) -> set[bytes]:
+        """Return the recorded ``cids`` that the daemon has not pinned. A finished pin needs no question."""
+        unfinished = self._operations.among(cids)
+        doubtful = self._owned_pins.histories.record.copies_among(
+            [cid for cid in cids if cid in unfinished or not self._share.wanted(cid)]
+        )
+        with suppress_unless_outage():
+            doubtful -= (await self._ipfs.pinned_among(sorted(doubtful))).keys()
+        return doubtful
 
     async def _read_group(self, cids: Collection[bytes]) -> None:
         """Read and record the sizes of ``cids``. Raises ``IPFSUnavailable``, but no error of one copy."""
