@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import math
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 
 import trio
 
@@ -56,7 +58,7 @@ class Administrator:
         """Remove a member for good, together with its Kubo."""
         machine = self._rng.choice(self._cluster.machines[1:])
         self._cluster.has_had_procedure = True
-        await self._remove(machine)
+        await self.remove(machine)
         self._cluster.journal.note(machine, "is lost for good")
         machine.crash(math.inf)
         self._cluster.copies.destroy(machine)
@@ -64,11 +66,11 @@ class Administrator:
 
     async def remove_member(self, machine: Machine) -> None:
         """Remove a running member, and later add it again, with or without its log."""
-        await self._remove(machine)
+        await self.remove(machine)
         await trio.sleep(self._rng.choice([0, 10, 40]))
         if self._rng.random() < 0.5:
             machine.lose_raft_folder()
-        await self._add(machine)
+        await self.add(machine)
 
     async def lose_raft_folder(self, machine: Machine) -> None:
         others = self._others(machine)
@@ -76,8 +78,8 @@ class Administrator:
             await self.recover_cluster(others[0])
             return
         machine.lose_raft_folder()
-        await self._remove(machine)
-        await self._add(machine)
+        await self.remove(machine)
+        await self.add(machine)
 
     async def lose_record(self, machine: Machine) -> None:
         machine.lose_record()
@@ -107,13 +109,19 @@ class Administrator:
         await self._begin_history([machine], state, saved.index)
 
     async def put_back_folders(self, _: Machine) -> None:
-        """Copy the Raft folders of all members, and later replace the folders by these copies."""
+        async with self.undoing():
+            await trio.sleep(self._rng.choice([2, 10, 30]))
+
+    @asynccontextmanager
+    async def undoing(self) -> AsyncIterator[None]:
+        """Copy the Raft folders of all members, and put these copies back after the block."""
         machines, pinset = self._cluster.machines, self._cluster.pinset
         while not self._are_logs_equal():  # noqa: ASYNC110 - nothing tells when
             await trio.sleep(0.5)
         copies = {machine: machine.files.crash(self._rng) for machine in machines}
         state, index = pinset.state, pinset.index
-        await trio.sleep(self._rng.choice([2, 10, 30]))
+        yield
+        self._cluster.known_limits.note_old_folders(index)
         for machine, files in copies.items():
             machine.lose_raft_folder()
             machine.files = files
@@ -147,33 +155,25 @@ class Administrator:
             machine.lose_raft_folder()
         self._cluster.pinset.begin_history(state, index)
         self._cluster.copies.begin_history()
-        self._check_clock(voters)
         for machine in self._others(*voters):
-            await self._add(machine)
-
-    def _check_clock(self, voters: list[Machine]) -> None:
-        """Keep the clock of a single voter right until a second one joins, as the manual says."""
-        if len(voters) == 1:
-            voters[0].clock_offset_s, voters[0].is_clock_checked = 0, True
+            await self.add(machine)
 
     def _others(self, *machines: Machine) -> list[Machine]:
         return [other for other in self._cluster.machines if other not in machines]
 
-    async def _remove(self, machine: Machine) -> None:
+    async def remove(self, machine: Machine) -> None:
         self._cluster.copies.has_changed_members = True
-        self._check_clock(self._others(machine))
         while str(machine.peer) in (await self._configuration()).ids:
             await self._rng.choice(self._others(machine)).request(f"DELETE /peers/{machine.peer}")
             await trio.sleep(_RETRY_S)
 
-    async def _add(self, machine: Machine) -> None:
+    async def add(self, machine: Machine) -> None:
         body = json.dumps({"peer_id": str(machine.peer)}).encode()
         while str(machine.peer) not in (voters := (await self._configuration()).voters):
+            self._cluster.known_limits.note_members()
             members = [other for other in self._cluster.machines if str(other.peer) in voters]
             await self._rng.choice(members).request("POST /peers", body)
             await trio.sleep(_RETRY_S)
-        for other in self._others(machine):
-            other.is_clock_checked = False
 
     async def _configuration(self) -> Configuration:
         """Return the members once a leader has committed them."""

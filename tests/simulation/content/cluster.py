@@ -13,6 +13,7 @@ import trio
 from tests.simulation.content.copies import Copies
 from tests.simulation.content.damage import Damage
 from tests.simulation.content.journal import Journal
+from tests.simulation.content.known_limits import KnownLimits
 from tests.simulation.content.machine import Machine
 from tests.simulation.content.network import Network
 from tests.simulation.content.pinset import Pinset
@@ -42,7 +43,8 @@ class Cluster:
         """The groups that had a copy of each pin before the last outage."""
         self.interfere: Callable[[bytes], None] | None = None
         """Starts a request about a CID, while users are active."""
-        self.pinset = Pinset(journal)
+        self.known_limits = KnownLimits(self)
+        self.pinset = Pinset(journal, self.known_limits)
         self.damage = Damage(journal)
         self.copies = Copies(journal, self.pinset, self.damage, self.machines)
         self.connect_kubos(self.machines)

@@ -122,12 +122,16 @@ class Copies:
         self._journal.check(
             (machine, cid) not in self.operator_pins, "an operator's pin stays", deed
         )
+        limits = machine.cluster.known_limits
         if pin := self._pinset.state.get(cid):
-            if old.type == "recursive" or not pin.max_depth:
+            is_copy = old.type == "recursive" or not pin.max_depth
+            if is_copy and not limits.explains_move(machine, cid):
                 self._check_move(machine, pin)
         elif cid in self._pinset.orphans and old in self._inherited:
             self._journal.check(
-                self.holders(Pin(cid=cid)), "the last copy stays", f"{deed}, which no user removed"
+                self.holders(Pin(cid=cid)) or limits.explains_orphan(cid, old),
+                "the last copy stays",
+                f"{deed}, which no user removed",
             )
 
     def on_removal(self, machine: Machine, command: str, blocks: Mapping[bytes, bytes]) -> None:

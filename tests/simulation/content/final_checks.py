@@ -185,14 +185,8 @@ async def check_status(cluster: Cluster, asked: Machine) -> None:
     began_at = trio.current_time()
 
     def is_retrying(machine: Machine, pin: Pin) -> bool:
-        """Tell whether a failed pin is in a new attempt, during which it has no error.
-
-        A store's call fails, unlike Kubo's search, and is repeated. ``Recover`` begins a new attempt as
-        in Go, and the automatic repair sends it for as long as a holder fails.
-        """
-        is_recovering = began_at < machine.recovered_at[pin.cid] + cluster.config.ipfs.pin_timeout_s
-        is_fetching = machine.fetched_until.get(pin.cid, 0) >= began_at
-        return is_fetching or (is_recovering and not has_copy(machine, pin))
+        """Tell whether a store repeats a failed call. The pin has no error during that call."""
+        return machine.fetched_until.get(pin.cid, 0) >= began_at
 
     listed, failed = await _statuses(asked, "/pins"), await _statuses(asked, "/pins?filter=error")
     pins = {pin.cid_text: pin for pin in cluster.pinset.state.list()}

@@ -57,6 +57,7 @@ class Process:
         """Set while the member serves requests."""
         self.applied: list[tuple[float, int]] = []
         """When it applied each log index."""
+        self.stopped_at = math.inf
         self._files = machine.files
         self._config = replace(
             cluster.config,
@@ -154,6 +155,7 @@ class Process:
 
     def stop(self) -> None:
         self.backend = None
+        self.stopped_at = min(self.stopped_at, trio.current_time())
         self._host.stop_serving()
         self._serving.cancel()
 
@@ -175,16 +177,12 @@ class Machine:
         self.has_store = profile.has_store and number == 1
         self.fetched_until: dict[bytes, float] = {}
         """When the last pin of each CID in its store ended; infinite while it runs."""
-        self.recovered_at: dict[bytes, float] = defaultdict(lambda: -math.inf)
-        """When its tracker last carried out ``Recover`` for each CID."""
         self.kubo = KuboModel(number, lambda: cluster.rng.random() ** 2 * profile.kubo_s)
         self.kubo.has_drop = not (profile.has_old_kubo and number == 2)
         self.can_verify = not (self.is_go or self.has_store)
         self.pinned_at: dict[bytes, float] = defaultdict(lambda: -math.inf)
         """When its Kubo last got a pin of each CID."""
         self.clock_offset_s = 0.0
-        self.is_clock_checked = False
-        """Whether the operator keeps the clock right."""
         self.founders: list[PeerID] | None = [i.peer_id for i in IDENTITIES[: profile.size]]
         self.files = FakeFileSystem()
         """Contains the Raft folder."""
@@ -192,6 +190,8 @@ class Machine:
         """Contains the record of pins. SQLite needs real files."""
         self.may_have_leftovers = False
         self.process: Process | None = None
+        self.last_process: Process | None = None
+        """Unlike ``process``, this stays after a stop."""
         self.down_until = 0.0
         self.crashes_at_next_pin = False
         self.restores = False
@@ -210,7 +210,7 @@ class Machine:
             while True:
                 if not self.process and trio.current_time() >= self.down_until:
                     self.cluster.journal.note(self, "starts")
-                    self.process = Process(self)
+                    self.process = self.last_process = Process(self)
                     nursery.start_soon(self.process.run)
                 await trio.sleep(2)
 
@@ -229,6 +229,10 @@ class Machine:
         reply = await self.process.request(line, body, api, leaves_after_s)
         self.cluster.journal.note(self, "answers", f"{line}: {reply}")
         return reply
+
+    def set_clock(self, offset_s: float) -> None:
+        self.cluster.known_limits.note_members()  # An expiry by the old time may be under way.
+        self.clock_offset_s = offset_s
 
     def crash(self, down_s: float = 1) -> None:
         self.cluster.journal.note(self, "crashes")

@@ -109,10 +109,8 @@ class Nemesis(DiskFaults):
 
     async def shift_clock(self, _: Machine, lasts_s: float) -> None:
         machine = self._wrong_clock
-        if machine.is_clock_checked:
-            return
-        machine.clock_offset_s = self._rng.choice([-86_400, -100, 20, 100, 4000, 86_400])
+        machine.set_clock(self._rng.choice([-86_400, -100, 20, 100, 4000, 86_400]))
         self._note(machine, "has a wrong clock", f"by {machine.clock_offset_s} s")
         await trio.sleep(lasts_s)
         self._note(machine, "has the right time")
-        machine.clock_offset_s = 0
+        machine.set_clock(0)

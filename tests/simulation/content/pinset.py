@@ -6,6 +6,7 @@ import math
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -15,6 +16,9 @@ from pinstate.pin import Pin
 from pinstate.state import PinState
 from tests.simulation.content.journal import Journal
 from tests.support.node.fake_floodsub import wall_clock
+
+if TYPE_CHECKING:
+    from tests.simulation.content.known_limits import KnownLimits
 
 
 @dataclass(slots=True, eq=False)
@@ -40,7 +44,8 @@ def describe(pin: Pin) -> str:
 
 
 class Pinset:
-    def __init__(self, journal: Journal) -> None:
+    def __init__(self, journal: Journal, known_limits: KnownLimits) -> None:
+        self._known_limits = known_limits
         self._journal = journal
         self.state = PinState()
         self.index = 0
@@ -101,6 +106,8 @@ class Pinset:
         if new := self.state.get(cid):
             self._journal.note("log", "pins", describe(new))
             self.orphans.discard(cid)
+            if old:
+                self._known_limits.note_change(old, new)
             self._check_pin(old, new)
         elif old:
             self._journal.note("log", "removes", describe(old))
@@ -139,7 +146,9 @@ class Pinset:
             for w in self._writes
             if w.replaces == old.cid and w.is_committed and w.ended_at >= written_at
         ]
-        if old.expire_at and old.expire_at <= wall_clock():
+        if old.expire_at and (
+            old.expire_at <= wall_clock() or self._known_limits.explains_expiry(old)
+        ):
             self._journal.events["expires"] += 1
         elif successors:
             self.on_replaced(old, successors)

@@ -18,7 +18,6 @@ import trio
 
 from node.content.moves import Moves
 from node.content.upkeep.garbage_collection import GarbageCollection
-from node.tracker.tracker import IPFSTracker
 from raft_over_libp2p import DataFolder
 from raft_over_libp2p.oplog import OpFSM
 from tests.simulation.content.journal import Journal
@@ -118,12 +117,7 @@ def _clock_defaults() -> list[tuple[dict[str, Any], str]]:
 @contextmanager
 def replaced(rng: Random, journal: Journal, *, has_tiny_limits: bool) -> Iterator[None]:
     """Make every member of the block depend on ``rng`` alone."""
-    apply, commit, recover = OpFSM._apply, Moves.commit, IPFSTracker.recover
-
-    async def recover_and_report(tracker, cid):
-        info = await recover(tracker, cid)
-        CURRENT.get().machine.recovered_at[cid] = trio.current_time()
-        return info
+    apply, commit = OpFSM._apply, Moves.commit
 
     async def commit_late(moves, changes):
         if changes:
@@ -153,7 +147,6 @@ def replaced(rng: Random, journal: Journal, *, has_tiny_limits: bool) -> Iterato
         "node.monitoring.digest_check.DigestCheck._report": _report_difference,
         "node.monitoring.digest_check.INTERVAL_S": 15,
         "node.content.moves.Moves.commit": commit_late,
-        "node.tracker.tracker.IPFSTracker.recover": recover_and_report,
         f"{GarbageCollection.__module__}.GarbageCollection.collect_unattended": _reporting(
             GarbageCollection.collect_unattended
         ),

@@ -76,12 +76,13 @@ async def pin(asked: Machine, cid: bytes, *holders: Machine, options: str = "") 
 
 
 def scenario(
-    *, has_transfers: bool = False, **profile: Any
+    *, has_transfers: bool = False, checks_writes: bool = False, violates: str = "", **profile: Any
 ) -> Callable[[Callable[..., Awaitable[None]]], Callable[..., None]]:
     """Make a test of an async function. Its first argument is a cluster whose Kubos are not connected.
 
     Without ``has_transfers``, no member pulls or pushes the blocks of a pin. So a holder waits for its
-    content until the test connects the Kubos.
+    content until the test connects the Kubos. With ``checks_writes``, the test announces each of its
+    writes to ``Pinset.expect``. With ``violates``, the test must fail that check.
     """
 
     def decorate(play: Callable[..., Awaitable[None]]) -> Callable[..., None]:
@@ -108,11 +109,12 @@ def scenario(
                 seams.replaced(rng, journal, has_tiny_limits=False),
             ):
                 cluster = Cluster(rng, journal, chosen, Path(folder))
-                # These checks need the notes that ``Users`` takes about its requests.
-                cluster.pinset._check_pin = cluster.pinset._check_removal = lambda *_: None
+                if not checks_writes:
+                    cluster.pinset._check_pin = cluster.pinset._check_removal = lambda *_: None
                 clock = trio.testing.MockClock(autojump_threshold=0)
                 trio.run(run, cluster, arguments, clock=clock)
-            assert not journal.violation, journal.violation
+            found = journal.violation
+            assert violates == (found.checker if found else ""), found
 
         _, *others = signature(play).parameters.values()
         test.__signature__ = signature(play).replace(parameters=others)

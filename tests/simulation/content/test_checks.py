@@ -22,9 +22,12 @@ async def test_a_recovered_pin_may_lack_its_error_for_one_timeout(cluster: Clust
     await trio.sleep(2 * timeout_s)
 
     await holder.request(f"POST /pins/{file.text}/recover")
-    for wait_s in (1, 2 * timeout_s):
-        await trio.sleep(wait_s)
+    await trio.sleep(1)
+    # Only a user's request may hide the error, and no user acts during the final checks.
+    with pytest.raises(Violation, match="status is true"):
         await check_status(cluster, holder)
+    await trio.sleep(2 * timeout_s)
+    await check_status(cluster, holder)
 
     with patch.object(IPFSDaemon, "why_stalled", return_value=""):
         await holder.request(f"POST /pins/{file.text}/recover")

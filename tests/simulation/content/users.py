@@ -172,7 +172,11 @@ class Users:
         write, is_local = self._pinset.expect(cid), self._rng.random() < 0.2
         options = self._options(write) | form | ({"local": "true"} if is_local else {})
         self._journal.note("user", "uploads", cid_text(cid))
+        unanswered = self._cluster.known_limits.unanswered_uploads
+        unanswered[write.name] = machine
         reply = await self._send(write, machine, f"POST /add?{urlencode(options)}", multipart(data))
+        if not reply.is_unknown:
+            del unanswered[write.name]
         self._journal.check(
             not (reply.status == 400 and write.is_committed),
             "responses are true",
