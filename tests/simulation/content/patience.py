@@ -32,12 +32,15 @@ class Patience:
         """Note since when each pin lacks a copy, or may seem to."""
         cluster = self._cluster
         cluster.pinset.on_holder_added = self._check
+        state, pins = None, []
         while True:
             await trio.sleep(_LOOK_EVERY_S)
             now, peers = trio.current_time(), [str(m.peer) for m in cluster.machines]
             is_cut = any(cluster.network.is_cut(one, other) for one in peers for other in peers)
             running = [m for m in cluster.machines if m.backend and m.kubo.is_up and not is_cut]
-            for pin in cluster.pinset.state.list():
+            if state is not cluster.pinset.state:  # A list decodes each pin anew.
+                state, pins = cluster.pinset.state, list(cluster.pinset.state.list())
+            for pin in pins:
                 copies = sum(is_allocated(m, pin) and stores(m, pin) for m in running)
                 if copies < max(pin.replication_factor_min, len(pin.allocations or ())):
                     if self._lacked_at[pin.cid] < now - _CALM_S:

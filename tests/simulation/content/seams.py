@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import logging
+import math
 import sys
 import time
 from collections.abc import Awaitable, Callable, Iterator
@@ -15,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 
 import trio
+import trio.testing
 
 from node.content.moves import Moves
 from node.content.upkeep.garbage_collection import GarbageCollection
@@ -94,6 +96,12 @@ def _reporting(collect: Callable[..., Awaitable[object]]) -> Callable[..., Await
     return collect_and_report
 
 
+def _jump_to_next_deadline(clock: trio.testing.MockClock) -> None:
+    deadline = trio._core._run.GLOBAL_RUN_CONTEXT.runner.deadlines.next_deadline()
+    if 0 < (jump_s := deadline - clock.current_time()) < math.inf:
+        clock.jump(jump_s)
+
+
 def _time_ns() -> int:
     process = CURRENT.get()
     return wall_clock() + (int(process.machine.clock_offset_s * 1e9) if process else 0)
@@ -161,6 +169,9 @@ def replaced(rng: Random, journal: Journal, *, has_tiny_limits: bool) -> Iterato
         "secrets.token_bytes": lambda count: rng.randbytes(count or 32),
         "time.time_ns": _time_ns,
         "trio.to_thread.run_sync": run_sync,
+        # The mock clock reads the real one, and gathers statistics for each jump. That costs a tenth of a run.
+        "trio.testing.MockClock.current_time": lambda clock: clock._virtual_base,
+        "trio.testing.MockClock._autojump": _jump_to_next_deadline,
         "trio._core._run._ALLOW_DETERMINISTIC_SCHEDULING": True,
         "trio._core._run._r": Random(rng.random()),
     }
