@@ -9,7 +9,7 @@ from typing import Final
 
 from benchmarks.results import OURS
 from tests.support.processes.go_build import build_go_peer
-from tests.support.processes.processes import PYTHON_PEER
+from tests.support.processes.launcher import PYTHON_PEER
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-import shutil
 import signal
 import time
 from abc import ABC, abstractmethod
@@ -24,9 +23,8 @@ from benchmarks.validity import SETTLE_S, InvalidRun, State, check_states
 from tests.support.processes.daemons import Daemon
 from tests.support.processes.go_build import build_cluster_daemon
 from tests.support.processes.python_peer.load_meter import Figures, LoadMeter
+from tests.support.waiting import until
 
-LAUNCHER: Final = ("setpriv", "--pdeathsig", "KILL", "--") if shutil.which("setpriv") else ()
-"""Ends a daemon even if the benchmark is killed."""
 _START_S: Final = 180.0
 _POLL_S: Final = 0.02
 
@@ -51,6 +49,13 @@ class DaemonCluster(ABC):
         self.launch(daemon)
         self.daemons.append(daemon)
 
+    def join(self, daemon: Daemon) -> None:
+        """Launch the empty ``daemon``, which asks the leader to add it."""
+        daemon.program = tuple(self._program())
+        daemon.set_join(self.known_leader)
+        self.add(daemon)
+        daemon.arguments = ()
+
     def remove(self, daemon: Daemon) -> None:
         """End the process of ``daemon``. It stays a member."""
         self._ended_processor_s += processor_s(daemon)
@@ -65,7 +70,7 @@ class DaemonCluster(ABC):
 
     def launch(self, daemon: Daemon) -> None:
         """Start the process of ``daemon`` without waiting for it."""
-        daemon.program = (*LAUNCHER, *self._program())
+        daemon.program, daemon.may_fork = tuple(self._program()), False
         daemon.start()
 
     def start(self) -> None:
@@ -80,13 +85,19 @@ class DaemonCluster(ABC):
     def wait_until(
         self, daemon: Daemon, holds: Callable[[Daemon], object], pause_s: float = _POLL_S
     ) -> None:
-        deadline = time.monotonic() + self.patience_s
-        while time.monotonic() < deadline and daemon.process and daemon.process.poll() is None:
+        def look() -> object:
+            if daemon.process is None or daemon.process.poll() is not None:
+                raise InvalidRun(f"{self.name}: a daemon has ended: {daemon.said()[-400:]}")
             with suppress(httpx.TransportError, InvalidRun):
-                if holds(daemon):
-                    return
-            time.sleep(pause_s)
-        raise InvalidRun(f"{self.name}: a daemon ended or is not ready: {daemon.said()[-400:]}")
+                return holds(daemon)
+            return False
+
+        try:
+            until(look, within_s=self.patience_s, every_s=pause_s)
+        except AssertionError as error:
+            raise InvalidRun(
+                f"{self.name}: a daemon is not ready: {daemon.said()[-400:]}"
+            ) from error
 
     def leader(self) -> Daemon:
         leaders = [daemon for daemon in self.daemons if self._is_leader(daemon)]
@@ -128,10 +139,6 @@ class DaemonCluster(ABC):
         return state
 
     @abstractmethod
-    def join(self, daemon: Daemon) -> None:
-        """Launch the empty ``daemon``, which asks the leader to add it."""
-
-    @abstractmethod
     def term(self) -> int:
         """Return the highest term of the daemons."""
 
@@ -151,11 +158,6 @@ class DaemonCluster(ABC):
 class PythonDaemons(DaemonCluster):
     name = OURS
     _STOP = signal.SIGKILL
-
-    def join(self, daemon: Daemon) -> None:
-        with daemon.settings() as service:
-            service["consensus"]["raft_node"]["join_multiaddresses"] = [self.known_leader.multiaddr]
-        self.add(daemon)
 
     def term(self) -> int:
         return max((self._status(daemon)["term"] for daemon in self.daemons), default=0)
@@ -187,11 +189,6 @@ class GoDaemons(DaemonCluster):
         # With the default, a Go peer gives up while it installs a large snapshot.
         daemon.environment["CLUSTER_RAFT_WAITFORLEADERTIMEOUT"] = "10m"
         super().launch(daemon)
-
-    def join(self, daemon: Daemon) -> None:
-        daemon.arguments = ("--bootstrap", self.known_leader.multiaddr)
-        self.add(daemon)
-        daemon.arguments = ()
 
     def term(self) -> int:
         logs = "".join(daemon.said() for daemon in self.daemons)

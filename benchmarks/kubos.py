@@ -12,7 +12,6 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
-from benchmarks.daemon_cluster import LAUNCHER
 from benchmarks.http_calls import FORM, call, form_of, port_of
 from benchmarks.plan import scratch_folder
 from benchmarks.prepared_pinset import PreparedPinset
@@ -50,15 +49,14 @@ def running_kubos(
         kubos: list[Kubo] = []
         for number in range(count):
             path = folder / f"kubo-{number}"
-            kubo = Kubo(build_ipfs(), path, address=address, launcher=LAUNCHER, has_swarm_key=False)
+            kubo = Kubo(build_ipfs(), path, address=address, has_swarm_key=False)
             # Kubo never changes the file of a block, so all repositories can share these files.
             for name, copy in (("blocks", os.link), ("datastore", shutil.copy)) if holding else ():
                 shutil.rmtree(path / name)
                 shutil.copytree(_repository(holding) / name, path / name, copy_function=copy)
             if are_apart:
                 kubo.run("config", "--json", "Addresses.Swarm", "[]")
-            stack.callback(kubo.kill)
-            kubo.start()
+            stack.enter_context(kubo)
             for other in () if are_apart else kubos:
                 kubo.connect(other)
             kubos.append(kubo)

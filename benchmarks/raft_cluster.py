@@ -7,18 +7,17 @@ import os
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
-from functools import cache
+from itertools import zip_longest
 from typing import Final
 
 import trio
 
-from benchmarks.contenders import PYTHON, Contender
+from benchmarks.contenders import Contender
 from benchmarks.plan import Plan, scratch_folder
 from benchmarks.validity import SETTLE_S, InvalidRun, State, check_states
 from tests.support.processes.daemons import free_ports
 from tests.support.processes.namespaces import Namespace
-from tests.support.processes.peer_process import PeerOptions, PeerProcess, id_of
-from tests.support.processes.processes import PythonForks, spawn
+from tests.support.processes.peer_process import PeerOptions, PeerProcess, id_of, open_peers
 from tests.support.processes.python_peer.load_meter import Figures
 
 _PAYLOAD_BYTES: Final = 128
@@ -37,8 +36,6 @@ _OPTIONS: Final = PeerOptions(
     snapshot_interval="1h",
 )
 """The timeouts are hashicorp/raft's defaults."""
-_forks: Final = cache(PythonForks)
-"""Saves the time that each Python peer needs for its imports. Ends with this process."""
 
 
 class RaftCluster:
@@ -137,27 +134,19 @@ async def open_cluster(
     names = [f"{contender} {number + 1}" for number in range(size)]
     secret = _SECRET if plan.private_network else None
     options = replace(_OPTIONS, voters=[id_of(name) for name in names], secret=secret, **timeouts)
-    hosts = [(_enter(each), each.address) for each in namespaces] or [([], "127.0.0.1")] * size
-    start = _forks().spawn if contender is PYTHON and not namespaces else spawn
     with scratch_folder() as folder:
-        async with trio.open_nursery() as nursery:
+        async with open_peers() as make:
             peers = []
-            for name, (prefix, host), port in zip(names, hosts, free_ports(size), strict=True):
-                peer = PeerProcess(
-                    name, [*prefix, *command], folder / name, nursery, options, start
-                )
-                peer.addresses = [f"/ip4/{host}/tcp/{port}"]
+            for name, port, home in zip_longest(names, free_ports(size), namespaces):
+                peer = make(name, command, folder / name, options, namespace=home, may_fork=False)
+                peer.addresses = [f"/ip4/{home.address if home else '127.0.0.1'}/tcp/{port}"]
                 peers.append(peer)
-            try:
-                await _start(peers)
-                cluster = RaftCluster(contender, peers)
-                await cluster.commit()
-                await cluster.check()
-                yield cluster
-                await cluster.check()
-            finally:
-                for peer in peers:
-                    await peer.kill()
+            await _start(peers)
+            cluster = RaftCluster(contender, peers)
+            await cluster.commit()
+            await cluster.check()
+            yield cluster
+            await cluster.check()
 
 
 async def _start(peers: Sequence[PeerProcess]) -> None:
@@ -167,11 +156,3 @@ async def _start(peers: Sequence[PeerProcess]) -> None:
                 if other is not peer:
                     peer.remember(other.id, other.address)
             nursery.start_soon(peer.start)
-
-
-def _enter(namespace: Namespace) -> list[str]:
-    """Return the prefix of a command that runs in ``namespace``.
-
-    The prefix omits ``setpriv``, which would kill the peer when trio's worker thread ends.
-    """
-    return namespace.command[namespace.command.index("nsenter") :]

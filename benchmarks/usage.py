@@ -18,7 +18,7 @@ def peak_bytes(daemon: Daemon) -> int:
 
 def kubo_peak_bytes(kubo: Kubo) -> int:
     """Return the largest resident size since the start of ``kubo``."""
-    if (process := kubo._process) is None:  # noqa: SLF001 - only this needs the process
+    if (process := kubo.process) is None:
         raise InvalidRun("Kubo does not run")
     return _peak_bytes(Path(f"/proc/{process.pid}"))
 

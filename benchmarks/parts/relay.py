@@ -36,7 +36,7 @@ class _Upload:
     def run(self) -> None:
         holders = ",".join(holder.peer_id for holder in self._holders)
         request = f"POST /add?stream-channels=false&replication=2&user-allocations={holders}"
-        answer = call(port_of(self._holders[0].daemon.url), request, self._form, FORM)
+        answer = call(port_of(self._holders[0].url), request, self._form, FORM)
         self._cid = json.loads(answer)[-1]["cid"]
         self._cluster.wait_until(
             lambda: all(holder.holds(self._cid) for holder in self._holders), "both hold the file"
@@ -59,7 +59,9 @@ def _run_round(series: str, plan: Plan, results: Results) -> None:
     metric = Metric(f"1 upload of {size_mb} MB", "s", (Goal("<=", 3, _DIRECT),))
     with (
         scratch_folder() as folder,
-        open_nat_cluster(folder, "python python:symmetric python:symmetric") as cluster,
+        open_nat_cluster(
+            folder, "python python:symmetric python:symmetric", may_fork=False
+        ) as cluster,
     ):
         hub, *pair = cluster.members
         for member in pair if series == _DIRECT else ():
@@ -75,7 +77,7 @@ def _run_round(series: str, plan: Plan, results: Results) -> None:
                 raise InvalidRun(f"the relays are no longer {expected}")
             upload.check()
 
-        daemons = PythonDaemons([member.daemon for member in cluster.members])
+        daemons = PythonDaemons(cluster.members)
         wait_until_idle(daemons)
         Steps(daemons, results, series).run(metric, upload.run, with_writes=False, check=check)
 

@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import subprocess
-import sys
-import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
@@ -18,8 +14,9 @@ import httpx
 
 from keys.identity import Identity
 from tests.support.processes.daemons import Daemon, made_peers, start_together
-from tests.support.processes.go_build import build_cluster_ctl, build_cluster_daemon, build_ipfs
+from tests.support.processes.go_build import build_ipfs
 from tests.support.processes.kubo import Kubo
+from tests.support.waiting import until
 
 ADDRESS: Final = "10.77.0.1"
 """Members listen here. Go's DHT ignores 127.0.0.1, so Go peers would not find each other there."""
@@ -27,9 +24,6 @@ ADDRESS: Final = "10.77.0.1"
 PATIENCE_S: Final = 60
 """For a busy machine. Nothing takes so long otherwise."""
 
-_LAUNCHER: Final = ("setpriv", "--pdeathsig", "KILL", "--")
-"""Ends a daemon when the test process ends in any way."""
-_PYTHON: Final = (*_LAUNCHER, sys.executable, "-m", "node")
 _PAUSE_S: Final = 0.03
 """Between two pins of a client: without one a starting Go daemon never reaches the log's end."""
 _LOG_END_CHARS: Final = 3000
@@ -46,88 +40,22 @@ TIMERS: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
-    """One peer and its IPFS daemon."""
-
-    daemon: Daemon
-    kubo: Kubo
-
-    @property
-    def name(self) -> str:
-        return self.daemon.folder.name
-
-    @property
-    def peer_id(self) -> str:
-        return self.daemon.peer_id
-
-    @property
-    def is_python(self) -> bool:
-        """Whether :meth:`Daemon.start` runs this project's daemon, and not IPFS Cluster's."""
-        return self.daemon.program[-len(_PYTHON) :] == _PYTHON
-
-    def set_language(self, language: str) -> None:
-        """Choose the program that :meth:`Daemon.start` runs: "go" or "python"."""
-        self.daemon.program = (
-            _PYTHON if language == "python" else (*_LAUNCHER, str(build_cluster_daemon()))
-        )
-
-    def ctl(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        """Run ``ipfs-cluster-ctl`` against this peer."""
-        host = f"/ip4/127.0.0.1/tcp/{self.daemon.url.rpartition(':')[2]}"
-        return subprocess.run(
-            [str(build_cluster_ctl()), "--host", host, *arguments],
-            capture_output=True,
-            text=True,
-            timeout=PATIENCE_S,
-        )
-
-    def service(self, *arguments: str) -> str:
-        """Run ``ipfs-cluster-service`` in the folder of this peer, and return its output."""
-        done = subprocess.run(
-            [str(build_cluster_daemon()), "-c", str(self.daemon.folder), *arguments],
-            capture_output=True,
-            text=True,
-            timeout=PATIENCE_S,
-        )
-        assert 0 == done.returncode, done.stderr
-        return done.stdout
-
-    def get(self, path: str) -> list[Any]:
-        """Return the values in the answer to ``GET path``; none if the peer does not respond."""
-        try:
-            with self.daemon.http() as http:
-                answer = http.get(path)
-        except httpx.TransportError:
-            return []
-        if answer.is_error:
-            return []
-        values = [json.loads(line) for line in answer.text.splitlines()]
-        return values[0] or [] if values and not isinstance(values[0], dict) else values
-
-    def holds(self, *cids: str) -> bool:
-        """Tell whether the IPFS daemon of this peer has pinned all of ``cids``."""
-        return self.kubo.post("pin/ls", type="recursive").get("Keys", {}).keys() >= set(cids)
-
-    def pins(self) -> set[str]:
-        """Return the CIDs in this peer's copy of the pinset."""
-        return {pin["cid"] for pin in self.get("/allocations")}
-
-
-@dataclass(frozen=True, slots=True)
 class Cluster:
     """Members, sorted by peer ID."""
 
-    members: list[Member] = field(default_factory=list)
+    members: list[Daemon] = field(default_factory=list)
 
     def wait_until(self, holds: Callable[[], object], expected: str) -> None:
         """Wait until ``holds`` returns a true value."""
-        deadline = time.monotonic() + PATIENCE_S
-        while not holds():
-            if time.monotonic() > deadline:
-                raise AssertionError(f"not within {PATIENCE_S} s: {expected}")
-            time.sleep(0.1)
+        until(holds, within_s=PATIENCE_S, every_s=0.1, explain=lambda: f"expected: {expected}")
 
-    def wait_until_ready(self, *members: Member, metrics: Sequence[str] = _NEEDED_METRICS) -> None:
+    def leader(self) -> Daemon:
+        """Return the leader that the first Python member knows."""
+        python = next(member for member in self.members if not member.is_go)
+        leader_id = python.wait_until(lambda status: status["leader"])["leader"]
+        return next(member for member in self.members if member.peer_id == leader_id)
+
+    def wait_until_ready(self, *members: Daemon, metrics: Sequence[str] = _NEEDED_METRICS) -> None:
         """Wait until each of ``members`` would allocate pins to all of them. Default: everybody.
 
         A metric from before a member's restart does not count. It may expire before the next arrives.
@@ -135,13 +63,13 @@ class Cluster:
         members = members or tuple(self.members)
         names = {member.peer_id: member.name for member in members}
 
-        def has_from_all(member: Member, name: str) -> bool:
+        def has_from_all(member: Daemon, name: str) -> bool:
             received_ns = {
                 m["peer"]: m["received_at"] for m in member.get(f"/monitor/metrics/{name}")
             }
-            return all(received_ns.get(m.peer_id, 0) > m.daemon.started_ns for m in members)
+            return all(received_ns.get(m.peer_id, 0) > m.started_ns for m in members)
 
-        def knows_all(member: Member) -> bool:
+        def knows_all(member: Daemon) -> bool:
             described = {peer["id"]: peer["peername"] for peer in member.get("/peers")}
             return described == names and all(has_from_all(member, name) for name in metrics)
 
@@ -162,7 +90,7 @@ class Cluster:
         """Return when the pinset is empty, and no member holds content for it."""
 
         def is_empty() -> bool:
-            with self.members[0].daemon.http() as http:
+            with self.members[0].http() as http:
                 for cid in self.members[0].pins():
                     http.delete(f"/pins/{cid}")
             return not any(member.get("/pins?local=true") for member in self.members)
@@ -173,9 +101,27 @@ class Cluster:
         """Return the name and the end of each daemon's log."""
         for member in self.members:
             with suppress(FileNotFoundError):
-                lines = member.daemon.said().splitlines(keepends=True)
+                lines = member.said().splitlines(keepends=True)
                 text = "".join(line for line in lines if line.strip() and "restapilog" not in line)
                 yield f"log of {member.name}", text[-_LOG_END_CHARS:]
+
+
+@contextmanager
+def made_cluster(
+    folder: Path,
+    kubos: Sequence[Kubo],
+    languages: Sequence[str],
+    environment: Mapping[str, str] | None = None,
+    **options: Any,
+) -> Iterator[Cluster]:
+    """Make a member in the network of each Kubo, and start none. ``made_peers`` gets ``options``."""
+    ipfs = tuple(kubo.api_multiaddr for kubo in kubos)
+    with made_peers(folder, len(kubos), address=ADDRESS, ipfs=ipfs, **options) as members:
+        for member, kubo, language in zip(members, kubos, languages, strict=True):
+            member.kubo, member.namespace = kubo, kubo.namespace
+            member.environment = TIMERS | dict(environment or {})
+            member.set_language(language)
+        yield Cluster(members)
 
 
 @contextmanager
@@ -183,11 +129,15 @@ def open_cluster(
     folder: Path,
     languages: str,
     *,
+    leader: str = "",
     founders: int | None = None,
     environment: Mapping[str, str] | None = None,
     keys: tuple[Identity, ...] = (),
 ) -> Iterator[Cluster]:
-    """Make a cluster such as "python go go". With ``founders``, the other peers are not members."""
+    """Run a cluster such as "python go go". With ``founders``, the other peers are not members.
+
+    If the founders are mixed, ``leader`` must name the language that leads.
+    """
     names = languages.split()
     with ExitStack() as running:
         kubos = [
@@ -195,35 +145,25 @@ def open_cluster(
         ]
         kubos.sort(key=lambda kubo: kubo.peer_id)
         connect(kubos)
-        ipfs = tuple(kubo.api_multiaddr for kubo in kubos)
-        daemons = running.enter_context(
-            made_peers(folder, len(names), address=ADDRESS, ipfs=ipfs, founders=founders, keys=keys)
+        cluster = running.enter_context(
+            made_cluster(folder, kubos, names, environment, founders=founders, keys=keys)
         )
-        cluster = Cluster()
-        for daemon, kubo, language in zip(daemons, kubos, names, strict=True):
-            daemon.environment = TIMERS | (environment or {})
-            cluster.members.append(Member(daemon, kubo))
-            cluster.members[-1].set_language(language)
-        start_together(*daemons[:founders])
-        if founders != 0:
-            cluster.wait_until_ready(*cluster.members[:founders])
+        if founding := cluster.members[:founders]:
+            start_together(*founding, leader=leader)
+            cluster.wait_until_ready(*founding)
+        if len({member.is_go for member in founding}) == 2:
+            assert (leader == "go") == cluster.leader().is_go, f"{leader} has lost the leadership"
         yield cluster
 
 
-@contextmanager
-def running_kubo(folder: Path) -> Iterator[Kubo]:
-    """Run an IPFS daemon that knows no other."""
-    kubo = Kubo(build_ipfs(), folder, address=ADDRESS, launcher=_LAUNCHER)
-    kubo.start()
-    try:
-        yield kubo
-    finally:
-        kubo.stop()
+def running_kubo(folder: Path) -> Kubo:
+    """Return an IPFS daemon that knows no other. It runs during a ``with`` block."""
+    return Kubo(build_ipfs(), folder, address=ADDRESS)
 
 
 @contextmanager
 def pinning(
-    member: Callable[[], Member], *, clients: int = 2, pause_s: float = _PAUSE_S
+    member: Callable[[], Daemon], *, clients: int = 2, pause_s: float = _PAUSE_S
 ) -> Iterator[set[str]]:
     """Add and pin content at ``member`` until the block ends; yields what was acknowledged."""
     acknowledged: set[str] = set()
@@ -236,7 +176,7 @@ def pinning(
             asked = member()
             cid = asked.kubo.add(f"{name} {number}")
             try:
-                with asked.daemon.http() as http:
+                with asked.http() as http:
                     if http.post(f"/pins/{cid}").is_success:
                         acknowledged.add(cid)
             except httpx.TransportError:

@@ -8,7 +8,6 @@ import random
 import signal
 import socket
 import subprocess
-import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -16,7 +15,7 @@ from dataclasses import dataclass, field
 from itertools import cycle
 from pathlib import Path
 from threading import Event, Thread
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import httpx
 
@@ -25,16 +24,22 @@ from keys.identity import Identity
 from node.config import Folder
 from node.maintenance.folder_setup import NewPeer, create_folder
 from pinstate.cid import cid_text, raw_sha256_cid
+from tests.support.processes.go_build import build_cluster_ctl, build_cluster_daemon
+from tests.support.processes.launcher import RAFT_NODE, Process, launch, run
+from tests.support.processes.namespaces import Namespace
+from tests.support.waiting import PATIENCE_S, until
 
-PATIENCE_S = 40.0
-"""For a loaded machine; nothing here waits so long otherwise."""
+if TYPE_CHECKING:
+    from tests.support.processes.kubo import Kubo
+
+_GO_COMMAND_S: Final = 60
 _PAUSE_S: Final = 0.03
 """Between two pins of a writer: without one a starting Go daemon never reaches the log's end."""
 
 
-@dataclass
+@dataclass(eq=False)
 class Daemon:
-    """One peer's folder, and its process while it runs."""
+    """The folder of a Go or Python peer, and its process while it runs."""
 
     folder: Path
     url: str
@@ -42,14 +47,24 @@ class Daemon:
     multiaddr: str = ""
     """Where other peers reach it, with its ID."""
     arguments: tuple[str, ...] = ()
-    program: tuple[str, ...] = (sys.executable, "-m", "node")
+    program: tuple[str, ...] = RAFT_NODE
     """``ipfs-cluster-service`` takes the same arguments."""
     pinning_port: int = field(default_factory=lambda: free_ports(1)[0])
     """Where the pinning service API listens on 127.0.0.1."""
     environment: dict[str, str] = field(default_factory=dict)
-    process: subprocess.Popen[bytes] | None = field(default=None, repr=False)
+    kubo: Kubo | None = None
+    """Its IPFS daemon, if it is a member of a ``Cluster``."""
+    namespace: Namespace | None = None
+    """Its network. The default is that of the thread that starts it."""
+    may_fork: bool = True
+    """Set it to False to measure memory or time: a fork shares its modules with other processes."""
+    process: Process | None = field(default=None, repr=False)
     started_ns: int = 0
     """When :meth:`start` was last called, since 1970."""
+
+    @property
+    def name(self) -> str:
+        return self.folder.name
 
     @property
     def log(self) -> Path:
@@ -57,7 +72,20 @@ class Daemon:
 
     @property
     def is_go(self) -> bool:
-        return self.program[-1].endswith("ipfs-cluster-service")
+        return any(word.endswith("ipfs-cluster-service") for word in self.program)
+
+    def set_language(self, language: str) -> None:
+        """Choose the program that :meth:`start` runs: "go" or "python"."""
+        self.program = RAFT_NODE if language == "python" else (str(build_cluster_daemon()),)
+
+    def set_join(self, *members: Daemon) -> None:
+        """Let this peer ask ``members`` to add it, from the next start on."""
+        addresses = [member.multiaddr for member in members]
+        if self.is_go:
+            self.arguments = ("--bootstrap", ",".join(addresses))
+            return
+        with self.settings() as service:
+            service["consensus"]["raft_node"]["join_multiaddresses"] = addresses
 
     def set_secrets(self, secret: str, previous: str = "") -> None:
         """Change the cluster's secret, from the next start on."""
@@ -81,12 +109,12 @@ class Daemon:
         }
         self.started_ns = time.time_ns()
         with self.log.open("ab") as log:
-            self.process = subprocess.Popen(
+            self.process = launch(
                 [*self.program, "-c", str(self.folder), "daemon", *self.arguments],
-                env=os.environ | environment | self.environment,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
+                log,
+                environment=os.environ | environment | self.environment,
+                namespace=self.namespace,
+                may_fork=self.may_fork,
             )
 
     def wait(self) -> int:
@@ -99,16 +127,58 @@ class Daemon:
         self.process.send_signal(number)
         return self.process.wait(PATIENCE_S)
 
+    def kill(self) -> None:
+        """End the process with SIGKILL if it runs."""
+        if self.process is not None:
+            self.stop(signal.SIGKILL)
+
     def said(self) -> str:
         return self.log.read_text(errors="replace")
 
-    def command(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        """Run ``raft-node -c FOLDER`` with ``arguments``, as its operator."""
+    def command(self, *arguments: str, **options: Any) -> subprocess.CompletedProcess[str]:
+        """Run ``raft-node -c FOLDER`` with ``arguments``. ``options`` are those of ``launcher.run``."""
+        return run([*RAFT_NODE, "-c", self.folder, *arguments], may_fork=self.may_fork, **options)
+
+    def ctl(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+        """Run ``ipfs-cluster-ctl`` against this peer."""
+        host = f"/ip4/127.0.0.1/tcp/{self.url.rpartition(':')[2]}"
         return subprocess.run(
-            [sys.executable, "-m", "node", "-c", str(self.folder), *arguments],
+            [str(build_cluster_ctl()), "--host", host, *arguments],
             capture_output=True,
             text=True,
+            timeout=_GO_COMMAND_S,
         )
+
+    def service(self, *arguments: str) -> str:
+        """Run ``ipfs-cluster-service`` in the folder of this peer, and return its output."""
+        done = subprocess.run(
+            [str(build_cluster_daemon()), "-c", str(self.folder), *arguments],
+            capture_output=True,
+            text=True,
+            timeout=_GO_COMMAND_S,
+        )
+        assert 0 == done.returncode, done.stderr
+        return done.stdout
+
+    def get(self, path: str) -> list[Any]:
+        """Return the values in the answer to ``GET path``; none if the peer does not respond."""
+        try:
+            with self.http() as http:
+                answer = http.get(path)
+        except httpx.TransportError:
+            return []
+        if answer.is_error:
+            return []
+        values = [json.loads(line) for line in answer.text.splitlines()]
+        return values[0] or [] if values and not isinstance(values[0], dict) else values
+
+    def holds(self, *cids: str) -> bool:
+        """Tell whether the IPFS daemon of this peer has pinned all of ``cids``."""
+        return self.kubo.post("pin/ls", type="recursive").get("Keys", {}).keys() >= set(cids)
+
+    def pins(self) -> set[str]:
+        """Return the CIDs in this peer's copy of the pinset."""
+        return {pin["cid"] for pin in self.get("/allocations")}
 
     def status(self) -> dict[str, Any]:
         with self.http() as http:
@@ -116,45 +186,58 @@ class Daemon:
 
     def wait_until(self, holds: Callable[[dict[str, Any]], bool]) -> dict[str, Any]:
         """Wait until it answers and ``holds`` of its status, and return that."""
-        deadline = time.monotonic() + PATIENCE_S
-        status: dict[str, Any] = {}
-        while not status or not holds(status):
-            assert time.monotonic() < deadline, (status, self.said())
-            time.sleep(0.05)
+
+        def answer() -> dict[str, Any] | None:
             assert self.process is None or self.process.poll() is None, self.said()
             with suppress(httpx.TransportError):  # it listens a moment before it answers
-                status = self.status()
-        return status
+                return self.status()
+            return None
+
+        return until(answer, lambda status: status and holds(status), explain=self.said)
 
     def wait_for(self, text: str) -> None:
         """Wait until the daemon says ``text``."""
-        deadline = time.monotonic() + PATIENCE_S
-        while text not in self.said():
-            assert self.process is not None
-            assert self.process.poll() is None, self.said()
-            assert time.monotonic() < deadline, self.said()
-            time.sleep(0.05)
+        until(lambda: text in self.said() or self.process.poll() is not None, explain=self.said)
+        assert text in self.said(), self.said()
 
     def http(self) -> httpx.Client:
         # Loading the certificates of the system takes 40 ms of processor time, and this is polled.
         return httpx.Client(base_url=self.url, timeout=PATIENCE_S, verify=False)  # noqa: S501
 
 
-def start_together(*daemons: Daemon) -> None:
-    """Start ``daemons``. Go daemons that are no majority start after all Python daemons respond.
-
-    A Go daemon shuts down if it finds no leader within 15 s. On a busy machine, the imports of a
-    Python daemon can take as long.
-    """
+def start_together(*daemons: Daemon, leader: str = "") -> None:
+    """Start ``daemons``. If they are mixed, return when one of the language ``leader`` leads."""
     go = [daemon for daemon in daemons if daemon.is_go]
     python = [daemon for daemon in daemons if not daemon.is_go]
+    if not (go and python):
+        for daemon in daemons:
+            daemon.start()
+        return
+    assert leader in {"go", "python"}, "choose the leader of a mixed cluster"
+    # Python starts first, because a Go daemon shuts down if it finds no leader within 15 s.
+    start_together(*python)
+    elects_alone = leader == "python" and len(python) > len(go)
     for daemon in python:
-        daemon.start()
-    if 0 < len(go) <= len(python):
-        for daemon in python:
-            daemon.wait_until(bool)
-    for daemon in go:
-        daemon.start()
+        daemon.wait_until(lambda status: status["leader"] or not elects_alone)
+    start_together(*go)
+    python[0].wait_until(lambda status: _steer(status["leader"], leader, python[0], go))
+
+
+def _steer(leader_id: str | None, language: str, python: Daemon, go: list[Daemon]) -> bool:
+    """Tell whether the leader has ``language``. If not, try once to replace it."""
+    if not leader_id:
+        return False
+    go_leader = next((daemon for daemon in go if daemon.peer_id == leader_id), None)
+    if (go_leader is not None) == (language == "go"):
+        return True
+    if go_leader is None:
+        with python.http() as http:  # The leader refuses until it has heard from the target.
+            http.post("/raft/leader/transfer", params={"to": go[0].peer_id})
+    else:  # A Go daemon has no command that hands its leadership over.
+        go_leader.process.send_signal(signal.SIGSTOP)
+        python.wait_until(lambda status: status["leader"] != leader_id)
+        go_leader.process.send_signal(signal.SIGCONT)
+    return False
 
 
 def _candidates() -> Iterator[int]:
@@ -225,9 +308,7 @@ def made_peers(
         yield daemons
     finally:
         for daemon in daemons:
-            if daemon.process is not None and daemon.process.poll() is None:
-                daemon.process.kill()
-                daemon.process.wait()
+            daemon.kill()
 
 
 def pins_of(daemon: Daemon) -> set[str]:

@@ -5,14 +5,16 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-import time
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Self
 
 import httpx
 
 from tests.support.processes.daemons import free_ports
+from tests.support.processes.launcher import Process, launch
+from tests.support.processes.namespaces import Namespace
+from tests.support.waiting import until
 
 _START_S: Final = 30
 _STOP_S: Final = 10
@@ -30,12 +32,14 @@ class Kubo:
         folder: Path,
         *,
         address: str = "127.0.0.1",
+        namespace: Namespace | None = None,
         launcher: Sequence[str] = (),
         has_swarm_key: bool = True,
         has_pebble: bool = False,
     ) -> None:
         """Other IPFS daemons connect to ``address``. ``launcher`` is a prefix of the daemon's command."""
         self.folder = folder
+        self.namespace = namespace
         self.has_pebble = has_pebble
         """Whether the datastore is pebble. The default, flatfs, has a file for each block."""
         self._binary = binary
@@ -46,7 +50,8 @@ class Kubo:
             "LIBP2P_FORCE_PNET": "1" if has_swarm_key else "",
             "IPFS_TELEMETRY": "off",
         }
-        self._process: subprocess.Popen[bytes] | None = None
+        self.process: Process | None = None
+        """None before :meth:`start` and after :meth:`stop`."""
         self._api_port, swarm_port = free_ports(2)
         self._listen = f"/ip4/{address}/tcp/{swarm_port}"
         self.api_multiaddr = f"/ip4/127.0.0.1/tcp/{self._api_port}"
@@ -85,42 +90,42 @@ class Kubo:
     def swarm_multiaddr(self) -> str:
         return f"{self._listen}/p2p/{self.peer_id}"
 
-    @property
-    def process(self) -> subprocess.Popen[bytes] | None:
-        """None before :meth:`start` and after :meth:`stop`."""
-        return self._process
+    def __enter__(self) -> Self:
+        self.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.kill()
 
     def start(self) -> None:
         """Start the daemon, and wait until its API responds."""
-        with (self.folder / "daemon.log").open("ab") as log:
-            self._process = subprocess.Popen(
-                [*self._launcher, str(self._binary), "daemon"],
-                env=self._environment,
-                stdout=log,
-                stderr=log,
+        log, command = self.folder / "daemon.log", [*self._launcher, self._binary, "daemon"]
+        with log.open("ab") as file:
+            self.process = launch(
+                command, file, environment=self._environment, namespace=self.namespace
             )
-        deadline = time.monotonic() + _START_S
-        while not self._answers():
-            log_text = (self.folder / "daemon.log").read_text()
-            assert self._process.poll() is None, log_text
-            assert time.monotonic() < deadline, log_text
-            time.sleep(0.05)
+
+        def answers() -> bool:
+            assert self.process.poll() is None, log.read_text()
+            return self._answers()
+
+        until(answers, within_s=_START_S, every_s=0.02, explain=log.read_text)
 
     def stop(self) -> None:
         """Stop the daemon if it runs."""
-        if self._process is not None:
-            self._process.terminate()
+        if self.process is not None:
+            self.process.terminate()
             try:
-                self._process.wait(_STOP_S)
+                self.process.wait(_STOP_S)
             except subprocess.TimeoutExpired:
-                self._process.kill()
-                self._process.wait()
-            self._process = None
+                self.process.kill()
+                self.process.wait()
+            self.process = None
 
     def kill(self) -> None:
         """End the daemon with SIGKILL if it runs."""
-        if self._process is not None:
-            self._process.kill()
+        if self.process is not None:
+            self.process.kill()
         self.stop()
 
     def run(self, *arguments: str, stdin: bytes = b"") -> str:

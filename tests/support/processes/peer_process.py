@@ -7,10 +7,12 @@ from __future__ import annotations
 
 import hashlib
 import json
+import os
 import shutil
 import signal
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
 from typing import Any, Final
@@ -19,7 +21,9 @@ import trio
 
 from keys.identity import Identity
 from raft_over_libp2p.types import Index, LogEntry, LogType, ServerID, Term
-from tests.support.processes.processes import Running, Spawn, spawn
+from tests.support.paths import PROJECT
+from tests.support.processes.launcher import Process, launch
+from tests.support.processes.namespaces import Namespace
 
 _READY_TIMEOUT_S: Final = 20.0
 """A Go peer needs 20 ms. A Python peer imports libp2p first, which may take 5 s on a busy machine."""
@@ -124,17 +128,20 @@ class PeerProcess:
         folder: Path,
         nursery: trio.Nursery,
         options: PeerOptions,
-        spawn: Spawn = spawn,
+        *,
+        namespace: Namespace | None = None,
+        may_fork: bool = True,
     ) -> None:
         self.name = name
         self.options = options
         self.id = id_of(name)
         self.addresses: list[str] = []
         self._command = tuple(command)
-        self._spawn = spawn
+        self._namespace = namespace
+        self._may_fork = may_fork
         self._folder = folder
         self._nursery = nursery
-        self._process: Running | None = None
+        self._process: Process | None = None
         self._known: dict[str, str] = {}
         self._next_request = 0
         self._sending = trio.Lock()
@@ -171,13 +178,28 @@ class PeerProcess:
         """
         self._ready = _Answer()
         self._ended = trio.Event()
-        self._process = await self._spawn([*self._command, *self._arguments()])
+        self._process, pipes = await trio.to_thread.run_sync(self._launch)
+        self._stdin, stdout, stderr = map(trio.lowlevel.FdStream, pipes)
         logged = trio.Event()
-        self._nursery.start_soon(self._read_log, self._process, logged)
-        self._nursery.start_soon(self._read_answers, self._process, logged)
+        self._nursery.start_soon(self._read_log, stderr, logged)
+        self._nursery.start_soon(self._read_answers, stdout, logged)
         ready = await self._await(self._ready, "start", _READY_TIMEOUT_S)
         self.id = ServerID(ready["id"])  # differs from id_of(name) if options.identity is set
         self.addresses = list(ready["addrs"])
+
+    def _launch(self) -> tuple[Process, list[int]]:
+        """Return the new process, and our ends of its standard streams."""
+        (its_in, our_in), (our_out, its_out), (our_log, its_log) = (os.pipe() for _ in range(3))
+        with (
+            os.fdopen(its_in) as stdin,
+            os.fdopen(its_out, "w") as out,
+            os.fdopen(its_log, "w") as log,
+        ):
+            process = launch(
+                [*self._command, *self._arguments()], out, log,
+                stdin=stdin, cwd=PROJECT, namespace=self._namespace, may_fork=self._may_fork,
+            )  # fmt: skip
+        return process, [our_in, our_out, our_log]
 
     def _arguments(self) -> list[str]:
         arguments = [_flag("data", self._folder), *self.options.flags()]
@@ -198,15 +220,15 @@ class PeerProcess:
             PeerError: the command failed or timed out, or the process ended.
 
         """
-        process = self._running()
+        self._running()
+        stdin = self._stdin
         self._next_request += 1
         number = self._next_request
         answer = self._answers[number] = _Answer()
         line = json.dumps({"id": number, "cmd": cmd, **arguments}).encode() + b"\n"
         try:
-            if process.stdin is not None:
-                async with self._sending:
-                    await process.stdin.send_all(line)
+            async with self._sending:
+                await stdin.send_all(line)
             return await self._await(answer, cmd, timeout_s)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
             raise self._failure(f"{cmd}: it has ended") from error
@@ -295,13 +317,12 @@ class PeerProcess:
         """Send SIGKILL, and wait until the process has ended. Does nothing if it does not run."""
         if self._process is None:
             return
-        process, self._process = self._process, None
+        process, stdin, self._process = self._process, self._stdin, None
         process.kill()
         with trio.CancelScope(shield=True):
-            await process.wait()
+            await trio.to_thread.run_sync(process.wait)
             await self._ended.wait()
-            if process.stdin is not None:
-                await process.stdin.aclose()
+            await stdin.aclose()
 
     async def wipe(self) -> None:
         """Kill the process and delete its folder. After a restart, the blank peer waits for a leader."""
@@ -325,7 +346,7 @@ class PeerProcess:
         """Return the last lines of the peer's log."""
         return "\n".join(self._log)
 
-    def _running(self) -> Running:
+    def _running(self) -> Process:
         if self._process is None:
             raise PeerError(f"peer {self.name} is not running")
         return self._process
@@ -343,11 +364,10 @@ class PeerProcess:
         log = self.log()
         return PeerError(f"peer {self.name}: {what}" + (f"\nits log:\n{log}" if log else ""))
 
-    async def _read_answers(self, process: Running, logged: trio.Event) -> None:
+    async def _read_answers(self, stdout: trio.abc.ReceiveStream, logged: trio.Event) -> None:
         try:
-            if process.stdout is not None:
-                async with process.stdout:
-                    await self._read_lines(process.stdout)
+            async with stdout:
+                await self._read_lines(stdout)
             await logged.wait()  # the log may contain the reason for the end
         finally:
             for answer in [self._ready, *self._answers.values()]:
@@ -377,13 +397,12 @@ class PeerProcess:
         else:
             answer.finish(message["result"])
 
-    async def _read_log(self, process: Running, logged: trio.Event) -> None:
-        if process.stderr is not None:
-            async with process.stderr:
-                unfinished = ""
-                async for chunk in process.stderr:
-                    *lines, unfinished = (unfinished + chunk.decode(errors="replace")).split("\n")
-                    self._log.extend(lines)
+    async def _read_log(self, stderr: trio.abc.ReceiveStream, logged: trio.Event) -> None:
+        async with stderr:
+            unfinished = ""
+            async for chunk in stderr:
+                *lines, unfinished = (unfinished + chunk.decode(errors="replace")).split("\n")
+                self._log.extend(lines)
         logged.set()
 
 
@@ -404,6 +423,26 @@ class _Answer:
         if not self.event.is_set():
             self.error = error
             self.event.set()
+
+
+@asynccontextmanager
+async def open_peers() -> AsyncIterator[Callable[..., PeerProcess]]:
+    """Yield a constructor of ``PeerProcess`` that needs no nursery. The peers end with the block."""
+    made: list[PeerProcess] = []
+    async with trio.open_nursery() as nursery:
+
+        def make(
+            name: str, command: Sequence[str], folder: Path, options: PeerOptions, **more: Any
+        ) -> PeerProcess:
+            made.append(PeerProcess(name, command, folder, nursery, options, **more))
+            return made[-1]
+
+        try:
+            yield make
+        finally:
+            for peer in made:
+                await peer.kill()
+            nursery.cancel_scope.cancel()
 
 
 async def introduce(*peers: PeerProcess) -> None:

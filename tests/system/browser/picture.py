@@ -24,6 +24,7 @@ from cluster import DemoCluster, DemoPeer, new_cluster, shared_kubo
 from files import library_files
 
 from node.limits import HISTORY_S
+from tests.support.waiting import eventually
 from tests.system.browser.chromium import BINARY, chromium
 
 _WIDTH_PX: Final = 1080
@@ -60,9 +61,8 @@ async def _shoot(peer: DemoPeer, private: list[str]) -> bytes:
     async with chromium() as browser:
         await browser.resize(_WIDTH_PX, 600)
         await browser.open(peer.url)
-        with trio.fail_after(_WAIT_S):
-            while not await browser.evaluate("!!document.querySelector('#copies .big.ok')"):  # noqa: ASYNC110
-                await trio.sleep(0.2)
+        is_safe = "!!document.querySelector('#copies .big.ok')"
+        await eventually(lambda: browser.evaluate(is_safe), within_s=_WAIT_S, every_s=0.2)
         text = await browser.text("body")
         if found := [word for word in private if re.search(rf"(?<!\w){re.escape(word)}\b", text)]:
             raise RuntimeError(f"the page shows {found}: {text}")

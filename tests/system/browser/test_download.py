@@ -23,6 +23,7 @@ from tests.support.node.fake_ipfs import FakeIPFS
 from tests.support.node.fakes import FakeClusterPins, FakeConsensus, api_config, fake_backend
 from tests.support.node.searched_pins import pin_on
 from tests.support.processes.daemons import free_ports
+from tests.support.waiting import eventually
 from tests.system.browser.chromium import BINARY, chromium
 from tests.system.browser.fake_peer import serving
 
@@ -95,9 +96,7 @@ async def test_folder_is_downloaded_as_tar_if_no_holder_tells_its_kind(tmp_path:
 
         await browser.evaluate("document.querySelector('#hits a').click()")
 
-        with trio.fail_after(60):
-            while not target.exists():  # noqa: ASYNC110 - Chromium writes the file
-                await trio.sleep(0.1)
+        await eventually(target.exists, within_s=60)
 
     with tarfile.open(target) as archive:
         assert archive.getnames() == [cid_text(root), f"{cid_text(root)}/index.html"]

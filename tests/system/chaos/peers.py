@@ -13,8 +13,6 @@ import resource
 import shutil
 import signal
 import struct
-import subprocess
-import sys
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from contextlib import suppress
@@ -28,6 +26,7 @@ from keys.identity import Identity
 from node.config import Folder
 from node.config.service_json import ServiceJSON
 from node.maintenance.folder_setup import NewPeer, create_folder
+from tests.support.processes.launcher import RAFT_NODE, Process, launch
 from tests.support.processes.namespaces import Namespace
 from tests.support.processes.peer_process import PeerError, PeerOptions, PeerProcess, id_of, seed_of
 from tests.system.chaos.api_client import Answer, AnswerLost, Connection, NotSent
@@ -153,7 +152,7 @@ class PythonPeer(Peer):
         self._log_start = 0
         self._clock = clock
         self._offset = log.with_suffix(".clock")
-        self._process: subprocess.Popen[bytes] | None = None
+        self._process: Process | None = None
         self._ballast = disk / "ballast"
         self.shift_clock(0.0)
 
@@ -225,19 +224,19 @@ class PythonPeer(Peer):
                     return
                 await trio.sleep(_POLL_S)
 
-    def _spawn(self) -> subprocess.Popen[bytes]:
-        """Start the process. Call this in the main thread: the process ends with its parent thread."""
+    def _spawn(self) -> Process:
         environment = os.environ | self.environment
         if self._clock is not None:
             environment |= {"LD_PRELOAD": str(self._clock), "CHAOS_CLOCK": str(self._offset)}
-        command = [
-            *self.member.namespace.command,
-            sys.executable, "-m", "node", "-c", str(self.folder), "daemon",
-        ]  # fmt: skip
+        command = [*RAFT_NODE, "-c", self.folder, "daemon"]
         with self._log.open("ab") as log:
             self._log_start = log.tell()
-            return subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment
+            return launch(
+                command,
+                log,
+                environment=environment,
+                namespace=self.member.namespace,
+                may_fork=False,
             )
 
     async def kill(self) -> None:
@@ -365,8 +364,9 @@ class GoPeer(Peer):
             replace_on_restore=True,
             trailing_logs=100, snapshot_threshold=200, snapshot_interval="1s",
         )  # fmt: skip
-        command = [*member.namespace.command[3:], str(binary)]
-        self._process = PeerProcess(member.name, command, disk / "peer", nursery, options)
+        self._process = PeerProcess(
+            member.name, [str(binary)], disk / "peer", nursery, options, namespace=member.namespace
+        )
         self._process.addresses = [member.multiaddr]
         self._others = [other for other in members if other.number != member.number]
         self._nursery = nursery

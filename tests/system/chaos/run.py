@@ -7,7 +7,7 @@ import shutil
 import subprocess
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
@@ -16,6 +16,7 @@ from typing import Final
 import trio
 
 from tests.support.processes.namespaces import mount_disk, unmount_disk
+from tests.support.waiting import eventually
 from tests.system.chaos.history import ABSENT, Operation
 from tests.system.chaos.judging import judge
 from tests.system.chaos.nemesis import Nemesis
@@ -135,7 +136,9 @@ async def _open_peers(plan: Plan, network: Network, result: Result) -> AsyncIter
 async def _play(
     plan: Plan, peers: Sequence[Peer], workload: Workload, nemesis: Nemesis, result: Result
 ) -> None:
-    if not await _until(_LEADER_S, lambda: _leads(nemesis)):
+    try:
+        await eventually(nemesis.leader, within_s=_LEADER_S, every_s=_POLL_S)
+    except AssertionError:
         result.violations.append("no leader before the first fault")
         return
     async with trio.open_nursery() as nursery:
@@ -167,19 +170,6 @@ async def _play(
     outcomes = Counter((call.kind, call.outcome) for call in history)
     told = ", ".join(f"{kind} {outcome} {n}" for (kind, outcome), n in sorted(outcomes.items()))
     result.notes.append(f"calls: {told}")
-
-
-async def _leads(nemesis: Nemesis) -> bool:
-    return await nemesis.leader() is not None
-
-
-async def _until(within_s: float, holds: Callable[[], object]) -> bool:
-    with trio.move_on_after(within_s):
-        while True:
-            if await holds():
-                return True
-            await trio.sleep(_POLL_S)
-    return False
 
 
 async def _final_reads(peers: Sequence[Peer], cids: Sequence[str]) -> list[Operation]:

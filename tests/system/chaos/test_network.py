@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.processes.namespaces import Namespace, missing_for_namespaces
+from tests.support.waiting import until
 from tests.system.chaos.network import Network, open_network
 from tests.system.chaos.router import Condition
 
@@ -107,20 +108,13 @@ def test_a_run_that_is_killed_leaves_no_process_and_no_mount(tmp_path: Path) -> 
         stdout=subprocess.DEVNULL,
     )
     try:
-        _wait(lambda: len(_commands_with(str(tmp_path), "daemon")) == 3)
+        until(lambda: len(_commands_with(str(tmp_path), "daemon")) == 3, within_s=_PATIENCE_S)
     finally:
         run.send_signal(signal.SIGKILL)
         run.wait()
 
-    _wait(lambda: not _commands_with(str(tmp_path)))
+    until(lambda: not _commands_with(str(tmp_path)), within_s=_PATIENCE_S)
     assert str(tmp_path) not in Path("/proc/mounts").read_text()
-
-
-def _wait(holds) -> None:
-    deadline = time.monotonic() + _PATIENCE_S
-    while not holds():
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
 
 
 def _commands_with(*words: str) -> list[str]:

@@ -19,6 +19,7 @@ from typing import Final
 
 from node.config.durations import parse_duration
 from tests.support.processes.go_build import build_ipfs, go_command
+from tests.support.processes.launcher import RAFT_NODE
 from tests.support.processes.namespaces import missing_for_namespaces
 from tests.system.content_chaos import faulty_peer
 from tests.system.content_chaos.dags import UNUSUAL
@@ -67,7 +68,7 @@ def _program(arguments: argparse.Namespace) -> tuple[str, ...]:
     if arguments.fault:
         return (sys.executable, "-m", faulty_peer.__name__, " ".join(arguments.fault))
     # Python looks for packages in the working folder first.
-    return ("env", f"--chdir={arguments.source or '.'}", sys.executable, "-m", "node")
+    return ("env", f"--chdir={arguments.source}", *RAFT_NODE) if arguments.source else RAFT_NODE
 
 
 def _main(argv: Sequence[str]) -> int:

@@ -1,7 +1,4 @@
-"""The machines of a run. Each has a peer and a Kubo daemon.
-
-Only the main thread starts processes, because a daemon ends with the thread that started it.
-"""
+"""The machines of a run. Each has a peer and a Kubo daemon."""
 
 from __future__ import annotations
 
@@ -20,8 +17,8 @@ from typing import Any, Final
 import httpx
 
 from pinstate.cid import cid_text, parse_cid
-from tests.support.processes.cluster import ADDRESS, TIMERS, Cluster, Member, connect
-from tests.support.processes.daemons import Daemon, made_peers
+from tests.support.processes.cluster import connect, made_cluster
+from tests.support.processes.daemons import Daemon
 from tests.support.processes.kubo import Kubo
 from tests.system.content_chaos.disks import multihash_of, read_good, unmount_blocks, write_limit
 from tests.system.content_chaos.harm import Work
@@ -67,7 +64,6 @@ class Machine:
     """A member, and what the faults have done to it."""
 
     daemon: Daemon
-    kubo: Kubo
     site: Site
     is_peer_up: bool = True
     is_serving: bool = True
@@ -81,7 +77,11 @@ class Machine:
     """The multihashes in pebble's latest list of blocks."""
 
     def __str__(self) -> str:
-        return self.daemon.folder.name
+        return self.daemon.name
+
+    @property
+    def kubo(self) -> Kubo:
+        return self.daemon.kubo
 
     @property
     def peer_id(self) -> str:
@@ -275,25 +275,17 @@ class Machines:
         kubo = removed.site.start_kubo(self._folder / f"ipfs-of-node-{self._made}", self._stack)
         with removed.daemon.settings() as service:
             secret = service["cluster"]["secret"]
-        (daemon,) = self._stack.enter_context(
-            made_peers(
-                self._folder / "new",
-                secrets=(secret,),
-                founders=0,
-                address=ADDRESS,
-                ipfs=(kubo.api_multiaddr,),
-            )
-        )
+        made = made_cluster(self._folder / "new", [kubo], ["python"], secrets=(secret,), founders=0)
+        [daemon] = self._stack.enter_context(made).members
         daemon.folder = daemon.folder.rename(self._folder / f"node-{self._made}")
-        removed.site.place(Member(daemon, kubo))
+        removed.site.place(daemon)
         daemon.program, daemon.environment = removed.daemon.program, removed.daemon.environment
         with daemon.settings() as service:
             service["cluster"]["peername"] = daemon.folder.name
-            addresses = [machine.daemon.multiaddr for machine in self.living()]
-            service["consensus"]["raft_node"]["join_multiaddresses"] = addresses
+        daemon.set_join(*(machine.daemon for machine in self.living()))
         daemon.start()
         shutil.rmtree(removed.daemon.folder)
-        new = Machine(daemon, kubo, removed.site, is_serving=False)
+        new = Machine(daemon, removed.site, is_serving=False)
         self.all = [new if machine is removed else machine for machine in self.all]
         return new
 
@@ -306,15 +298,14 @@ def open_machines(
     with ExitStack() as stack:
         kubos = [s.start_kubo(folder / f"ipfs-of-node-{n}", stack) for n, s in enumerate(sites, 1)]
         connect(kubos)
-        ipfs = tuple(kubo.api_multiaddr for kubo in kubos)
-        daemons = stack.enter_context(made_peers(folder, len(sites), address=ADDRESS, ipfs=ipfs))
-        cluster = Cluster(list(map(Member, daemons, kubos)))
-        for member, site in zip(cluster.members, sites, strict=True):
-            member.daemon.program = (*site.home.command, *program)
-            member.daemon.environment = TIMERS | _TIMERS | dict(environment)
-            site.place(member)
+        made = made_cluster(folder, kubos, ["python"] * len(sites), _TIMERS | dict(environment))
+        cluster = stack.enter_context(made)
+        daemons = cluster.members
+        for daemon, site in zip(daemons, sites, strict=True):
+            daemon.program = tuple(program)
+            site.place(daemon)
         for daemon in daemons:
             (daemon.folder / "peerstore").write_text("".join(f"{d.multiaddr}\n" for d in daemons))
             daemon.start()
         cluster.wait_until_ready()
-        yield Machines(folder, list(map(Machine, daemons, kubos, sites)), stack)
+        yield Machines(folder, list(map(Machine, daemons, sites)), stack)

@@ -8,7 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from tests.support.processes.cluster import ADDRESS, Member
+from tests.support.processes.cluster import ADDRESS
+from tests.support.processes.daemons import Daemon
 from tests.support.processes.go_build import build_ipfs
 from tests.support.processes.kubo import Kubo
 from tests.support.processes.namespaces import Namespace, keep_mounts_private, open_namespace
@@ -47,7 +48,7 @@ class Site:
             build_ipfs(),
             folder,
             address=self.home.address,
-            launcher=self.home.command,
+            namespace=self.home,
             has_pebble=self.has_pebble,
         )
         if self.router:
@@ -65,12 +66,12 @@ class Site:
         if self.has_own_disk:
             mount_blocks(repository)
 
-    def place(self, member: Member) -> None:
+    def place(self, member: Daemon) -> None:
         """Configure a peer that has not started yet."""
-        member.daemon.environment["CLUSTER_TAGS_TAGS"] = f"group:{self.group}"
+        member.environment["CLUSTER_TAGS_TAGS"] = f"group:{self.group}"
         if self.router:
             move_behind(self.router, member)
-            self.router.let_through(port_of(member.daemon.multiaddr))
+            self.router.let_through(port_of(member.multiaddr))
 
 
 @contextmanager

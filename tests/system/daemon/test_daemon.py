@@ -5,9 +5,6 @@ from __future__ import annotations
 import json
 import signal
 import socket
-import subprocess
-import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -16,6 +13,7 @@ from node.config import Folder
 from node.maintenance.folder_setup import NewPeer, create_folder
 from tests.support.node.fakes import CID_V0, CID_V1
 from tests.support.processes.daemons import PATIENCE_S, Daemon, made_peers, pins_of, writing
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -182,11 +180,7 @@ def test_peers_with_different_secrets_do_not_meet_and_writes_end_in_time(tmp_pat
             answer = http.post(f"/pins/{CID_V0}?timeout=2s")
             local = http.get("/allocations")
             status = http.get("/raft/status").json()
-        shown = subprocess.run(
-            [sys.executable, "-m", "node.cli.main", "-c", str(one.folder), "status"],
-            capture_output=True,
-            text=True,
-        )
+        shown = one.command("status")
 
     assert (503, "no-leader") == (answer.status_code, answer.json()["outcome"])
     assert two.peer_id in answer.json()["message"]
@@ -245,10 +239,7 @@ def test_systemd_hears_when_a_daemon_serves_and_when_it_stops(tmp_path: Path) ->
 def _wait_for_more(acknowledged: set[str]) -> None:
     """Wait until ten more writes are acknowledged."""
     enough = len(acknowledged) + 10
-    deadline = time.monotonic() + PATIENCE_S
-    while len(acknowledged) < enough:
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
+    until(lambda: len(acknowledged) >= enough, every_s=0.01)
 
 
 def test_a_leader_that_is_stopped_hands_over_and_loses_no_write(tmp_path: Path) -> None:

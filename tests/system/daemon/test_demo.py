@@ -8,13 +8,13 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 from pathlib import Path
 
 import pytest
 
 from tests.support.processes.go_build import build_ipfs, go_command
 from tests.support.rattler_stand_in import copy_demo, write_stand_in
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180, func_only=True)]
 
@@ -30,13 +30,6 @@ def _is_alive(pid: int) -> bool:
     except ProcessLookupError:
         return False
     return True
-
-
-def _wait_gone(pid: int) -> bool:
-    deadline = time.monotonic() + 30
-    while _is_alive(pid) and time.monotonic() < deadline:
-        time.sleep(0.05)
-    return not _is_alive(pid)
 
 
 @pytest.fixture
@@ -98,7 +91,7 @@ def test_demo_goes_on_without_kubo_and_can_keep_its_cluster(
     assert "Left out: the upload, the healing and the download" in ran.stdout
     assert asked.returncode == 0
     assert "quorum  2 of 3 voters" in asked.stdout
-    assert all(_wait_gone(int(pid)) for pid in stop[1].split())
+    until(lambda: not any(_is_alive(int(pid)) for pid in stop[1].split()), within_s=30)
 
 
 @pytest.mark.go
@@ -120,15 +113,17 @@ def test_interrupted_demo_stops_its_daemons(
 ) -> None:
     with tempfile.TemporaryFile() as out:
         demo = subprocess.Popen(command, stdout=out, stderr=out, env=environment)
-        pids: list[str] = []
-        deadline = time.monotonic() + 60
-        while len(pids) < 3 and time.monotonic() < deadline:
-            time.sleep(0.1)
+
+        def started() -> list[str]:
             # The demo shares the file's position, and would overwrite its output after a seek.
             so_far = os.pread(out.fileno(), os.fstat(out.fileno()).st_size, 0)
-            pids = re.findall(r"pid (\d+)$", so_far.decode(), re.MULTILINE)
-        demo.send_signal(signal.SIGINT)
-        code = demo.wait(60)
+            return re.findall(r"pid (\d+)$", so_far.decode(), re.MULTILINE)
+
+        try:
+            pids = until(started, lambda pids: len(pids) >= 3, within_s=60, every_s=0.1)
+        finally:
+            demo.send_signal(signal.SIGINT)
+            code = demo.wait(60)
         out.seek(0)
         said = out.read().decode()
 

@@ -114,8 +114,7 @@ def test_pinsets_that_differ_are_reported_and_the_merge_loses_no_content(
     with ExitStack() as stack:
         kubos = [Kubo(ipfs, tmp_path / name) for name in ("ipfs-1", "ipfs-3")]
         for kubo in kubos:
-            kubo.start()
-            stack.callback(kubo.stop)
+            stack.enter_context(kubo)
         kubos[0].connect(kubos[1])
         addresses = (kubos[0].api_multiaddr, "", kubos[1].api_multiaddr)
         first, second, odd = daemons = stack.enter_context(made_peers(tmp_path, 3, ipfs=addresses))

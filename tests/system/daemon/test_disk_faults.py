@@ -10,9 +10,6 @@ from __future__ import annotations
 import hashlib
 import shutil
 import signal
-import subprocess
-import sys
-import time
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -22,7 +19,9 @@ import httpx
 import pytest
 
 from tests.support.long_cases import first_in_ci
-from tests.support.processes.daemons import PATIENCE_S, Daemon, made_peers
+from tests.support.processes.daemons import Daemon, made_peers
+from tests.support.processes.launcher import RAFT_NODE
+from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.slow,
@@ -51,18 +50,13 @@ class Told:
 
 def _start_with(daemon: Daemon, fault: str, *, call: str, path: str) -> None:
     """Start the daemon with ``fault`` (as strace has it) in ``call`` on one file of its folder."""
-    with daemon.log.open("ab") as log:
-        daemon.process = subprocess.Popen(
-            [
-                *("strace", "--daemonize=grandchild", "-f", "-qq", "-o", "/dev/null"),
-                *("-P", str(daemon.folder / path), "-e", f"trace={call}"),
-                *("-e", f"inject={call}:{fault}"),
-                *(sys.executable, "-m", "node.cli.main", "-c", str(daemon.folder), "daemon"),
-            ],
-            stdin=subprocess.DEVNULL,
-            stdout=log,
-            stderr=log,
-        )
+    daemon.program = (
+        *("strace", "--daemonize=grandchild", "-f", "-qq", "-o", "/dev/null"),
+        *("-P", str(daemon.folder / path), "-e", f"trace={call}"),
+        *("-e", f"inject={call}:{fault}", *RAFT_NODE),
+    )
+    daemon.start()
+    daemon.program = RAFT_NODE
 
 
 def _pin(daemon: Daemon, numbers: range, told: Told) -> None:
@@ -81,15 +75,15 @@ def _pin(daemon: Daemon, numbers: range, told: Told) -> None:
 
 def _leads(daemon: Daemon) -> bool:
     """Wait until the daemon leads, or is gone; tell which."""
-    deadline = time.monotonic() + PATIENCE_S
-    assert daemon.process is not None
-    while daemon.process.poll() is None:
-        assert time.monotonic() < deadline, daemon.said()
+
+    def role() -> str | None:
+        if daemon.process.poll() is not None:
+            return "gone"
         with suppress(httpx.TransportError):
-            if daemon.status()["role"] == "Leader":
-                return True
-        time.sleep(0.05)
-    return False
+            return daemon.status()["role"]
+        return None
+
+    return "Leader" == until(role, lambda now: now in {"Leader", "gone"}, explain=daemon.said)
 
 
 def _run_into(daemon: Daemon, fault: str, *, call: str, path: str) -> Told:

@@ -8,7 +8,6 @@ import re
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass, field
@@ -17,10 +16,11 @@ from pathlib import Path
 import pytest
 
 from tests.support.documents import blocks
-from tests.support.kubo.stand_in import wait_until
 from tests.support.paths import PROJECT
 from tests.support.processes.go_build import build_ipfs
+from tests.support.processes.launcher import Process, launch
 from tests.support.processes.namespaces import Namespace, missing_for_namespaces
+from tests.support.waiting import until
 from tests.system.chaos.network import open_network
 
 pytestmark = [pytest.mark.go, pytest.mark.root, pytest.mark.slow, pytest.mark.timeout(180)]
@@ -35,7 +35,7 @@ class Machine:
 
     namespace: Namespace
     home: Path
-    daemons: list[subprocess.Popen[str]] = field(default_factory=list)
+    daemons: list[Process] = field(default_factory=list)
 
     def run(self, command: str) -> subprocess.CompletedProcess[str]:
         """Run a command in a shell; wait for its end."""
@@ -64,12 +64,8 @@ class Machine:
         """Run ``command`` in a terminal of its own; return the file with what it prints."""
         log = self.home / f"terminal-{len(self.daemons)}"
         with log.open("wb") as file:
-            self.daemons.append(
-                subprocess.Popen(
-                    self._in_shell(f"exec {command}"), env=self._environment(),
-                    stdout=file, stderr=file, text=True,
-                )
-            )  # fmt: skip
+            shell = self._in_shell(f"exec {command}")
+            self.daemons.append(launch(shell, file, environment=self._environment()))
         return log
 
     def stop(self) -> None:
@@ -119,13 +115,8 @@ def _instructions(heading: str) -> list[list[str]]:
 
 def _wait_for(log: Path, text: str) -> str:
     """Return the line of ``log`` that holds ``text``, once it is there."""
-    deadline = time.monotonic() + _PATIENCE_S
-    while True:
-        for line in log.read_text().splitlines():
-            if text in line:
-                return line
-        assert time.monotonic() < deadline, log.read_text()
-        time.sleep(0.1)
+    said = until(log.read_text, lambda said: text in said, within_s=_PATIENCE_S)
+    return next(line for line in said.splitlines() if text in line)
 
 
 def test_commands_and_programs_of_the_readme_work_one_after_another(
@@ -165,9 +156,7 @@ def test_two_machines_make_a_cluster_by_following_the_readme(
     joined = second.start(second_daemon)
     _wait_for(joined, "votes after")
     # A new member learns the free space of the others a moment after it has joined.
-    wait_until(
-        lambda: 2 == second.run("raft-node health metrics freespace").stdout.count("12D3KooW")
-    )
+    until(lambda: 2 == second.run("raft-node health metrics freespace").stdout.count("12D3KooW"))
     followed = [second.run(command) for command in others]
     members = json.loads(second.run("raft-node status --json").stdout)["members"]
 

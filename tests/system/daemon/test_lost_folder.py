@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from pathlib import Path
 
@@ -19,10 +18,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 def start_with_a_pin(daemons: list[Daemon], *, joins: bool) -> None:
     first, *others = daemons
     for daemon in others if joins else ():
-        path = daemon.folder / "service.json"
-        service = json.loads(path.read_text())
-        service["consensus"]["raft_node"]["join_multiaddresses"] = [first.multiaddr]
-        path.write_text(json.dumps(service))
+        daemon.set_join(first)
     for daemon in daemons:
         daemon.start()
     for daemon in daemons:

@@ -17,13 +17,13 @@ import pytest
 
 from pinstate import cid_text, raw_sha256_cid
 from tests.support.documents import blocks
-from tests.support.kubo.stand_in import is_running, wait_until
+from tests.support.kubo.stand_in import is_running
 from tests.support.paths import PROJECT
-from tests.support.processes.cluster import Member
 from tests.support.processes.daemons import free_ports, made_peers
 from tests.support.processes.go_build import build_ipfs
 from tests.support.processes.kubo import Kubo
 from tests.support.processes.namespaces import missing_for_namespaces
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.go, pytest.mark.slow, pytest.mark.timeout(240, func_only=True)]
 
@@ -39,10 +39,8 @@ def stack(monkeypatch):
 
 @pytest.fixture
 def ordinary(tmp_path):
-    kubo = Kubo(build_ipfs(), tmp_path / "ordinary", has_swarm_key=False)
-    kubo.start()
-    yield kubo
-    kubo.stop()
+    with Kubo(build_ipfs(), tmp_path / "ordinary", has_swarm_key=False) as kubo:
+        yield kubo
 
 
 def readiness(peer):
@@ -106,7 +104,7 @@ def test_kubo_without_the_key_gets_no_block(tmp_path, stack, ordinary):
     with peer.http() as http:
         http.post(f"/pins/{dead}?origins={origin}").raise_for_status()
     assert "this peer's IPFS network is private" in peer.command("cat", dead).stderr
-    wait_until(lambda: shows(peer, "this peer's IPFS network is private"))
+    until(lambda: shows(peer, "this peer's IPFS network is private"))
     stranger.settimeout(0)
     with pytest.raises(BlockingIOError):
         stranger.accept()
@@ -126,10 +124,10 @@ def test_kubo_is_restarted_and_ends_with_its_peer_at_any_path(tmp_path, stack):
     good = version.read_text()
     version.write_text("999\n")
     os.kill(kubo_pid(peer), signal.SIGKILL)
-    wait_until(lambda: shows(peer, "is lower than your repos (999)"))
+    until(lambda: shows(peer, "is lower than your repos (999)"))
     assert "no-ipfs" == readiness(peer)["reason"]
     version.write_text(good)
-    wait_until(lambda: shows(peer, "its Kubo was restarted"))
+    until(lambda: shows(peer, "its Kubo was restarted"))
     assert "content" == run(peer, "cat", cid)
 
     kubo = kubo_pid(peer)
@@ -172,7 +170,7 @@ def test_survivor_serves_its_content_after_recover_cluster(tmp_path, stack):
     survivor, lost = stack.enter_context(made_peers(tmp_path, 2, ipfs=("managed",) * 2))
     start(survivor, lost)
     cid = add(lost, "before the loss")
-    wait_until(lambda: cid in ipfs(survivor, "pin", "ls"))
+    until(lambda: cid in ipfs(survivor, "pin", "ls"))
     lost.stop(signal.SIGKILL)
     survivor.stop()
     peers = tmp_path / "peers.json"
@@ -190,14 +188,14 @@ def test_content_moves_between_networks_and_into_a_new_repository(tmp_path, stac
     peers = stack.enter_context(made_peers(tmp_path, 3, ipfs=daemons, secrets=("ab" * 32,) * 3))
     first, second, third = peers
     start(*peers)
-    wait_until(lambda: ipfs(second, "id", "-f", "<id>") in ipfs(first, "swarm", "peers"))
+    until(lambda: ipfs(second, "id", "-f", "<id>") in ipfs(first, "swarm", "peers"))
     assert shows(third, "so their copies may be public: node-3\n")
 
     first.stop()
-    wait_until(lambda: shows(third, "is not known: node-1\n"))
+    until(lambda: shows(third, "is not known: node-1\n"))
     first.set_secrets("cd" * 32, "ab" * 32)
     start(first)
-    wait_until(lambda: shows(third, "the private IPFS network is split"))
+    until(lambda: shows(third, "the private IPFS network is split"))
     texts = [os.urandom(300_000).hex() for _ in peers]
     cids = [ipfs(peers[n], "add", "-Q", "--pin=false", stdin=texts[n]) for n in (0, 1)]
     cids.append(ordinary.add(texts[2]))
@@ -207,9 +205,9 @@ def test_content_moves_between_networks_and_into_a_new_repository(tmp_path, stac
     assert "".join(texts) == ipfs(first, "--offline", "cat", *cids)
 
     (second.folder / "kubo/repo").rename(tmp_path / "lost")
-    wait_until(lambda: shows(second, "restarted in the last hour: its repository"))
+    until(lambda: shows(second, "restarted in the last hour: its repository"))
     assert "into a new repository" in second.said()
-    wait_until(lambda: set(cids) <= set(ipfs(second, "pin", "ls", "-q").split()))
+    until(lambda: set(cids) <= set(ipfs(second, "pin", "ls", "-q").split()))
     assert "".join(texts) == ipfs(second, "--offline", "cat", *cids)
 
 
@@ -218,7 +216,7 @@ def test_upload_for_all_members_is_refused_at_the_limit(tmp_path, stack):
     ipfs(peer, "config", "Datastore.StorageMax", "1MB")
     start(peer)
     large = add(peer, os.urandom(1_000_000).hex())
-    wait_until(lambda: shows(peer, "IPFS is full"))
+    until(lambda: shows(peer, "IPFS is full"))
     (file := tmp_path / "file").write_text("one more")
     before = ipfs(peer, "refs", "local").split()
 
@@ -262,7 +260,7 @@ def test_only_copy_is_brought_over_from_an_ordinary_kubo_and_from_a_broken_repos
     [recipe] = re.findall("`(cp -a .*?)`", _MANUAL.read_text())
     subprocess.check_call(["sh", "-c", recipe.replace("OLD", str(old))], cwd=peer.folder)
     start(peer)
-    wait_until(lambda: not peer.command("pin", "verify").returncode)
+    until(lambda: not peer.command("pin", "verify").returncode)
     assert text == ipfs(peer, "--offline", "cat", cid)
 
 
@@ -270,11 +268,11 @@ def test_only_copy_is_brought_over_from_an_ordinary_kubo_and_from_a_broken_repos
 def test_go_member_gets_uploads_but_its_own_content_cannot_be_read(tmp_path, stack, ordinary):
     daemons = ("managed", ordinary.api_multiaddr)
     peer, go = stack.enter_context(made_peers(tmp_path, 2, ipfs=daemons))
-    Member(go, ordinary).set_language("go")
+    go.set_language("go")
     go.start()
     start(peer)
-    wait_until(lambda: shows(peer, "so their copies may be public: node-2\n"))
-    wait_until(lambda: go.peer_id in httpx.get(f"{peer.url}/monitor/metrics/freespace").text)
+    until(lambda: shows(peer, "so their copies may be public: node-2\n"))
+    until(lambda: go.peer_id in httpx.get(f"{peer.url}/monitor/metrics/freespace").text)
     assert "for both" == ordinary.read(add(peer, "for both"))
 
     cid = ordinary.add("only on Go")
@@ -298,9 +296,9 @@ def test_pins_can_be_removed_and_collected_on_a_disk_without_a_free_byte(tmp_pat
     assert 0 == shutil.disk_usage(disk).free
 
     run(peer, "pin", "rm", *small, large)  # Kubo's journal needs a new page for that many.
-    wait_until(lambda: shows(peer, "it refused all pins after its disk was full"))
-    wait_until(lambda: peer.command("ipfs", "gc") and shutil.disk_usage(disk).free > 8_000_000)
-    wait_until(lambda: not shows(peer, "disk is full"))
+    until(lambda: shows(peer, "it refused all pins after its disk was full"))
+    until(lambda: peer.command("ipfs", "gc") and shutil.disk_usage(disk).free > 8_000_000)
+    until(lambda: not shows(peer, "disk is full"))
 
     assert "kept" == run(peer, "cat", kept)
     assert "new" == run(peer, "cat", add(peer, "new"))

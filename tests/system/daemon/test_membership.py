@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import shutil
 import signal
-import time
 from pathlib import Path
 
 import pytest
@@ -25,6 +24,7 @@ from raft_over_libp2p.host.host import open_swarm
 from tests.support.node.fakes import CID_V0, CID_V1
 from tests.support.node.world import pin
 from tests.support.processes.daemons import Daemon, free_ports, made_peers
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
 
@@ -54,13 +54,10 @@ def _suffrages(daemon: Daemon) -> dict[str, str]:
 
 
 def _snapshots_at_once(daemon: Daemon) -> None:
-    path = daemon.folder / "service.json"
-    service = json.loads(path.read_text())
-    service["consensus"]["raft"] |= {
-        "snapshot_threshold": 2, "snapshot_interval": "500ms", "trailing_logs": 1,
-    }  # fmt: skip
-    path.write_text(json.dumps(service))
-    path.chmod(0o600)
+    with daemon.settings() as service:
+        service["consensus"]["raft"] |= {
+            "snapshot_threshold": 2, "snapshot_interval": "500ms", "trailing_logs": 1,
+        }  # fmt: skip
 
 
 def test_a_removed_peer_says_so_and_comes_back_with_an_empty_folder(tmp_path: Path) -> None:
@@ -124,13 +121,9 @@ def test_a_peer_joins_by_itself_and_leadership_is_handed_to_it(tmp_path: Path) -
             third.arguments = ("--listen", f"/ip4/127.0.0.1/tcp/{moved_port}")
             third.start()
             third.wait_for("the cluster knows this peer at")
-            deadline = time.monotonic() + 20
-            while str(moved_port) not in (first.folder / "peerstore").read_text():
-                assert time.monotonic() < deadline
-                time.sleep(0.05)
+            until(lambda: str(moved_port) in (first.folder / "peerstore").read_text(), within_s=20)
         finally:
-            if third.process is not None and third.process.poll() is None:
-                third.stop(signal.SIGKILL)
+            third.kill()
 
     assert (0, f"{third.peer_id} is the leader\n") == (handed.returncode, handed.stdout), (
         handed.stderr

@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-import json
 import socket
-import subprocess
-import sys
-import time
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from tests.support.node.fakes import CID_V0
-from tests.support.processes.daemons import PATIENCE_S, Daemon, made_peers
+from tests.support.processes.daemons import Daemon, made_peers
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -23,24 +20,18 @@ _SNAPSHOT_FILES = 8
 
 
 def _start_with_few_files(daemon: Daemon, most: int) -> None:
-    with daemon.log.open("ab") as log:
-        daemon.process = subprocess.Popen(
-            ["sh", "-c", f'ulimit -n {most} && exec "$@"', "sh",
-             sys.executable, "-m", "node.cli.main", "-c", str(daemon.folder), "daemon"],
-            stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-        )  # fmt: skip
+    daemon.program = ("sh", "-c", f'ulimit -n {most} && exec "$@"', "sh", *daemon.program)
+    daemon.start()
 
 
 def _snapshot_often(daemon: Daemon) -> None:
     """Have new files opened all the time: snapshots, and the log's segments behind them."""
-    path = daemon.folder / "service.json"
-    service = json.loads(path.read_text())
-    service["consensus"]["raft"] |= {
-        "snapshot_threshold": 5,
-        "snapshot_interval": "100ms",
-        "trailing_logs": 1,
-    }
-    path.write_text(json.dumps(service))
+    with daemon.settings() as service:
+        service["consensus"]["raft"] |= {
+            "snapshot_threshold": 5,
+            "snapshot_interval": "100ms",
+            "trailing_logs": 1,
+        }
 
 
 def _hold_connections(daemon: Daemon, held: ExitStack) -> None:
@@ -55,13 +46,6 @@ def _hold_connections(daemon: Daemon, held: ExitStack) -> None:
 def _count_open_files(daemon: Daemon) -> int:
     assert daemon.process is not None
     return len(list(Path(f"/proc/{daemon.process.pid}/fd").iterdir()))
-
-
-def _wait_for_open_files(daemon: Daemon, *, at_most: int) -> None:
-    deadline = time.monotonic() + PATIENCE_S
-    while (count := _count_open_files(daemon)) > at_most:
-        assert time.monotonic() < deadline, f"{count} files stay open"
-        time.sleep(0.05)
 
 
 def test_idle_connections_leave_a_daemon_the_files_for_its_log_and_snapshots(
@@ -79,7 +63,7 @@ def test_idle_connections_leave_a_daemon_the_files_for_its_log_and_snapshots(
         daemon.wait_until(lambda status: status["snapshot_index"] > before["last_index"])
         held.close()
         # Until the daemon has closed its ends, it may refuse a new connection with status 503.
-        _wait_for_open_files(daemon, at_most=idle_files + _SNAPSHOT_FILES)
+        until(lambda: _count_open_files(daemon), lambda now: now <= idle_files + _SNAPSHOT_FILES)
         after = daemon.status()
         code = daemon.stop()
 

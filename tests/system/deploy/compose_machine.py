@@ -5,9 +5,9 @@ import json
 import os
 import re
 import shutil
-import time
 from pathlib import Path
 
+from tests.support.waiting import until
 from tests.system.deploy.podman import set_up_podman
 from tests.system.deploy.sandbox import Sandbox
 
@@ -83,10 +83,13 @@ class Machine:
         ).stdout
 
     def wait_until(self, script):
-        deadline = time.monotonic() + PATIENCE_S
-        while (done := self.run(script, check=False)).returncode:
-            assert time.monotonic() < deadline, (script, done.stdout, done.stderr, self.logs())
-            time.sleep(1)
+        until(
+            lambda: self.run(script, check=False),
+            lambda done: done.returncode == 0,
+            within_s=PATIENCE_S,
+            every_s=1,
+            explain=self.logs,
+        )
 
     def wait_until_healthy(self):
         for peer in PEERS:

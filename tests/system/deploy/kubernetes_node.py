@@ -1,10 +1,10 @@
 """A Kubernetes of one node in a sandbox: etcd, the control plane, containerd, kube-proxy and CoreDNS."""
 
 import json
-import time
 
 import yaml
 
+from tests.support.waiting import until
 from tests.system.deploy.images import NAMES
 
 NODE_IP = "10.77.0.1"
@@ -95,11 +95,7 @@ _COREFILE = """. {{
 
 def wait_for(find, what, timeout_s=480):
     """Return the first true result of ``find``."""
-    deadline = time.monotonic() + timeout_s
-    while not (found := find()):
-        assert time.monotonic() < deadline, f"waited in vain for {what}"
-        time.sleep(2)
-    return found
+    return until(find, within_s=timeout_s, every_s=2, explain=lambda: f"expected: {what}")
 
 
 def start_node(sandbox, archives):

@@ -10,9 +10,10 @@
 import contextlib
 import os
 import subprocess
-import time
 import uuid
 from pathlib import Path
+
+from tests.support.waiting import until
 
 _SET_UP = """
 hostname sandbox
@@ -144,8 +145,7 @@ def _group_below(parent):
                 (group / name).write_text((parent / name).read_text())
         yield group
     finally:
-        deadline = time.monotonic() + _END_TIMEOUT_S
         for folder, _, _ in os.walk(group, topdown=False):
-            while Path(folder, "cgroup.procs").read_text() and time.monotonic() < deadline:
-                time.sleep(0.1)
+            processes = Path(folder, "cgroup.procs")
+            until(processes.read_text, lambda left: not left, within_s=_END_TIMEOUT_S)
             Path(folder).rmdir()

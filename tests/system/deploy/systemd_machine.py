@@ -4,8 +4,9 @@ import json
 import re
 import shlex
 import shutil
-import time
 from pathlib import Path
+
+from tests.support.waiting import until
 
 SERVICE_JSON = "/var/lib/raft-node/peer/service.json"
 PATIENCE_S = 300
@@ -26,11 +27,7 @@ _BOOT = (
 
 def wait_until(holds, what):
     """Return the first true result of ``holds()``."""
-    deadline = time.monotonic() + PATIENCE_S
-    while not (result := holds()):
-        assert time.monotonic() < deadline, f"waited in vain for {what}"
-        time.sleep(0.5)
-    return result
+    return until(holds, within_s=PATIENCE_S, every_s=0.5, explain=lambda: f"expected: {what}")
 
 
 def commands_of_manual(source):

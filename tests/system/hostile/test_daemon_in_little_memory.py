@@ -73,6 +73,7 @@ async def _shout_at_the_swarm(daemon: Daemon, secret: ClusterSecret) -> None:
 def test_a_daemon_in_little_memory_outlives_who_shouts_at_it(tmp_path: Path) -> None:
     secret = ClusterSecret.generate()
     with made_peers(tmp_path, secrets=(secret.reveal_hex(),)) as [daemon], ExitStack() as held:
+        daemon.may_fork = False
         daemon.start()
         daemon.wait_for("leader: ")
         assert daemon.process is not None

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import json
 import logging
 import statistics
 import time
@@ -164,8 +163,9 @@ def fortress(tmp_path: Path) -> Iterator[Fortress]:
             _slow_down(daemon)
             group = stack.enter_context(limited_memory(daemon.folder.name, _MEMORY_BYTES))
             groups.append(group)
+            daemon.may_fork = False
             daemon.start()
-            stack.callback(_end, daemon)
+            stack.callback(daemon.kill)
             assert daemon.process is not None
             group.add(daemon.process.pid)
         for daemon in daemons:
@@ -183,17 +183,13 @@ def fortress(tmp_path: Path) -> Iterator[Fortress]:
 
 def _slow_down(daemon: Daemon) -> None:
     """Double the Raft timeouts, because seven processes share two cores."""
-    path = daemon.folder / "service.json"
-    service = json.loads(path.read_text())
-    timers = {"heartbeat_timeout": "2s", "election_timeout": "2s", "leader_lease_timeout": "1.5s"}
-    service["consensus"]["raft"].update(timers)
-    path.write_text(json.dumps(service))
-
-
-def _end(daemon: Daemon) -> None:
-    if daemon.process is not None and daemon.process.poll() is None:
-        daemon.process.kill()
-        daemon.process.wait()
+    with daemon.settings() as service:
+        timers = {
+            "heartbeat_timeout": "2s",
+            "election_timeout": "2s",
+            "leader_lease_timeout": "1.5s",
+        }
+        service["consensus"]["raft"].update(timers)
 
 
 async def a_removed_member_that_shouts(world: Fortress) -> None:

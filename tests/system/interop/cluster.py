@@ -11,6 +11,7 @@ import trio
 
 from raft_over_libp2p.types import LogEntry, LogType, ServerID
 from tests.support.processes.peer_process import PeerOptions, PeerProcess, id_of, introduce
+from tests.support.waiting import eventually
 
 Language: TypeAlias = Literal["go", "python"]
 Launch: TypeAlias = Callable[[str, PeerOptions], Awaitable[PeerProcess]]
@@ -40,9 +41,8 @@ each_leads_each_mixture = pytest.mark.parametrize(
 """CI runs the cases in which both followers have the other language than the leader."""
 
 _TRANSFERS: Final = 10
-_LOOKS: Final = 100
-"""10 s, like other waits. Peers report a dead leader for up to two heartbeat timeouts."""
-_PAUSE_S: Final = 0.1
+_AGREEMENT_S: Final = 20
+"""Peers report a dead leader for up to two heartbeat timeouts, and an election may then take 10 s."""
 
 
 def language_of(peer: PeerProcess) -> Language:
@@ -55,7 +55,7 @@ async def start_cluster(
     """Start a connected cluster with one voter for each item of ``languages``."""
     names = _names(languages, 1)
     options = replace(options or PeerOptions(), voters=[id_of(name) for name in names])
-    started = await _start(launch, names, options)
+    started = await start_all(launch, names, options)
     await introduce(*started)
     return started
 
@@ -67,10 +67,13 @@ async def start_blank(
 
     The names are numbered from 4, after those of a cluster of three.
     """
-    return await _start(launch, _names(languages, 4), options or PeerOptions())
+    return await start_all(launch, _names(languages, 4), options or PeerOptions())
 
 
-async def _start(launch: Launch, names: Sequence[str], options: PeerOptions) -> list[PeerProcess]:
+async def start_all(
+    launch: Launch, names: Sequence[str], options: PeerOptions
+) -> list[PeerProcess]:
+    """Start a peer for each name, all at the same time."""
     peers: dict[str, PeerProcess] = {}
 
     async def start(name: str) -> None:
@@ -88,13 +91,15 @@ def _names(languages: Sequence[Language], first: int) -> list[str]:
 
 async def agree(peers: Sequence[PeerProcess]) -> list[PeerProcess]:
     """Wait until all ``peers`` have the same leader. Return the leader, then the other peers."""
-    for _ in range(_LOOKS):
+
+    async def ordered() -> list[PeerProcess]:
         named = {(await peer.wait(leader=True)).leader for peer in peers}
         led = [peer for peer in peers if {peer.id} == named]
         if led and (await led[0].status()).state == "Leader":
             return [*led, *(peer for peer in peers if peer is not led[0])]
-        await trio.sleep(_PAUSE_S)  # an election is under way
-    raise AssertionError(f"{[peer.name for peer in peers]} do not agree on a leader: {named}")
+        return []  # an election is under way
+
+    return await eventually(ordered, within_s=_AGREEMENT_S, explain=peers[0].log)
 
 
 async def led_by(language: Language, peers: Sequence[PeerProcess]) -> list[PeerProcess]:

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import os
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable
 from functools import cache
 from pathlib import Path
 
 import pytest
-import trio
 
 from tests.support.processes.go_build import (
     DEFAULT_RELEASE,
@@ -16,8 +15,8 @@ from tests.support.processes.go_build import (
     build_go_peer,
     go_command,
 )
-from tests.support.processes.peer_process import PeerOptions, PeerProcess
-from tests.support.processes.processes import PYTHON_PEER, PythonForks, Spawn, spawn
+from tests.support.processes.launcher import PYTHON_PEER
+from tests.support.processes.peer_process import PeerOptions, PeerProcess, open_peers
 from tests.system.interop.cluster import Launch
 from tests.system.interop.matrix.mixed_cluster import MixedCluster
 from tests.system.interop.matrix.settings import Setting, setting_in_ci, settings_of
@@ -81,35 +80,15 @@ def cluster_daemon(go_binaries: Callable[[str], Path]) -> Path:
     return build_cluster_daemon()
 
 
-@pytest.fixture(scope="session")
-def python_forks() -> Iterator[PythonForks]:
-    forks = PythonForks()
-    yield forks
-    forks.close()
-
-
 @pytest.fixture
-async def launch(
-    go_binary: Path, python_forks: PythonForks, tmp_path: Path
-) -> AsyncIterator[Launch]:
+async def launch(go_binary: Path, tmp_path: Path) -> AsyncIterator[Launch]:
     """Return a function that starts peers: ``await launch("go1", options)``. They end with the test."""
-    commands: dict[str, tuple[Sequence[str], Spawn]] = {
-        "go": ([str(go_binary)], spawn),
-        "python": (PYTHON_PEER, python_forks.spawn),
-    }
-    started: list[PeerProcess] = []
-    async with trio.open_nursery() as nursery:
+    async with open_peers() as make:
 
         async def start(name: str, options: PeerOptions) -> PeerProcess:
-            command, how = commands["go" if name.startswith("go") else "python"]
-            peer = PeerProcess(name, command, tmp_path / name, nursery, options, how)
-            started.append(peer)
+            command = [str(go_binary)] if name.startswith("go") else PYTHON_PEER
+            peer = make(name, command, tmp_path / name, options)
             await peer.start()
             return peer
 
-        try:
-            yield start
-        finally:
-            for peer in started:
-                await peer.kill()
-            nursery.cancel_scope.cancel()
+        yield start

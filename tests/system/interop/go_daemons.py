@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import json
-import time
 from pathlib import Path
 from typing import Final
 
 from pinstate.cid import cid_text, raw_sha256_cid
-from tests.support.processes.daemons import PATIENCE_S, Daemon, pins_of
+from tests.support.processes.daemons import Daemon, pins_of
+from tests.support.waiting import until
 
 STARTED: Final = "Waiting for IPFS to be ready"
 """A Go daemon logs this when its Raft is in sync. These tests run no IPFS daemon."""
@@ -16,10 +15,8 @@ STARTED: Final = "Waiting for IPFS to be ready"
 
 def run_by_go(daemon: Daemon, binary: Path) -> None:
     """Configure ``daemon`` to run ``ipfs-cluster-service``."""
-    file = daemon.folder / "service.json"
-    service = json.loads(file.read_text())
-    service["ipfs_connector"]["ipfshttp"]["node_multiaddress"] = "/ip4/127.0.0.1/tcp/1"
-    file.write_text(json.dumps(service))
+    with daemon.settings() as service:
+        service["ipfs_connector"]["ipfshttp"]["node_multiaddress"] = "/ip4/127.0.0.1/tcp/1"
     daemon.program = (str(binary),)
 
 
@@ -28,7 +25,4 @@ def pin_until_go_has_it(at: Daemon, go: Daemon, name: str) -> None:
     cid = cid_text(raw_sha256_cid(name.encode()))
     with at.http() as http:
         http.post(f"/pins/{cid}").raise_for_status()
-    deadline = time.monotonic() + PATIENCE_S
-    while cid not in pins_of(go):
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
+    until(lambda: cid in pins_of(go))

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import json
 import os
-import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
 import httpx
 import pytest
 
+from tests.support import waiting
 from tests.support.processes.daemons import Daemon, made_peers
 from tests.support.processes.go_build import build_ipfs
 from tests.support.processes.kubo import Kubo
@@ -20,6 +21,7 @@ from tests.support.processes.kubo import Kubo
 pytestmark = [pytest.mark.go, pytest.mark.timeout(480)]
 
 LIMIT_BYTES, FILE_BYTES = 8_000_000, 200_000
+until = partial(waiting.until, within_s=60, every_s=0.5)
 
 
 @pytest.fixture
@@ -28,16 +30,8 @@ def kubos(go_binaries: Callable[[str], Path], tmp_path: Path) -> Iterator[list[K
         kubos = [Kubo(build_ipfs(), tmp_path / f"kubo-{number}") for number in range(4)]
         for kubo in kubos:
             kubo.run("config", "Datastore.StorageMax", f"{LIMIT_BYTES}B")
-            stack.callback(kubo.kill)
-            kubo.start()
+            stack.enter_context(kubo)
         yield kubos
-
-
-def until(holds: Callable[[], object], within_s: float = 60) -> None:
-    deadline = time.monotonic() + within_s
-    while not holds():
-        assert time.monotonic() < deadline
-        time.sleep(0.5)
 
 
 def output_of(daemon: Daemon, *arguments: str) -> dict:
@@ -145,7 +139,7 @@ def test_full_cluster_takes_uploads_again_after_it_has_grown(kubos, tmp_path: Pa
         assert 0 == output_of(new, "pin", "rebalance")["changed"]
 
         # The space returns without a command.
-        until(lambda: max(map(used_bytes, kubos)) < 0.95 * LIMIT_BYTES, 180)
+        until(lambda: max(map(used_bytes, kubos)) < 0.95 * LIMIT_BYTES, within_s=180)
         until(lambda: all(member["ipfs"] == "ok" for member in overview()["members"]))
         until(upload)
         assert "pin rebalance" not in " ".join(overview()["notes"])

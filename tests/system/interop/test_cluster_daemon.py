@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-import time
 from pathlib import Path
 from typing import Final
 
@@ -17,6 +16,7 @@ from keys.identity import Identity
 from keys.peer_id import PeerID
 from raft_over_libp2p.host.host import open_swarm
 from tests.support.processes.daemons import PATIENCE_S, Daemon, made_peers, pins_of, writing
+from tests.support.waiting import until
 from tests.system.interop.go_daemons import STARTED, run_by_go
 
 pytestmark = [pytest.mark.go, pytest.mark.slow]
@@ -44,10 +44,7 @@ def test_a_go_daemon_restarted_under_a_python_leader_does_not_panic(
                 go.log.unlink()
             go.start()
             go.wait_for(STARTED)
-        deadline = time.monotonic() + 20
-        while not acknowledged <= pins_of(go) and time.monotonic() < deadline:
-            time.sleep(0.1)
-        held = pins_of(go)
+        held = until(lambda: pins_of(go), acknowledged.issubset, within_s=20, every_s=0.1)
         after = leader.status()
 
     assert acknowledged <= held

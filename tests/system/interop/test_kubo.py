@@ -20,6 +20,7 @@ from tests.support.node.fake_ipfs import CONFIG as IPFS_CONFIG
 from tests.support.node.tracker_rig import CONFIG, FakeConsensus, pin
 from tests.support.processes.go_build import build_ipfs
 from tests.support.processes.kubo import Kubo
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.go
 
@@ -45,11 +46,13 @@ async def tracking(kubo: Kubo, folder: Path) -> AsyncIterator[tuple[FakeConsensu
         nursery.cancel_scope.cancel()
 
 
-async def until(tracker: IPFSTracker, pinned: Pin, status: TrackerStatus) -> None:
-    with trio.fail_after(20):
-        while (info := await tracker.status(pinned.cid)).status is not status:
-            assert not info.status & TrackerStatus.PIN_ERROR, info.error
-            await trio.sleep(0.05)
+async def reaches(tracker: IPFSTracker, pinned: Pin, status: TrackerStatus) -> None:
+    info = await eventually(
+        lambda: tracker.status(pinned.cid),
+        lambda now: now.status is status or now.status & TrackerStatus.PIN_ERROR,
+        within_s=20,
+    )
+    assert status is info.status, info.error
 
 
 def add(kubo: Kubo, text: str) -> Pin:
@@ -74,32 +77,32 @@ async def test_pins_follow_the_pinset_on_kubo(kubo: Kubo, tmp_path: Path) -> Non
     missing = pin("nobody provides this")
     async with tracking(kubo, tmp_path) as (consensus, tracker):
         consensus.pin(old, own, missing)
-        await until(tracker, old, TrackerStatus.PINNED)
-        await until(tracker, own, TrackerStatus.PINNED)
-        await until(tracker, missing, TrackerStatus.PINNING)
+        await reaches(tracker, old, TrackerStatus.PINNED)
+        await reaches(tracker, own, TrackerStatus.PINNED)
+        await reaches(tracker, missing, TrackerStatus.PINNING)
 
         consensus.pin(new.replace(pin_update=old.cid))
-        await until(tracker, new, TrackerStatus.PINNED)
+        await reaches(tracker, new, TrackerStatus.PINNED)
         assert {"recursive"} == {pins_of(kubo)[p.cid] for p in (old, new, own)}
 
         direct = old.replace(max_depth=0, mode=PinMode.DIRECT)
         consensus.pin(direct)
-        await until(tracker, old, TrackerStatus.PINNED)
+        await reaches(tracker, old, TrackerStatus.PINNED)
         assert "recursive" == pins_of(kubo)[old.cid]
 
         consensus.unpin(old)
-        await until(tracker, old, TrackerStatus.UNPINNED)
+        await reaches(tracker, old, TrackerStatus.UNPINNED)
         consensus.pin(direct)
-        await until(tracker, old, TrackerStatus.PINNED)
+        await reaches(tracker, old, TrackerStatus.PINNED)
         assert "direct" == pins_of(kubo)[old.cid]
 
         consensus.pin(old)
-        await until(tracker, old, TrackerStatus.PINNED)
+        await reaches(tracker, old, TrackerStatus.PINNED)
         assert "recursive" == pins_of(kubo)[old.cid]
 
         consensus.unpin(old, own, missing)
-        await until(tracker, old, TrackerStatus.UNPINNED)
-        await until(tracker, missing, TrackerStatus.UNPINNED)
+        await reaches(tracker, old, TrackerStatus.UNPINNED)
+        await reaches(tracker, missing, TrackerStatus.UNPINNED)
         assert {new.cid, own.cid} == {p.cid for p in (old, new, own)} & pins_of(kubo).keys()
 
 
@@ -107,17 +110,17 @@ async def test_kubo_restarts_and_is_replaced_by_an_empty_one(kubo: Kubo, tmp_pat
     pinned = add(kubo, "a text")
     async with tracking(kubo, tmp_path) as (consensus, tracker):
         consensus.pin(pinned)
-        await until(tracker, pinned, TrackerStatus.PINNED)
+        await reaches(tracker, pinned, TrackerStatus.PINNED)
 
         await trio.to_thread.run_sync(kubo.stop)
-        await until(tracker, pinned, TrackerStatus.CLUSTER_ERROR)
+        await reaches(tracker, pinned, TrackerStatus.CLUSTER_ERROR)
         await trio.to_thread.run_sync(kubo.start)
-        await until(tracker, pinned, TrackerStatus.PINNED)
+        await reaches(tracker, pinned, TrackerStatus.PINNED)
 
         await trio.to_thread.run_sync(kubo.stop)
         rmtree(kubo.folder)
         kubo.init()
         await trio.to_thread.run_sync(kubo.start)
         add(kubo, "a text")
-        await until(tracker, pinned, TrackerStatus.PINNED)
+        await reaches(tracker, pinned, TrackerStatus.PINNED)
         assert "recursive" == pins_of(kubo)[pinned.cid]

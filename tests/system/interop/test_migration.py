@@ -7,7 +7,6 @@ A peer's folder has the layout of IPFS Cluster: ``identity.json``, ``service.jso
 from __future__ import annotations
 
 import json
-import sys
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import closing
 from pathlib import Path
@@ -25,12 +24,14 @@ from raft_over_libp2p.storage.go.bolt_writer import write_bolt_file
 from raft_over_libp2p.storage.go.raft_db import uint64_key
 from raft_over_libp2p.types import LogEntry, ServerID
 from tests.support.long_cases import first_in_ci
+from tests.support.processes.launcher import PYTHON_PEER, RAFT_NODE, run
 from tests.support.processes.peer_process import (
     PeerError,
     PeerOptions,
     PeerProcess,
     id_of,
     introduce,
+    open_peers,
     seed_of,
 )
 from tests.system.interop.bolt_program import Generation, build_bolt, check_file, run_bolt
@@ -53,14 +54,10 @@ _CIDS: Final = (
 class Peers:
     """Starts Go and Python peers. Each name has one folder and one identity for both languages."""
 
-    def __init__(self, root: Path, nursery: trio.Nursery, go_binary: Path) -> None:
+    def __init__(self, root: Path, make: Callable[..., PeerProcess], go_binary: Path) -> None:
         self._root = root
-        self._nursery = nursery
-        self._commands = {
-            "go": [str(go_binary)],
-            "python": [sys.executable, "-m", "tests.support.processes.python_peer"],
-        }
-        self.started: list[PeerProcess] = []
+        self._make = make
+        self._commands = {"go": [str(go_binary)], "python": PYTHON_PEER}
 
     def base(self, name: str) -> Path:
         return self._root / name
@@ -76,25 +73,18 @@ class Peers:
         """Start a peer on its folder, with the address and the known peers of ``before``."""
         base = self.base(name)
         folder = base / "raft" if language == "go" else base
-        peer = PeerProcess(name, self._commands[language], folder, self._nursery, _OPTIONS)
+        peer = self._make(name, self._commands[language], folder, _OPTIONS)
         if before is not None:
             peer.addresses = list(before.addresses)
             peer._known = dict(before._known)
-        self.started.append(peer)
         await peer.start()
         return peer
 
 
 @pytest.fixture
 async def peers(go_binary: Path, tmp_path: Path) -> AsyncIterator[Peers]:
-    async with trio.open_nursery() as nursery:
-        made = Peers(tmp_path, nursery, go_binary)
-        try:
-            yield made
-        finally:
-            for peer in made.started:
-                await peer.kill()
-            nursery.cancel_scope.cancel()
+    async with open_peers() as make:
+        yield Peers(tmp_path, make, go_binary)
 
 
 @pytest.fixture(scope="session")
@@ -111,9 +101,9 @@ async def _start_cluster(peers: Peers) -> list[PeerProcess]:
 
 async def _migrate(*arguments: str | Path) -> dict[str, Any]:
     """Run ``raft-node migrate --json``, and return the decoded output."""
-    command = [sys.executable, "-m", "node.cli.main", "migrate", *map(str, arguments), "--json"]
-    ran = await trio.run_process(command, capture_stdout=True, capture_stderr=True, check=False)
-    assert ran.returncode == 0, ran.stderr.decode()
+    command = [*RAFT_NODE, "migrate", *map(str, arguments), "--json"]
+    ran = await trio.to_thread.run_sync(run, command)
+    assert ran.returncode == 0, ran.stderr
     told: dict[str, Any] = json.loads(ran.stdout)
     return told
 
@@ -228,10 +218,10 @@ async def test_go_does_not_start_on_a_folder_that_was_taken_elsewhere(peers: Pee
 async def test_a_running_go_peer_is_not_taken_over(peers: Peers) -> None:
     """Rule 3 [M]: a migration cannot lock raft.db while a Go peer runs."""
     go1, *_ = await _start_cluster(peers)
-    command = [sys.executable, "-m", "node.cli.main", "migrate", "from-go", str(peers.base("go1"))]
-    ran = await trio.run_process(command, capture_stderr=True, check=False)
+    command = [*RAFT_NODE, "migrate", "from-go", str(peers.base("go1"))]
+    ran = await trio.to_thread.run_sync(run, command)
     assert ran.returncode == 2
-    assert b"raft.db is locked: another peer" in ran.stderr
+    assert "raft.db is locked: another peer" in ran.stderr
     assert (await go1.status()).state
 
 

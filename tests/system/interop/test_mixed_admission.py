@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -12,8 +10,9 @@ import httpx
 import pytest
 
 from pinstate.cid import cid_text, raw_sha256_cid
-from tests.support.processes.daemons import PATIENCE_S, Daemon, made_peers
+from tests.support.processes.daemons import Daemon, made_peers
 from tests.support.processes.peer_process import PeerOptions, id_of, introduce
+from tests.support.waiting import until
 from tests.system.daemon.steps import lose
 from tests.system.interop.cluster import Launch, agree, assert_one_log, await_applied, start_blank
 from tests.system.interop.go_daemons import STARTED, run_by_go
@@ -41,14 +40,15 @@ def _pin(daemon: Daemon, count: int) -> None:
 
 def _pins_when_ready(daemon: Daemon) -> int:
     """Return the number of pins right after the first success of ``/health/ready``."""
-    deadline = time.monotonic() + PATIENCE_S
+
+    def status_if_ready() -> dict | None:
+        with suppress(httpx.TransportError):
+            if http.get("/health/ready").is_success:
+                return http.get("/raft/status").json()
+        return None
+
     with daemon.http() as http:
-        while time.monotonic() < deadline:
-            with suppress(httpx.TransportError):
-                if http.get("/health/ready").is_success:
-                    return http.get("/raft/status").json()["pins"]
-            time.sleep(0.01)
-    raise AssertionError(daemon.said())
+        return until(status_if_ready, every_s=0.01, explain=daemon.said)["pins"]
 
 
 def _refusals(go: list[Daemon]) -> int:
@@ -64,10 +64,7 @@ def test_wiped_joined_peer_takes_nothing_from_a_go_leader_until_it_is_removed(
         _start_go(go, cluster_daemon)
         # The peer knows only the follower, and the leader may not know the peer's address.
         [follower] = [each for each in go if f"Raft Leader: {each.peer_id}" not in go[0].said()]
-        path = lost.folder / "service.json"
-        service = json.loads(path.read_text())
-        service["consensus"]["raft_node"]["join_multiaddresses"] = [follower.multiaddr]
-        path.write_text(json.dumps(service))
+        lost.set_join(follower)
         _pin(go[0], 3)
         lost.start()
         assert 3 == _pins_when_ready(lost)

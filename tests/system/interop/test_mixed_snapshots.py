@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-import trio
 
 from raft_over_libp2p.types import Index
 from tests.support.processes.peer_process import PeerError, PeerOptions, PeerProcess, introduce
+from tests.support.waiting import eventually
 from tests.system.interop.cluster import (
     Language,
     Launch,
@@ -200,8 +200,7 @@ async def test_a_long_installation_ends_under_a_go_leader_that_compacts_its_log(
     await leader.ask("snapshot")
 
     await member.start()
-    while (await member.status()).last_index < covered:  # noqa: ASYNC110 - no event tells
-        await trio.sleep(0.05)
+    await eventually(member.status, lambda status: status.last_index >= covered)
     await other.kill()  # so that each commit needs the peer that still decodes
     for _ in range(3):
         *_, last = await leader.apply(*_SMALL)

@@ -17,11 +17,8 @@ def test_non_voter_works_beside_a_go_member_and_under_a_go_leader(
 ) -> None:
     with made_peers(tmp_path, 3, founders=2) as [voter, go, holder]:
         run_by_go(go, cluster_daemon)
-        start_together(voter, go)
+        start_together(voter, go, leader="go")
         go.wait_for(STARTED)
-        if voter.wait_until(lambda status: status["leader"])["leader"] != go.peer_id:
-            with voter.http() as http:
-                http.post("/raft/leader/transfer").raise_for_status()
         with holder.settings() as service:
             service["consensus"]["raft_node"] |= {
                 "join_multiaddresses": [go.multiaddr],

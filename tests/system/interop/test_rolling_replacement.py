@@ -9,6 +9,7 @@ import trio
 
 from raft_over_libp2p.types import ServerID
 from tests.support.processes.peer_process import PeerError, PeerProcess
+from tests.support.waiting import eventually
 from tests.system.interop.cluster import Language, await_members, language_of, voters
 from tests.system.interop.matrix.mixed_cluster import MixedCluster, other_than
 from tests.system.interop.matrix.writer import Writer
@@ -85,10 +86,12 @@ async def _change(
 
 async def _leader_of(mixed: MixedCluster) -> tuple[PeerProcess, dict[ServerID, str]]:
     """Wait for a leader, and return it with its members. It may be about to leave the cluster."""
-    with trio.fail_after(10):
-        while True:
-            for peer in mixed.members:
-                status = await peer.status()
-                if status.state == "Leader":
-                    return peer, {ServerID(s["id"]): s["suffrage"] for s in status.configuration}
-            await trio.sleep(0.05)
+
+    async def find() -> tuple[PeerProcess, dict[ServerID, str]] | None:
+        for peer in mixed.members:
+            status = await peer.status()
+            if status.state == "Leader":
+                return peer, {ServerID(s["id"]): s["suffrage"] for s in status.configuration}
+        return None
+
+    return await eventually(find, within_s=10)

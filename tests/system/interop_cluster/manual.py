@@ -3,18 +3,15 @@
 from __future__ import annotations
 
 import json
+import os
 import shutil
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, TypeVar
 from uuid import uuid4
 
-import pytest
-from click.testing import CliRunner
-
-from node.cli.main import main
-from tests.support.processes.cluster import PATIENCE_S, Cluster, Member
-from tests.support.processes.daemons import start_together
+from tests.support.processes.cluster import PATIENCE_S, Cluster
+from tests.support.processes.daemons import Daemon, start_together
 
 _Test = TypeVar("_Test", bound=Callable[..., None])
 
@@ -31,80 +28,74 @@ def follows(*headings: str) -> Callable[[_Test], _Test]:
     return mark
 
 
-def run(member: Member, *arguments: str, stdin: str = "", code: int = 0) -> str:
-    """Run ``raft-node`` in the folder of ``member``, and return its output with its messages.
-
-    The command runs in this process, because most of its time would be that of its imports.
-    """
-    with CliRunner().isolation(stdin, {"CLUSTER_SECRET": None}) as (_, _, output):
-        with pytest.raises(SystemExit) as ended:
-            main(["-c", str(member.daemon.folder), *arguments])
-        said = output.getvalue().decode()
-    assert code == ended.value.code, said
-    return said
+def run(member: Daemon, *arguments: str, stdin: str = "", code: int = 0) -> str:
+    """Run ``raft-node`` in the folder of ``member``, and return its output with its messages."""
+    environment = {name: value for name, value in os.environ.items() if name != "CLUSTER_SECRET"}
+    done = member.command(*arguments, stdin=stdin, joins_output=True, environment=environment)
+    assert code == done.returncode, done.stdout
+    return done.stdout
 
 
-def repair(member: Member) -> None:
+def repair(member: Daemon) -> None:
     run(member, "pin", "repair", "--wait", *PATIENT)
 
 
-def start(*members: Member) -> None:
+def start(*members: Daemon, leader: str = "") -> None:
     """Start the daemons, and wait until they are ready."""
-    start_together(*(member.daemon for member in members))
+    start_together(*members, leader=leader)
     for member in members:
-        if member.is_python:
-            member.daemon.wait_until(lambda now: now["standing"] == "voter" and now["leader"])
+        if not member.is_go:
+            member.wait_until(lambda now: now["standing"] == "voter" and now["leader"])
 
 
-def replace(member: Member, language: str) -> None:
+def replace(member: Daemon, language: str) -> None:
     """Stop ``member``, migrate its folder, and restart it as a "go" or a "python" peer."""
-    member.daemon.stop()
-    folder = str(member.daemon.folder)
+    member.stop()
+    folder = str(member.folder)
     arguments = ("from-go", folder) if language == "python" else ("to-go",)
     run(member, "migrate", *arguments)
     member.set_language(language)
-    member.daemon.start()
+    member.start()
 
 
-def stop(*members: Member) -> None:
+def stop(*members: Daemon) -> None:
     for member in members:
-        member.daemon.process.terminate()
+        member.process.terminate()
     for member in members:
-        member.daemon.wait()
+        member.wait()
 
 
-def secret_of(member: Member) -> str:
-    with member.daemon.settings() as service:
+def secret_of(member: Daemon) -> str:
+    with member.settings() as service:
         return service["cluster"]["secret"]
 
 
-def init(member: Member, *options: str, secret: str = "") -> None:
+def init(member: Daemon, *options: str, secret: str = "") -> None:
     """Run ``raft-node init`` with the addresses of ``member``. Without ``--force``, its folder is new."""
-    daemon = member.daemon
     if "--force" not in options:
-        shutil.rmtree(daemon.folder, ignore_errors=True)
-    listen = daemon.multiaddr.partition("/p2p/")[0]
+        shutil.rmtree(member.folder, ignore_errors=True)
+    listen = member.multiaddr.partition("/p2p/")[0]
     options += ("--peername", member.name, "--ipfs", member.kubo.api_multiaddr, "--listen", listen)
-    options += ("--api-listen", f"/ip4/127.0.0.1/tcp/{daemon.url.rpartition(':')[2]}")
+    options += ("--api-listen", f"/ip4/127.0.0.1/tcp/{member.url.rpartition(':')[2]}")
     run(member, "init", *options, *(["--custom-secret"] if secret else []), stdin=f"{secret}\n")
-    daemon.peer_id = json.loads((daemon.folder / "identity.json").read_text())["id"]
-    daemon.multiaddr = f"{listen}/p2p/{daemon.peer_id}"
+    member.peer_id = json.loads((member.folder / "identity.json").read_text())["id"]
+    member.multiaddr = f"{listen}/p2p/{member.peer_id}"
 
 
-def join(peers: Sequence[Member], member: Member, *options: str) -> None:
+def join(peers: Sequence[Daemon], member: Daemon, *options: str) -> None:
     for new in peers:
-        init(new, "--join", member.daemon.multiaddr, *options, secret=secret_of(member))
+        init(new, "--join", member.multiaddr, *options, secret=secret_of(member))
     start(*peers)
 
 
-def empty_ipfs(member: Member) -> None:
+def empty_ipfs(member: Daemon) -> None:
     """Remove all pins and blocks from the IPFS daemon of ``member``."""
     for cid in member.kubo.post("pin/ls", type="recursive").get("Keys") or ():
         member.kubo.post("pin/rm", arg=cid)
     member.kubo.collect_garbage()
 
 
-def stored_pin(member: Member, cid: str) -> dict[str, Any]:
+def stored_pin(member: Daemon, cid: str) -> dict[str, Any]:
     [pin] = member.get(f"/allocations/{cid}")
     return pin
 
@@ -116,19 +107,19 @@ class Files:
         self.texts: dict[str, str] = {}
         self._cluster = cluster
 
-    def create(self, member: Member) -> str:
+    def create(self, member: Daemon) -> str:
         """Put a new file on the IPFS daemon of ``member`` without a pin, and return its CID."""
         text = uuid4().hex
         cid = member.kubo.add(text, chunker="size-16")
         self.texts[cid] = text
         return cid
 
-    def add(self, *holders: Member, **options: str) -> str:
+    def add(self, *holders: Daemon, **options: str) -> str:
         """Pin a new file, and return its CID when ``holders`` have its only copies."""
         cid = self.create(holders[0])
         allocations = ",".join(holder.peer_id for holder in holders)
         query = {"replication": len(holders), "user-allocations": allocations, "name": "kept"}
-        with holders[0].daemon.http() as http:
+        with holders[0].http() as http:
             pin = http.post(f"/pins/{cid}", params=query | options).raise_for_status().json()
         assert set(allocations.split(",")) == set(pin["allocations"])
         self._cluster.wait_until(lambda: all(h.holds(cid) for h in holders), "the file is stored")
@@ -139,11 +130,11 @@ class Files:
         """Return the names of the members that have all blocks of the file."""
         return {m.name for m in self._cluster.members if m.kubo.read(cid) == self.texts[cid]}
 
-    def collect_garbage(self, members: Sequence[Member]) -> None:
+    def collect_garbage(self, members: Sequence[Daemon]) -> None:
         """Collect garbage after each of ``members`` has shown that it pins and unpins by now."""
         wait_until = self._cluster.wait_until
         marker = members[0].kubo.add(uuid4().hex)
-        with members[0].daemon.http() as http:
+        with members[0].http() as http:
             http.post(f"/pins/{marker}").raise_for_status()
             wait_until(lambda: all(m.holds(marker) for m in members), "all members pin")
             http.delete(f"/pins/{marker}").raise_for_status()
@@ -151,7 +142,7 @@ class Files:
         for member in self._cluster.members:
             member.kubo.collect_garbage()
 
-    def read_back(self, *members: Member) -> None:
+    def read_back(self, *members: Daemon) -> None:
         """Collect garbage, and read each file from enough of its holders among ``members`` (all)."""
         members = members or tuple(self._cluster.members)
         self.collect_garbage(members)

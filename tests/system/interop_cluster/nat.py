@@ -14,8 +14,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
-from tests.support.processes.cluster import ADDRESS, TIMERS, Cluster, Member
-from tests.support.processes.daemons import made_peers
+from tests.support.processes.cluster import ADDRESS, Cluster, made_cluster
+from tests.support.processes.daemons import Daemon
 from tests.support.processes.go_build import build_cluster_daemon, build_ipfs
 from tests.support.processes.kubo import Kubo
 from tests.support.processes.namespaces import Namespace, missing_for_namespaces, open_namespace
@@ -119,30 +119,25 @@ class NatCluster(Cluster):
     nats: dict[str, Nat] = field(default_factory=dict)
     """By the name of the member."""
 
-    def join(self, *members: Member) -> None:
+    def join(self, *members: Daemon) -> None:
         """Start ``members`` one after another. Each asks the first member to add it."""
         founder = self.members[0]
         for member in members:
-            if member.is_python:
-                with member.daemon.settings() as service:
-                    options = service["consensus"]["raft_node"]
-                    options["join_multiaddresses"] = [founder.daemon.multiaddr]
-            else:
-                member.daemon.arguments = ("--bootstrap", founder.daemon.multiaddr)
-            member.daemon.start()
+            member.set_join(founder)
+            member.start()
             self.wait_until(lambda m=member: answers(founder, m), f"{member.name} has joined")
 
-    def let_through(self, member: Member) -> None:
+    def let_through(self, member: Daemon) -> None:
         """Let everybody dial the peer of ``member``. Its IPFS daemon stays behind the NAT."""
-        self.nats[member.name].let_through(port_of(member.daemon.multiaddr))
+        self.nats[member.name].let_through(port_of(member.multiaddr))
 
 
-def answers(asker: Member, other: Member) -> bool:
+def answers(asker: Daemon, other: Daemon) -> bool:
     """Tell whether ``other`` answers a call of ``asker``."""
     return any(p["id"] == other.peer_id and not p.get("error") for p in asker.get("/peers"))
 
 
-def relays(member: Member) -> dict[frozenset[str], str]:
+def relays(member: Daemon) -> dict[frozenset[str], str]:
     """Return the relay of each relayed pair in the overview of ``member``, all as peer IDs."""
     return {
         frozenset(pair["members"]): pair["relay"]
@@ -151,13 +146,18 @@ def relays(member: Member) -> dict[frozenset[str], str]:
     }
 
 
-def pair_of(one: Member, two: Member) -> frozenset[str]:
+def pair_of(one: Daemon, two: Daemon) -> frozenset[str]:
     return frozenset((one.peer_id, two.peer_id))
 
 
 @contextmanager
 def open_nat_cluster(
-    folder: Path, places: str, *, environment: Mapping[str, str] | None = None, delay_s: float = 0
+    folder: Path,
+    places: str,
+    *,
+    environment: Mapping[str, str] | None = None,
+    delay_s: float = 0,
+    may_fork: bool = True,
 ) -> Iterator[NatCluster]:
     """Make members such as "python go:cone python:symmetric", and start only the first.
 
@@ -179,36 +179,25 @@ def open_nat_cluster(
             network.disturb("distance", Condition(delay_s=delay_s))
         kubos = []
         for number, nat in enumerate(nats):
-            address, launcher = (
-                (nat.address, nat.home.command) if nat else (ADDRESS, public.command)
-            )
-            kubo = Kubo(binary, folder / f"ipfs-{number}", address=address, launcher=launcher)
+            home = nat.home if nat else public
+            kubo = Kubo(binary, folder / f"ipfs-{number}", address=home.address, namespace=home)
             if nat:
                 nat.expose_api(port_of(kubo.api_multiaddr))
-            stack.callback(kubo.stop)
-            kubo.start()
-            kubos.append(kubo)
-        ipfs = tuple(kubo.api_multiaddr for kubo in kubos)
-        daemons = stack.enter_context(
-            made_peers(folder, len(nats), address=ADDRESS, ipfs=ipfs, founders=1)
-        )
-        cluster = NatCluster()
-        for daemon, kubo, language, nat in zip(daemons, kubos, languages, nats, strict=True):
-            daemon.environment = TIMERS | dict(environment or {})
-            member = Member(daemon, kubo)
-            member.set_language(language)
-            cluster.members.append(member)
+            kubos.append(stack.enter_context(kubo))
+        made = stack.enter_context(made_cluster(folder, kubos, languages, environment, founders=1))
+        cluster = NatCluster(made.members)
+        for member, nat in zip(cluster.members, nats, strict=True):
+            member.may_fork = may_fork
             if nat:
                 move_behind(nat, member)
                 cluster.nats[member.name] = nat
-        daemons[0].start()
+        cluster.members[0].start()
         cluster.wait_until_ready(cluster.members[0])
         yield cluster
 
 
-def move_behind(nat: Nat, member: Member) -> None:
-    daemon = member.daemon
-    daemon.program = (*nat.home.command, *daemon.program)
+def move_behind(nat: Nat, daemon: Daemon) -> None:
+    """Give ``daemon`` the address of ``nat.home``, where its Kubo runs."""
     daemon.multiaddr = daemon.multiaddr.replace(ADDRESS, nat.address)
     with daemon.settings() as service:
         service["cluster"]["listen_multiaddress"] = [daemon.multiaddr.partition("/p2p/")[0]]

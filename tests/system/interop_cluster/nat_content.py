@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from secrets import token_hex
 
-from tests.support.processes.cluster import Cluster, Member
+from tests.support.processes.cluster import Cluster
+from tests.support.processes.daemons import Daemon
 
 _FILE_BYTES = 3 << 20
 """Several times the window of a stream."""
 
 
-def upload(cluster: Cluster, sender: Member, *holders: Member) -> tuple[str, str]:
+def upload(cluster: Cluster, sender: Daemon, *holders: Daemon) -> tuple[str, str]:
     """Upload a new file at ``sender``, and read it from ``holders``. Return its CID and its text."""
     text = token_hex(_FILE_BYTES // 2)
     query = {
@@ -18,7 +19,7 @@ def upload(cluster: Cluster, sender: Member, *holders: Member) -> tuple[str, str
         "replication": len(holders),
         "user-allocations": ",".join(holder.peer_id for holder in holders),
     }
-    with sender.daemon.http() as http:
+    with sender.http() as http:
         answer = http.post("/add", params=query, files={"file": text.encode()})
     assert answer.is_success, answer.text
     cid = answer.json()[-1]["cid"]
@@ -30,7 +31,7 @@ def upload(cluster: Cluster, sender: Member, *holders: Member) -> tuple[str, str
     return cid, text
 
 
-def check_calls(cluster: Cluster, one: Member, two: Member) -> None:
+def check_calls(cluster: Cluster, one: Daemon, two: Daemon) -> None:
     """Check that each of two members can upload to the other, and ask it for the pin's status."""
     for sender, holder in ((one, two), (two, one)):
         cid, _ = upload(cluster, sender, holder)
@@ -41,7 +42,7 @@ def check_calls(cluster: Cluster, one: Member, two: Member) -> None:
     assert two.kubo.peer_id not in one.kubo.run("swarm", "peers")
 
 
-def _status(asker: Member, holder: Member, cid: str) -> str | None:
+def _status(asker: Daemon, holder: Daemon, cid: str) -> str | None:
     for info in asker.get(f"/pins/{cid}"):
         return info["peer_map"].get(holder.peer_id, {}).get("status")
     return None

@@ -13,7 +13,8 @@ import dns.rdatatype
 import dns.rrset
 import pytest
 
-from tests.support.processes.cluster import Member, open_cluster
+from tests.support.processes.cluster import open_cluster
+from tests.support.processes.daemons import Daemon
 
 pytestmark = pytest.mark.ipfs_cluster
 
@@ -44,14 +45,14 @@ def name_server(records: dict[str, list[str]]) -> Iterator[None]:
             thread.join()
 
 
-def use_websocket_and_the_name_server(member: Member, resolv_conf: Path) -> str:
+def use_websocket_and_the_name_server(member: Daemon, resolv_conf: Path) -> str:
     """Change ``member`` from its next start on, and return its full address."""
-    address = member.daemon.multiaddr.partition("/p2p/")[0] + "/ws"
-    with member.daemon.settings() as service:
+    address = member.multiaddr.partition("/p2p/")[0] + "/ws"
+    with member.settings() as service:
         service["cluster"]["listen_multiaddress"] = [address]
     script = 'mount --bind "$0" /etc/resolv.conf && exec "$@"'
     in_own_mounts = ("unshare", "--mount", "sh", "-c", script, str(resolv_conf))
-    member.daemon.program = (*in_own_mounts, *member.daemon.program)
+    member.program = (*in_own_mounts, *member.program)
     return f"{address}/p2p/{member.peer_id}"
 
 
@@ -61,21 +62,21 @@ def test_peers_join_by_dnsaddr_and_websocket(network: None, tmp_path: Path) -> N
     records: dict[str, list[str]] = {}
     with name_server(records), open_cluster(tmp_path, "go python go", founders=1) as cluster:
         founder, python, last = cluster.members
-        founder.daemon.stop()
+        founder.stop()
         for member in cluster.members:
             records[member.name] = [use_websocket_and_the_name_server(member, resolv_conf)]
         records["cluster.test"] = [f"/dnsaddr/{founder.name}"]
         announced = f"/dnsaddr/{python.name}/p2p/{python.peer_id}"
-        with python.daemon.settings() as service:
+        with python.settings() as service:
             service["cluster"]["announce_multiaddress"] = [announced]
             service["consensus"]["raft_node"]["join_multiaddresses"] = ["/dnsaddr/cluster.test"]
-        last.daemon.arguments = ("--bootstrap", announced)
+        last.arguments = ("--bootstrap", announced)
 
-        founder.daemon.start()
+        founder.start()
         cluster.wait_until_ready(founder)
-        python.daemon.start()
+        python.start()
         cluster.wait_until_ready(founder, python)
-        last.daemon.start()
+        last.start()
         cluster.wait_until_ready()
         cid = last.kubo.add("over WebSocket")
         pinned = last.ctl("pin", "add", "--no-status", cid)

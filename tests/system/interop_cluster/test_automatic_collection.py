@@ -11,15 +11,16 @@ from pathlib import Path
 import pytest
 
 from node.content.upkeep.automatic_collection import QUIET_S
-from tests.support.processes.cluster import Member, open_cluster
+from tests.support.processes.cluster import open_cluster
+from tests.support.processes.daemons import Daemon
 
 pytestmark = [pytest.mark.ipfs_cluster, pytest.mark.long, pytest.mark.timeout(300)]
 
 
-def upload(go: Member, content: bytes, *holders: Member, options: str = "") -> str:
+def upload(go: Daemon, content: bytes, *holders: Daemon, options: str = "") -> str:
     allocations = ",".join(holder.peer_id for holder in holders)
     query = f"replication={len(holders)}&user-allocations={allocations}&{options}"
-    with go.daemon.http() as http:
+    with go.http() as http:
         answer = http.post(
             f"/add?stream-channels=false&{query}", files={"file": content}, timeout=200
         )
@@ -32,7 +33,9 @@ def new_text() -> str:
 
 def test_collection_waits_for_the_pin_of_a_go_upload(network: None, tmp_path: Path) -> None:
     environment = {"CLUSTER_RAFTNODE_GCWATERMARK": "1"}
-    with open_cluster(tmp_path, "python python go", environment=environment) as cluster:
+    with open_cluster(
+        tmp_path, "python python go", leader="python", environment=environment
+    ) as cluster:
         holder, hanging, go = cluster.members
         holder.kubo.run("config", "Datastore.StorageMax", "100MB")
         # The collection at the end runs only if the holder has recognized the root of each of these.
@@ -47,7 +50,7 @@ def test_collection_waits_for_the_pin_of_a_go_upload(network: None, tmp_path: Pa
             return holder.kubo.read(garbage) is None
 
         def is_waiting() -> bool:
-            return f"through {go.name} has no pin yet" in holder.daemon.command("status").stdout
+            return f"through {go.name} has no pin yet" in holder.command("status").stdout
 
         hanging.kubo.process.send_signal(signal.SIGSTOP)
         with ThreadPoolExecutor(1) as thread:

@@ -16,7 +16,8 @@ from keys import ClusterSecret, Identity
 from node import Consensus, open_swarm
 from pinstate.cid import parse_cid
 from pinstate.pin import Pin
-from tests.support.processes.cluster import ADDRESS, PATIENCE_S, Cluster, Member, open_cluster
+from tests.support.processes.cluster import ADDRESS, PATIENCE_S, Cluster, open_cluster
+from tests.support.processes.daemons import Daemon
 
 pytestmark = pytest.mark.ipfs_cluster
 
@@ -26,17 +27,16 @@ def cluster(network: None, tmp_path: Path) -> Iterator[Cluster]:
     """A Go leader, a Python member, and a Go daemon that is not started."""
     with open_cluster(tmp_path, "go python go", founders=1) as cluster:
         go, python, _ = cluster.members
-        with python.daemon.settings() as service:
-            service["consensus"]["raft_node"]["join_multiaddresses"] = [go.daemon.multiaddr]
-        python.daemon.start()
+        python.set_join(go)
+        python.start()
         cluster.wait_until_ready(go, python)
         yield cluster
 
 
 @asynccontextmanager
-async def bare_member(member: Member, folder: Path) -> AsyncIterator[tuple[Consensus, str]]:
+async def bare_member(member: Daemon, folder: Path) -> AsyncIterator[tuple[Consensus, str]]:
     """Yield a peer with the secret of ``member`` that waits to be added, and its address."""
-    service = json.loads((member.daemon.folder / "service.json").read_text())
+    service = json.loads((member.folder / "service.json").read_text())
     secret = ClusterSecret.from_hex(service["cluster"]["secret"])
     async with (
         open_swarm(Identity.generate(), secret, [Multiaddr(f"/ip4/{ADDRESS}/tcp/0")]) as swarm,
@@ -45,9 +45,9 @@ async def bare_member(member: Member, folder: Path) -> AsyncIterator[tuple[Conse
         yield consensus, f"{swarm.listen_addrs[0]}/p2p/{swarm.peer_id}"
 
 
-def succeeds(member: Member, *arguments: str) -> str:
+def succeeds(member: Daemon, *arguments: str) -> str:
     """Run the command line of ``member``'s own language, and return its output."""
-    ran = member.daemon.command(*arguments) if member.is_python else member.ctl(*arguments)
+    ran = member.ctl(*arguments) if member.is_go else member.command(*arguments)
     assert 0 == ran.returncode, (arguments, ran.stdout, ran.stderr)
     return ran.stdout
 
@@ -98,23 +98,19 @@ async def test_bare_member_follows_a_go_leader_and_then_leads_go_members(
         )
 
         # A Go leader gives up its leadership only when it stops.
-        await run_sync(go.daemon.stop)
+        await run_sync(go.stop)
         with trio.fail_after(PATIENCE_S):
             while bare.raft.leader() in {None, go.peer_id}:
                 await bare.raft.changed()
-        await run_sync(
-            python.daemon.wait_until, lambda status: status["leader"] == bare.raft.leader()
-        )
+        await run_sync(python.wait_until, lambda status: status["leader"] == bare.raft.leader())
         await run_sync(succeeds, python, "leader", "transfer", str(bare.peer_id))
-        go.daemon.start()
-        await run_sync(
-            cluster.wait_until, lambda: go.daemon.said().count("READY") == 2, "Go starts"
-        )
+        go.start()
+        await run_sync(cluster.wait_until, lambda: go.said().count("READY") == 2, "Go starts")
         await run_sync(check, cluster, str(bare.peer_id), "under the bare leader")
         assert str(bare.peer_id) in await run_sync(succeeds, python, "check", "--json")
 
-        late.daemon.arguments = ("--bootstrap", address)
-        late.daemon.start()
+        late.arguments = ("--bootstrap", address)
+        late.start()
         await run_sync(cluster.wait_until, lambda: late.holds(cid), "the new Go member stores pins")
         await run_sync(succeeds, go, "peers", "rm", late.peer_id)
         assert late.peer_id not in map(str, bare.peers())

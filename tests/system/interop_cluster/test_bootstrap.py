@@ -19,14 +19,14 @@ def test_go_daemons_join_through_a_python_peer_and_work_without_it(
         cid = founder.kubo.add("older than the Go members")
         pinned = founder.ctl("pin", "add", "--no-status", cid)
         for member in joining:
-            member.daemon.arguments = ("--bootstrap", founder.daemon.multiaddr)
-            member.daemon.start()
+            member.arguments = ("--bootstrap", founder.multiaddr)
+            member.start()
         cluster.wait_until_ready()
         cluster.wait_until_settled()
         held = [member.name for member in joining if member.holds(cid)]
 
         assert 0 == founder.ctl("peers", "rm", founder.peer_id).returncode
-        founder.daemon.stop()
+        founder.stop()
         later = joining[0].ctl("pin", "add", "--wait", joining[1].kubo.add("newer"))
 
     assert 0 == pinned.returncode, pinned

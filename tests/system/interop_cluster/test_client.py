@@ -25,14 +25,15 @@ from node import (
 )
 from pinstate import Pin, PinMode
 from tests.support.documents import PAGES, blocks, run, save
-from tests.support.processes.cluster import Cluster, Member, open_cluster
+from tests.support.processes.cluster import Cluster, open_cluster
+from tests.support.processes.daemons import Daemon
 
 pytestmark = pytest.mark.ipfs_cluster
 
 
 @pytest.fixture
 def cluster(network: None, tmp_path: Path) -> Iterator[Cluster]:
-    with open_cluster(tmp_path, "python go python", founders=2) as cluster:
+    with open_cluster(tmp_path, "python go python", leader="python", founders=2) as cluster:
         yield cluster
 
 
@@ -40,22 +41,22 @@ def test_clients_work_at_python_and_go_daemons_and_fail_over(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     python, go, third = cluster.members
-    third.daemon.start()
+    third.start()
     program = save("client", tmp_path / "program.py")
-    printed = run(sys.executable, program, python.daemon.url, go.daemon.url, cwd=tmp_path)
+    printed = run(sys.executable, program, python.url, go.url, cwd=tmp_path)
     assert blocks(PAGES["client"], "text") == [printed]
 
     for member in (python, go):
-        with ClusterClient(member.daemon.url) as client:
+        with ClusterClient(member.url) as client:
             _change_and_read_pins(cluster, client, member, tmp_path / f"files-{member.name}")
             _upload_streams(client, member)
             _adopt_own_copy(client, member, tmp_path / f"own-{member.name}")
             _change_many_pins(client, member)
 
-    with ClusterClient(go.daemon.url) as client:
+    with ClusterClient(go.url) as client:
         for call in (
             client.transfer_leadership,
-            lambda: client.add_peer(third.daemon.multiaddr),
+            lambda: client.add_peer(third.multiaddr),
             lambda: next(client.watch()),
             lambda: next(client.search_all()),
             lambda: client.drain(python.peer_id),
@@ -66,37 +67,37 @@ def test_clients_work_at_python_and_go_daemons_and_fail_over(
             with pytest.raises(Unsupported, match="Go peer"):
                 call()
 
-    third.daemon.wait_until(lambda _: True)
+    third.wait_until(lambda _: True)
     with (
-        ClusterClient(go.daemon.url, python.daemon.url, third.daemon.url) as client,
+        ClusterClient(go.url, python.url, third.url) as client,
         closing(client.watch()) as events,
     ):
         assert [LeaderChanged, MembersChanged] == [type(next(events)) for _ in range(2)]
         added = asyncio.run(_change_members(python, go, third))
         assert added.cid == next(e.pin.cid for e in events if isinstance(e, PinAdded))
 
-        python.daemon.stop()
+        python.stop()
         next(event for event in events if isinstance(event, EventsMissed))
         members = next(e.peer_ids for e in events if isinstance(e, MembersChanged))
         assert {python.peer_id, third.peer_id} == set(members)
 
 
-def _change_many_pins(client: ClusterClient, member: Member) -> None:
+def _change_many_pins(client: ClusterClient, member: Daemon) -> None:
     pins = [client.add(f"{member.name} {number}".encode()) for number in range(2)]
 
     items = [pins[0].replace(name="own"), "no CID", pins[1].cid_text]
     added = [outcome.outcome for outcome in client.pin_many(items, name="common")]
     names = ["own", "common"]
-    member.daemon.wait_until(lambda _: names == [client.get(pin.cid_text).name for pin in pins])
+    member.wait_until(lambda _: names == [client.get(pin.cid_text).name for pin in pins])
     removed = [outcome.outcome for outcome in client.unpin_many(pins)]
-    member.daemon.wait_until(lambda _: not any(client.get(pin.cid_text) for pin in pins))
+    member.wait_until(lambda _: not any(client.get(pin.cid_text) for pin in pins))
 
     assert (["done", "not-done", "done"], ["done", "done"]) == (added, removed)
     assert [NotFound] == [type(outcome.error) for outcome in client.unpin_many(pins[:1])]
 
 
 def _change_and_read_pins(
-    cluster: Cluster, client: ClusterClient, member: Member, folder: Path
+    cluster: Cluster, client: ClusterClient, member: Daemon, folder: Path
 ) -> None:
     (folder / "below").mkdir(parents=True)
     (folder / "below/file").write_text(member.name)
@@ -128,7 +129,7 @@ def _change_and_read_pins(
         client.add(b"cut", timeout_s=1e-9)
 
 
-def _upload_streams(client: ClusterClient, member: Member) -> None:
+def _upload_streams(client: ClusterClient, member: Daemon) -> None:
     pieces = [member.name.encode() * 100_000] * 8
     holder = {"replication": 1, "holders": [member.peer_id]}
 
@@ -141,7 +142,7 @@ def _upload_streams(client: ClusterClient, member: Member) -> None:
             for piece in pieces:
                 yield piece
 
-        async with AsyncClusterClient(member.daemon.url) as other:
+        async with AsyncClusterClient(member.url) as other:
             return await other.add(read(), wait=True, **holder)
 
     with pytest.raises(NotDone, match="the source is gone"):
@@ -154,10 +155,10 @@ def _upload_streams(client: ClusterClient, member: Member) -> None:
     client.unpin(pin.cid_text, wait=True)
 
 
-def _adopt_own_copy(client: ClusterClient, member: Member, file: Path) -> None:
+def _adopt_own_copy(client: ClusterClient, member: Daemon, file: Path) -> None:
     file.write_text(file.name)
     cid = member.kubo.run("add", "-Q", "--pin-name=mine", str(file)).strip()
-    if not member.is_python:
+    if member.is_go:
         with pytest.raises(Unsupported, match="Go peer"):
             client.pin(cid, adopt=True)
         assert (None, True) == (client.get(cid), member.holds(cid))
@@ -173,14 +174,14 @@ def _adopt_own_copy(client: ClusterClient, member: Member, file: Path) -> None:
     assert not member.holds(cid)
 
 
-async def _change_members(python: Member, go: Member, third: Member) -> Pin:
-    async with AsyncClusterClient(go.daemon.url, python.daemon.url) as client:
-        assert third.peer_id == (await client.add_peer(third.daemon.multiaddr)).id
+async def _change_members(python: Daemon, go: Daemon, third: Daemon) -> Pin:
+    async with AsyncClusterClient(go.url, python.url) as client:
+        assert third.peer_id == (await client.add_peer(third.multiaddr)).id
 
-    async with AsyncClusterClient(go.daemon.url, python.daemon.url) as client:
+    async with AsyncClusterClient(go.url, python.url) as client:
         assert 3 == len(await client.peers())  # It leaves a connection to the Go daemon open.
-        go.daemon.stop(signal.SIGKILL)
-        python.daemon.wait_until(lambda status: status["leader"] in {python.peer_id, third.peer_id})
+        go.stop(signal.SIGKILL)
+        python.wait_until(lambda status: status["leader"] in {python.peer_id, third.peer_id})
         pin = await client.add(b"after the failover", replication=1, holders=[python.peer_id])
         await client.remove_peer(go.peer_id)
 

@@ -34,7 +34,9 @@ def languages(request: pytest.FixtureRequest) -> str:
 def cluster(
     languages: str, network: None, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Cluster]:
-    with open_cluster(tmp_path_factory.mktemp("cluster"), languages) as cluster:
+    """In a mixed cluster, the member that is asked follows a leader of the other language."""
+    leader = languages.rpartition(" ")[2]
+    with open_cluster(tmp_path_factory.mktemp("cluster"), languages, leader=leader) as cluster:
         yield cluster
 
 

@@ -53,7 +53,7 @@ def test_ipfsspec_and_pandas_read_with_and_without_a_password(tmp_path: Path) ->
     [example] = re.findall(r"```python\n(.*?)```", _MANUAL.read_text(), re.DOTALL)
     _python(tmp_path, _WRITE).check_returncode()
     with open_cluster(tmp_path, "python python") as cluster:
-        holder, asked = (member.daemon for member in cluster.members)
+        holder, asked = cluster.members
         options = "-rQ", "--rmin=1", "--rmax=1", f"--allocations={holder.peer_id}"
         cid = holder.command("add", *options, str(tmp_path / "data")).stdout.strip()
         program = f"{_WRITE}cid = {cid!r}\n{example}{_CHECK}"

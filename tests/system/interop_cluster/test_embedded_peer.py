@@ -32,7 +32,7 @@ def cluster(network: None, tmp_path: Path) -> Iterator[Cluster]:
 
 
 def secret_of(cluster: Cluster) -> str:
-    with cluster.members[0].daemon.settings() as service:
+    with cluster.members[0].settings() as service:
         return service["cluster"]["secret"]
 
 
@@ -40,7 +40,7 @@ def secret_of(cluster: Cluster) -> str:
 def archive_service(cluster: Cluster, folder: Path) -> Iterator[httpx.Client]:
     go = cluster.members[0]
     environment = os.environ | {
-        "JOIN": go.daemon.multiaddr,
+        "JOIN": go.multiaddr,
         "CLUSTER_SECRET": secret_of(cluster),
         "LISTEN": _ANY_PORT,
         "IPFS": go.kubo.api_multiaddr,
@@ -84,7 +84,7 @@ def test_service_with_its_own_store_and_an_embedded_peer_are_members_beside_go(
             BlockingClusterPeer.open(
                 tmp_path / "embedded",
                 listen=_ANY_PORT,
-                join=[go.daemon.multiaddr],
+                join=[go.multiaddr],
                 secret=secret_of(cluster),
                 ipfs=spare.kubo.api_multiaddr,
                 settings={"cluster.mdns_interval": "0s"},

@@ -13,7 +13,8 @@ from pathlib import Path
 import pytest
 
 from pinstate.cid import parse_cid
-from tests.support.processes.cluster import Cluster, Member, apart, open_cluster
+from tests.support.processes.cluster import Cluster, apart, open_cluster
+from tests.support.processes.daemons import Daemon
 from tests.support.releases import RELEASES, program_of
 from tests.system.content_chaos.disks import block_file
 
@@ -31,7 +32,7 @@ with node.ClusterClient(sys.argv[1]) as client:
 def cluster(network: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     folder = tmp_path_factory.mktemp("releases")
     with open_cluster(folder, "python python") as cluster:
-        old = cluster.members[0].daemon
+        old = cluster.members[0]
         old.stop()
         old.program = program_of(RELEASES[-1], folder / "release")
         old.start()
@@ -43,27 +44,27 @@ def cluster(network: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator
 
 
 @pytest.fixture(params=[1, -1], ids=["old asks new", "new asks old"])
-def members(cluster: Cluster, request: pytest.FixtureRequest) -> list[Member]:
+def members(cluster: Cluster, request: pytest.FixtureRequest) -> list[Daemon]:
     cluster.remove_all_pins()
     cluster.wait_until_ready()
     return cluster.members[:: request.param]
 
 
-def run(member: Member, *arguments: object) -> str:
-    done = member.daemon.command(*map(str, arguments))
+def run(member: Daemon, *arguments: object) -> str:
+    done = member.command(*map(str, arguments))
     assert 0 == done.returncode, done.stdout + done.stderr
     return done.stdout
 
 
-def upload(asked: Member, text: str, *holders: Member) -> str:
+def upload(asked: Daemon, text: str, *holders: Daemon) -> str:
     query = f"replication={len(holders)}&user-allocations={','.join(h.peer_id for h in holders)}"
-    with asked.daemon.http() as http:
+    with asked.http() as http:
         response = http.post(f"/add?{query}&stream-channels=false", files={"file": text.encode()})
     return response.raise_for_status().json()[-1]["cid"]
 
 
 def test_uploads_are_read_from_the_holder_and_return_by_a_drain(
-    cluster: Cluster, members: list[Member], tmp_path: Path
+    cluster: Cluster, members: list[Daemon], tmp_path: Path
 ) -> None:
     asked, holder = members
     texts = [os.urandom(size).hex() for size in (10, 1_500_000)]
@@ -83,7 +84,7 @@ def test_uploads_are_read_from_the_holder_and_return_by_a_drain(
 
 
 def test_clients_of_both_releases_save_the_whole_dag_of_a_path(
-    cluster: Cluster, members: list[Member], tmp_path: Path
+    cluster: Cluster, members: list[Daemon], tmp_path: Path
 ) -> None:
     asked, other = members
     (tmp_path / "in/sub").mkdir(parents=True)
@@ -93,8 +94,8 @@ def test_clients_of_both_releases_save_the_whole_dag_of_a_path(
     if asked is cluster.members[0]:
         run(asked, "get", "--car", path, "-o", car)
     else:
-        python = other.daemon.program[: other.daemon.program.index("-m")]
-        subprocess.run([*python, "-c", _SAVE_CAR, asked.daemon.url, path, car], check=True)
+        python = other.program[: other.program.index("-m")]
+        subprocess.run([*python, "-c", _SAVE_CAR, asked.url, path, car], check=True)
 
     imported = other.kubo.run("--offline", "dag", "import", str(car)).split()
 
@@ -102,7 +103,7 @@ def test_clients_of_both_releases_save_the_whole_dag_of_a_path(
     assert imported[-2] == run(asked, "add", "-Q", "--format=car", car).strip()
 
 
-def test_verification_heals_the_other_member(members: list[Member]) -> None:
+def test_verification_heals_the_other_member(members: list[Daemon]) -> None:
     asked, damaged = members
     cid = upload(asked, text := os.urandom(400_000).hex(), asked, damaged)
     missing, altered, *_ = map(parse_cid, damaged.kubo.run("refs", cid).split())
@@ -123,11 +124,11 @@ def test_options_are_kept_or_the_old_member_refuses(cluster: Cluster, tmp_path: 
     cid = run(new, "add", "-Q", "--name", "contract", file).strip()
 
     for command in ("add", str(file)), ("pin", "add", cid):
-        refused = new.daemon.command("--host", old.daemon.url, *command, "--keep-options")
+        refused = new.command("--host", old.url, *command, "--keep-options")
         assert refused.returncode
         assert "earlier release" in refused.stderr
-        kept = new.daemon.command(*command, "--keep-options", "--wait")
+        kept = new.command(*command, "--keep-options", "--wait")
         assert 0 == kept.returncode
         assert "warning" not in kept.stderr
 
-    assert 'name: "contract" -> "file"' in new.daemon.command("add", str(file)).stderr
+    assert 'name: "contract" -> "file"' in new.command("add", str(file)).stderr

@@ -37,12 +37,12 @@ def test_go_member_lists_and_exports_all_accepted_pins(
     languages = "go python" if leader == "go" else "python go"
     with open_cluster(tmp_path, languages, founders=1, environment={"TZ": "Etc/GMT-14"}) as cluster:
         first, second = cluster.members
-        second.daemon.arguments = ("--bootstrap", first.daemon.multiaddr)
-        second.daemon.start()
+        second.arguments = ("--bootstrap", first.multiaddr)
+        second.start()
         cluster.wait_until_ready(first, second)
         go, ours = (first, second) if leader == "go" else (second, first)
         cids = []
-        with ours.daemon.http() as http:
+        with ours.http() as http:
             for number, fields in enumerate(_ACCEPTED + _REFUSED):
                 pin = Pin.of(raw_sha256_cid(bytes([number]))).to_json()
                 exact = {} if "is_exact" in fields else {"is_exact": True, "expected": None}
@@ -55,7 +55,7 @@ def test_go_member_lists_and_exports_all_accepted_pins(
             listed = go.ctl(*command)
             assert 0 == listed.returncode, listed
             assert all(cid in listed.stdout for cid in cids)
-        go.daemon.stop()
+        go.stop()
         assert set(cids) == {
             json.loads(line)["cid"] for line in go.service("state", "export").splitlines()
         }

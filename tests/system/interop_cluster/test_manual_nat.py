@@ -10,7 +10,7 @@ from secrets import token_hex
 import pytest
 
 from pinstate.cid import cid_text, raw_sha256_cid
-from tests.support.processes.cluster import Member
+from tests.support.processes.daemons import Daemon
 from tests.system.interop.kubo_blocks import file_of
 from tests.system.interop_cluster.manual import Files, follows, run, secret_of, start, stop
 from tests.system.interop_cluster.nat import NatCluster, answers, open_nat_cluster, pair_of, relays
@@ -35,11 +35,11 @@ def cluster(nftables: None, tmp_path: Path) -> Iterator[NatCluster]:
         yield made
 
 
-def overview(member: Member) -> dict:
+def overview(member: Daemon) -> dict:
     return next(iter(member.get("/raft/overview")), {})
 
 
-def fill_snapshot(leader: Member, holder: Member) -> None:
+def fill_snapshot(leader: Daemon, holder: Daemon) -> None:
     """Add pins with large metadata and no content, and wait until a snapshot of ``leader`` has them all."""
 
     def pin(number: int) -> None:
@@ -48,17 +48,17 @@ def fill_snapshot(leader: Member, holder: Member) -> None:
         cid = cid_text(raw_sha256_cid(b"%d" % number))
         http.post(f"/pins/{cid}", params=query).raise_for_status()
 
-    with leader.daemon.http() as http, ThreadPoolExecutor(16) as threads:
+    with leader.http() as http, ThreadPoolExecutor(16) as threads:
         list(threads.map(pin, range(_SNAPSHOT_BYTES // _METADATA_BYTES)))
-    filled = leader.daemon.status()["applied_index"]
-    leader.daemon.wait_until(lambda status: status["snapshot_index"] >= filled)
+    filled = leader.status()["applied_index"]
+    leader.wait_until(lambda status: status["snapshot_index"] >= filled)
 
 
-def check_read_and_healing(cluster: NatCluster, one: Member, two: Member) -> None:
+def check_read_and_healing(cluster: NatCluster, one: Daemon, two: Daemon) -> None:
     """Read at ``one`` what only ``two`` holds. Heal a block of ``one`` that only ``two`` has."""
     cid, text = upload(cluster, two, two)
     assert one.kubo.read(cid) is None
-    with one.daemon.http() as http:
+    with one.http() as http:
         assert text == http.get(f"/ipfs/{cid}").raise_for_status().text
 
     cid, text = upload(cluster, one, one, two)
@@ -70,20 +70,20 @@ def check_read_and_healing(cluster: NatCluster, one: Member, two: Member) -> Non
     assert text == one.kubo.read(cid)
 
 
-def check_new_holder(cluster: NatCluster, one: Member, two: Member) -> None:
+def check_new_holder(cluster: NatCluster, one: Daemon, two: Daemon) -> None:
     """Make ``one`` a further holder of a file that only ``two`` has."""
     cid, text = upload(cluster, two, two)
     assert one.kubo.read(cid) is None
     query = {"replication": 2, "user-allocations": f"{one.peer_id},{two.peer_id}"}
-    with two.daemon.http() as http:
+    with two.http() as http:
         http.post(f"/pins/{cid}", params=query).raise_for_status()
     cluster.wait_until(lambda: one.holds(cid), "the new holder has the file")
     assert text == one.kubo.read(cid)
 
 
-def restart(member: Member, secret: str, previous: str = "") -> None:
+def restart(member: Daemon, secret: str, previous: str = "") -> None:
     stop(member)
-    member.daemon.set_secrets(secret, previous)
+    member.set_secrets(secret, previous)
     start(member)
 
 
@@ -96,23 +96,23 @@ def test_a_member_joins_a_leader_behind_nat_and_all_calls_pass_through_the_relay
     cluster.join(one)
     cluster.wait_until_ready(hub, one)
     run(hub, "leader", "transfer", one.peer_id)
-    with one.daemon.http() as http:  # The hub cannot lead, so the snapshot must take the circuit.
+    with one.http() as http:  # The hub cannot lead, so the snapshot must take the circuit.
         http.delete(f"/raft/voters/{hub.peer_id}").raise_for_status()
     fill_snapshot(one, hub)
 
     cluster.join(two)
-    two.daemon.wait_until(lambda status: status["standing"] == "voter")
-    assert one.peer_id == two.daemon.status()["leader"]
+    two.wait_until(lambda status: status["standing"] == "voter")
+    assert one.peer_id == two.status()["leader"]
     assert one.get("/allocations") == two.get("/allocations")
     assert _SNAPSHOT_BYTES // _METADATA_BYTES == len(two.pins())
 
-    with one.daemon.http() as http:
+    with one.http() as http:
         http.post(f"/raft/voters/{hub.peer_id}").raise_for_status()
     cluster.wait_until_ready()
     check_calls(cluster, one, two)
     check_read_and_healing(cluster, one, two)
 
-    two.daemon.wait_until(lambda status: status["leader"] == hub.peer_id)
+    two.wait_until(lambda status: status["leader"] == hub.peer_id)
     for member in cluster.members:
         cluster.wait_until(
             lambda m=member: relays(m) == {pair_of(one, two): hub.peer_id}, "the pair is relayed"
@@ -126,8 +126,8 @@ def test_a_member_joins_a_leader_behind_nat_and_all_calls_pass_through_the_relay
     cluster.let_through(two)
     cluster.wait_until(lambda: overview(hub).get("may_fail") == 1, "the pair needs no relay")
     assert {} == relays(hub)
-    hub.daemon.process.kill()
-    one.daemon.wait_until(lambda status: status["leader"] in pair_of(one, two))
+    hub.process.kill()
+    one.wait_until(lambda status: status["leader"] in pair_of(one, two))
     check_calls(cluster, one, two)
 
 
@@ -138,15 +138,15 @@ def test_a_pair_is_unconnected_without_a_relay_and_relayed_while_the_secret_chan
 ) -> None:
     hub, one, two = cluster.members
     stop(hub)
-    with hub.daemon.settings() as service:
+    with hub.settings() as service:
         service["cluster"]["enable_relay_hop"] = False
     start(hub)
     cluster.join(one, two)
     unconnected = [sorted(pair_of(one, two))]
     cluster.wait_until(lambda: overview(hub).get("unconnected") == unconnected, "a pair is named")
     run(hub, "leader", "transfer", one.peer_id)
-    one.daemon.wait_for(f"asking {hub.name} to lead")
-    two.daemon.wait_until(lambda status: status["leader"] == hub.peer_id)
+    one.wait_for(f"asking {hub.name} to lead")
+    two.wait_until(lambda status: status["leader"] == hub.peer_id)
     cid = Files(cluster).create(two)
     run(two, "pin", "add", cid)
     cluster.wait_until(lambda: all(each.holds(cid) for each in cluster.members), "all hold the pin")
@@ -155,7 +155,7 @@ def test_a_pair_is_unconnected_without_a_relay_and_relayed_while_the_secret_chan
     assert {} == relays(hub)
 
     old, new = secret_of(hub), token_hex(32)
-    with hub.daemon.settings() as service:
+    with hub.settings() as service:
         service["cluster"]["enable_relay_hop"] = True
     restart(hub, new, old)
     restart(one, new, old)

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.processes.cluster import Cluster, Member, open_cluster
+from tests.support.processes.cluster import Cluster, open_cluster
+from tests.support.processes.daemons import Daemon
 from tests.system.interop_cluster.manual import (
     PATIENT,
     empty_ipfs,
@@ -34,16 +35,16 @@ def cluster(network: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator
         yield cluster
 
 
-def lose_raft(*members: Member) -> None:
+def lose_raft(*members: Daemon) -> None:
     stop(*members)
     for member in members:
-        shutil.rmtree(member.daemon.folder / "raft")
+        shutil.rmtree(member.folder / "raft")
 
 
-def add(waiting: Member, member: Member) -> None:
-    waiting.daemon.start()
-    waiting.daemon.wait_until(lambda status: status["standing"] == "waiting")
-    run(member, "peers", "add", waiting.daemon.multiaddr)
+def add(waiting: Daemon, member: Daemon) -> None:
+    waiting.start()
+    waiting.wait_until(lambda status: status["standing"] == "waiting")
+    run(member, "peers", "add", waiting.multiaddr)
 
 
 @follows("Returning to the cluster")
@@ -54,8 +55,8 @@ def test_peer_returns_with_its_content_after_it_lost_its_raft_folder(
     with sole_copies(cluster):
         lose_raft(lost)
         run(member, "peers", "rm", lost.peer_id)
-        monkeypatch.setitem(lost.daemon.environment, "CLUSTER_RAFTNODE_BOOTSTRAP", "false")
-        monkeypatch.setitem(lost.daemon.environment, "CLUSTER_RAFT_INITPEERSET", "")
+        monkeypatch.setitem(lost.environment, "CLUSTER_RAFTNODE_BOOTSTRAP", "false")
+        monkeypatch.setitem(lost.environment, "CLUSTER_RAFT_INITPEERSET", "")
 
         add(lost, member)
 
@@ -101,7 +102,7 @@ def test_last_of_three_peers_continues_alone_after_recover_cluster(
         start(last)
         cluster.wait_until_ready(last)
         files.add(last)
-        last.daemon.wait_until(lambda status: status["pins"] == len(files.texts))
+        last.wait_until(lambda status: status["pins"] == len(files.texts))
         assert "1 pin: too few members" in run(last, "pin", "repair", "--wait", *PATIENT, code=1)
         for member in lost:
             empty_ipfs(member)

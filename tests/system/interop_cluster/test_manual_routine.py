@@ -11,8 +11,8 @@ import httpx
 import pytest
 
 from keys.cluster_secret import ClusterSecret
-from tests.support.processes.cluster import ADDRESS, Cluster, Member, open_cluster, pinning
-from tests.support.processes.daemons import free_ports
+from tests.support.processes.cluster import ADDRESS, Cluster, open_cluster, pinning
+from tests.support.processes.daemons import Daemon, free_ports
 from tests.system.interop_cluster.manual import (
     PATIENT,
     empty_ipfs,
@@ -60,10 +60,10 @@ def test_mistaken_removal_is_undone_and_a_list_keeps_options(
 def test_remote_pin_is_kept_under_a_new_leader(cluster: Cluster) -> None:
     first, _, user = cluster.members
     with sole_copies(cluster) as files:
-        url = f"http://127.0.0.1:{first.daemon.pinning_port}"
+        url = f"http://127.0.0.1:{first.pinning_port}"
         user.kubo.run("pin", "remote", "service", "add", "cluster", url, "unused")
         user.kubo.run("pin", "remote", "add", "--service=cluster", files.create(user))
-        follower = next(m for m in cluster.members if m.daemon.status()["role"] != "Leader")
+        follower = next(m for m in cluster.members if m.status()["role"] != "Leader")
 
         assert follower.peer_id in run(first, "leader", "transfer", follower.name)
         assert follower.name in run(first, "status")
@@ -106,8 +106,8 @@ def test_incomplete_pin_holds_up_no_collection_and_is_completed_by_an_upload(
         assert "n" == stored_pin(holder, cid)["name"]
 
 
-def _set_repair_after(member: Member, duration: str) -> None:
-    with member.daemon.settings() as service:
+def _set_repair_after(member: Daemon, duration: str) -> None:
+    with member.settings() as service:
         service["consensus"].setdefault("raft_node", {})["repair_after"] = duration
 
 
@@ -144,7 +144,7 @@ def test_drained_peer_is_removed_with_its_disk_and_added_again(cluster: Cluster)
         empty_ipfs(old)
         files.read_back(first, second)
 
-        run(first, "peers", "add", old.daemon.multiaddr)
+        run(first, "peers", "add", old.multiaddr)
         run(first, "peers", "drain", "--cancel", old.peer_id)
 
 
@@ -174,10 +174,10 @@ def test_non_voter_holds_content_and_is_promoted_drained_and_removed(cluster: Cl
 
         assert "may be removed" in run(second, "peers", "drain", holder.name, *PATIENT)
         assert "\n0 pins left without a holder" in run(first, "peers", "rm", holder.name)
-        holder.daemon.wait_until(lambda status: status["standing"] == "removed")
+        holder.wait_until(lambda status: status["standing"] == "removed")
         files.read_back(first, second)
 
-        assert "is a voter" in run(first, "peers", "add", holder.daemon.multiaddr)
+        assert "is a voter" in run(first, "peers", "add", holder.multiaddr)
         run(first, "peers", "drain", "--cancel", holder.peer_id)
 
 
@@ -188,12 +188,12 @@ def test_lost_peer_is_replaced_and_its_pins_are_repaired(cluster: Cluster) -> No
         only_there = next(cid for cid in files.texts if lost.holds(cid))
         files.add(*cluster.members)
         files.add(second, lost)
-        lost.daemon.stop(signal.SIGKILL)
+        lost.stop(signal.SIGKILL)
         empty_ipfs(lost)
-        first.daemon.wait_until(lambda status: status["leader"] not in {None, lost.peer_id})
+        first.wait_until(lambda status: status["leader"] not in {None, lost.peer_id})
 
         assert "1 pin left without a holder" in run(first, "peers", "rm", lost.peer_id)
-        assert only_there in first.daemon.command("pin", "status", "--filter", "error").stdout
+        assert only_there in first.command("pin", "status", "--filter", "error").stdout
         join([lost], first)
         cluster.wait_until_ready()
         second.kubo.add(files.texts[only_there], chunker="size-16")
@@ -207,32 +207,32 @@ def test_peer_continues_in_another_folder_at_another_address(
     moved, other, _ = cluster.members
     with sole_copies(cluster) as files:
         stop(moved)
-        moved.daemon.folder = moved.daemon.folder.rename(tmp_path / moved.name)
+        moved.folder = moved.folder.rename(tmp_path / moved.name)
         address = f"/ip4/{ADDRESS}/tcp/{free_ports(1)[0]}"
-        moved.daemon.multiaddr = f"{address}/p2p/{moved.peer_id}"
-        with moved.daemon.settings() as service:
+        moved.multiaddr = f"{address}/p2p/{moved.peer_id}"
+        with moved.settings() as service:
             service["cluster"]["listen_multiaddress"] = [address]
             service["cluster"]["announce_multiaddress"] = [address]
         files.add(other)
 
         start(moved)
 
-        moved.daemon.wait_until(lambda status: status["pins"] == len(files.texts))
+        moved.wait_until(lambda status: status["pins"] == len(files.texts))
 
 
 @follows("Without a quorum", "Settings", "Wide networks", "The HTTP API")
 @follows("Roles")
 def test_users_are_reloaded_and_a_lower_role_ends_a_watch(cluster: Cluster) -> None:
     member = cluster.members[0]
-    daemon, bob = member.daemon, ("--force-http", "--basic-auth", "bob:b")
+    bob = ("--force-http", "--basic-auth", "bob:b")
 
     def reload(role: str | None) -> None:
-        reloads = daemon.said().count("reloaded; changed")
+        reloads = member.said().count("reloaded; changed")
         users = {"ann": {"password": "a", "role": "read"}, "bob": {"password": "b", "role": role}}
-        with daemon.settings() as service:
+        with member.settings() as service:
             service["consensus"]["raft_node"]["api_users"] = users if role else None
-        daemon.process.send_signal(signal.SIGHUP)
-        cluster.wait_until(lambda: daemon.said().count("reloaded; changed") > reloads, "a reload")
+        member.process.send_signal(signal.SIGHUP)
+        cluster.wait_until(lambda: member.said().count("reloaded; changed") > reloads, "a reload")
 
     reload("write")
     try:
@@ -240,7 +240,7 @@ def test_users_are_reloaded_and_a_lower_role_ends_a_watch(cluster: Cluster) -> N
         assert "needs the role admin" in run(member, "pin", "repair", code=2)  # It acts as bob.
         assert "needs the role admin" in member.ctl(*bob, "ipfs", "gc").stdout
         assert 0 == member.ctl(*bob, "pin", "ls").returncode
-        with daemon.http() as http, http.stream("GET", "/raft/watch", auth=("bob", "b")) as watch:
+        with member.http() as http, http.stream("GET", "/raft/watch", auth=("bob", "b")) as watch:
             reload("read")
             with pytest.raises(httpx.RemoteProtocolError):
                 watch.read()
@@ -253,11 +253,11 @@ def test_voters_return_with_other_settings(cluster: Cluster) -> None:
     first, *others = cluster.members
     with sole_copies(cluster) as files:
         stop(*others)
-        first.daemon.wait_until(lambda status: status["leader"] is None)
+        first.wait_until(lambda status: status["leader"] is None)
         first.kubo.collect_garbage()
         assert files.texts.keys() == first.pins()
         for member in others:
-            with member.daemon.settings() as service:
+            with member.settings() as service:
                 service["api"]["pinsvcapi"] = None
                 service["consensus"]["raft"]["max_append_entries"] = 1024
                 service["consensus"]["raft"]["leader_lease_timeout"] = "1s"
@@ -266,10 +266,10 @@ def test_voters_return_with_other_settings(cluster: Cluster) -> None:
 
         start(*others)
 
-        with others[0].daemon.http() as http:
+        with others[0].http() as http:
             assert 200 == http.get("/id", headers={"Host": "proxy"}).status_code
             with pytest.raises(httpx.ConnectError):
-                http.get(f"http://127.0.0.1:{others[0].daemon.pinning_port}/pins")
+                http.get(f"http://127.0.0.1:{others[0].pinning_port}/pins")
 
 
 @follows("Changing the cluster's secret", "Restarting and upgrading")
@@ -287,8 +287,8 @@ def test_cluster_accepts_writes_while_its_secret_is_changed(cluster: Cluster) ->
         with pinning(lambda: members[number - 1], clients=1, pause_s=0.25) as acknowledged:
             stop(member)
             wait_for_another(acknowledged)
-            member.daemon.set_secrets(new, previous)
-            member.daemon.start()
+            member.set_secrets(new, previous)
+            member.start()
             wait_for_another(acknowledged)
             earlier = acknowledged.copy()
             cluster.wait_until(lambda: earlier <= member.pins(), "the peer has caught up")
@@ -298,4 +298,4 @@ def test_cluster_accepts_writes_while_its_secret_is_changed(cluster: Cluster) ->
             for number in range(len(members)):
                 restart(number, previous)
 
-    assert all("the previous cluster secret" in member.daemon.said() for member in members)
+    assert all("the previous cluster secret" in member.said() for member in members)

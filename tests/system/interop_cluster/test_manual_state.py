@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 
 from tests.support.other_key_types import rsa_identity, secp256k1_identity
-from tests.support.processes.cluster import Cluster, Member, open_cluster
+from tests.support.processes.cluster import Cluster, open_cluster
+from tests.support.processes.daemons import Daemon
 from tests.system.interop_cluster.manual import Files, follows, run, start, stop
 
 pytestmark = pytest.mark.ipfs_cluster
@@ -28,40 +29,40 @@ def pins_in(export: str) -> dict[str, dict[str, Any]]:
     return {pin["cid"]: pin for pin in map(json.loads, export.splitlines())}
 
 
-def listed(member: Member) -> dict[str, dict[str, Any]]:
+def listed(member: Daemon) -> dict[str, dict[str, Any]]:
     return {pin["cid"]: pin for pin in member.get("/allocations")}
 
 
-def start_go(cluster: Cluster, *members: Member) -> None:
+def start_go(cluster: Cluster, *members: Daemon) -> None:
     """Start Go daemons with CRDT. They panic if a request arrives before they have logged READY."""
 
     def count_ready() -> int:
-        return sum(member.daemon.said().count("IPFS Cluster is READY") for member in members)
+        return sum(member.said().count("IPFS Cluster is READY") for member in members)
 
     for member in members:
         member.set_language("go")
-        member.daemon.log.touch()
+        member.log.touch()
     expected = count_ready() + len(members)
     start(*members)
     cluster.wait_until(lambda: count_ready() == expected, "the Go daemons are ready")
     cluster.wait_until_ready(*members)
 
 
-def use_crdt(member: Member, other: Member) -> None:
+def use_crdt(member: Daemon, other: Daemon) -> None:
     """Give ``member`` the consensus and the datastore that Go's ``init`` writes by default."""
-    with member.daemon.settings() as own:
-        member.daemon.folder.joinpath("identity.json").rename(kept := member.daemon.log)
+    with member.settings() as own:
+        member.folder.joinpath("identity.json").rename(kept := member.log)
         member.service("init", "--force", "--consensus", "crdt")
-        kept.replace(member.daemon.folder / "identity.json")
-        of_go = json.loads((member.daemon.folder / "service.json").read_text())
+        kept.replace(member.folder / "identity.json")
+        of_go = json.loads((member.folder / "service.json").read_text())
         own |= {section: of_go[section] for section in ("consensus", "datastore")}
         own["consensus"]["crdt"]["rebroadcast_interval"] = "1s"
         own["cluster"]["disable_repinning"] = False
-    (member.daemon.folder / "peerstore").write_text(f"{other.daemon.multiaddr}\n")
+    (member.folder / "peerstore").write_text(f"{other.multiaddr}\n")
 
 
-def store_of(member: Member) -> dict[str, bytes]:
-    return {file.name: file.read_bytes() for file in (member.daemon.folder / "pebble").iterdir()}
+def store_of(member: Daemon) -> dict[str, bytes]:
+    return {file.name: file.read_bytes() for file in (member.folder / "pebble").iterdir()}
 
 
 @follows("Converting the cluster", "If the exports differ", "Going back")
@@ -84,10 +85,10 @@ def test_crdt_cluster_becomes_a_raft_cluster_and_goes_back(
         member.service("state", "export", "-f", str(export))
         member.set_language("python")
     stores = [store_of(member) for member in members]
-    said = run(first, "migrate", "from-crdt", str(first.daemon.folder), *map(str, exports))
+    said = run(first, "migrate", "from-crdt", str(first.folder), *map(str, exports))
     start(first)
-    join = ("--join", first.daemon.multiaddr)
-    run(second, "migrate", "from-crdt", str(second.daemon.folder), str(exports[1]), *join)
+    join = ("--join", first.multiaddr)
+    run(second, "migrate", "from-crdt", str(second.folder), str(exports[1]), *join)
     start(second)
     cluster.wait_until_ready()
 
@@ -106,7 +107,7 @@ def test_crdt_cluster_becomes_a_raft_cluster_and_goes_back(
     assert stores == [store_of(member) for member in members]
     for member in members:
         for name in ("service.json", "peerstore"):
-            (member.daemon.folder / f"{name}.crdt").replace(member.daemon.folder / name)
+            (member.folder / f"{name}.crdt").replace(member.folder / name)
     first.service("state", "import", "-f", str(latest))
     second.service("state", "cleanup", "-f")
     start_go(cluster, first, second)
@@ -121,19 +122,19 @@ def test_pinset_moves_between_go_and_python_peers_and_no_content_is_unpinned(
 ) -> None:
     ours, other = cluster.members
     file = tmp_path / "pins.json"
-    with ours.daemon.settings() as service:
+    with ours.settings() as service:
         service["consensus"]["raft_node"]["bootstrap"] = True
     ours.set_language("python")
     start(ours)
-    other.daemon.arguments = ("--bootstrap", ours.daemon.multiaddr)
+    other.arguments = ("--bootstrap", ours.multiaddr)
     start(other)
     cluster.wait_until_ready()  # Go has verified the signatures of our metrics, and we Go's.
     files = Files(cluster)
     dropped, kept = files.add(ours), files.add(other, **{"expire-in": "1h", "meta-a": "b"})
     before = listed(ours)
     stop(other)
-    ours.daemon.process.kill()  # The pins are only in the log.
-    ours.daemon.wait()
+    ours.process.kill()  # The pins are only in the log.
+    ours.wait()
 
     run(ours, "state", "export", "-f", str(file))
     other.service("state", "import", "-f", str(file))
@@ -153,8 +154,8 @@ def test_pinset_moves_between_go_and_python_peers_and_no_content_is_unpinned(
 
     stop(ours, other)
     run(ours, "state", "cleanup", "-f")
-    ours.daemon.start()
-    assert 2 == ours.daemon.wait()  # It founds no second cluster.
+    ours.start()
+    assert 2 == ours.wait()  # It founds no second cluster.
     run(ours, "state", "cleanup", "-f", "--forget-cluster")
     start(ours)
     assert set() == ours.pins()

@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from keys.cluster_secret import ClusterSecret
-from tests.support.processes.cluster import ADDRESS, Cluster, Member, open_cluster
+from tests.support.processes.cluster import ADDRESS, Cluster, open_cluster
+from tests.support.processes.daemons import Daemon
 from tests.system.interop_cluster.manual import (
     PATIENT,
     follows,
@@ -33,14 +34,14 @@ def cluster(network: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator
     """Return a cluster whose Python member leads at first."""
     with open_cluster(tmp_path_factory.mktemp("with-go"), "python go", founders=1) as cluster:
         ours, go = cluster.members
-        go.daemon.arguments = ("--bootstrap", ours.daemon.multiaddr)
+        go.arguments = ("--bootstrap", ours.multiaddr)
         start(go)
-        go.daemon.arguments = ()
+        go.arguments = ()
         yield cluster
 
 
 @contextmanager
-def unable_to_fetch(member: Member, source: Member) -> Iterator[None]:
+def unable_to_fetch(member: Daemon, source: Daemon) -> Iterator[None]:
     """Keep the IPFS daemons of both members apart during the block."""
     for kubo in (member.kubo, source.kubo):
         kubo.post("swarm/filters/add", arg=f"/ip4/{ADDRESS}/ipcidr/32")
@@ -109,7 +110,7 @@ def test_sharded_file_of_a_go_peer_survives_imports_and_a_drain_and_is_removed_w
         return f"no member reports its part {shard} as stored" in run(ours, "pin", "status", root)
 
     with sole_copies(cluster) as files:
-        with go.daemon.http() as http:
+        with go.http() as http:
             added = http.post(
                 "/add",
                 params=query | {"user-allocations": go.peer_id},
@@ -157,10 +158,10 @@ def test_go_holder_is_migrated_and_returns_with_a_new_secret(cluster: Cluster) -
 
         repair(go)
         stop(ours)
-        ours.daemon.set_secrets(new, old)
-        ours.daemon.start()
-        ours.daemon.wait_until(bool)  # A Go daemon shuts down if it finds no leader within 15 s.
-        go.daemon.set_secrets(new)
+        ours.set_secrets(new, old)
+        ours.start()
+        ours.wait_until(bool)  # A Go daemon shuts down if it finds no leader within 15 s.
+        go.set_secrets(new)
         replace(go, "go")
 
 
@@ -173,11 +174,11 @@ def test_go_holder_keeps_its_content_through_recover_cluster(
     peers.write_text(json.dumps([{"id": m.peer_id, "address": m.peer_id} for m in (ours, go)]))
     with sole_copies(cluster):
         stop(ours, go)
-        ours.daemon.set_secrets(secret_of(ours))  # The last step of a change of the secret.
+        ours.set_secrets(secret_of(ours))  # The last step of a change of the secret.
 
-        run(go, "migrate", "from-go", str(go.daemon.folder))
+        run(go, "migrate", "from-go", str(go.folder))
         for member in (ours, go):
             run(member, "recover-cluster", str(peers))
         run(go, "migrate", "to-go")
 
-        start(ours, go)
+        start(ours, go, leader="go")

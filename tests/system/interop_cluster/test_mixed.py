@@ -10,7 +10,8 @@ from secrets import token_hex
 
 import pytest
 
-from tests.support.processes.cluster import PATIENCE_S, Cluster, Member, connect, open_cluster
+from tests.support.processes.cluster import PATIENCE_S, Cluster, connect, open_cluster
+from tests.support.processes.daemons import Daemon
 
 pytestmark = pytest.mark.ipfs_cluster
 
@@ -25,6 +26,7 @@ def cluster(network: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator
     with open_cluster(
         tmp_path_factory.mktemp("cluster"),
         "python python go",
+        leader="python",
         environment={
             "CLUSTER_DISABLEREPINNING": "false",
             "CLUSTER_RAFTNODE_APIWITHOUTPASSWORD": "true",  # Over libp2p, too.
@@ -83,7 +85,7 @@ def test_content_that_only_a_go_peer_holds_is_read_and_not_pinned(cluster: Clust
     options = ["--replication", "1", "--allocations", go.peer_id]
     assert 0 == go.ctl("pin", "add", "--wait", *options, cid).returncode
 
-    with reader.daemon.http() as http:
+    with reader.http() as http:
         assert text == http.get(f"/ipfs/{cid}", timeout=PATIENCE_S).text
     assert not reader.holds(cid)
 
@@ -93,14 +95,14 @@ def test_sharded_upload_of_a_go_peer_is_read(cluster: Cluster, number: int) -> N
     reader, _, go = cluster.members
     text = token_hex(1500)
     query = "shard=true&shard-size=1500&chunker=size-1000&replication=1&user-allocations="
-    with go.daemon.http() as http:
+    with go.http() as http:
         url = f"/add?{query}{cluster.members[number].peer_id}&name=sharded{number}"
         http.post(url, files={"file": text.encode()}, timeout=PATIENCE_S).raise_for_status()
     cluster.wait_until(lambda: reader.get("/allocations?filter=meta-pin"), "the file is pinned")
     [root] = (pin["cid"] for pin in reader.get("/allocations?filter=meta-pin"))
     assert len(reader.get("/allocations?filter=shard-pin")) > 1
 
-    with reader.daemon.http() as http:
+    with reader.http() as http:
         found = http.get(f"/ipfs/{root}", timeout=PATIENCE_S).text
         http.delete(f"/pins/{root}", timeout=PATIENCE_S).raise_for_status()
     cluster.wait_until(lambda: not reader.get("/allocations?filter=meta-pin"), "it is removed")
@@ -113,7 +115,7 @@ def test_expired_pins_are_removed_and_all_others_stay(cluster: Cluster) -> None:
     ours = cluster.members[0]
     expiring = [ours.kubo.add(f"expires {number}") for number in range(_PINS)]
     staying = [ours.kubo.add(f"stays {number}") for number in range(_PINS)]
-    with ours.daemon.http() as http:
+    with ours.http() as http:
         for old, new in zip(expiring, staying, strict=True):
             http.post(f"/pins/{old}", params={"expire-in": "2s"}).raise_for_status()
             http.post(f"/pins/{new}").raise_for_status()
@@ -133,7 +135,7 @@ def test_expired_pins_are_removed_and_all_others_stay(cluster: Cluster) -> None:
 def test_ipfs_daemon_uses_a_python_peer_as_remote_pinning_service(cluster: Cluster) -> None:
     ours, _, user = cluster.members
     remote = ["pin", "remote"]
-    url = f"http://127.0.0.1:{ours.daemon.pinning_port}"
+    url = f"http://127.0.0.1:{ours.pinning_port}"
     cid = user.kubo.add("pinned remotely")
 
     user.kubo.run(*remote, "service", "add", "cluster", url, "unused")
@@ -168,8 +170,8 @@ def test_hundreds_of_pins_at_once_are_committed_through_followers(cluster: Clust
     ours = cluster.members[:2]  # One of them may lead.
     cids = [ours[0].kubo.add(f"at once {number}") for number in range(_AT_ONCE)]
 
-    def pin(asked: Member, cid: str) -> int:
-        with asked.daemon.http() as http:
+    def pin(asked: Daemon, cid: str) -> int:
+        with asked.http() as http:
             return http.post(f"/pins/{cid}").status_code
 
     with ThreadPoolExecutor(_AT_ONCE) as threads:
@@ -182,10 +184,10 @@ def test_hundreds_of_pins_at_once_are_committed_through_followers(cluster: Clust
 
 def test_ctl_reaches_the_api_of_a_python_peer_over_libp2p(cluster: Cluster) -> None:
     ours = cluster.members[0]
-    service = json.loads((ours.daemon.folder / "service.json").read_text())
+    service = json.loads((ours.folder / "service.json").read_text())
     secret = ["--secret", service["cluster"]["secret"]]
 
-    over_libp2p = ours.ctl("--host", ours.daemon.multiaddr, *secret, "peers", "ls")
+    over_libp2p = ours.ctl("--host", ours.multiaddr, *secret, "peers", "ls")
 
     assert (0, ours.ctl("peers", "ls").stdout) == (over_libp2p.returncode, over_libp2p.stdout)
 
@@ -195,18 +197,18 @@ def test_members_replace_a_holder_that_does_not_respond(cluster: Cluster) -> Non
     ours, lost, go = cluster.members
     cids = [ours.kubo.add(f"moves {number}") for number in range(_PINS)]
     options = {"replication": "1", "user-allocations": lost.peer_id}
-    with ours.daemon.http() as http:
+    with ours.http() as http:
         for cid in cids:
             http.post(f"/pins/{cid}", params=options).raise_for_status()
     cluster.wait_until_settled()
-    lost.daemon.stop()
+    lost.stop()
 
     def is_held(cid: str) -> bool:
         return ours.holds(cid) or go.holds(cid)
 
     cluster.wait_until(lambda: all(map(is_held, cids)), "other members hold the content")
     alerts = [member.ctl("health", "alerts").stdout for member in (ours, go)]
-    lost.daemon.start()
+    lost.start()
     cluster.wait_until_ready()
 
     assert all(f"{lost.peer_id}: ping." in alert for alert in alerts), alerts

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.processes.cluster import Cluster, Member, apart, open_cluster
+from tests.support.processes.cluster import Cluster, apart, open_cluster
+from tests.support.processes.daemons import Daemon
 from tests.system.interop.kubo_blocks import file_of
 
 pytestmark = pytest.mark.ipfs_cluster
@@ -20,20 +21,22 @@ def cluster(network: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator
     environment = {"CLUSTER_IPFSHTTP_PINTIMEOUT": "5s"}
     folder = tmp_path_factory.mktemp("apart")
     with (
-        open_cluster(folder, "python python go", environment=environment) as cluster,
+        open_cluster(
+            folder, "python python go", leader="python", environment=environment
+        ) as cluster,
         apart([member.kubo for member in cluster.members]),
     ):
         yield cluster
 
 
-def allocate(asked: Member, cid: str, *holders: Member, mode: str = "recursive") -> None:
+def allocate(asked: Daemon, cid: str, *holders: Daemon, mode: str = "recursive") -> None:
     names = ",".join(holder.peer_id for holder in holders)
     query = f"replication={len(holders)}&user-allocations={names}&mode={mode}"
-    with asked.daemon.http() as http:
+    with asked.http() as http:
         http.post(f"/pins/{cid}?{query}").raise_for_status()
 
 
-def new_file(member: Member, folder: Path, cid_version: int) -> tuple[str, str]:
+def new_file(member: Daemon, folder: Path, cid_version: int) -> tuple[str, str]:
     """Put a file of several blocks on the Kubo of ``member``. Return its CID and text."""
     text = os.urandom(400_000).hex()
     (folder / "file").write_text(text)
@@ -41,7 +44,7 @@ def new_file(member: Member, folder: Path, cid_version: int) -> tuple[str, str]:
     return member.kubo.run("add", *options, str(folder / "file")).strip(), text
 
 
-def can_read(member: Member, files: dict[str, str]) -> bool:
+def can_read(member: Daemon, files: dict[str, str]) -> bool:
     return "".join(files.values()) == member.kubo.run("cat", "--offline", *files)
 
 
@@ -78,7 +81,7 @@ def test_repair_fills_an_emptied_kubo(cluster: Cluster, tmp_path: Path) -> None:
     emptied.kubo.run("pin", "rm", cid)
     emptied.kubo.run("repo", "gc")
 
-    done = whole.daemon.command("pin", "repair")
+    done = whole.command("pin", "repair")
 
     assert 0 == done.returncode, done.stderr
     cluster.wait_until(lambda: emptied.holds(cid), "the emptied holder has the file")
@@ -107,7 +110,7 @@ def test_drain_brings_many_pins_to_the_others(cluster: Cluster) -> None:
         allocate(drained, cid, drained)
     cluster.wait_until(lambda: drained.holds(*files), "the member has the files")
 
-    done = drained.daemon.command("peers", "drain", drained.peer_id)
+    done = drained.command("peers", "drain", drained.peer_id)
 
     assert 0 == done.returncode, done.stderr
     shares = [{cid: files[cid] for cid in files if member.holds(cid)} for member in others]

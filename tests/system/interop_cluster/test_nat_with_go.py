@@ -44,8 +44,8 @@ def test_all_pairs_are_relayed_and_go_on_when_their_relay_dies_under_writes(
 
     with pinning(lambda: hidden[-1], clients=1, pause_s=0.1) as acknowledged:
         cluster.wait_until(lambda: len(acknowledged) >= _WRITES, "writes succeed")
-        first.daemon.process.kill()
-        first.daemon.wait()
+        first.process.kill()
+        first.wait()
         before = len(acknowledged)
         cluster.wait_until(lambda: len(acknowledged) >= before + _WRITES, "writes go on")
         cluster.wait_until(
@@ -72,7 +72,7 @@ def test_first_call_between_distant_go_members_gets_a_circuit_within_the_dial_ti
     _, one, two = distant.members
     for number, member in enumerate((one, two), 1):
         # Go asks for a circuit 0.5 s later if an address is not private. The router drops this one.
-        with member.daemon.settings() as service:
+        with member.settings() as service:
             service["cluster"]["announce_multiaddress"] = [f"/ip4/198.51.100.{number}/tcp/9096"]
     distant.join(one, two)
     distant.wait_until(lambda: len(one.get("/id")[0]["cluster_peers"]) == 3, "it knows all members")

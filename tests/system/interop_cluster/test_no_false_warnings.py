@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.processes.cluster import Cluster, Member, open_cluster
+from tests.support.processes.cluster import Cluster, open_cluster
+from tests.support.processes.daemons import Daemon
 
 pytestmark = pytest.mark.ipfs_cluster
 
@@ -20,8 +21,8 @@ FAILED_CHECK = re.compile(
 )
 
 
-def upload(member: Member, query: str = "") -> None:
-    with member.daemon.http() as http:
+def upload(member: Daemon, query: str = "") -> None:
+    with member.http() as http:
         http.post(f"/add?{query}", files={"file": os.urandom(700_000)}).raise_for_status()
 
 
@@ -36,10 +37,10 @@ def complaints_of(cluster: Cluster) -> list[str]:
     cluster.wait_until(is_safe, "the content is safe")
     found = []
     for member in cluster.members:
-        with member.daemon.http() as http:
+        with member.http() as http:
             metrics = http.get("/metrics").text
         assert 'ipfscluster_task_failures_total{task="scrub"}' in metrics
-        found += WARNING.findall(member.daemon.said()) + FAILED_CHECK.findall(metrics)
+        found += WARNING.findall(member.said()) + FAILED_CHECK.findall(metrics)
     return found
 
 
@@ -47,14 +48,14 @@ def test_founding_joining_uploading_and_restarting(network: None, tmp_path: Path
     with open_cluster(tmp_path, "python python", founders=1) as cluster:
         founder, joining = cluster.members
         upload(founder)
-        joining.daemon.arguments = ("--bootstrap", founder.daemon.multiaddr)
-        joining.daemon.start()
+        joining.arguments = ("--bootstrap", founder.multiaddr)
+        joining.start()
         cluster.wait_until_ready()
         for query in "", f"replication=1&user-allocations={founder.peer_id}", "local=true":
             upload(joining, query)
         assert [] == complaints_of(cluster)
 
-        assert [0, 0] == [member.daemon.stop() for member in cluster.members]
+        assert [0, 0] == [member.stop() for member in cluster.members]
         for member in cluster.members:
-            member.daemon.start()
+            member.start()
         assert [] == complaints_of(cluster)

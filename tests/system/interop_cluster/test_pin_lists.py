@@ -18,7 +18,7 @@ def test_output_of_kubo_and_ctl_is_imported(tmp_path: Path) -> None:
     site.mkdir()
     (site / "a b.txt").write_text("inside")
     (tmp_path / "notes").write_text("notes")
-    with open_cluster(tmp_path, "python go") as cluster:
+    with open_cluster(tmp_path, "python go", leader="go") as cluster:
         ours, go = cluster.members
 
         def pins() -> dict[str, tuple[str, str]]:

@@ -48,13 +48,13 @@ class CommandLine:
 
 @pytest.fixture(scope="module")
 def cluster(network: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with open_cluster(tmp_path_factory.mktemp("proxy"), "python go") as cluster:
+    with open_cluster(tmp_path_factory.mktemp("proxy"), "python go", leader="python") as cluster:
         yield cluster
 
 
 @pytest.fixture(scope="module")
 def ipfs(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> CommandLine:
-    daemon, address = cluster.members[0].daemon, f"/ip4/127.0.0.1/tcp/{free_ports(1)[0]}"
+    daemon, address = cluster.members[0], f"/ip4/127.0.0.1/tcp/{free_ports(1)[0]}"
     daemon.stop()
     with daemon.settings() as service:
         service["api"]["ipfsproxy"] = {"listen_multiaddress": address}
@@ -138,15 +138,15 @@ def test_reload_sets_a_password_and_a_stopped_daemon_is_named(
     cluster: Cluster, ipfs: CommandLine
 ) -> None:
     own = cluster.members[0]
-    with own.daemon.settings() as service:
+    with own.settings() as service:
         service["api"]["ipfsproxy"]["basic_auth_credentials"] = {"admin": "sesame"}
         service["api"]["ipfsproxy"]["node_multiaddress"] = cluster.members[1].kubo.api_multiaddr
-    assert own.daemon.process is not None
+    assert own.process is not None
     password = ("--api-auth", "basic:admin:sesame")
 
-    own.daemon.process.send_signal(signal.SIGHUP)
-    own.daemon.wait_for("changed settings: api.ipfsproxy.basic_auth_credentials")
-    own.daemon.wait_for("restart the daemon to change api.ipfsproxy.node_multiaddress")
+    own.process.send_signal(signal.SIGHUP)
+    own.wait_for("changed settings: api.ipfsproxy.basic_auth_credentials")
+    own.wait_for("restart the daemon to change api.ipfsproxy.node_multiaddress")
     try:
         assert "unauthorized" in ipfs.error("pin", "ls")
         assert own.kubo.peer_id == json.loads(ipfs(*password, "id"))["ID"]
@@ -155,7 +155,7 @@ def test_reload_sets_a_password_and_a_stopped_daemon_is_named(
     finally:
         own.kubo.stop()
         own.kubo.start()
-        with own.daemon.settings() as service:
+        with own.settings() as service:
             del service["api"]["ipfsproxy"]["basic_auth_credentials"]
-        own.daemon.process.send_signal(signal.SIGHUP)
+        own.process.send_signal(signal.SIGHUP)
         cluster.wait_until(lambda: not ipfs.run("id").returncode, "the proxy needs no password")

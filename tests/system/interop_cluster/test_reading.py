@@ -115,6 +115,6 @@ def test_random_trees_are_read_back_equal_to_ipfs_get(tmp_path: Path) -> None:
         member.kubo.start()
         cluster.wait_until((member.kubo.folder / "gateway").exists, "Kubo's gateway listens")
         cluster.wait_until_ready()
-        with ClusterClient(member.daemon.url) as client:
+        with ClusterClient(member.url) as client:
             for seed in range(int(os.environ.get("READ_SEEDS", len(_LAYOUTS)))):
-                _compare(client, member.kubo, member.daemon.url, tmp_path, seed)
+                _compare(client, member.kubo, member.url, tmp_path, seed)

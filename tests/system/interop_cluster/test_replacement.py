@@ -7,7 +7,8 @@ from typing import Final
 
 import pytest
 
-from tests.support.processes.cluster import Member, open_cluster, pinning
+from tests.support.processes.cluster import open_cluster, pinning
+from tests.support.processes.daemons import Daemon
 from tests.system.interop_cluster.manual import replace
 
 pytestmark = pytest.mark.ipfs_cluster
@@ -16,9 +17,9 @@ _PINS_BETWEEN: Final = 10
 """Before each replacement, so that there is something to lose."""
 
 
-def make_leader(member: Member) -> None:
-    if member.daemon.status()["leader"] != member.peer_id:
-        transferred = member.daemon.command("leader", "transfer", member.peer_id)
+def make_leader(member: Daemon) -> None:
+    if member.status()["leader"] != member.peer_id:
+        transferred = member.command("leader", "transfer", member.peer_id)
         assert 0 == transferred.returncode, transferred.stderr
 
 
@@ -31,7 +32,7 @@ def test_three_go_daemons_are_replaced_and_back_and_nothing_is_lost(
     network: None, tmp_path: Path, pause_s: float
 ) -> None:
     """A fourth peer, in Python, leads while Go daemons start. Under a Go leader they may panic."""
-    with open_cluster(tmp_path, "go go go python") as cluster:
+    with open_cluster(tmp_path, "go go go python", leader="go") as cluster:
         *replaced, leader = cluster.members
         with pinning(lambda: leader, pause_s=pause_s) as acknowledged:
             for language in ("python", "go"):
@@ -55,7 +56,7 @@ def test_three_go_daemons_are_replaced_and_back_and_nothing_is_lost(
             for member in cluster.members
             if acknowledged <= member.pins() and member.holds(*acknowledged)
         ]
-        panics = [member.name for member in replaced if "panic:" in member.daemon.said()]
+        panics = [member.name for member in replaced if "panic:" in member.said()]
 
     assert [member.name for member in cluster.members] == complete
     assert [] == panics

@@ -19,20 +19,6 @@ pytestmark = pytest.mark.ipfs_cluster
 _PAIRS: Final = 75
 
 
-def let_lead(cluster: Cluster, language: str) -> str:
-    """Return the ID of the leader. Go hands its leadership over only when it stops."""
-    python, _, go = cluster.members
-    leader = python.daemon.wait_until(lambda status: status["leader"])["leader"]
-    if language == "go" and leader != go.peer_id:
-        assert 0 == python.daemon.command("leader", "transfer", go.peer_id).returncode
-    elif language == "python" and leader == go.peer_id:
-        go.daemon.stop()
-        python.daemon.wait_until(lambda status: status["leader"] not in {None, go.peer_id})
-        go.daemon.start()
-        cluster.wait_until_ready()
-    return python.daemon.status()["leader"]
-
-
 def wait_until_held_as_allocated(cluster: Cluster) -> list[int]:
     """Return how many pins each member holds."""
     pins = {pin["cid"]: pin["allocations"] for pin in cluster.members[0].get("/allocations")}
@@ -51,26 +37,26 @@ def wait_until_held_as_allocated(cluster: Cluster) -> list[int]:
 def test_rebalance_and_drain_leave_each_copy_pinned(
     network: None, tmp_path: Path, language: str
 ) -> None:
-    with open_cluster(tmp_path, "python python go") as cluster:
+    with open_cluster(tmp_path, "python python go", leader=language) as cluster:
         first, second, go = cluster.members
-        leader = let_lead(cluster, language)
+        leader = cluster.leader().peer_id
         assert (language == "go") == (leader == go.peer_id)
         one = f"replication=1&user-allocations={first.peer_id}"
         two = f"replication=2&user-allocations={first.peer_id},{second.peer_id}"
-        with first.daemon.http() as http:
+        with first.http() as http:
             for query in [one, two] * _PAIRS:
                 cid = first.kubo.add(os.urandom(20_000).hex())
                 http.post(f"/pins/{cid}?{query}").raise_for_status()
         cluster.wait_until(lambda: 2 * _PAIRS == len(first.pins()), "the member knows all pins")
         assert [2 * _PAIRS, _PAIRS, 0] == wait_until_held_as_allocated(cluster)
 
-        done = first.daemon.command("pin", "rebalance")
+        done = first.command("pin", "rebalance")
         assert 0 == done.returncode, done.stderr
         assert pytest.approx([_PAIRS] * 3, rel=0.1) == wait_until_held_as_allocated(cluster)
 
-        done = first.daemon.command("peers", "drain", first.peer_id)
+        done = first.command("peers", "drain", first.peer_id)
         assert 0 == done.returncode, done.stderr
         shares = wait_until_held_as_allocated(cluster)
         assert (0, 3 * _PAIRS) == (shares[0], sum(shares))
         assert min(shares[1:]) > _PAIRS
-        assert leader == first.daemon.status()["leader"]
+        assert leader == first.status()["leader"]

@@ -14,8 +14,9 @@ from pathlib import Path
 import pytest
 
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
-from tests.support.processes.cluster import Member
+from tests.support.processes.daemons import Daemon
 from tests.system.content_chaos.disks import damage
+from tests.system.interop_cluster.manual import run
 from tests.system.interop_cluster.nat import NatCluster, open_nat_cluster, pair_of, relays
 
 pytestmark = [pytest.mark.alone, pytest.mark.go, pytest.mark.root]
@@ -24,21 +25,16 @@ _FILE_BYTES = 1 << 19
 _ENVIRONMENT = {"CLUSTER_RAFT_TRAILINGLOGS": "1"}
 
 
-def run(member: Member, *arguments: str) -> None:
-    done = member.daemon.command(*arguments)
-    assert 0 == done.returncode, done.stdout + done.stderr
-
-
-def allocation(*holders: Member) -> dict[str, object]:
+def allocation(*holders: Daemon) -> dict[str, object]:
     return {"replication": len(holders), "user-allocations": ",".join(h.peer_id for h in holders)}
 
 
-def upload(sender: Member, *holders: Member) -> dict[str, bytes]:
+def upload(sender: Daemon, *holders: Daemon) -> dict[str, bytes]:
     """Upload four files at once, and return their contents by CID."""
 
     def upload_one(data: bytes) -> tuple[str, bytes]:
         query = {"stream-channels": "false", "cid-version": 1, **allocation(*holders)}
-        with sender.daemon.http() as http:
+        with sender.http() as http:
             answer = http.post("/add", params=query, files={"file": data})
         return answer.raise_for_status().json()[-1]["cid"], data
 
@@ -48,20 +44,20 @@ def upload(sender: Member, *holders: Member) -> dict[str, bytes]:
         )
 
 
-def is_stored(holder: Member, files: dict[str, bytes]) -> bool:
+def is_stored(holder: Daemon, files: dict[str, bytes]) -> bool:
     return holder.holds(*files) and all(holder.kubo.read(c) == d.decode() for c, d in files.items())
 
 
-def move_content(cluster: NatCluster, sender: Member, receiver: Member) -> None:
+def move_content(cluster: NatCluster, sender: Daemon, receiver: Daemon) -> None:
     """Send content over the link in each way: by an upload, a read, a move and a healing."""
     assert is_stored(receiver, upload(sender, sender, receiver))
 
     files = upload(sender, sender)
-    with receiver.daemon.http() as http, ThreadPoolExecutor(4) as pool:
+    with receiver.http() as http, ThreadPoolExecutor(4) as pool:
         read = pool.map(lambda cid: http.get(f"/ipfs/{cid}").content, files)
         assert list(files.values()) == list(read)
 
-    with sender.daemon.http() as http:
+    with sender.http() as http:
         for cid in files:
             http.post(f"/pins/{cid}", params=allocation(sender, receiver)).raise_for_status()
     cluster.wait_until(lambda: is_stored(receiver, files), "the new holder has the files")
@@ -72,7 +68,7 @@ def move_content(cluster: NatCluster, sender: Member, receiver: Member) -> None:
     assert is_stored(receiver, files)
 
 
-def send_snapshot(cluster: NatCluster, leader: Member, newcomer: Member, folder: Path) -> None:
+def send_snapshot(cluster: NatCluster, leader: Daemon, newcomer: Daemon, folder: Path) -> None:
     """Let ``newcomer`` join when 2 MB of pins are only in a snapshot."""
     pins = [
         {"cid": cid_text(raw_sha256_cid(bytes([n]))), "metadata": {"x": os.urandom(4000).hex()}}
@@ -83,7 +79,7 @@ def send_snapshot(cluster: NatCluster, leader: Member, newcomer: Member, folder:
     run(leader, "snapshot", "save", str(folder / "backup"))
     cluster.join(newcomer)
     cluster.wait_until(lambda: newcomer.pins() == leader.pins(), "the newcomer has the pinset")
-    assert 0 < newcomer.daemon.status()["snapshot_index"]
+    assert 0 < newcomer.status()["snapshot_index"]
 
 
 @pytest.mark.timeout(300, func_only=True)
@@ -108,16 +104,16 @@ def test_no_transfer_causes_an_election(
         cluster.join(*(member for member in (slow, fast) if member is not hub))
         cluster.wait_until_ready(*(m for m in cluster.members if m not in others))
         leader, follower = (slow, fast) if is_leader_slow else (fast, slow)
-        cluster.wait_until(lambda: hub.daemon.status()["quorum"] == 2, "a second voter")
+        cluster.wait_until(lambda: hub.status()["quorum"] == 2, "a second voter")
         if is_relayed:
             cluster.wait_until(lambda: pair_of(slow, fast) in relays(hub), "the pair is relayed")
             cluster.wait_until(
-                lambda: 0 == hub.daemon.command("peers", "demote", hub.peer_id).returncode,
+                lambda: 0 == hub.command("peers", "demote", hub.peer_id).returncode,
                 "the relay is no voter",
             )
-        if leader.daemon.status()["role"] != "Leader":
+        if leader.status()["role"] != "Leader":
             run(leader, "leader", "transfer", leader.peer_id)
-        term = leader.daemon.wait_until(lambda status: status["role"] == "Leader")["term"]
+        term = leader.wait_until(lambda status: status["role"] == "Leader")["term"]
         cluster.nats[slow.name].throttle("rate 6mbit burst 32kb latency 50ms")
 
         move_content(cluster, leader, follower)
@@ -125,5 +121,5 @@ def test_no_transfer_causes_an_election(
         if is_leader_slow:
             send_snapshot(cluster, leader, others[0], tmp_path)
 
-        status = leader.daemon.status()
+        status = leader.status()
         assert ("Leader", term) == (status["role"], status["term"])

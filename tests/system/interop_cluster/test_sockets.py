@@ -13,8 +13,8 @@ import httpx
 import pytest
 
 from tests.support.node.short_folder import short_folder
-from tests.support.processes.cluster import PATIENCE_S, Member, open_cluster
-from tests.support.processes.daemons import free_ports, start_together
+from tests.support.processes.cluster import PATIENCE_S, open_cluster
+from tests.support.processes.daemons import Daemon, free_ports, start_together
 from tests.support.processes.go_build import build_cluster_ctl, build_promtool
 from tests.system.interop_cluster.manual import replace
 
@@ -46,29 +46,29 @@ def test_peer_goes_on_with_the_sockets_of_a_go_peer(tmp_path: Path, short_folder
 
     with open_cluster(tmp_path, "go") as cluster:
         [member] = cluster.members
-        member.daemon.stop()
+        member.stop()
         member.kubo.stop()
         addresses = [member.kubo.api_multiaddr, f"/unix{kubo_socket}"]
         member.kubo.run("config", "--json", "Addresses.API", json.dumps(addresses))
         member.kubo.start()
-        with member.daemon.settings() as service:
+        with member.settings() as service:
             service["ipfs_connector"]["ipfshttp"]["node_multiaddress"] = f"/unix{kubo_socket}"
             service["api"]["restapi"]["http_listen_multiaddress"] = f"/unix{api_socket}"
-        member.daemon.start()
+        member.start()
         stores("by Go")
 
         replace(member, "python")
         stores("by a socket")
-        assert member.peer_id in member.daemon.command("id").stdout
+        assert member.peer_id in member.command("id").stdout
 
-        member.daemon.stop(signal.SIGKILL)
+        member.stop(signal.SIGKILL)
         assert api_socket.is_socket()
-        with member.daemon.settings() as service:
+        with member.settings() as service:
             service["ipfs_connector"]["ipfshttp"]["node_multiaddress"] = f"{addresses[0]}/http"
-        member.daemon.start()
+        member.start()
         stores("with a suffix")
 
-        assert (0, False) == (member.daemon.stop(), api_socket.exists())
+        assert (0, False) == (member.stop(), api_socket.exists())
 
 
 def _of_cluster(text: str) -> tuple[dict[str, str], dict[str, float]]:
@@ -81,10 +81,10 @@ def _of_cluster(text: str) -> tuple[dict[str, str], dict[str, float]]:
 def test_metrics_have_the_names_types_and_values_of_go(tmp_path: Path) -> None:
     ports = dict(zip(("node-1", "node-2"), free_ports(2), strict=True))
 
-    def scrape(member: Member) -> str:
+    def scrape(member: Daemon) -> str:
         return httpx.get(f"http://127.0.0.1:{ports[member.name]}/metrics", trust_env=False).text
 
-    def values(member: Member) -> dict[str, float]:
+    def values(member: Daemon) -> dict[str, float]:
         return _of_cluster(scrape(member))[1]
 
     def wait_for(name: str, value: int) -> None:
@@ -93,16 +93,16 @@ def test_metrics_have_the_names_types_and_values_of_go(tmp_path: Path) -> None:
         )
 
     environment = {"CLUSTER_IPFSHTTP_PINTIMEOUT": "2s"}
-    with open_cluster(tmp_path, "go python", environment=environment) as cluster:
+    with open_cluster(tmp_path, "go python", leader="go", environment=environment) as cluster:
         go, python = cluster.members
         for member in cluster.members:
-            member.daemon.stop()
+            member.stop()
             address = f"/ip4/127.0.0.1/tcp/{ports[member.name]}"
-            member.daemon.environment |= {
+            member.environment |= {
                 "CLUSTER_METRICS_ENABLESTATS": "true",
                 "CLUSTER_METRICS_PROMETHEUSENDPOINT": address,
             }
-        start_together(go.daemon, python.daemon)
+        start_together(go, python, leader="python")
         cluster.wait_until_ready()
 
         for member in cluster.members:

@@ -14,7 +14,8 @@ from node.ipfs.car import MAX_BLOCK_BYTES, Block
 from pinstate.cid import cid_text, raw_sha256_cid
 from tests.support.kubo.blocks import split
 from tests.support.node.cars import DAG_JSON, IDENTITY, MD5, SHA256, SHA512, block, car, list_of
-from tests.support.processes.cluster import PATIENCE_S, Cluster, Member, open_cluster
+from tests.support.processes.cluster import PATIENCE_S, Cluster, open_cluster
+from tests.support.processes.daemons import Daemon
 
 pytestmark = pytest.mark.ipfs_cluster
 
@@ -37,7 +38,9 @@ _BAD_BLOCKS = (
 
 @pytest.fixture(scope="module")
 def cluster(network: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with open_cluster(tmp_path_factory.mktemp("uploads"), "python python go") as cluster:
+    with open_cluster(
+        tmp_path_factory.mktemp("uploads"), "python python go", leader="python"
+    ) as cluster:
         kubos = [member.kubo for member in cluster.members]
         for kubo in kubos:
             kubo.post("swarm/filters/add", arg="/ip4/0.0.0.0/ipcidr/0")
@@ -51,15 +54,15 @@ def new_text(size_bytes: int) -> str:
     return os.urandom(size_bytes // 2).hex()
 
 
-def add(member: Member, query: str, body: str | Iterator[bytes]) -> dict[str, Any]:
+def add(member: Daemon, query: str, body: str | Iterator[bytes]) -> dict[str, Any]:
     """Upload a text or a raw body, and return the last line of the response."""
     content = _HEAD + body.encode() + _TAIL if isinstance(body, str) else body
-    with member.daemon.http() as http:
+    with member.http() as http:
         answer = http.post(f"/add?{query}", content=content, headers=_FORM, timeout=PATIENCE_S)
     return json.loads(answer.text.splitlines()[-1])
 
 
-def has_block(member: Member, cid: str) -> bool:
+def has_block(member: Daemon, cid: str) -> bool:
     return "Key" in member.kubo.post("block/stat", arg=cid, offline="true")
 
 
@@ -73,7 +76,7 @@ def test_holder_has_a_folder_when_its_upload_succeeds(
         (tmp_path / name).write_text(text)
     options = f"-rQ --cid-version 1 --rmin 1 --rmax 1 --allocations {holder.peer_id}"
 
-    done = cluster.members[0].daemon.command("add", *options.split(), str(tmp_path))
+    done = cluster.members[0].command("add", *options.split(), str(tmp_path))
 
     cid = done.stdout.strip()
     assert holder.holds(cid), done.stderr
@@ -88,12 +91,12 @@ def test_add_takes_a_minimum_alone_and_the_name_of_a_member(
 ) -> None:
     holder, file = cluster.members[number], tmp_path / "notes"
     file.write_text(new_text(10))
-    options = f"--host {holder.daemon.url} -Q --wait --rmin 1 --allocations {holder.name}"
+    options = f"--host {holder.url} -Q --wait --rmin 1 --allocations {holder.name}"
 
-    done = cluster.members[0].daemon.command("add", *options.split(), str(file))
+    done = cluster.members[0].command("add", *options.split(), str(file))
 
     assert 0 == done.returncode, done.stderr
-    with holder.daemon.http() as http:
+    with holder.http() as http:
         pin = http.get(f"/allocations/{done.stdout.strip()}").json()
     assert ("notes", 1, [holder.peer_id]) == (
         pin["name"],
@@ -200,12 +203,12 @@ def test_holder_has_a_dag_that_came_in_two_cars(
     add_car = f"add --format car -Q --rmin 1 --rmax 1 --allocations {holder.peer_id}".split()
     cid = cid_text(root.cid)
 
-    early = own.daemon.command(*add_car, str(tmp_path / "last"))
+    early = own.command(*add_car, str(tmp_path / "last"))
     assert ("", True) == (early.stdout, "whole DAG" in early.stderr)
     assert cid == own.ctl(*add_car, "--no-pin", str(tmp_path / "first")).stdout.strip()
     assert all(has_block(holder, cid_text(each.cid)) for each in first)
     assert (False, False) == (cid in own.pins(), own.holds(cid))
-    done = own.daemon.command(*add_car, str(tmp_path / "last"))
+    done = own.command(*add_car, str(tmp_path / "last"))
 
     assert (cid, True) == (done.stdout.strip(), holder.holds(cid)), done.stderr
     cluster.wait_until(lambda: not own.holds(cid), "the temporary pin is removed")

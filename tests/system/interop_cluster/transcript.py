@@ -20,7 +20,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from tests.support.processes.cluster import Cluster, Member
+from tests.support.processes.cluster import Cluster
+from tests.support.processes.daemons import Daemon
 
 FOLDER: Final = Path(__file__).parent / "transcripts"
 
@@ -54,7 +55,7 @@ def replayed(text: str, cluster: Cluster, names: Mapping[str, str]) -> str:
     return "\n\n".join(played) + "\n"
 
 
-def _replayed_block(block: str, member: Member, names: Mapping[str, str]) -> str:
+def _replayed_block(block: str, member: Daemon, names: Mapping[str, str]) -> str:
     head, _, go, title, python = [*_RULE.split(f"{block}\n"), None, "", None, ""][:5]
     command = head.rstrip("\n").rpartition("\n")[2]
     if command.startswith("#"):
@@ -62,7 +63,7 @@ def _replayed_block(block: str, member: Member, names: Mapping[str, str]) -> str
     output = _run_ctl(member, command, names)
     if title is None:
         return f"{head}----\n{output}".rstrip("\n")
-    go, python = (go, output) if member.is_python else (output, python)
+    go, python = (output, python) if member.is_go else (go, output)
     return f"{head}----\n{go}---- {title}\n{python}".rstrip("\n")
 
 
@@ -71,7 +72,7 @@ def titles(text: str) -> set[str]:
     return {title for title in _RULE.findall(text) if title}
 
 
-def _run_ctl(member: Member, command: str, names: Mapping[str, str]) -> str:
+def _run_ctl(member: Daemon, command: str, names: Mapping[str, str]) -> str:
     """Run a command, and return its output as transcripts show it."""
     arguments = re.sub(r"\b[A-Z]+\d?\b", lambda word: names.get(word[0], word[0]), command).split()
     done = member.ctl(*arguments)

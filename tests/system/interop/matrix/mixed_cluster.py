@@ -11,6 +11,7 @@ import trio
 
 from raft_over_libp2p.types import LogEntry
 from tests.support.processes.peer_process import PeerOptions, PeerProcess, id_of
+from tests.support.waiting import eventually
 from tests.system.interop.cluster import (
     Language,
     Launch,
@@ -19,6 +20,7 @@ from tests.system.interop.cluster import (
     await_applied,
     language_of,
     led_by,
+    start_all,
 )
 from tests.system.interop.matrix.settings import Setting
 
@@ -39,7 +41,6 @@ _OPTIONS: Final = PeerOptions(
 )
 _MOST_PEERS: Final = 20
 """Maximum in one test, including peers that are added later."""
-_ATTEMPTS: Final = 200
 
 
 def other_than(language: Language) -> Language:
@@ -75,19 +76,14 @@ class MixedCluster:
     async def _launch_all(
         self, names: Sequence[str], voters: Sequence[str] = ()
     ) -> list[PeerProcess]:
-        peers: dict[str, PeerProcess] = {}
-
-        async def start(name: str) -> None:
-            options = replace(_OPTIONS, security=self.setting.security, voters=voters)
+        async def start(name: str, options: PeerOptions) -> PeerProcess:
             if not name.startswith(self.setting.dialler):
                 others = (f"{self.setting.dialler}{n}" for n in range(1, _MOST_PEERS + 1))
                 options = replace(options, never_dial=",".join(map(id_of, others)))
-            peers[name] = await self.launch(name, options)
+            return await self.launch(name, options)
 
-        async with trio.open_nursery() as nursery:
-            for name in names:
-                nursery.start_soon(start, name)
-        return [peers[name] for name in names]
+        options = replace(_OPTIONS, security=self.setting.security, voters=voters)
+        return await start_all(start, names, options)
 
     def _dials(self, peer: PeerProcess, other: PeerProcess) -> bool:
         """Return whether ``peer`` may open a connection to ``other``."""
@@ -161,11 +157,11 @@ class MixedCluster:
 
     async def nobody_leads(self, peers: Sequence[PeerProcess]) -> None:
         """Wait until none of ``peers`` is a leader."""
-        for _ in range(_ATTEMPTS):
-            if "Leader" not in {(await peer.status()).state for peer in peers}:
-                return
-            await trio.sleep(0.05)
-        raise AssertionError("a leader without a majority leads on")
+
+        async def states() -> set[str]:
+            return {(await peer.status()).state for peer in peers}
+
+        await eventually(states, lambda found: "Leader" not in found, within_s=10)
 
     # -- final checks
 
