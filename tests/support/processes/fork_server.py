@@ -9,6 +9,7 @@ the namespaces. The first reply is the process ID with a pidfd. The second reply
 
 from __future__ import annotations
 
+import atexit
 import ctypes
 import gc
 import importlib
@@ -157,11 +158,30 @@ def _renew_interpreter(arguments: list[str], environment: Mapping[str, str]) -> 
     )
 
 
+def _exit_early(codes: Sequence[int]) -> None:
+    """End before Python frees its modules. That would copy their pages, and cost more than most commands."""
+    for code in codes:
+        for stream in (sys.stdout, sys.stderr):
+            if not stream.closed:
+                stream.flush()
+        os._exit(code)
+
+
+def _main() -> None:
+    # After Ctrl-C, the tests still need this server to stop their daemons.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    codes: list[int] = []
+    atexit.register(
+        _exit_early, codes
+    )  # It runs after the child's threads and other exit handlers.
+    module = _Server(socket.socket(fileno=int(sys.argv[1]))).serve()
+    try:
+        runpy.run_module(module, run_name="__main__", alter_sys=True)
+    except SystemExit as end:
+        if isinstance(end.code, int):
+            codes.append(end.code)
+        raise
+
+
 if __name__ == "__main__":
-    signal.signal(
-        signal.SIGINT, signal.SIG_IGN
-    )  # After Ctrl-C, the tests still stop their daemons.
-    # A child ends as any program does: Python joins its threads and flushes its output.
-    runpy.run_module(
-        _Server(socket.socket(fileno=int(sys.argv[1]))).serve(), run_name="__main__", alter_sys=True
-    )
+    _main()
