@@ -16,8 +16,8 @@ from node.config.schema import COMPONENTS, Effect, JSONValue, Kind, Setting
 from node.daemon.reload import ReloadableAPI, Reloader
 from node.http.services import bind_servers
 from node.monitoring.events import Events
+from tests.support.kubo.stocked import PEER_IDS
 from tests.support.node.certificates import self_signed
-from tests.support.node.fake_ipfs import PEER_IDS
 
 SETTINGS: Final = {f"{c.name}.{s.key}": s for c in COMPONENTS for s in c.settings}
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from functools import lru_cache
 from hashlib import sha256
@@ -58,7 +59,9 @@ def is_intact(cid: bytes, block: bytes) -> bool:
 
 def split(data: bytes) -> tuple[bytes, dict[bytes, bytes]]:
     """Return the root of ``data``, and all blocks by CID. The root block comes last."""
-    assert CHUNK_BYTES < len(data) < 128, "each size has to fit into one byte"
+    if len(data) <= CHUNK_BYTES:
+        return raw_sha256_cid(data), {raw_sha256_cid(data): data}
+    assert len(data) < 128, "each size has to fit into one byte"
     chunks = [data[start : start + CHUNK_BYTES] for start in range(0, len(data), CHUNK_BYTES)]
     links = (b"%b%b\x12\x00\x18%c" % (_LINK, raw_sha256_cid(c), len(c)) for c in chunks)
     unixfs = b"\x08\x02\x18%c" % len(data) + b"".join(b"\x20%c" % len(c) for c in chunks)
@@ -99,6 +102,11 @@ def multipart(data: bytes) -> bytes:
     """Return a body of the type ``MULTIPART`` with one file."""
     head = b'Content-Disposition: form-data; name="file"; filename="file"'
     return b"--boundary\r\n%b\r\n\r\n%b\r\n--boundary--\r\n" % (head, data)
+
+
+def names_in(body: bytes) -> list[str]:
+    """Return the names of the files in a multipart ``body``."""
+    return [name.decode() for name in re.findall(rb'filename="(.*?)"', body)]
 
 
 def files_in(body: bytes) -> list[bytes]:

@@ -1,4 +1,4 @@
-"""Connects the real ``IPFSDaemon`` to a model of Kubo."""
+"""Connects the real ``IPFSDaemon`` to a model of Kubo, without HTTP."""
 
 from __future__ import annotations
 
@@ -8,11 +8,19 @@ from functools import cached_property
 
 import trio
 
+from node.config.settings import IPFSConfig
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.http_client import Query
 from tests.support.kubo.blockstore import Panic
 from tests.support.kubo.model import Answers, KuboModel, Request
 
+CONFIG = IPFSConfig(
+    node_multiaddr="/ip4/127.0.0.1/tcp/5001",
+    ipfs_request_timeout_s=300,
+    pin_timeout_s=120,
+    unpin_timeout_s=600,
+    repogc_timeout_s=600,
+)
 _CLOSED = "the IPFS daemon does not answer: it closed the connection"
 
 

@@ -11,6 +11,8 @@ from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
+from functools import cached_property
+from types import MappingProxyType
 from typing import Any, NamedTuple, TypeAlias
 
 import trio
@@ -19,6 +21,7 @@ from keys.identity import Identity
 from node.errors import IPFSError
 from node.ipfs.car import CarReader
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
+from pinstate.pin import PinMode
 from tests.support.kubo import walks as kubo_walks
 from tests.support.kubo.blocks import (
     as_raw,
@@ -26,6 +29,7 @@ from tests.support.kubo.blocks import (
     is_raw,
     links_of,
     long_cid,
+    names_in,
     node_cid,
     split,
 )
@@ -33,7 +37,6 @@ from tests.support.kubo.blockstore import Blockstore, MissingBlock, Panic
 from tests.support.kubo.lock import CollectionLock
 
 Answers: TypeAlias = AsyncIterator[Any]
-_PROGRESS_S = 1.0
 _BLOCKS_PER_ANSWER = 16
 """Kubo reports its progress after each block. Each answer of the model takes time."""
 _WRONG_HASH = "block in storage has different hash than requested"
@@ -51,15 +54,21 @@ class KuboPin:
     is_update: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Request:
     query: Mapping[str, Any]
     body: bytes
 
     @property
-    def cids(self) -> list[bytes]:
+    def arguments(self) -> list[str]:
         given = self.query.get("arg", [])
-        return [parse_cid(text) for text in ([given] if isinstance(given, str) else given)]
+        return [given] if isinstance(given, str) else list(given)
+
+    @cached_property
+    def cids(self) -> list[bytes]:
+        """The arguments that are neither multiaddrs nor longer paths."""
+        texts = (text.removeprefix("/ipfs/") for text in self.arguments)
+        return [parse_cid(text) for text in texts if "/" not in text]
 
     def flag(self, name: str, *, default: bool = False) -> bool:
         return str(self.query.get(name, default)).lower() == "true"
@@ -77,7 +86,14 @@ class KuboModel(Blockstore):
     def __init__(self, number: int, delay_s: Callable[[], float]) -> None:
         super().__init__()
         self.id = str(Identity(bytes([100 + number]) * 32).peer_id)
+        self.addresses: list[str] = []
+        self.version = ""
+        """The version in the answer to ``id``. By default it follows ``has_drop``."""
+        self.overhead_bytes = 0
+        """The part of the repository's size that is not in blocks."""
         self.delay_s = delay_s
+        self.progress_s = 1.0
+        """The time between two searches for a missing block."""
         self.pins: dict[bytes, KuboPin] = {}
         self.peers: list[KuboModel] = []
         """The daemons from which this one can fetch."""
@@ -124,6 +140,16 @@ class KuboModel(Blockstore):
     def end(self, command: str, cid: bytes) -> None:
         self.ends.append(End(trio.current_time(), command, cid))
         self.restart()
+
+    def stop(self) -> None:
+        self.is_up = self.is_frozen = False
+        self.restart()
+
+    def freeze(self) -> None:
+        self.is_up, self.is_frozen = False, True
+
+    def start(self) -> None:
+        self.is_up, self.is_frozen = True, False
 
     def restart(self) -> None:
         """Close all connections, which ends their commands, and forget the cache."""
@@ -188,7 +214,7 @@ class KuboModel(Blockstore):
             return True
         if self._receive(cid) is not None:
             return True
-        await trio.sleep(_PROGRESS_S)
+        await trio.sleep(self.progress_s)
         return False
 
     def _receive(self, cid: bytes) -> bytes | None:
@@ -220,17 +246,17 @@ class KuboModel(Blockstore):
                 raise IPFSError("failed to fetch all nodes")
             if (block := self._receive(cid)) is not None:
                 return block
-            await trio.sleep(_PROGRESS_S)
+            await trio.sleep(self.progress_s)
 
     async def _do_add(self, request: Request) -> Answers:
         assert not request.flag("pin", default=True), "the model adds files only without a pin"
-        for data in files_in(request.body):
+        for name, data in zip(names_in(request.body), files_in(request.body), strict=True):
             root, blocks = split(data)
             for cid, block in blocks.items():
                 await trio.sleep(self.delay_s())
                 self._store(cid, block)
-            size_bytes = len(data) + len(blocks[root])
-            yield {"Name": "file", "Hash": cid_text(root), "Size": str(size_bytes)}
+            size_bytes = len(data) + (0 if is_raw(root) else len(blocks[root]))
+            yield {"Name": name, "Hash": cid_text(root), "Size": str(size_bytes)}
 
     async def _do_block_put(self, request: Request) -> Answers:
         for block in files_in(request.body):
@@ -317,6 +343,15 @@ class KuboModel(Blockstore):
         yield {"Msg": f"{summary}, {corrupt} removed" if corrupt else whole, "Progress": 0}
 
     # -- pins
+
+    @property
+    def pinned(self) -> Mapping[bytes, PinMode]:
+        """The mode of each of ``pins``. Another thread may read it."""
+        return MappingProxyType({c: PinMode[p.type.upper()] for c, p in self.pins.copy().items()})
+
+    @property
+    def names(self) -> Mapping[bytes, str]:
+        return MappingProxyType({cid: pin.name for cid, pin in self.pins.copy().items()})
 
     def set_pin(self, cid: bytes, pin: KuboPin | None) -> None:
         old = self.pins.pop(cid, None)
@@ -434,13 +469,13 @@ class KuboModel(Blockstore):
     async def _do_id(self, _: Request) -> Answers:
         yield {
             "ID": self.id,
-            "Addresses": [],
-            "AgentVersion": f"kubo/0.{42 if self.has_drop else 38}.0",
+            "Addresses": [f"{address}/p2p/{self.id}" for address in self.addresses],
+            "AgentVersion": "kubo/" + (self.version or f"0.{42 if self.has_drop else 38}.0"),
         }
 
     async def _do_repo_stat(self, _: Request) -> Answers:
         limit_bytes = self.max_bytes if self.limit_bytes is None else self.limit_bytes
-        yield {"RepoSize": self.size_bytes, "StorageMax": limit_bytes}
+        yield {"RepoSize": self.size_bytes + self.overhead_bytes, "StorageMax": limit_bytes}
 
     async def _do_repo_gc(self, _: Request) -> Answers:
         async with self.lock.for_collection():

@@ -80,7 +80,7 @@ async def export_local(kubo: KuboModel, request: Request) -> Answers:
     Kubo walks a shared block once for each path to it, but writes it once. A denylist applies only to
     the root.
     """
-    waiting, written = request.cids, set()
+    waiting, written = list(request.cids), set()
     kubo.load(waiting[0])
     yield encode_header(waiting[0])
     while waiting:

@@ -23,9 +23,10 @@ from node.tracker.tracker import IPFSTracker
 from node.tracker.verification import Verification
 from pinstate.state import PinState
 from tests.support.kubo.blocks import split
+from tests.support.kubo.client import CONFIG as IPFS_CONFIG
 from tests.support.kubo.client import KuboClient
 from tests.support.kubo.model import KuboModel
-from tests.support.node import fake_ipfs
+from tests.support.kubo.scripted import ScriptedKubo
 from tests.support.node.tracker_rig import CONFIG, OWN, FakeConsensus, pin
 
 ROOT, BLOCKS = split(bytes(range(80)))
@@ -34,19 +35,12 @@ PIN = pin("file").replace(cid=ROOT)
 
 
 def daemon_of(kubo: KuboModel, pin_timeout_s: float = 10) -> IPFSDaemon:
-    return IPFSDaemon(KuboClient(kubo), replace(fake_ipfs.CONFIG, pin_timeout_s=pin_timeout_s))
+    return IPFSDaemon(KuboClient(kubo), replace(IPFS_CONFIG, pin_timeout_s=pin_timeout_s))
 
 
-class Kubo(KuboModel):
+class Kubo(ScriptedKubo):
     def __init__(self, number: int, blocks: dict[bytes, bytes] = BLOCKS) -> None:
-        super().__init__(number, lambda: self.step_s)
-        self.step_s = 0.001
-        self.commands: list[str] = []
-        self.add_blocks(blocks)
-
-    def run(self, command, request):
-        self.commands.append(command + " drop" * request.flag("drop"))
-        return super().run(command, request)
+        super().__init__(number, blocks, step_s=0.001)
 
 
 @dataclass

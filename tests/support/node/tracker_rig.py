@@ -1,4 +1,4 @@
-"""A pin tracker on a fake IPFS daemon, with a pinset that a test changes."""
+"""A pin tracker on a model of Kubo, with a pinset that a test changes."""
 
 from __future__ import annotations
 
@@ -17,13 +17,12 @@ from node.consensus.history import History
 from node.tracker.interface import ANY_ERROR, PinInfo, TrackerStatus
 from node.tracker.ownership.pin_record import PinRecord
 from node.tracker.tracker import IPFSTracker
-from pinstate.cid import raw_sha256_cid
 from pinstate.log_op import LogOp
 from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.changes import Changes
 from raft_over_libp2p.errors import ProposalRefused
-from tests.support.node.fake_ipfs import FakeIPFS, fake_ipfs
+from tests.support.kubo.stocked import StockedKubo, cid, stocked_kubo
 from tests.support.node.fakes import A, B
 
 OWN, OTHER = PeerID.parse(A), PeerID.parse(B)
@@ -34,10 +33,6 @@ CONFIG = TrackerConfig(
     priority_pin_max_age_s=86400,
     priority_pin_max_retries=5,
 )
-
-
-def cid(name: object) -> bytes:
-    return raw_sha256_cid(str(name).encode())
 
 
 def pin(name: object, **changes: object) -> Pin:
@@ -148,9 +143,11 @@ class Peer:
     """A running tracker, with the pinset that it follows and the daemon that it uses."""
 
     consensus: FakeConsensus
-    ipfs: FakeIPFS
+    ipfs: StockedKubo
     tracker: IPFSTracker
     holders: FakeHolders
+    nursery: trio.Nursery | None = None
+    """Its tasks end with the tracker."""
     has_ended: trio.Event = field(default_factory=trio.Event)
     """Set when the tracker has ended by itself."""
 
@@ -165,7 +162,7 @@ class Peer:
                 await trio.sleep(0.1)
 
     async def until_pinned(self, *names: object) -> None:
-        await self.until(lambda: {cid(name) for name in names} <= self.ipfs.pinned.keys())
+        await self.until(lambda: {cid(name) for name in names} <= self.ipfs.pins.keys())
 
     async def until_idle(self) -> None:
         await self.until(lambda: not (self.tracker._comparisons.is_due or self.tracker._operations))
@@ -196,16 +193,15 @@ class Peer:
 async def running(
     folder: Path,
     *pins: Pin,
-    ipfs: FakeIPFS | None = None,
+    ipfs: StockedKubo | None = None,
     config: TrackerConfig = CONFIG,
     history: History = HISTORY,
     **ipfs_config: object,
 ) -> AsyncIterator[Peer]:
     """Run a tracker whose pinset has ``pins``. ``ipfs`` is the state of an earlier daemon."""
-    async with fake_ipfs(**ipfs_config) as (fake, client), trio.open_nursery() as nursery:
+    async with stocked_kubo(**ipfs_config) as (kubo, client), trio.open_nursery() as nursery:
         if ipfs is not None:
-            fake.pinned, fake.names, fake.peer_id = ipfs.pinned, ipfs.names, ipfs.peer_id
-            fake.torn = ipfs.torn
+            kubo.pins, kubo.id, kubo.torn = ipfs.pins, ipfs.id, ipfs.torn
         consensus, holders = FakeConsensus(PinState(pins), known_history=history), FakeHolders()
         consensus.is_ready.set()
         tracker = IPFSTracker(
@@ -217,7 +213,7 @@ async def running(
             inline=True,
         )
         tracker.rely_on(holders)
-        peer = Peer(consensus, fake, tracker, holders)
+        peer = Peer(consensus, kubo, tracker, holders, nursery)
         nursery.start_soon(peer.run)
         yield peer
         nursery.cancel_scope.cancel()

@@ -9,7 +9,7 @@ from pathlib import Path
 from node.ipfs.blocks import codec_and_multihash
 from node.ipfs.daemon import IPFSDaemon
 from pinstate.cid import parse_cid
-from tests.support.node.fake_ipfs import CONFIG
+from tests.support.kubo.client import CONFIG
 from tests.support.processes.kubo import Kubo
 
 

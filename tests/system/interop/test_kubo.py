@@ -16,7 +16,7 @@ from node.tracker.interface import TrackerStatus
 from node.tracker.tracker import IPFSTracker
 from pinstate.cid import parse_cid
 from pinstate.pin import Pin, PinMode
-from tests.support.node.fake_ipfs import CONFIG as IPFS_CONFIG
+from tests.support.kubo.client import CONFIG as IPFS_CONFIG
 from tests.support.node.tracker_rig import CONFIG, FakeConsensus, pin
 from tests.support.processes.go_build import build_ipfs
 from tests.support.processes.kubo import Kubo

@@ -32,10 +32,9 @@ from tests.support.kubo.blocks import (
     split,
 )
 from tests.support.kubo.blockstore import DAMAGES, DISK_BYTES
-from tests.support.kubo.client import KuboClient
+from tests.support.kubo.client import CONFIG, KuboClient
 from tests.support.kubo.model import KuboModel
 from tests.support.node.cars import car
-from tests.support.node.fake_ipfs import CONFIG
 from tests.support.processes.go_build import build_ipfs
 from tests.support.processes.kubo import Kubo
 from tests.support.processes.namespaces import missing_for_namespaces
@@ -162,16 +161,16 @@ def _connected(*daemons: Kubo) -> Iterator[list[Kubo]]:
 
 
 @pytest.fixture(params=["model", pytest.param("real", marks=pytest.mark.go)])
-def daemons(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> list[Any]:
+def daemons(request: pytest.FixtureRequest) -> list[Any]:
     """Two connected daemons."""
     if request.param == "real":
         return request.getfixturevalue("real_daemons")
-    return _connected_models(monkeypatch)
+    return _connected_models()
 
 
-def _connected_models(monkeypatch: pytest.MonkeyPatch) -> list[KuboModel]:
-    monkeypatch.setattr(f"{KuboModel.__module__}._PROGRESS_S", 0)
+def _connected_models() -> list[KuboModel]:
     near, far = KuboModel(1, lambda: 0), KuboModel(2, lambda: 0)
+    near.progress_s = far.progress_s = 0
     near.peers, far.peers = [far], [near]
     return [near, far]
 
@@ -179,12 +178,10 @@ def _connected_models(monkeypatch: pytest.MonkeyPatch) -> list[KuboModel]:
 @pytest.fixture(
     params=["model", pytest.param("real", marks=[pytest.mark.go, pytest.mark.root])],
 )
-def small_and_large(
-    request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> Iterator[list[Any]]:
+def small_and_large(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[list[Any]]:
     """Two connected daemons. The first has space for the blocks of a few files."""
     if request.param == "model":
-        small, large = _connected_models(monkeypatch)
+        small, large = _connected_models()
         small.max_bytes, small.limit_bytes = 2000, DISK_BYTES
         yield [small, large]
         return

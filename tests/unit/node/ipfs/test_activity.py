@@ -5,16 +5,17 @@ from __future__ import annotations
 import pytest
 
 from node.errors import IPFSError
-from pinstate.cid import raw_sha256_cid
 from pinstate.pin import PinMode
-from tests.support.node.fake_ipfs import fake_ipfs
+from tests.support.kubo import stocked
+from tests.support.kubo.model import KuboPin
+from tests.support.kubo.stocked import stocked_kubo
 
-CIDS = [raw_sha256_cid(bytes([number])) for number in range(8)]
+CIDS = [stocked.cid(number) for number in range(8)]
 
 
 async def test_count_of_pins_follows_each_kind_of_change(autojump_clock) -> None:
-    async with fake_ipfs() as (kubo, ipfs):
-        kubo.pinned[CIDS[0]] = PinMode.RECURSIVE
+    async with stocked_kubo() as (kubo, ipfs):
+        kubo.pins[CIDS[0]] = KuboPin("recursive")
         kubo.missing.add(CIDS[7])
         assert [page async for page in ipfs.pin_pages(PinMode.RECURSIVE)]
 

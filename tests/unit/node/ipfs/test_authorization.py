@@ -18,7 +18,8 @@ from node.config.sections.content import KUBO_COMMANDS
 from node.errors import ConfigError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.http_client import HTTPClient
-from tests.support.node.fake_ipfs import CONFIG, socket_streams
+from tests.support.kubo.client import CONFIG
+from tests.support.kubo.server import socket_streams
 from tests.support.processes.go_build import build_ipfs, go_command
 from tests.support.processes.kubo import Kubo
 

@@ -14,8 +14,8 @@ import trio
 
 from node.errors import IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
+from tests.support.kubo.client import CONFIG
 from tests.support.node.certificates import TLSContexts
-from tests.support.node.fake_ipfs import CONFIG
 from tests.support.node.short_folder import short_folder
 
 __all__ = ["short_folder"]

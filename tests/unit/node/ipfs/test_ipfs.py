@@ -1,4 +1,4 @@
-"""The client of the IPFS daemon, against a fake one and against Kubo."""
+"""The client of the IPFS daemon, against the model and against Kubo."""
 
 from __future__ import annotations
 
@@ -19,12 +19,15 @@ from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.http_client import Exchange, HTTPClient
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
 from pinstate.pin import PinMode
-from tests.support.node.fake_ipfs import CONFIG, PEER_IDS, fake_ipfs, socket_streams
+from tests.support.kubo import stocked
+from tests.support.kubo.client import CONFIG
+from tests.support.kubo.server import socket_streams
+from tests.support.kubo.stocked import PEER_IDS, stocked_kubo
 from tests.support.processes.go_build import build_ipfs, go_command
 from tests.support.processes.kubo import Kubo
 
 CONTENT = b"content"
-CID = raw_sha256_cid(CONTENT)
+CID = stocked.cid(CONTENT)
 OTHER = raw_sha256_cid(b"other")
 NOBODY_HAS = raw_sha256_cid(b"nobody has this")
 
@@ -48,8 +51,7 @@ def kubo(tmp_path_factory: pytest.TempPathFactory):
 async def ipfs(request: pytest.FixtureRequest) -> AsyncIterator[IPFSDaemon]:
     """Return a client of an empty daemon."""
     if request.param == "fake":
-        async with fake_ipfs() as (fake, client):
-            fake.missing.add(NOBODY_HAS)
+        async with stocked_kubo() as (_, client):
             yield client
         return
     kubo: Kubo = request.getfixturevalue("kubo")
@@ -93,7 +95,7 @@ async def test_block_is_freed_without_the_cycle_collector() -> None:
 
 @pytest.mark.parametrize(("version", "warnings"), [("0.38.2", 1), ("0.39.0", 0), ("1.0.0", 0)])
 async def test_kubo_that_cannot_heal_gets_one_warning(caplog, version: str, warnings: int) -> None:
-    async with fake_ipfs() as (fake, client):
+    async with stocked_kubo() as (fake, client):
         fake.version = version
         await client.identity()
         await client.identity()
@@ -176,10 +178,10 @@ async def test_block_with_another_hash_is_refused(ipfs: IPFSDaemon) -> None:
 
 async def test_small_blocks_take_one_request() -> None:
     blocks = [(raw_sha256_cid(data), data) for data in (b"a", b"", b"\r\n", b"a")]
-    async with fake_ipfs() as (kubo, ipfs):
+    async with stocked_kubo() as (kubo, ipfs):
         await ipfs.put_blocks(blocks)
 
-    assert (["block/put"], {cid for cid, _ in blocks}) == (kubo.commands, kubo.blocks)
+    assert (["block/put"], {cid for cid, _ in blocks}) == (kubo.commands, set(kubo.blocks))
 
 
 async def test_identity_has_the_peer_id_and_addresses(ipfs: IPFSDaemon) -> None:
@@ -238,14 +240,14 @@ async def test_path_below_a_root_is_resolved(kubo: Kubo) -> None:
 
 
 async def test_path_of_a_root_needs_no_daemon() -> None:
-    async with fake_ipfs() as (fake, client):
+    async with stocked_kubo() as (fake, client):
         fake.stop()
 
         assert CID == await client.resolve(f"/ipfs/{cid_text(CID)}")
 
 
 async def test_error_after_the_first_answer_is_reported(autojump_clock) -> None:
-    async with fake_ipfs() as (fake, client):
+    async with stocked_kubo() as (fake, client):
         fake.is_full = True
 
         with pytest.raises(IPFSError, match="no space left on device"):
@@ -253,7 +255,7 @@ async def test_error_after_the_first_answer_is_reported(autojump_clock) -> None:
 
 
 async def test_pin_with_progress_outlives_its_timeout(autojump_clock) -> None:
-    async with fake_ipfs(pin_timeout_s=2) as (fake, client):
+    async with stocked_kubo(pin_timeout_s=2) as (fake, client):
         fake.pin_s = 60
         seen: list[int] = []
 
@@ -265,8 +267,8 @@ async def test_pin_with_progress_outlives_its_timeout(autojump_clock) -> None:
 
 
 async def test_pin_at_a_silent_daemon_gets_the_whole_pin_timeout(autojump_clock) -> None:
-    async with fake_ipfs(pin_timeout_s=600, ipfs_request_timeout_s=5) as (fake, client):
-        fake.is_hanging = True
+    async with stocked_kubo(pin_timeout_s=600, ipfs_request_timeout_s=5) as (fake, client):
+        fake.freeze()
 
         with pytest.raises(IPFSError):
             await client.pin(CID, max_depth=-1, progress=ignore)
@@ -275,25 +277,25 @@ async def test_pin_at_a_silent_daemon_gets_the_whole_pin_timeout(autojump_clock)
 
 
 async def test_cancelled_pin_is_cancelled_at_the_daemon(autojump_clock) -> None:
-    async with fake_ipfs() as (fake, client):
+    async with stocked_kubo() as (fake, client):
         fake.missing.add(CID)
 
         with trio.move_on_after(3):
             await client.pin(CID, max_depth=-1, progress=ignore)
         await trio.testing.wait_all_tasks_blocked()
 
-        assert ["pin/add " + cid_text(CID)] == fake.commands
+        assert [("pin/add", [CID])] == [(each, each.request.cids) for each in fake.commands]
         assert [] == fake.pinning
 
 
 async def test_daemon_is_connected_to_the_origins_of_a_pin(autojump_clock) -> None:
     origin = f"/ip4/10.0.0.9/tcp/4001/p2p/{PEER_IDS[1]}"
-    async with fake_ipfs() as (fake, client):
+    async with stocked_kubo() as (fake, client):
         fake.pin_s = 1
 
         await client.pin(CID, max_depth=-1, origins=[Multiaddr(origin).to_bytes()], progress=ignore)
 
-        assert [origin] == fake.connected
+        assert [[origin]] == [r.arguments for r in fake.requests("swarm/connect")]
 
 
 async def test_private_daemon_dials_no_relay_and_no_name(autojump_clock) -> None:
@@ -303,16 +305,16 @@ async def test_private_daemon_dials_no_relay_and_no_name(autojump_clock) -> None
         f"/ip4/10.0.0.8/tcp/1/p2p/{PEER_IDS[0]}/p2p-circuit",
     )
     addresses = [f"{place}/p2p/{PEER_IDS[1]}" for place in places]
-    async with fake_ipfs() as (fake, client):
+    async with stocked_kubo() as (fake, client):
         client.is_private = True
 
         await client.connect(addresses)
 
-        assert addresses[:1] == fake.connected
+        assert [addresses[:1]] == [r.arguments for r in fake.requests("swarm/connect")]
 
 
 async def test_daemon_that_stops_during_a_pin_is_unavailable(autojump_clock) -> None:
-    async with fake_ipfs() as (fake, client):
+    async with stocked_kubo() as (fake, client):
         fake.missing.add(CID)
 
         with pytest.raises(IPFSUnavailable, match="closed the connection"):
@@ -320,21 +322,21 @@ async def test_daemon_that_stops_during_a_pin_is_unavailable(autojump_clock) -> 
 
 
 async def test_restarted_daemon_is_asked_on_a_new_connection(autojump_clock) -> None:
-    async with fake_ipfs() as (fake, client):
+    async with stocked_kubo() as (fake, client):
         await client.identity()
         fake.stop()
         fake.start()
         await trio.testing.wait_all_tasks_blocked()
 
-        assert fake.peer_id == (await client.identity()).id
+        assert fake.id == (await client.identity()).id
 
 
 async def test_requests_share_a_connection(autojump_clock) -> None:
-    async with fake_ipfs() as (fake, client):
+    async with stocked_kubo() as (fake, client):
         for _ in range(3):
             await client.identity()
 
-        assert 1 == len(fake._connections)
+        assert 1 == len(fake.connections)
 
 
 async def test_daemon_that_is_not_running_is_named() -> None:

@@ -23,7 +23,7 @@ from node.tracker.interface import TrackerStatus
 from node.tracker.tracker import IPFSTracker
 from node.tracker.verification import UNHEALABLE, Finding, Verification
 from pinstate import PinMode, PinState, cid_text
-from tests.support.node import fake_ipfs
+from tests.support.kubo.client import CONFIG as IPFS_CONFIG
 from tests.support.node.embedded_peers import SetStore
 from tests.support.node.tracker_rig import (
     CONFIG,
@@ -37,7 +37,7 @@ from tests.support.node.tracker_rig import (
     pin,
 )
 
-WITHOUT_KUBO = replace(fake_ipfs.CONFIG, node_multiaddr="")
+WITHOUT_KUBO = replace(IPFS_CONFIG, node_multiaddr="")
 
 
 def text(name: object) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing
 
 import pytest
 
@@ -14,51 +14,39 @@ from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.dag_pb import Link, Node, encode_node
 from node.ipfs.integrity import Fault, Flaw
 from node.pinset import scratch_tables
-from pinstate.cid import cid_text, parse_cid
-from tests.support.node.fake_ipfs import CONFIG
+from pinstate.cid import cid_text
+from tests.support.kubo.client import CONFIG, KuboClient
+from tests.support.kubo.model import Answers, Request
+from tests.support.kubo.scripted import ScriptedKubo, canned
 from tests.support.node.odd_dags import block, chain
 
 LEAVES = [block(0x55, b"%d" % n) for n in range(100)]
 ROOT = block(0x70, encode_node(Node([Link(b"", leaf.cid, 0) for leaf in LEAVES], {})))
 
 
-class Proxy:
-    """Has the methods of ``HTTPClient`` that a walk uses. Each answer of ``refs`` is cut to nothing."""
+class Proxy(KuboClient):
+    """Passes on at most seven requests at once. Each answer of ``refs`` is cut to nothing."""
 
     def __init__(self, *blocks: Block) -> None:
-        self.blocks = dict(blocks)
-        self.reads = Counter[bytes]()
+        super().__init__(kubo := ScriptedKubo(blocks=dict(blocks)))
+        self.blocks, self.reads = kubo.blocks, kubo.reads
         self.cuts = Counter[bytes]()
         """How many reads of a block return nothing, without an error."""
         self.decoded = b""
         self.can_pipeline = True
-        self.apart, self.hang_ups, self.is_connected = self, 0, True
-        self.post_each = None
         self.ipfs = IPFSDaemon(self, CONFIG)
+        kubo.script("refs", lambda _: canned())
+        kubo.script("dag/get", lambda _: canned(self.decoded))
+        kubo.script("block/get", self._cut, only=lambda request: self.cuts[request.cids[0]])
 
-    def _body(self, command: str, query) -> bytes | None:
-        if command == "dag/get":
-            return self.decoded
-        self.reads[cid := parse_cid(query["arg"])] += 1
-        return b"" if self.reads[cid] <= self.cuts[cid] else self.blocks.get(cid)
+    def _cut(self, request: Request) -> Answers:
+        self.cuts.subtract(request.cids)
+        return canned()
 
-    async def read(self, command: str, query, **_) -> bytes:
-        if (body := self._body(command, query)) is None:
-            raise IPFSError("ipld: could not find it")
-        return body
-
-    async def read_each(self, command: str, queries, **_) -> list[bytes | None]:
+    async def read_each(self, command: str, queries, **options) -> list[bytes | None]:
         if len(queries) > 1 and not self.can_pipeline:
             raise IPFSUnavailable("it closed the connection")
-        return [self._body(command, query) for query in queries[:7]]
-
-    @asynccontextmanager
-    async def post(self, *_, **__):
-        async def nothing():
-            for answer in ():
-                yield answer
-
-        yield nothing()
+        return await super().read_each(command, queries[:7], **options)
 
 
 @pytest.mark.parametrize("can_pipeline", [True, False])

@@ -23,8 +23,8 @@ from node.rpc.wire import ErrorType, encode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
 from pinstate.cid import raw_sha256_cid
+from tests.support.kubo.stocked import stocked_kubo
 from tests.support.node.cluster_fakes import Client
-from tests.support.node.fake_ipfs import fake_ipfs
 from tests.support.node.fakes import (
     A,
     B,
@@ -119,14 +119,15 @@ async def test_overview_tells_space_leftovers_drain_and_clock_of_another_member(
 async def test_own_full_ipfs_daemon_is_shown(
     tmp_path: Path, size_bytes: int, is_disk_full: bool, problem: str
 ) -> None:
-    async with fake_ipfs() as (kubo, ipfs):
-        kubo.size_bytes, kubo.max_bytes, ipfs.disk.is_full = size_bytes, 10, is_disk_full
+    async with stocked_kubo() as (kubo, ipfs), trio.open_nursery() as nursery:
+        kubo.overhead_bytes, kubo.limit_bytes, ipfs.disk.is_full = size_bytes, 10, is_disk_full
         space = IPFSSpace(OWN, None, ipfs)
-        kubo.nursery.start_soon(space.tasks[0].run)
+        nursery.start_soon(space.tasks[0].run)
         await ipfs.repo_stat()
 
         body = await gathered(space=space)
         metrics = await metrics_with(tmp_path, space=space)
+        nursery.cancel_scope.cancel()
 
     own = body["members"][0]
     assert ("full" if problem else "ok", problem) == (own["ipfs"], own["problem"])

@@ -23,13 +23,15 @@ from node.monitoring.ipfs_space import CHECK_S, FRESH_S, PAUSE_FACTOR, IPFSSpace
 from node.monitoring.space_advice import DISK_FULL, LIMIT_REACHED, STORE_FULL, advice
 from node.rpc.peer_report import SpaceReport
 from node.work.task import run_all
-from pinstate.cid import raw_sha256_cid
-from tests.support.node.fake_ipfs import CONFIG, FakeIPFS, Refused, fake_ipfs
+from tests.support.kubo import stocked
+from tests.support.kubo.client import CONFIG
+from tests.support.kubo.scripted import canned
+from tests.support.kubo.stocked import StockedKubo, stocked_kubo
 from tests.support.node.fakes import A
 from tests.support.node.tracker_rig import pin, running
 
 OWN = PeerID.parse(A)
-CID = raw_sha256_cid(b"data")
+CID = stocked.cid("data")
 NO_SPACE = "write /ipfs/blocks/.temp/temp-1: no space left on device"
 JOURNAL_FAILED = "pin: write /ipfs/datastore/000003.log: no space left on device"
 
@@ -42,14 +44,15 @@ def _small_probes(monkeypatch: pytest.MonkeyPatch) -> None:
 @asynccontextmanager
 async def measured(
     flag: Path | None = None,
-) -> AsyncIterator[tuple[FakeIPFS, IPFSDaemon, IPFSSpace]]:
-    async with fake_ipfs() as (kubo, ipfs):
+) -> AsyncIterator[tuple[StockedKubo, IPFSDaemon, IPFSSpace]]:
+    async with stocked_kubo() as (kubo, ipfs), trio.open_nursery() as nursery:
         space = IPFSSpace(OWN, None, ipfs, flag=flag)
-        kubo.nursery.start_soon(run_all, space.tasks)
+        nursery.start_soon(run_all, space.tasks)
         yield kubo, ipfs, space
+        nursery.cancel_scope.cancel()
 
 
-async def fill(kubo: FakeIPFS, ipfs: IPFSDaemon) -> None:
+async def fill(kubo: StockedKubo, ipfs: IPFSDaemon) -> None:
     kubo.is_full = True
     with pytest.raises(IPFSError):
         await ipfs.pin(CID, max_depth=-1)
@@ -67,13 +70,13 @@ async def _add(ipfs: IPFSDaemon) -> None:
 # -- refusals
 
 WRITES = {
-    "pin": ("pin_add", lambda ipfs: ipfs.pin(CID, max_depth=-1)),
-    "batch": ("pin_add", lambda ipfs: ipfs.pin_present([CID], name="")),
-    "root": ("block_get", lambda ipfs: ipfs.fetch_block(CID)),
-    "links": ("dag_get", lambda ipfs: ipfs.links(CID, is_offline=False)),
+    "pin": ("pin/add", lambda ipfs: ipfs.pin(CID, max_depth=-1)),
+    "batch": ("pin/add", lambda ipfs: ipfs.pin_present([CID], name="")),
+    "root": ("block/get", lambda ipfs: ipfs.fetch_block(CID)),
+    "links": ("dag/get", lambda ipfs: ipfs.links(CID, is_offline=False)),
     "add": ("add", _add),
-    "car": ("dag_import", lambda ipfs: ipfs.import_car(_body())),
-    "put": ("block_put", lambda ipfs: ipfs.put_blocks([(CID, b"data")])),
+    "car": ("dag/import", lambda ipfs: ipfs.import_car(_body())),
+    "put": ("block/put", lambda ipfs: ipfs.put_blocks([(CID, b"data")])),
 }
 
 
@@ -85,11 +88,11 @@ async def test_refused_write_makes_the_member_full(
     async def refuse(*_: object) -> AsyncIterator[dict]:
         if is_trailer:
             yield {}
-        raise Refused(NO_SPACE)
+        raise IPFSError(NO_SPACE)
 
     command, write = WRITES[path]
     async with measured() as (kubo, ipfs, space):
-        setattr(kubo, f"_{command}", refuse)
+        kubo.script(command, refuse)
 
         with pytest.raises(IPFSError, match=f"^{DISK_IS_FULL}: {NO_SPACE}"):
             await write(ipfs)
@@ -98,11 +101,8 @@ async def test_refused_write_makes_the_member_full(
 
 
 async def test_refusal_inside_a_streamed_answer_makes_the_member_full(autojump_clock) -> None:
-    async def refs(*_: object) -> AsyncIterator[dict]:
-        yield {"Ref": "", "Err": NO_SPACE}
-
     async with measured() as (kubo, ipfs, space):
-        kubo._refs = refs
+        kubo.script("refs", lambda _: canned({"Ref": "", "Err": NO_SPACE}))
         with pytest.raises(IPFSError):
             await ipfs.fetch_small([CID], print)
 
@@ -118,7 +118,7 @@ async def test_kubo_whose_journal_has_failed_is_full_until_its_restart(autojump_
 
         kubo.stop()
         await trio.sleep(1)
-        kubo.is_down = False
+        kubo.start()
         await ipfs.identity()
         await trio.sleep(PAUSES.longest_s + 1)
         assert not space.is_full
@@ -137,12 +137,8 @@ async def test_successful_pin_shows_a_restart_that_a_proxy_has_hidden(autojump_c
 
 
 async def test_error_that_quotes_a_path_is_no_refusal(autojump_clock) -> None:
-    async def resolve(query: dict, _body: bytes) -> AsyncIterator[dict]:
-        raise Refused(f"no link named {query['arg'][0]}")
-        yield
-
     async with measured() as (kubo, ipfs, space):
-        kubo._resolve = resolve
+        kubo.script("resolve", error="no link named /ipns/a/no space left on device")
         with pytest.raises(IPFSError):
             await ipfs.resolve("/ipns/a/no space left on device")
 
@@ -156,7 +152,7 @@ async def test_full_disk_is_noticed_beside_a_thousand_dead_pins(tmp_path, autoju
         kubo, ipfs = peer.ipfs, peer.tracker._ipfs
         kubo.missing = {each.cid for each in dead}
         space = IPFSSpace(OWN, None, ipfs)
-        kubo.nursery.start_soon(run_all, space.tasks)
+        peer.nursery.start_soon(run_all, space.tasks)
         await trio.sleep(5)
         kubo.is_full = True
         peer.consensus.pin(pin("refused"))
@@ -192,7 +188,7 @@ async def test_room_retries_only_the_refused_pins(tmp_path, autojump_clock) -> N
     refused, malformed = pin("refused"), pin("malformed")
     async with running(tmp_path) as peer:
         kubo = peer.ipfs
-        kubo.nursery.start_soon(run_all, IPFSSpace(OWN, None, peer.tracker._ipfs).tasks)
+        peer.nursery.start_soon(run_all, IPFSSpace(OWN, None, peer.tracker._ipfs).tasks)
         kubo.is_full, kubo.unpinnable = True, {malformed.cid}
         peer.consensus.pin(refused, malformed)
         await trio.sleep(2)
@@ -207,7 +203,7 @@ async def test_room_retries_only_the_refused_pins(tmp_path, autojump_clock) -> N
 async def test_probe_runs_soon_after_the_recovery_of_one_pin(tmp_path, autojump_clock) -> None:
     async with running(tmp_path) as peer:
         space = IPFSSpace(OWN, None, peer.tracker._ipfs)
-        peer.ipfs.nursery.start_soon(run_all, space.tasks)
+        peer.nursery.start_soon(run_all, space.tasks)
         peer.ipfs.is_full = True
         peer.consensus.pin(refused := pin("refused"))
         await trio.sleep(40)  # The next probe is due at 75 s.
@@ -221,24 +217,24 @@ async def test_probe_runs_soon_after_the_recovery_of_one_pin(tmp_path, autojump_
 
 async def test_each_probe_writes_several_mb_of_new_data(monkeypatch) -> None:
     monkeypatch.undo()
-    async with fake_ipfs() as (kubo, ipfs):
+    async with stocked_kubo() as (kubo, ipfs):
         cids = {*await ipfs.probe_disk(), *await ipfs.probe_disk()}
 
-        assert [4_000_000] * 2 == [len(kubo.data[cid]) for cid in cids]
+        assert [4_000_000] * 2 == [len(kubo.blocks[cid]) for cid in cids]
 
 
 @pytest.mark.parametrize("cause", ["collection", "collection by hand"])
 async def test_probe_runs_soon_after_a_collection(autojump_clock, cause: str) -> None:
     async with measured() as (kubo, ipfs, space):
-        kubo.size_bytes = 2 * PROBE_BYTES
+        kubo.overhead_bytes = 2 * PROBE_BYTES
         await fill(kubo, ipfs)
         await trio.sleep(140)  # The next probe is due at 195 s.
 
         kubo.is_full = False
         if cause == "collection":
-            assert not [block async for block in ipfs.collect_garbage()]
+            assert [CID] == [block.cid async for block in ipfs.collect_garbage()]
         else:
-            kubo.size_bytes = 0
+            kubo.overhead_bytes = 0
         await trio.sleep(0.1 if cause == "collection" else CHECK_S + 0.1)
 
         assert not space.is_full
@@ -255,7 +251,7 @@ async def test_successful_probes_leave_little_garbage_if_writes_keep_failing(
         assert space.is_full
         assert len(kubo.blocks) <= 10
 
-        kubo.missing = {block.cid async for block in ipfs.collect_garbage()}
+        assert [block async for block in ipfs.collect_garbage()]
         await trio.sleep(3)
 
         assert not space.is_full
@@ -322,7 +318,7 @@ async def test_store_that_refuses_the_same_pin_gets_it_ever_more_rarely(
 async def test_callers_share_a_size_that_is_at_most_a_second_old(autojump_clock) -> None:
     async with measured() as (kubo, ipfs, _):
         for tick in range(100):
-            kubo.size_bytes = tick
+            kubo.overhead_bytes = tick
             assert tick - (await ipfs.repo_stat()).size_bytes <= 10 * FRESH_S
             await trio.sleep(0.1)
 
@@ -331,9 +327,9 @@ async def test_callers_share_a_size_that_is_at_most_a_second_old(autojump_clock)
 
 async def test_size_after_a_collection_is_new_even_if_the_daemon_is_slow(autojump_clock) -> None:
     async with measured() as (kubo, ipfs, _):
-        kubo.stat_s = 7
+        kubo.script("repo/stat", delay_s=7)
         await trio.sleep(35)
-        kubo.size_bytes = 1
+        kubo.overhead_bytes = 1
         assert not [block async for block in ipfs.collect_garbage()]
 
         assert 1 == (await ipfs.repo_stat()).size_bytes
@@ -345,7 +341,7 @@ async def test_slow_daemon_is_asked_rarely_and_delays_no_caller(
     autojump_clock, stat_s: int
 ) -> None:
     async with measured() as (kubo, ipfs, space):
-        kubo.stat_s = stat_s
+        kubo.script("repo/stat", delay_s=stat_s)
         await ipfs.repo_stat()
         with trio.move_on_after(4 * (1 + PAUSE_FACTOR) * stat_s):
             while True:
@@ -362,7 +358,7 @@ async def test_daemon_that_stops_is_an_error_at_once_and_none_after_its_start(
     autojump_clock, stat_s: int
 ) -> None:
     async with measured() as (kubo, ipfs, _):
-        kubo.stat_s = stat_s
+        kubo.script("repo/stat", delay_s=stat_s)
         await trio.sleep(31)
         await ipfs.repo_stat()
 
@@ -382,7 +378,7 @@ async def test_daemon_that_hangs_gives_no_size(autojump_clock) -> None:
     async with measured() as (kubo, ipfs, _):
         await ipfs.recent.identity()
         await trio.sleep(2)
-        kubo.is_hanging = True
+        kubo.freeze()
 
         with pytest.raises(trio.TooSlowError), trio.fail_after(30):
             await ipfs.repo_stat()
@@ -391,7 +387,7 @@ async def test_daemon_that_hangs_gives_no_size(autojump_clock) -> None:
 async def test_limit_is_noticed_soon_after_a_write(autojump_clock) -> None:
     async with measured() as (kubo, ipfs, space):
         await trio.sleep(1)
-        kubo.size_bytes = kubo.max_bytes
+        kubo.overhead_bytes = kubo.limit_bytes
         await ipfs.pin(CID, max_depth=-1)
         await trio.sleep(CHECK_S)
 

@@ -20,7 +20,7 @@ from node.pinlist.records import Dialect, PinListError
 from node.pinlist.times import expiry_of
 from pinstate.pin import PinType
 from pinstate.pin_json import pin_to_json
-from tests.support.node.fake_ipfs import PEER_IDS
+from tests.support.kubo.stocked import PEER_IDS
 from tests.support.node.pin_list_samples import CTL_LINE, EXPORTED, SAMPLES, SITE, A, B, C
 from tests.support.node.watched_pins import traced_peak
 

@@ -5,16 +5,15 @@ import trio
 
 from node.limits import SLOW_PINS
 from node.tracker.interface import TrackerStatus
-from pinstate.cid import cid_text
 from pinstate.pin import PinMode
-from tests.support.node.fake_ipfs import Refused
+from tests.support.kubo.model import KuboPin
 from tests.support.node.tracker_rig import cid, on_other_peer, pin, running
 
 
-async def restart(peer, pinned, names):
+async def restart(peer, pins):
     """Put another repository in place, between two checks of the tracker."""
     peer.ipfs.stop()
-    peer.ipfs.pinned, peer.ipfs.names = pinned, names
+    peer.ipfs.pins = pins
     peer.ipfs.start()
     await trio.sleep(5)
     await peer.until_idle()
@@ -24,7 +23,7 @@ async def test_restart_between_two_checks_is_noticed(tmp_path, autojump_clock):
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_pinned("a")
         await peer.until_idle()
-        await restart(peer, {}, {})
+        await restart(peer, {})
         assert cid("a") in peer.ipfs.pinned
 
 
@@ -60,15 +59,15 @@ async def test_own_pins_in_a_restored_repository_are_found(tmp_path, autojump_cl
     async with running(tmp_path, pin("removed"), pin("moved"), pin("taken")) as peer:
         await peer.until_pinned("removed", "moved", "taken")
         await peer.until_idle()
-        pinned, names = dict(peer.ipfs.pinned), dict(peer.ipfs.names)
+        pins = dict(peer.ipfs.pins)
         peer.consensus.unpin(pin("removed"), pin("taken"))
         peer.consensus.pin(on_other_peer(pin("moved")))
         await peer.until(lambda: not peer.ipfs.pinned)
         await peer.until_idle()
-        names[cid("taken")] = "the operator's"
+        pins[cid("taken")] = KuboPin("recursive", "the operator's")
         # `ipfs pin update` gives the operator's pin the name of the peer's.
-        pinned[cid("updated")], names[cid("updated")] = PinMode.RECURSIVE, names[cid("removed")]
-        await restart(peer, pinned, names)
+        pins[cid("updated")] = pins[cid("removed")]
+        await restart(peer, pins)
         assert peer.ipfs.pinned.keys() == {cid("removed"), cid("taken"), cid("updated")}
         assert peer.tracker.owned_pins.leftover_count == 1
         leftovers = [each async for page in peer.tracker.owned_pins.leftovers() for each in page]
@@ -79,7 +78,7 @@ async def test_lost_pin_that_a_count_finds_is_pinned_at_once(tmp_path, autojump_
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_pinned("a")
         await peer.until_idle()
-        peer.ipfs.pinned.clear()
+        peer.ipfs.pins.clear()
         assert await peer.unusual(is_fresh=True) == {cid("a"): TrackerStatus.UNEXPECTEDLY_UNPINNED}
         await trio.sleep(1)
         assert cid("a") in peer.ipfs.pinned
@@ -89,20 +88,11 @@ async def test_refused_cid_is_an_error_of_that_pin_only(tmp_path, autojump_clock
     async with running(tmp_path, pin("blocked"), pin("b")) as peer:
         await peer.until_pinned("blocked", "b")
         await peer.until_idle()
-        list_pins = peer.ipfs._pin_ls
+        error = "blocked and cannot be provided"
+        peer.ipfs.script("pin/ls", error=error, only=lambda r: cid("blocked") in r.cids)
 
-        async def refusing(query, body):
-            if cid_text(cid("blocked")) in query.get("arg", ()):
-                raise Refused("blocked and cannot be provided")
-            async for answer in list_pins(query, body):
-                yield answer
-
-        peer.ipfs._pin_ls = refusing
         info = await peer.tracker.status(cid("blocked"))
-        assert (info.status, info.error) == (
-            TrackerStatus.PIN_ERROR,
-            "blocked and cannot be provided",
-        )
+        assert (info.status, info.error) == (TrackerStatus.PIN_ERROR, error)
         assert (await peer.status("b"), peer.tracker.outage) == (TrackerStatus.PINNED, "")
 
 

@@ -42,7 +42,7 @@ async def test_tracker_lets_go_of_its_first_pinset_during_an_outage(
         if fault == "cannot list":
             peer.tracker._ipfs.pin_pages = refuse_lists
         else:
-            setattr(peer.ipfs, fault, True)
+            peer.ipfs.is_up, peer.ipfs.is_frozen = False, fault == "is_hanging"
         await trio.sleep(1)
         peer.consensus.pin(pin("b"))
         await trio.sleep(60)

@@ -13,8 +13,9 @@ from node.tracker import limits
 from node.tracker.interface import ANY_ERROR, USUAL, TrackerStatus
 from pinstate.pin import PinMode, PinType
 from pinstate.state import PinState
+from tests.support.kubo.model import KuboPin
+from tests.support.kubo.stocked import MALFORMED, stocked_kubo
 from tests.support.long_cases import first_in_ci
-from tests.support.node.fake_ipfs import fake_ipfs
 from tests.support.node.tracker_rig import OTHER, cid, on_other_peer, pin, running
 
 LOST = TrackerStatus.UNEXPECTEDLY_UNPINNED
@@ -30,8 +31,16 @@ def _in_memory(peer) -> int:
     return len(peer.tracker._operations._in_memory)
 
 
+def _delay_lists(peer, delay_s: float) -> None:
+    peer.ipfs.script("pin/ls", delay_s=delay_s, only=lambda request: request.flag("stream"))
+
+
+def _lists(peer) -> int:
+    return sum(not request.cids for request in peer.ipfs.requests("pin/ls"))
+
+
 def _listings(peer) -> int:
-    return peer.ipfs.commands.count("pin/ls") // len(PinMode)
+    return _lists(peer) // len(PinMode)
 
 
 # -- queues
@@ -58,7 +67,7 @@ async def test_failed_pins_stay_on_disk_until_they_are_recovered(tmp_path, autoj
         peer.ipfs.unpinnable = {p.cid for p in pins}
         await trio.sleep(1)
         assert 0 == _in_memory(peer)
-        assert (20, "protobuf: (PBNode) invalid wireType") == peer.tracker.failures
+        assert (20, MALFORMED) == peer.tracker.failures
         assert peer.ipfs.unpinnable == (await peer.unusual(ANY_ERROR)).keys()
 
         peer.ipfs.unpinnable = set()
@@ -123,11 +132,11 @@ async def test_cached_statuses_need_neither_the_daemon_nor_the_pinset(
 ) -> None:
     async with running(tmp_path, *map(pin, range(9))) as peer:
         await peer.until_idle()
-        del peer.ipfs.pinned[cid(4)]
+        del peer.ipfs.pins[cid(4)]
         assert {} == await peer.unusual()
         assert {cid(4): LOST} == await peer.statuses(LOST)
         monkeypatch.delattr(PinState, "pages")
-        peer.ipfs.list_s = 100
+        _delay_lists(peer, 100)
 
         async with aclosing(peer.tracker.unusual(is_fresh=True)) as other_listing:
             await anext(other_listing)
@@ -143,8 +152,8 @@ async def test_first_comparison_delays_only_statuses_that_depend_on_it(
     tmp_path, autojump_clock
 ) -> None:
     async with running(tmp_path, pin("held"), pin("missing")) as peer:
-        peer.ipfs.pinned[cid("held")], peer.ipfs.missing = PinMode.RECURSIVE, {cid("missing")}
-        peer.ipfs.list_s = 50
+        peer.ipfs.pins[cid("held")], peer.ipfs.missing = KuboPin("recursive"), {cid("missing")}
+        _delay_lists(peer, 50)
         await trio.sleep(1)
         peer.consensus.pin(pin("new"))
 
@@ -166,7 +175,7 @@ async def test_peer_that_was_never_in_sync_calls_no_missing_pin_usual(
 ) -> None:
     async with running(tmp_path, pin("held"), pin("missing")) as peer:
         peer.consensus.is_ready = trio.Event()
-        peer.ipfs.pinned[cid("held")] = PinMode.RECURSIVE
+        peer.ipfs.pins[cid("held")] = KuboPin("recursive")
 
         assert {cid("missing"): TrackerStatus.PIN_QUEUED} == await peer.unusual()
 
@@ -190,12 +199,12 @@ async def test_fresh_calls_share_a_listing_that_begins_after_them(tmp_path, auto
 
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_idle()
-        peer.ipfs.list_s = 10
+        _delay_lists(peer, 10)
         peer.ipfs.commands.clear()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(expect, set())
             await trio.sleep(15)
-            peer.ipfs.pinned.clear()
+            peer.ipfs.pins.clear()
             for _ in range(5):
                 nursery.start_soon(expect, {cid("a")})
 
@@ -205,14 +214,14 @@ async def test_fresh_calls_share_a_listing_that_begins_after_them(tmp_path, auto
 async def test_listing_stops_when_its_caller_leaves(tmp_path, autojump_clock) -> None:
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_idle()
-        peer.ipfs.list_s = 10
+        _delay_lists(peer, 10)
         peer.ipfs.commands.clear()
 
         with trio.move_on_after(5):
             await peer.statuses()
         await trio.sleep(30)
 
-        assert 1 == peer.ipfs.commands.count("pin/ls")
+        assert 1 == _lists(peer)
 
 
 @pytest.mark.slow
@@ -225,7 +234,8 @@ async def test_listing_calls_only_held_pins_usual_while_everything_changes(
     pins = [pin(n, allocations=(OTHER.multihash,), **rng.choice(kinds)) for n in range(40)]
     steady, changing = pins[:25], pins[25:]
     async with running(tmp_path, *pins) as peer:
-        peer.ipfs.pin_s, peer.ipfs.list_s = 1, 0.4
+        peer.ipfs.pin_s = 1
+        _delay_lists(peer, 0.4)
         peer.ipfs.unpinnable = {p.cid for p in rng.sample(pins, 6)}
         peer.ipfs.missing = {p.cid for p in rng.sample(pins, 6)}
         for _ in range(6):
@@ -252,8 +262,8 @@ async def test_listing_calls_only_held_pins_usual_while_everything_changes(
 async def test_list_of_the_daemon_may_mix_all_forms_of_cids(autojump_clock) -> None:
     prefixes = [b"", b"\1\x55", b"\1\x70", b"\1\x71", b"\1\xa9\2"]
     cids = [prefixes[n % 5] + cid(n)[2:] for n in range(300)]
-    async with fake_ipfs() as (fake, ipfs):
-        fake.pinned = dict.fromkeys(cids, PinMode.RECURSIVE)
+    async with stocked_kubo() as (fake, ipfs):
+        fake.pins = dict.fromkeys(cids, KuboPin("recursive"))
 
         assert cids == [c async for page in ipfs.pin_pages(PinMode.RECURSIVE) for c, _ in page]
 
@@ -267,9 +277,10 @@ async def test_pin_that_a_snapshot_brings_back_during_its_unpin_is_made_again(
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_pinned("a")
         await peer.until_idle()
-        peer.ipfs.unpin_s, peer.ipfs.list_s = 8, 10
+        peer.ipfs.script("pin/rm", delay_s=8, outlives_client=True)
+        _delay_lists(peer, 10)
         peer.consensus.unpin(pin("a"))
-        await peer.until(lambda: peer.ipfs.commands[-1].startswith("pin/rm"))
+        await peer.until(lambda: peer.ipfs.commands[-1] == "pin/rm")
 
         peer.consensus.pins = PinState([pin("a")])
         peer.consensus.apply(None)

@@ -12,6 +12,7 @@ import trio
 from node.tracker.interface import TrackerStatus
 from node.tracker.pinning import pin_batches
 from pinstate.pin import PinMode
+from tests.support.kubo.model import KuboPin
 from tests.support.node.tracker_rig import cid, pin, running
 from tests.unit.node.pinset.slow_disk import CIDS, disk  # noqa: F401
 
@@ -21,7 +22,7 @@ async def test_start_reads_no_pin_on_the_event_loop(tmp_path, disk, is_pinned) -
     disk.state.reader._slow_until = math.inf
     async with running(tmp_path) as peer:
         peer.consensus.pins = disk.state
-        peer.ipfs.pinned = dict.fromkeys(CIDS if is_pinned else (), PinMode.RECURSIVE)
+        peer.ipfs.pins = dict.fromkeys(CIDS if is_pinned else (), KuboPin("recursive"))
 
         await peer.tracker.status(CIDS[0])
         await peer.until_idle()

@@ -8,6 +8,7 @@ import trio
 
 from node.tracker.interface import TrackerStatus
 from pinstate.pin import PinMode
+from tests.support.kubo.model import KuboPin
 from tests.support.node.tracker_rig import Peer, cid, on_other_peer, pin, running
 
 
@@ -36,8 +37,8 @@ async def test_statuses_at_once_equal_the_single_ones(tmp_path, autojump_clock) 
         peer.ipfs.missing.add(cid("fetched"))
         peer.consensus.pin(pin("fetched"))
         await trio.sleep(1)
-        del peer.ipfs.pinned[cid("lost")]
-        peer.ipfs.pinned |= {cid("weakened"): PinMode.DIRECT, cid("foreign"): PinMode.RECURSIVE}
+        del peer.ipfs.pins[cid("lost")]
+        peer.ipfs.pins |= {cid("weakened"): KuboPin("direct"), cid("foreign"): KuboPin("recursive")}
 
         for names in (
             ("whole", "damaged"),
@@ -52,7 +53,7 @@ async def test_tracker_declines_many_statuses_if_its_daemon_fails(tmp_path, auto
     async with running(tmp_path, pin("a"), pin("b")) as peer:
         await peer.until_pinned("a", "b")
         await peer.until_idle()
-        peer.ipfs.is_hanging = True
+        peer.ipfs.freeze()
         assert [] == await at_once(peer, "a", "b")
 
         await trio.sleep(15)

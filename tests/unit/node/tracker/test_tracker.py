@@ -22,7 +22,8 @@ from pinstate.log_op import LogOp
 from pinstate.pin import PinMode, PinType
 from pinstate.state import PinState
 from raft_over_libp2p.errors import DiskFull, StorageError
-from tests.support.node.fake_ipfs import PEER_IDS, fake_ipfs
+from tests.support.kubo.model import KuboPin
+from tests.support.kubo.stocked import MALFORMED, PEER_IDS, stocked_kubo
 from tests.support.node.tracker_rig import (
     CONFIG,
     OWN,
@@ -114,7 +115,7 @@ async def test_content_pinned_again_while_it_is_unpinned_stays_pinned(
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_pinned("a")
         await peer.until_idle()
-        peer.ipfs.unpin_s = 5
+        peer.ipfs.script("pin/rm", delay_s=5, outlives_client=True)
 
         peer.consensus.unpin(pin("a"))
         await trio.sleep(1)
@@ -146,7 +147,7 @@ async def test_running_pin_with_a_new_name_goes_on(tmp_path: Path, autojump_cloc
         peer.consensus.pin(pin("a").replace(name="new"))
         await peer.until_idle()
 
-        assert 1 == sum(command.startswith("pin/add") for command in peer.ipfs.commands)
+        assert 1 == peer.ipfs.commands.count("pin/add")
 
 
 async def test_new_version_is_pinned_from_the_old_one(tmp_path: Path, autojump_clock) -> None:
@@ -156,7 +157,7 @@ async def test_new_version_is_pinned_from_the_old_one(tmp_path: Path, autojump_c
         peer.consensus.pin(pin("new", pin_update=cid("old")))
         await peer.until_pinned("old", "new")
 
-        assert 1 == sum(command.startswith("pin/update") for command in peer.ipfs.commands)
+        assert 1 == peer.ipfs.commands.count("pin/update")
 
 
 async def test_origins_of_a_pin_are_connected(tmp_path: Path, autojump_clock) -> None:
@@ -166,7 +167,7 @@ async def test_origins_of_a_pin_are_connected(tmp_path: Path, autojump_clock) ->
         peer.consensus.pin(pin("a", origins=(b"malformed", Multiaddr(address).to_bytes())))
         await peer.until_pinned("a")
 
-        assert [address] == peer.ipfs.connected
+        assert [[address]] == [r.arguments for r in peer.ipfs.requests("swarm/connect")]
 
 
 async def test_removed_peer_stops_pinning_and_keeps_its_content(
@@ -192,8 +193,8 @@ async def test_daemon_holds_the_pinset_after_random_changes_and_faults(
     random = Random(seed)
     own = pin("own")
     async with running(tmp_path) as peer:
-        peer.ipfs.pinned[own.cid] = PinMode.RECURSIVE
-        peer.ipfs.unpin_s = 0.3
+        peer.ipfs.pins[own.cid] = KuboPin("recursive")
+        peer.ipfs.script("pin/rm", delay_s=0.3, outlives_client=True)
         for _ in range(100):
             peer.ipfs.pin_s = random.choice([0, 0.2, 5])
             changed = random.choice([own, *(pin(n) for n in range(4))])
@@ -229,11 +230,11 @@ async def test_daemon_holds_the_pinset_after_random_changes_and_faults(
 
 async def test_missing_pins_are_made_at_the_start(tmp_path: Path, autojump_clock) -> None:
     async with running(tmp_path, pin("a"), pin("b")) as peer:
-        peer.ipfs.pinned[cid("a")] = PinMode.RECURSIVE
+        peer.ipfs.pins[cid("a")] = KuboPin("recursive")
         await peer.until_pinned("b")
         await peer.until_idle()
 
-        assert not any(command.startswith(f"pin/add {cid('a')}") for command in peer.ipfs.commands)
+        assert not any(cid("a") in request.cids for request in peer.ipfs.requests("pin/add"))
 
 
 async def test_nothing_is_compared_before_the_peer_is_in_sync(
@@ -250,7 +251,7 @@ async def test_nothing_is_compared_before_the_peer_is_in_sync(
         restarted.consensus.is_ready.set()
         await restarted.until_idle()
 
-        assert not any(command.startswith("pin/rm") for command in restarted.ipfs.commands)
+        assert "pin/rm" not in restarted.ipfs.commands
 
 
 async def test_pins_removed_while_the_peer_was_down_are_unpinned(
@@ -269,7 +270,7 @@ async def test_pins_removed_while_the_peer_was_down_are_unpinned(
 
 async def test_pins_of_the_operator_are_never_removed(tmp_path: Path, autojump_clock) -> None:
     async with running(tmp_path) as peer:
-        peer.ipfs.pinned |= {cid("a"): PinMode.RECURSIVE, cid("b"): PinMode.RECURSIVE}
+        peer.ipfs.pins |= {cid("a"): KuboPin("recursive"), cid("b"): KuboPin("recursive")}
         peer.consensus.pin(pin("a"))
         await peer.until_idle()
 
@@ -330,7 +331,7 @@ async def test_daemon_that_hangs_is_reported(tmp_path: Path, autojump_clock) -> 
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_pinned("a")
         await peer.until_idle()
-        peer.ipfs.is_hanging = True
+        peer.ipfs.freeze()
 
         with trio.fail_after(15):
             info = await peer.tracker.status(cid("a"))
@@ -360,7 +361,8 @@ async def test_empty_daemon_in_place_of_the_old_one_gets_all_pins(
     async with running(tmp_path, pin("a"), pin("b")) as peer:
         await peer.until_pinned("a", "b")
 
-        peer.ipfs.replace_by_empty_one()
+        peer.ipfs.id, peer.ipfs.pins = PEER_IDS[1], {}
+        peer.ipfs.start()
 
         with trio.fail_after(10):
             await peer.until_pinned("a", "b")
@@ -391,10 +393,7 @@ async def test_content_that_cannot_be_pinned_is_an_error(tmp_path: Path, autojum
         await peer.until_pinned("b")
         failed = await peer.until_failed("a")
 
-        assert (TrackerStatus.PIN_ERROR, "protobuf: (PBNode) invalid wireType") == (
-            failed.status,
-            failed.error,
-        )
+        assert (TrackerStatus.PIN_ERROR, MALFORMED) == (failed.status, failed.error)
         assert (1, failed.error) == peer.tracker.failures
 
 
@@ -418,7 +417,7 @@ async def test_pins_lost_by_the_daemon_are_recovered(tmp_path: Path, autojump_cl
     async with running(tmp_path, pin("a"), pin("b")) as peer:
         await peer.until_pinned("a", "b")
         await peer.until_idle()
-        del peer.ipfs.pinned[cid("a")]
+        del peer.ipfs.pins[cid("a")]
         lost = await peer.tracker.status(cid("a"))
 
         recovered = [info.cid async for info in peer.tracker.recover_all()]
@@ -519,7 +518,7 @@ async def test_hundred_thousand_pins_at_once(tmp_path: Path, autojump_clock) -> 
     """The daemon holds them already, so only the work of the tracker counts."""
     pins = [pin(n) for n in range(100_000)]
     async with running(tmp_path, *pins) as peer:
-        peer.ipfs.pinned = dict.fromkeys((p.cid for p in pins), PinMode.RECURSIVE)
+        peer.ipfs.pins = dict.fromkeys((p.cid for p in pins), KuboPin("recursive"))
         await peer.until_idle()
 
 
@@ -599,7 +598,7 @@ async def test_unpin_that_cannot_be_recorded_is_recovered(tmp_path: Path, autoju
 
 async def test_record_that_cannot_be_opened_ends_the_tracker(tmp_path: Path) -> None:
     (tmp_path / "pinned").mkdir()
-    async with fake_ipfs() as (_, client):
+    async with stocked_kubo() as (_, client):
         tracker = IPFSTracker(
             FakeConsensus(), client, CONFIG, peername="a", record=tmp_path / "pinned"
         )

@@ -18,7 +18,7 @@ from node.rpc.pin_size import SIZE_S
 from node.rpc.wire import ErrorType
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin, PinMode
-from tests.support.node.fake_ipfs import fake_ipfs
+from tests.support.kubo.stocked import stocked_kubo
 from tests.support.node.fakes import A, B, C
 
 OWN, GO, HOLDER = map(PeerID.parse, (A, B, C))
@@ -40,8 +40,10 @@ async def _size(
 ) -> int | None:
     cid = b"\x01" + codec + b"\x12\x20" + hashlib.sha256(block).digest()
     pin = Pin.of(cid).replace(replication_factor_min=-1, replication_factor_max=-1, **fields)
-    async with fake_ipfs() as (kubo, daemon):
-        kubo.data[cid], kubo.is_hanging = stored or block, is_hanging
+    async with stocked_kubo() as (kubo, daemon):
+        kubo.add_blocks({cid: stored or block})
+        if is_hanging:
+            kubo.freeze()
         [serve] = PinSizes(None, None, daemon).methods().values()
 
         async def call(peer: PeerID, _method: object, argument: bytes, **_: object) -> bytes:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass, field
 from itertools import pairwise
 
 import pytest
@@ -12,41 +11,14 @@ import trio
 from keys.identity import Identity
 from node.content.placement.informer import Informer
 from node.content.placement.metric_store import WITHDRAWN, Metric
-from node.errors import IPFSUnavailable
-from node.ipfs.daemon import RepoStat
-from node.rpc.peer_description import IPFSDescription
+from node.ipfs.daemon import IPFSDaemon
 from node.work.task import run_all
 from pinstate.pin import NANOSECONDS_PER_S
+from tests.support.kubo.client import CONFIG, KuboClient
+from tests.support.kubo.scripted import ScriptedKubo
 from tests.support.node.fake_floodsub import FakeFloodsub, metrics_config, wall_clock
 
 OWN = Identity(bytes([1]) * 32).peer_id
-IPFS_ID = "12D3KooWMouSYH5NswSHYzd2CaDBS7XPvHCyHswANCS2W24r74E6"
-
-
-@dataclass
-class FakeIPFS:
-    """An IPFS daemon that is ``up``, ``down``, or ``hangs``."""
-
-    state: str = "up"
-    repo: RepoStat = field(default_factory=lambda: RepoStat(size_bytes=100, max_bytes=1000))
-
-    async def identity(self) -> IPFSDescription:
-        await self._answer()
-        addresses = tuple(
-            f"/ip4/{ip}/tcp/4001/p2p/{IPFS_ID}" for ip in ("127.0.0.1", "10.1.2.3", "8.8.8.8")
-        )
-        return IPFSDescription(id=IPFS_ID, addresses=addresses)
-
-    async def repo_stat(self) -> RepoStat:
-        await self._answer()
-        return self.repo
-
-    async def _answer(self) -> None:
-        await trio.lowlevel.checkpoint()
-        if self.state == "hangs":
-            await trio.sleep_forever()
-        if self.state == "down":
-            raise IPFSUnavailable("connection refused")
 
 
 class World:
@@ -55,7 +27,10 @@ class World:
     def __init__(self, nursery: trio.Nursery) -> None:
         self._nursery = nursery
         self.floodsub = FakeFloodsub()
-        self.ipfs = FakeIPFS()
+        kubo = self.kubo = ScriptedKubo()
+        kubo.addresses = [f"/ip4/{ip}/tcp/4001" for ip in ("127.0.0.1", "10.1.2.3", "8.8.8.8")]
+        kubo.overhead_bytes, kubo.limit_bytes = 100, 1000
+        self.ipfs = IPFSDaemon(KuboClient(kubo), CONFIG)
         self.queue_length = 0
         self.is_draining = self.is_full = False
         self.published: list[Metric] = []
@@ -102,10 +77,10 @@ async def test_metrics_have_the_values_of_ipfs_cluster(autojump_clock, world: Wo
     await world.run(1)
 
     ping, tag, queue, space = world.published
-    addresses = [f"/ip4/{ip}/tcp/4001/p2p/{IPFS_ID}" for ip in ("10.1.2.3", "8.8.8.8")]
+    addresses = [f"/ip4/{ip}/tcp/4001/p2p/{world.kubo.id}" for ip in ("10.1.2.3", "8.8.8.8")]
     assert {
         "peer_name": "node0",
-        "ipfs_id": IPFS_ID,
+        "ipfs_id": world.kubo.id,
         "ipfs_addresses": addresses,
     } == json.loads(ping.value)
     assert ("default", 0, True) == (tag.value, tag.weight, tag.is_partitionable)
@@ -141,7 +116,7 @@ async def test_repository_size_is_published_if_configured(autojump_clock, world:
 async def test_peer_with_a_full_repository_publishes_no_free_space(
     autojump_clock, world: World
 ) -> None:
-    world.ipfs.repo = RepoStat(size_bytes=1001, max_bytes=1000)
+    world.kubo.overhead_bytes = 1001
     await world.run(1)
 
     assert ALL[:-1] == world.names()
@@ -153,7 +128,7 @@ async def test_full_peer_says_so_in_its_ping_and_withdraws_its_disk_metric_at_on
 ) -> None:
     await world.run(2.5, disk_metric_type=metric)
     world.names()
-    world.is_full, world.ipfs.repo = True, RepoStat(size_bytes=1000, max_bytes=1000)
+    world.is_full, world.kubo.overhead_bytes = True, 1000
 
     world.informer.note_space()
 
@@ -168,11 +143,11 @@ async def test_full_peer_says_so_in_its_ping_and_withdraws_its_disk_metric_at_on
 async def test_disk_metric_returns_within_a_second_when_there_is_room(
     autojump_clock, world: World
 ) -> None:
-    world.is_full, world.ipfs.repo = True, RepoStat(size_bytes=1000, max_bytes=1000)
+    world.is_full, world.kubo.overhead_bytes = True, 1000
     await world.run(2.5)
     world.names()
 
-    world.is_full, world.ipfs.repo = False, RepoStat(size_bytes=1, max_bytes=1000)
+    world.is_full, world.kubo.overhead_bytes = False, 1
     await trio.sleep(1)
 
     assert "ipfs_full" not in json.loads(world.published[0].value)
@@ -185,7 +160,7 @@ async def test_disk_metric_returns_within_a_second_when_there_is_room(
 async def test_peer_without_an_ipfs_daemon_publishes_only_its_name(
     autojump_clock, world: World
 ) -> None:
-    world.ipfs.state = "down"
+    world.kubo.stop()
     await world.run(1)
 
     (ping,) = world.published
@@ -198,7 +173,7 @@ async def test_ping_keeps_the_identity_of_an_ipfs_daemon_that_went_down(
     await world.run(1)
     before = world.published[0]
     world.published.clear()
-    world.ipfs.state = "down"
+    world.kubo.stop()
     await trio.sleep(15)
 
     (ping,) = world.published
@@ -209,9 +184,9 @@ async def test_ping_does_not_expire_while_the_ipfs_daemon_hangs(
     autojump_clock, world: World
 ) -> None:
     await world.run(20)
-    world.ipfs.state = "hangs"
+    world.kubo.freeze()
     await trio.sleep(300)
-    world.ipfs.state = "up"
+    world.kubo.start()
     await trio.sleep(30)
 
     pings = [metric for metric in world.published if metric.name == "ping"]
@@ -275,7 +250,8 @@ async def test_metrics_are_withdrawn_at_once_while_the_ipfs_daemon_hangs(
 ) -> None:
     await world.run(2.5)
     world.names()
-    world.is_draining, world.ipfs.state = True, "hangs"
+    world.is_draining = True
+    world.kubo.freeze()
 
     world.informer.withdraw()
 

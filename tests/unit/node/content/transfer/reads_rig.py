@@ -28,9 +28,9 @@ from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NoLeader
+from tests.support.kubo.client import CONFIG as IPFS_CONFIG
 from tests.support.kubo.client import KuboClient
 from tests.support.kubo.model import KuboModel
-from tests.support.node import fake_ipfs
 
 OWN, *OTHERS = (Identity(bytes([n]) * 32).peer_id for n in range(5))
 BLOCKS = {raw_sha256_cid(b"%d" % n): b"%d" % n for n in range(60)}
@@ -91,7 +91,7 @@ class World:
 
     @asynccontextmanager
     async def running(self, *, has_kubo: bool = False) -> AsyncIterator[HeldBlocks]:
-        config = fake_ipfs.CONFIG if has_kubo else replace(fake_ipfs.CONFIG, node_multiaddr="")
+        config = IPFS_CONFIG if has_kubo else replace(IPFS_CONFIG, node_multiaddr="")
         ipfs = self.ipfs = IPFSDaemon(KuboClient(KuboModel(0, lambda: 0.001)), config)
         ipfs.find_block = self.find_block
         held = HeldBlocks(self, ipfs, self.sources, self, str)

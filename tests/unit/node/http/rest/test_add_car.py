@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from node.errors import IPFSError
 from node.http.rest.app import build_app
 from node.http.upload import held_lines
 from node.ipfs.car import Block
@@ -16,11 +15,11 @@ from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.repo_info import encode_block
 from pinstate.cid import cid_text
 from tests.support.kubo.blocks import MULTIPART, multipart, split
-from tests.support.kubo.client import KuboClient
-from tests.support.kubo.model import KuboModel
+from tests.support.kubo.client import CONFIG, KuboClient
+from tests.support.kubo.model import Answers, KuboModel, Request
+from tests.support.kubo.scripted import ScriptedKubo
 from tests.support.node.cars import block, car
 from tests.support.node.cluster_fakes import OTHER, THIRD
-from tests.support.node.fake_ipfs import CONFIG
 from tests.support.node.fakes import api_config, client_of, fake_backend
 from tests.support.node.upload_fakes import Cluster
 
@@ -34,7 +33,7 @@ WHOLE = multipart(car(ROOT, *BLOCKS))
 
 class Peer:
     def __init__(self, folder: Path) -> None:
-        self.cluster, self.kubo = Cluster(block_count=len(BLOCKS)), KuboModel(1, lambda: 0)
+        self.cluster, self.kubo = Cluster(block_count=len(BLOCKS)), ScriptedKubo(1)
         parts = dict.fromkeys(("owned_pins", "rpc", "directory"), self.cluster)
         ipfs = IPFSDaemon(KuboClient(self.kubo), CONFIG)
         self._app = build_app(
@@ -61,14 +60,11 @@ class Peer:
         return [pin.cid for pin in self.cluster.consensus.committed]
 
     def after_import(self, event: Callable[[], object]) -> None:
-        run = self.kubo.run
+        def read_later(request: Request) -> Answers:
+            event()
+            return self.kubo.answer("block/get", request)
 
-        def run_later(command: str, request: Any) -> Any:
-            if command == "block/get":
-                event()
-            return run(command, request)
-
-        self.kubo.run = run_later
+        self.kubo.script("block/get", read_later)
 
 
 @pytest.fixture
@@ -162,9 +158,7 @@ async def test_loss_of_a_late_block_fails_a_large_upload_without_pin(peer: Peer)
 
 
 async def test_full_disk_is_not_blamed_on_the_client(peer: Peer) -> None:
-    def store(*_: object) -> None:
-        raise IPFSError('import failed at block "x": write /ipfs/blocks/t: no space left on device')
-
-    peer.kubo._store = store
+    error = 'import failed at block "x": write /ipfs/blocks/t: no space left on device'
+    peer.kubo.script("dag/import", error=error)
 
     assert 502 == (await peer.add(WHOLE))[0]

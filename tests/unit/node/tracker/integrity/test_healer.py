@@ -71,7 +71,7 @@ async def test_blocks_come_from_copies_with_other_damage_and_never_from_a_liar(
             for block, kind in zip(damaged, ["missing", "altered"] * 4, strict=False):
                 each.damage(block, kind)
         assert Finding.HEALED == (await peer.verify()).finding
-    assert (BLOCKS, 1) == (kubo.blocks, kubo.commands.count("repo/verify drop"))
+    assert (BLOCKS, 1) == (kubo.blocks, sum(r.flag("drop") for r in kubo.requests("repo/verify")))
 
 
 async def test_one_run_heals_altered_blocks_of_pins_that_were_not_verified(
@@ -283,7 +283,7 @@ async def test_repository_is_read_ever_less_often_for_a_block_that_stays_altered
         await peer.verify()
         await trio.sleep(200)
 
-    assert 3 <= kubo.commands.count("repo/verify drop") <= 7
+    assert 3 <= sum(r.flag("drop") for r in kubo.requests("repo/verify")) <= 7
 
 
 @pytest.mark.parametrize("cure", ["upgrade", "unpin"])

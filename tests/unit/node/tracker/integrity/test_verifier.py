@@ -8,6 +8,7 @@ import trio
 from node.tracker.interface import TrackerStatus
 from node.tracker.verification import DAMAGED, Finding, Verifies
 from pinstate.pin import PinMode
+from tests.support.kubo.model import KuboPin
 from tests.support.node.tracker_rig import Peer, cid, on_other_peer, pin, running
 
 
@@ -25,8 +26,12 @@ async def until_measured(peer: Peer) -> None:
     peer.ipfs.commands.clear()
 
 
+def delay_reads(peer: Peer, delay_s: float, *cids: bytes) -> None:
+    peer.ipfs.script("block/get", delay_s=delay_s, only=lambda request: request.cids[0] in cids)
+
+
 def reads(peer: Peer) -> int:
-    return sum(command.startswith("block/get") for command in peer.ipfs.commands)
+    return peer.ipfs.commands.count("block/get")
 
 
 async def assert_damaged_everywhere(peer: Peer, name: object) -> None:
@@ -62,7 +67,7 @@ async def test_damage_is_an_error_until_the_copy_verifies_whole(tmp_path, autoju
 
 async def test_damaged_pin_of_the_operator_is_no_copy(tmp_path, autojump_clock) -> None:
     async with running(tmp_path) as peer:
-        peer.ipfs.pinned[cid("a")] = PinMode.RECURSIVE
+        peer.ipfs.pins[cid("a")] = KuboPin("recursive")
         peer.ipfs.torn.add(cid("a"))
         peer.consensus.pin(pin("a"))
         await trio.sleep(1)
@@ -90,9 +95,9 @@ async def test_pin_that_is_removed_during_its_verification_is_not_damaged(
 ) -> None:
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_pinned("a")
-        peer.ipfs.export_s[cid("a")] = 5
+        delay_reads(peer, 5, cid("a"))
         assert Finding.PENDING == await finding(peer, "a", wait_s=2)
-        del peer.ipfs.pinned[cid("a")]
+        del peer.ipfs.pins[cid("a")]
         peer.ipfs.missing.add(cid("a"))
         assert Finding.NOT_CHECKED == await finding(peer, "a", max_age_s=2.1)
         assert 0 == peer.tracker.damage.damaged_count
@@ -104,7 +109,7 @@ async def test_callers_share_a_verification_only_if_it_is_young_enough(
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_pinned("a")
         await until_measured(peer)
-        peer.ipfs.export_s[cid("a")] = 10
+        delay_reads(peer, 10, cid("a"))
         assert Finding.PENDING == await finding(peer, "a", wait_s=3)
         assert Finding.WHOLE == await finding(peer, "a", max_age_s=3.1)
         assert Finding.WHOLE == await finding(peer, "a", max_age_s=60, wait_s=0)
@@ -118,7 +123,7 @@ async def test_stop_of_the_daemon_voids_results_and_is_no_damage(tmp_path, autoj
     async with running(tmp_path, pin("a"), pin("b")) as peer:
         await peer.until_pinned("a", "b")
         assert Finding.WHOLE == await finding(peer, "a")
-        peer.ipfs.export_s[cid("b")] = 10
+        delay_reads(peer, 10, cid("b"))
         assert Finding.PENDING == await finding(peer, "b", wait_s=3)
         peer.ipfs.stop()
         assert Finding.NOT_CHECKED == await finding(peer, "b", max_age_s=3.1)
@@ -134,10 +139,11 @@ async def test_large_copies_delay_no_small_one(tmp_path, autojump_clock) -> None
     async with running(tmp_path, pin("small"), *large) as peer:
         await peer.until_pinned("small", *range(20))
         await peer.until_idle()
-        peer.ipfs.export_s = {p.cid: 20 for p in large}
-        await peer.tracker.verify(list(peer.ipfs.export_s), max_age_s=0, wait_s=0.5)
+        cids = [each.cid for each in large]
+        delay_reads(peer, 20, *cids)
+        await peer.tracker.verify(cids, max_age_s=0, wait_s=0.5)
         assert Finding.WHOLE == await finding(peer, "small", wait_s=2)
-        found = await peer.tracker.verify(list(peer.ipfs.export_s), max_age_s=3, wait_s=600)
+        found = await peer.tracker.verify(cids, max_age_s=3, wait_s=600)
         assert {Finding.WHOLE} == {verification.finding for verification in found.values()}
 
 
@@ -182,7 +188,7 @@ async def test_has_made_is_true_only_until_the_pin_is_written_again(
 async def test_root_that_had_a_direct_pin_is_not_new(tmp_path, autojump_clock) -> None:
     async with running(tmp_path) as peer:
         await peer.until_idle()
-        peer.ipfs.pinned[cid("a")] = PinMode.DIRECT
+        peer.ipfs.pins[cid("a")] = KuboPin("direct")
         peer.consensus.pin(pin("a"))
         await trio.sleep(1)
         assert PinMode.RECURSIVE == peer.ipfs.pinned[cid("a")]
@@ -192,7 +198,7 @@ async def test_root_that_had_a_direct_pin_is_not_new(tmp_path, autojump_clock) -
 async def test_nobody_waits_for_a_daemon_that_hangs(tmp_path, autojump_clock) -> None:
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_pinned("a")
-        peer.ipfs.is_hanging = True
+        peer.ipfs.freeze()
         await trio.sleep(15)
         assert Finding.NOT_CHECKED == await finding(peer, "a", wait_s=1)
 

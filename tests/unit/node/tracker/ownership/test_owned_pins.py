@@ -17,6 +17,7 @@ from pinstate.log_op import LogOp
 from pinstate.pin import NANOSECONDS_PER_S, PinMode
 from pinstate.state import PinState
 from raft_over_libp2p.errors import InconsistentState, NoLeader, OutcomeUnknown
+from tests.support.kubo.model import KuboPin
 from tests.support.node.tracker_rig import CONFIG, HISTORY, OTHER, cid, on_other_peer, pin, running
 
 A, B = cid("a"), cid("b")
@@ -91,7 +92,7 @@ async def test_record_of_the_last_release_names_no_history(tmp_path, autojump_cl
         database.executemany("INSERT INTO pinned VALUES (?)", [(A,), (B,), (cid("never made"),)])
 
     async with running(tmp_path, pin("b")) as peer:
-        peer.ipfs.pinned = dict.fromkeys((A, B), PinMode.RECURSIVE)
+        peer.ipfs.pins = dict.fromkeys((A, B), KuboPin("recursive"))
         peer.ipfs.stop()
         await trio.sleep(5)
         peer.consensus.unpin(pin("b"))
@@ -143,7 +144,7 @@ async def test_removal_waits_until_the_peer_is_in_sync(tmp_path, autojump_clock)
         peer.consensus.raft.is_in_sync = True
         await peer.until_idle()
 
-        assert [f"pin/rm {pin('b').cid_text}"] == [c for c in peer.ipfs.commands if "pin/rm" in c]
+        assert [[B]] == [request.cids for request in peer.ipfs.requests("pin/rm")]
 
 
 async def test_inconsistent_pinset_is_no_evidence(tmp_path, autojump_clock) -> None:
@@ -200,9 +201,9 @@ async def test_copy_stays_until_enough_holders_have_it_also_after_a_restart(
 async def _move_away_until_unpinning(peer) -> None:
     """Allocate the pin "a" to another member, and return while the IPFS daemon removes it."""
     await peer.until_idle()
-    peer.ipfs.unpin_s = 5
+    peer.ipfs.script("pin/rm", delay_s=5, outlives_client=True)
     peer.consensus.pin(on_other_peer(pin("a")))
-    await peer.until(lambda: peer.ipfs.commands[-1].startswith("pin/rm"))
+    await peer.until(lambda: peer.ipfs.commands[-1] == "pin/rm")
 
 
 async def test_remote_pin_shows_no_attempt_while_its_copy_is_removed(
@@ -293,7 +294,8 @@ async def test_unpin_loses_its_error_when_the_peer_is_in_sync_again(
 ) -> None:
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_idle()
-        peer.ipfs.unpin_s, peer.consensus.raft.is_in_sync = 60, False
+        peer.ipfs.script("pin/rm", delay_s=60, outlives_client=True)
+        peer.consensus.raft.is_in_sync = False
         peer.consensus.unpin(pin("a"))
         await trio.sleep(1)
         assert "not in sync" in (await peer.tracker.status(A)).error
@@ -337,7 +339,7 @@ async def test_old_confirmation_is_no_evidence(tmp_path, autojump_clock) -> None
     others = [pin(n) for n in range(limits.CONCURRENT_UNPINS)]
     async with running(tmp_path, pin("a"), *others) as peer:
         await peer.until_idle()
-        peer.ipfs.unpin_s = 30
+        peer.ipfs.script("pin/rm", delay_s=30, outlives_client=True)
         peer.consensus.unpin(*others)
         await trio.sleep(1)
         peer.consensus.pin(on_other_peer(pin("a")))
@@ -367,7 +369,7 @@ async def test_content_that_the_operator_adds_for_a_waiting_pin_stays_theirs(
     async with running(tmp_path, pin("a")) as peer:
         peer.ipfs.missing = {A}
         await trio.sleep(5.2)
-        peer.ipfs.missing, peer.ipfs.pinned[A] = set(), PinMode.RECURSIVE
+        peer.ipfs.missing, peer.ipfs.pins[A] = set(), KuboPin("recursive")
         await peer.until_idle()
 
         peer.consensus.unpin(pin("a"))
@@ -380,7 +382,7 @@ async def test_pin_that_inherited_the_name_is_not_taken_at_a_restart(
     tmp_path, autojump_clock
 ) -> None:
     ipfs = await _daemon_with(tmp_path, pin("a"))
-    ipfs.pinned[B], ipfs.names[B] = PinMode.RECURSIVE, ipfs.names[A]
+    ipfs.pins[B] = KuboPin("recursive", ipfs.names[A])
 
     async with running(tmp_path, pin("a"), ipfs=ipfs) as peer:
         await peer.until_idle()
@@ -406,7 +408,7 @@ async def test_pin_that_the_operator_makes_again_stays(
     async with running(tmp_path, pin("a", max_depth=depth), pin("b")) as peer:
         peer.ipfs.version = version
         await peer.until_idle()
-        peer.ipfs.pinned[A], peer.ipfs.names[A] = PinMode.RECURSIVE, name
+        peer.ipfs.pins[A] = KuboPin("recursive", name)
 
         peer.consensus.unpin(pin("a"), pin("b"))
         await trio.sleep(10)
@@ -419,7 +421,7 @@ async def test_direct_pin_of_the_operator_stays_after_it_became_recursive(
     tmp_path, autojump_clock
 ) -> None:
     async with running(tmp_path, pin("a")) as peer:
-        peer.ipfs.pinned[A], peer.ipfs.names[A] = PinMode.DIRECT, "mine"
+        peer.ipfs.pins[A] = KuboPin("direct", "mine")
         await peer.until_idle()
 
         peer.consensus.unpin(pin("a"))

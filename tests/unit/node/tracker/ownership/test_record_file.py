@@ -22,7 +22,8 @@ from node.tracker.ownership.pin_record import PinRecord
 from pinstate.cid import cid_text, parse_cid
 from pinstate.pin import PinMode
 from raft_over_libp2p.errors import StorageError
-from tests.support.node.fake_ipfs import FakeIPFS, fake_ipfs
+from tests.support.kubo.model import KuboPin
+from tests.support.kubo.stocked import StockedKubo, stocked_kubo
 from tests.support.node.sqlite_damage import SEEDS, Damage, damages, shrink_pages
 from tests.support.node.tracker_rig import OWN, cid, pin, recorded, running
 
@@ -31,16 +32,16 @@ KEPT = {cid(name) for name in ("whole", "rotten", "leftover", "operator's")}
 
 
 class Store(AsyncContentStore):
-    """Keeps its pins in a ``FakeIPFS``, where the tests look for them."""
+    """Keeps its pins in a ``StockedKubo``, where the tests look for them."""
 
-    def __init__(self, fake: FakeIPFS) -> None:
+    def __init__(self, fake: StockedKubo) -> None:
         self._fake = fake
 
     async def pin(self, cid: str) -> None:
-        self._fake.pinned[parse_cid(cid)] = "recursive"
+        self._fake.pins[parse_cid(cid)] = KuboPin("recursive")
 
     async def unpin(self, cid: str) -> None:
-        del self._fake.pinned[parse_cid(cid)]
+        del self._fake.pins[parse_cid(cid)]
 
     async def list(self):
         return [*map(cid_text, self._fake.pinned)]
@@ -58,18 +59,17 @@ def _keeper(request, monkeypatch) -> None:
 
     @asynccontextmanager
     async def open_keeper():
-        async with fake_ipfs() as (fake, client), trio.open_nursery() as calls:
-            fake.data |= {cid(name): name.encode() for name in ("whole", "old", "new")}
+        async with stocked_kubo() as (fake, client), trio.open_nursery() as calls:
             store = StoreConnector(client._http, client._config, Store(fake), OWN, calls)
             yield fake, store if request.param == "store" else client
 
-    monkeypatch.setattr("tests.support.node.tracker_rig.fake_ipfs", open_keeper)
+    monkeypatch.setattr("tests.support.node.tracker_rig.stocked_kubo", open_keeper)
 
 
-async def make_record(folder: Path) -> FakeIPFS:
+async def make_record(folder: Path) -> StockedKubo:
     async with running(folder, *PINS, pin("leftover")) as peer:
         await peer.until_idle()
-        peer.ipfs.pinned[cid("operator's")] = peer.ipfs.pinned[cid("whole")]
+        peer.ipfs.pins[cid("operator's")] = peer.ipfs.pins[cid("whole")]
         peer.ipfs.torn.add(cid("rotten"))
         await peer.tracker.verify([cid("rotten")], max_age_s=0, wait_s=5, heals=False)
         assert TrackerStatus.PIN_ERROR is await peer.status("rotten")
@@ -89,8 +89,8 @@ def fill_all_tables(path: Path) -> None:
                 record.execute(f"INSERT INTO {table} VALUES ({','.join('?' * len(row))})", row)  # noqa: S608
 
 
-def copy_of(ipfs: FakeIPFS) -> SimpleNamespace:
-    names = "pinned", "names", "peer_id", "torn"
+def copy_of(ipfs: StockedKubo) -> SimpleNamespace:
+    names = "pins", "id", "torn"
     return SimpleNamespace(**{name: copy(getattr(ipfs, name)) for name in names})
 
 

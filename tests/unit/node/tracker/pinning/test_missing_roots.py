@@ -13,7 +13,7 @@ from node.errors import IPFSError, IPFSUnavailable
 from node.tracker import limits as tracker_limits
 from node.tracker.interface import ANY_ERROR
 from tests.support.kubo.blocks import split
-from tests.support.node.fake_ipfs import PEER_IDS
+from tests.support.kubo.stocked import PEER_IDS
 from tests.support.node.healing_rig import Kubo, daemon_of, holder
 from tests.support.node.tracker_rig import cid, pin, running
 
@@ -139,17 +139,16 @@ async def test_new_pins_with_slow_providers_do_not_wait_for_old_dead_ones(
 ) -> None:
     (kubo, stranger), live = kubos(2), blocks_of(range(count))
     stranger.add_blocks(live)
-    get = kubo._do_block_get
 
     async def find_provider(request):
         [root] = request.cids
         if root in live and not request.flag("offline"):
             await trio.sleep(8 if root[-1] % 2 else 1)
             kubo.add_blocks({root: live[root]})
-        async for block in get(request):
+        async for block in kubo.answer("block/get", request):
             yield block
 
-    kubo._do_block_get = find_provider
+    kubo.script("block/get", find_provider)
     async with holder(tmp_path, daemon_of(kubo, 120), pins=DEAD) as peer:
         await trio.sleep(200)
 
@@ -164,17 +163,17 @@ async def test_new_pins_with_slow_providers_do_not_wait_for_old_dead_ones(
 @pytest.mark.parametrize("error", [IPFSError, IPFSUnavailable])
 async def test_proxy_that_ends_a_silent_wait_causes_no_outage(tmp_path, autojump_clock, error):
     (kubo, stranger), found = kubos(2), blocks_of([DEAD[0].name])
-    kubo.peers, get = [stranger], kubo._do_block_get
+    kubo.peers = [stranger]
 
     async def end_after_a_minute(request):
         with trio.move_on_after(60) as silence:
-            blocks = [block async for block in get(request)]
+            blocks = [block async for block in kubo.answer("block/get", request)]
         if silence.cancelled_caught:
             raise error("the proxy has ended the request")
         for block in blocks:
             yield block
 
-    kubo._do_block_get = end_after_a_minute
+    kubo.script("block/get", end_after_a_minute)
     async with holder(tmp_path, daemon_of(kubo, 120), pins=DEAD[:1]) as peer:
         await trio.sleep(10)
         kubo.commands.clear()
@@ -208,12 +207,7 @@ async def test_error_admits_that_a_pin_has_had_no_search(tmp_path, autojump_cloc
 async def test_full_disk_after_a_slow_search_is_named(tmp_path, autojump_clock) -> None:
     [kubo] = kubos(1)
 
-    async def fail_after_a_minute(_request):
-        await trio.sleep(60)
-        raise IPFSError("write blocks/.temp: no space left on device")
-        yield
-
-    kubo._do_block_get = fail_after_a_minute
+    kubo.script("block/get", delay_s=60, error="write blocks/.temp: no space left on device")
     async with holder(tmp_path, daemon_of(kubo, 120), pins=DEAD[:1]) as peer:
         await trio.sleep(70)
 
@@ -309,12 +303,13 @@ async def test_origins_are_dialled_while_a_pin_waits_for_its_root(tmp_path, auto
     async with running(tmp_path) as peer:
         await peer.until_idle()
 
-        async def connect_slowly(_query, _body):
+        async def connect_slowly(_request):
             await trio.sleep(2)
             peer.ipfs.missing.clear()
             yield {}
 
-        peer.ipfs.missing, peer.ipfs._swarm_connect = {cid("a")}, connect_slowly
+        peer.ipfs.missing = {cid("a")}
+        peer.ipfs.script("swarm/connect", connect_slowly)
         peer.consensus.pin(pin("a", origins=(origin,)))
 
         with trio.fail_after(5):
@@ -348,18 +343,14 @@ async def test_wait_for_a_root_is_one_attempt_that_reads_no_old_version(
         await trio.sleep(30)
 
         assert 1 == (await peer.tracker.status(cid("new"))).attempts
-        assert not any(command.startswith("pin/update") for command in peer.ipfs.commands)
+        assert "pin/update" not in peer.ipfs.commands
 
 
 async def test_denied_cid_does_not_hide_the_absent_ones(autojump_clock) -> None:
     [kubo], denied = kubos(1), DEAD[3].cid
-    refs = kubo._do_refs
-
-    def refuse(request):
-        if denied in request.cids:
-            raise IPFSError("it is blocked and cannot be provided")
-        return refs(request)
-
-    kubo._do_refs, cids = refuse, {each.cid for each in DEAD}
+    kubo.script(
+        "refs", error="it is blocked and cannot be provided", only=lambda r: denied in r.cids
+    )
+    cids = {each.cid for each in DEAD}
 
     assert cids - {denied} == await daemon_of(kubo).absent_among(sorted(cids))

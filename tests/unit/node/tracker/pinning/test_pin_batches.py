@@ -8,14 +8,14 @@ import trio
 from node.errors import IPFSUnavailable
 from node.ipfs import daemon
 from node.tracker.interface import TrackerStatus
-from pinstate.pin import PinMode
+from tests.support.kubo.model import KuboPin, Request
 from tests.support.node.tracker_rig import cid, pin, running
 
 PINS = [pin(n) for n in range(10)]
 
 
 def _added(peer) -> list[list[str]]:
-    return [c.split()[1:] for c in peer.ipfs.commands if c.startswith("pin/add")]
+    return [request.arguments for request in peer.ipfs.requests("pin/add")]
 
 
 async def test_pins_share_calls_and_are_removed_like_others(tmp_path, autojump_clock) -> None:
@@ -27,7 +27,7 @@ async def test_pins_share_calls_and_are_removed_like_others(tmp_path, autojump_c
         await trio.sleep(1)
 
         assert [[p.cid_text for p in PINS]] == _added(peer)
-        assert 2 == sum(command.startswith("pin/ls") for command in peer.ipfs.commands)
+        assert 2 == peer.ipfs.commands.count("pin/ls")
         peer.consensus.unpin(*PINS)
         await peer.until(lambda: not peer.ipfs.pinned)
 
@@ -52,8 +52,7 @@ async def test_batch_spares_what_the_operator_pinned_after_the_last_list(
     monkeypatch.setattr(daemon, "_LISTED_PER_QUESTION", listed_per_question)
     async with running(tmp_path, pin("a"), pin("b", max_depth=0)) as peer:
         await peer.until_idle()
-        peer.ipfs.pinned |= {cid(3): PinMode.RECURSIVE, cid(6): PinMode.DIRECT}
-        peer.ipfs.names |= {cid(3): "", cid(6): "mine"}
+        peer.ipfs.pins |= {cid(3): KuboPin("recursive"), cid(6): KuboPin("direct", "mine")}
 
         peer.consensus.pin(*PINS)
         await trio.sleep(1)
@@ -74,14 +73,14 @@ async def test_one_question_confirms_stored_pins_that_were_written_again(
     async with running(tmp_path, *PINS) as peer:
         await peer.until_idle()
         if is_one_lost:
-            del peer.ipfs.pinned[cid(3)]
+            del peer.ipfs.pins[cid(3)]
         peer.ipfs.commands.clear()
 
         peer.consensus.pin(*(each.replace(name="new") for each in PINS))
         await trio.sleep(1)
 
         assert [[PINS[3].cid_text]] * is_one_lost == _added(peer)
-        assert is_one_lost or 1 == sum(c.startswith("pin/ls") for c in peer.ipfs.commands)
+        assert is_one_lost or 1 == peer.ipfs.commands.count("pin/ls")
 
 
 @pytest.mark.slow
@@ -92,22 +91,26 @@ async def test_missing_content_in_a_batch_stops_no_other_pin(
     pins = [pin(n) for n in range(150)]
     async with running(tmp_path) as peer:
         await peer.until_idle()
-        peer.ipfs.missing = {cid(5), cid(70), cid(140)}
-        peer.ipfs.incomplete = peer.ipfs.missing if has_root else set()
+        lacking = {cid(5), cid(70), cid(140)}
+        (peer.ipfs.incomplete if has_root else peer.ipfs.missing).update(lacking)
 
         peer.consensus.pin(*pins)
         await trio.sleep(within_s)
 
         assert 147 == len(peer.ipfs.pinned)
-        assert peer.ipfs.missing == (await peer.unusual()).keys()
+        assert lacking == (await peer.unusual()).keys()
         assert 1 == sum(pin(0).cid_text in cids for cids in _added(peer))
 
 
 async def test_only_the_cids_in_the_answer_count_as_pinned(tmp_path, autojump_clock) -> None:
     async with running(tmp_path) as peer:
         await peer.until_idle()
-        add = peer.ipfs._pin_add
-        peer.ipfs._pin_add = lambda query, body: add(query | {"arg": query["arg"][:4]}, body)
+
+        def pin_four(request):
+            query = request.query | {"arg": request.arguments[:4]}
+            return peer.ipfs.answer("pin/add", Request(query, b""))
+
+        peer.ipfs.script("pin/add", pin_four)
 
         peer.consensus.pin(*PINS)
         await trio.sleep(1)
@@ -118,12 +121,12 @@ async def test_only_the_cids_in_the_answer_count_as_pinned(tmp_path, autojump_cl
 async def test_pin_that_is_removed_during_its_batch_does_not_stay(tmp_path, autojump_clock) -> None:
     async with running(tmp_path) as peer:
         await peer.until_idle()
-        peer.ipfs.missing = peer.ipfs.incomplete = {cid(0)}
+        peer.ipfs.incomplete = {cid(0)}
         peer.consensus.pin(*PINS)
         await trio.sleep(0.2)
 
         peer.consensus.unpin(PINS[5])
-        peer.ipfs.missing = set()
+        peer.ipfs.incomplete = set()
         await trio.sleep(5)
 
         assert 1 == len(_added(peer))
@@ -154,14 +157,13 @@ async def test_no_pin_waits_for_others_while_somebody_polls_a_status(
 async def test_batches_get_smaller_on_a_slow_daemon(tmp_path, autojump_clock) -> None:
     async with running(tmp_path) as peer:
         await peer.until_idle()
-        add = peer.ipfs._pin_add
 
-        async def slowly(query, body):
-            await trio.sleep(0.025 * len(query["arg"]))
-            async for answer in add(query, body):
+        async def slowly(request):
+            await trio.sleep(0.025 * len(request.cids))
+            async for answer in peer.ipfs.answer("pin/add", request):
                 yield answer
 
-        peer.ipfs._pin_add = slowly
+        peer.ipfs.script("pin/add", slowly)
         peer.consensus.pin(*map(pin, range(112)))
         await trio.sleep(5)
 

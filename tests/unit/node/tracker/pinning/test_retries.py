@@ -7,8 +7,8 @@ import trio
 
 from node.limits import SLOW_PINS
 from node.tracker.interface import TrackerStatus
-from pinstate.pin import PinMode
-from tests.support.node.fake_ipfs import Refused
+from tests.support.kubo.model import KuboPin
+from tests.support.kubo.stocked import MALFORMED
 from tests.support.node.tracker_rig import Peer, pin, running
 
 PINS = [pin(n) for n in range(3 * SLOW_PINS)]
@@ -35,7 +35,7 @@ async def test_pins_that_wait_for_a_retry_show_their_error(tmp_path, autojump_cl
 
         assert len(await peer.statuses(TrackerStatus.PINNING)) == SLOW_PINS
         assert len(await peer.statuses(TrackerStatus.PIN_ERROR)) == 2 * SLOW_PINS
-        assert peer.tracker.failures == (2 * SLOW_PINS, "protobuf: (PBNode) invalid wireType")
+        assert peer.tracker.failures == (2 * SLOW_PINS, MALFORMED)
         peer.ipfs.pin_s = 0
         await peer.until_idle()
         assert (len(peer.ipfs.pinned), peer.tracker.failures) == (len(PINS), (0, ""))
@@ -72,7 +72,7 @@ async def test_error_ends_when_the_daemon_lists_the_pin(
             await retry(peer)
             await trio.sleep(0.1)
         held = list(await peer.statuses(TrackerStatus.PIN_ERROR))[SLOW_PINS]
-        peer.ipfs.pinned[held] = PinMode.RECURSIVE
+        peer.ipfs.pins[held] = KuboPin("recursive")
 
         await peer.tracker._comparisons.repair()
 
@@ -80,22 +80,15 @@ async def test_error_ends_when_the_daemon_lists_the_pin(
 
 
 async def test_error_of_a_full_disk_ends_when_a_batch_retries_the_pin(
-    tmp_path, autojump_clock, monkeypatch
+    tmp_path, autojump_clock
 ) -> None:
-    get_block = None
-
-    async def refuse_fetches(query, body):
-        if "offline" not in query:
-            raise Refused("write /ipfs/blocks/temp: no space left on device")
-        async for answer in get_block(query, body):
-            yield answer
-
+    error = "write /ipfs/blocks/temp: no space left on device"
     async with running(tmp_path, *PINS) as peer:
-        get_block, peer.ipfs.missing = peer.ipfs._block_get, {each.cid for each in PINS}
-        monkeypatch.setattr(peer.ipfs, "_block_get", refuse_fetches)
+        peer.ipfs.missing = {each.cid for each in PINS}
+        peer.ipfs.script("block/get", error=error, only=lambda r: not r.flag("offline"))
         await peer.until(lambda: peer.tracker.failures[0] == len(PINS))
         assert "no space left" in peer.tracker.failures[1]
-        monkeypatch.undo()
+        peer.ipfs.script("block/get")
 
         await retry(peer)
         await trio.sleep(10)

@@ -7,17 +7,18 @@ from contextlib import suppress
 import pytest
 import trio
 
+from node.errors import IPFSError
 from node.tracker.interface import TrackerStatus
 from node.work.batches import BatchSize
 from pinstate.pin import PinMode
-from tests.support.node.fake_ipfs import Refused
+from tests.support.kubo.model import KuboPin
 from tests.support.node.tracker_rig import cid, on_other_peer, pin, running
 
 PINS = [pin(n) for n in range(10)]
 
 
 def _sizes(peer, command: str) -> list[int]:
-    return [len(c.split()) - 1 for c in peer.ipfs.commands if c.startswith(f"{command} ")]
+    return [len(request.cids) for request in peer.ipfs.requests(command) if request.cids]
 
 
 async def test_unpins_share_one_question_and_one_call(tmp_path, autojump_clock) -> None:
@@ -37,8 +38,8 @@ async def test_batch_of_unpins_spares_the_pins_of_the_operator(tmp_path, autojum
     direct = pin("direct", max_depth=0)
     async with running(tmp_path, *PINS, direct) as peer:
         await peer.until_idle()
-        peer.ipfs.names |= {cid(3): "", cid(6): "mine"}
-        del peer.ipfs.pinned[cid(8)]
+        peer.ipfs.pins |= {cid(3): KuboPin("recursive"), cid(6): KuboPin("recursive", "mine")}
+        del peer.ipfs.pins[cid(8)]
 
         peer.consensus.unpin(*PINS, direct)
         await trio.sleep(1)
@@ -53,14 +54,14 @@ async def test_error_in_a_batch_of_unpins_concerns_only_its_own_pin(
     async with running(tmp_path, *PINS) as peer:
         await peer.until_idle()
 
-        async def refuse_one(query, _body):
-            for text in query["arg"]:
-                if text == PINS[5].cid_text:
-                    raise Refused("it is blocked")
-                del peer.ipfs.pinned[next(p.cid for p in PINS if p.cid_text == text)]
+        async def refuse_one(request):
+            for each in request.cids:
+                if each == cid(5):
+                    raise IPFSError("it is blocked")
+                del peer.ipfs.pins[each]
             yield {}
 
-        peer.ipfs._pin_rm = refuse_one
+        peer.ipfs.script("pin/rm", refuse_one)
         peer.consensus.unpin(*PINS)
         await trio.sleep(1)
 
@@ -68,25 +69,24 @@ async def test_error_in_a_batch_of_unpins_concerns_only_its_own_pin(
         assert TrackerStatus.UNPIN_ERROR is (await peer.tracker.status(cid(5))).status
 
 
-@pytest.mark.parametrize("command", ["_pin_ls", "_pin_rm"])
+@pytest.mark.parametrize("command", ["pin/ls", "pin/rm"])
 async def test_pin_that_returns_during_a_batch_of_unpins_is_stored(
     tmp_path, autojump_clock, command
 ) -> None:
     async with running(tmp_path, *PINS) as peer:
         await peer.until_idle()
-        answer = getattr(peer.ipfs, command)
 
-        def pin_again(query, body):
-            setattr(peer.ipfs, command, answer)
+        def pin_again(request):
+            peer.ipfs.script(command)
             peer.consensus.pin(PINS[5])
-            return answer(query, body)
+            return peer.ipfs.answer(command, request)
 
-        setattr(peer.ipfs, command, pin_again)
+        peer.ipfs.script(command, pin_again)
         peer.consensus.unpin(*PINS)
         await trio.sleep(1)
 
         assert {cid(5)} == peer.ipfs.pinned.keys()
-        assert [9 if command == "_pin_ls" else 10] == _sizes(peer, "pin/rm")
+        assert [9 if command == "pin/ls" else 10] == _sizes(peer, "pin/rm")
 
 
 async def test_cid_that_another_task_works_on_delays_no_other_unpin(
@@ -108,7 +108,7 @@ async def test_batches_of_unpins_get_smaller_on_a_slow_daemon(tmp_path, autojump
     pins = [pin(n) for n in range(112)]
     async with running(tmp_path, *pins) as peer:
         await peer.until_idle()
-        peer.ipfs.unpin_s = 1
+        peer.ipfs.script("pin/rm", delay_s=1, outlives_client=True)
 
         peer.consensus.unpin(*pins)
         await trio.sleep(5)

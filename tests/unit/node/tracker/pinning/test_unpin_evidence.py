@@ -35,7 +35,7 @@ async def test_verification_survives_a_status_that_became_too_old(tmp_path, auto
     others = [pin(number) for number in range(limits.CONCURRENT_UNPINS)]
     async with running(tmp_path, pin("a"), *others) as peer:
         await peer.until_idle()
-        peer.ipfs.unpin_s = 30
+        peer.ipfs.script("pin/rm", delay_s=30, outlives_client=True)
         peer.consensus.unpin(*others)
         await trio.sleep(1)
         peer.consensus.pin(on_other_peer(pin("a")))
