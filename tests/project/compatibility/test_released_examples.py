@@ -27,13 +27,15 @@ from tests.support.long_cases import first_in_ci
 from tests.support.node.embedded_peers import ANY_PORT, SETTINGS, local
 from tests.support.node.fake_ipfs import PEER_IDS, Answer, FakeIPFS, Query
 from tests.support.processes.daemons import free_ports, made_peers
+from tests.support.processes.go_build import build_ipfs
 from tests.support.rattler_stand_in import write_stand_in
 from tests.support.releases import RELEASES, extract_fixture, extract_release
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.slow
 
 UNTIL_0_3 = RELEASES[:3]
-"""Release 0.4 changed only the archive, the demo, and the programs on two pages."""
+"""Releases 0.4 and 0.5 changed only the archive, the demo, and the programs on three pages."""
 CHANGED_PAGES = ("forwarding", "leases", "members", "recovering", "upgrading", "watches")
 """The pages whose programs differ between 0.2 and 0.3, and need nothing else to run."""
 
@@ -140,12 +142,25 @@ def test_demo_of_0_4_ends_with_equal_pinsets(examples: Path, tmp_path: Path) -> 
     assert "pinsets are equal" in run(*offline, "demo", "--files", "60", cwd=examples / "6ca4be5")
 
 
+@pytest.mark.go
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_demo_of_0_5_heals_a_block_on_a_managed_kubo(examples: Path, tmp_path: Path) -> None:
+    python = ("env", f"PATH={build_ipfs().parent}", f"TMPDIR={tmp_path}", sys.executable)
+
+    out = run(*python, "demo", "--files", "60", cwd=examples / "05b86cb")
+
+    assert "pinsets are equal" in out
+    assert re.search(r"healed +1 copy", out), out
+
+
 @pytest.mark.parametrize(
     ("release", "name"),
     [
         *(("0725d88", name) for name in (*CHANGED_PAGES, "host")),
         *first_in_ci(1, (("aa3958b", name) for name in ("store", *CHANGED_PAGES))),
-        *(("6ca4be5", name) for name in ("bulk", "recovering")),
+        *first_in_ci(1, (("6ca4be5", name) for name in ("bulk", "recovering"))),
+        pytest.param("05b86cb", "host", marks=pytest.mark.long),
     ],
 )
 def test_program_on_a_released_page_prints_what_the_page_shows(
@@ -211,11 +226,13 @@ async def test_client_on_the_page_of_0_3_uploads_two_copies(
         httpx.AsyncClient(base_url=first.api_url) as http,
     ):
         # As in Go, a member gets pins over HTTP only after its first metrics have arrived.
-        while len((await http.get("/monitor/metrics/freespace")).json()) < 2:  # noqa: ASYNC110 - nothing tells when
-            await trio.sleep(0.1)
+        await eventually(
+            partial(http.get, "/monitor/metrics/freespace"), lambda got: len(got.json()) == 2
+        )
         await _check_output(page, program, first.api_url)
 
 
+@pytest.mark.long
 async def test_archive_of_0_3_joins_and_stores_a_car_file(examples: Path, tmp_path: Path) -> None:
     (tmp_path / "archive.py").write_text((examples / "aa3958b/archive.py").read_text())
     keep_on_loopback(tmp_path / "archive.py")

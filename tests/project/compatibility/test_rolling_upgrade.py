@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import subprocess
-import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
@@ -16,8 +15,10 @@ import pytest
 
 from pinstate import cid_text, raw_sha256_cid
 from tests.project.compatibility.write_data import init_again, pinset_of
-from tests.support.processes.daemons import PATIENCE_S, Daemon, made_peers
+from tests.support.long_cases import first_in_ci
+from tests.support.processes.daemons import Daemon, made_peers
 from tests.support.releases import RELEASES, VERSIONS, extract_release, program_of, python_of
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -46,12 +47,12 @@ def _writing_through_restarts(daemons: Sequence[Daemon]) -> Iterator[list[set[st
 
 
 def _wait_for_more_writes(daemons: Sequence[Daemon], acknowledged: list[set[str]]) -> None:
-    deadline = time.monotonic() + PATIENCE_S
     targets = [len(cids) + 10 for cids in acknowledged]
-    for daemon, cids, target in zip(daemons, acknowledged, targets, strict=True):
-        while len(cids) < target:
-            assert time.monotonic() < deadline, daemon.said()
-            time.sleep(0.05)
+    until(
+        lambda: [target - len(cids) for target, cids in zip(targets, acknowledged, strict=True)],
+        lambda missing: max(missing) <= 0,
+        explain=lambda: "\n".join(daemon.said() for daemon in daemons),
+    )
 
 
 def _make_leader(daemon: Daemon) -> None:
@@ -62,18 +63,18 @@ def _make_leader(daemon: Daemon) -> None:
 
 
 def _wait_for_equal_digests(daemon: Daemon) -> None:
-    deadline = time.monotonic() + PATIENCE_S
-    while True:
-        with daemon.http() as http:
-            members = http.get("/raft/overview").json()["members"]
-        if all((member["pinset"] or {}).get("verdict") == "equal" for member in members):
-            return
-        assert time.monotonic() < deadline, members
-        time.sleep(0.5)
+    with daemon.http() as http:
+        until(
+            lambda: [
+                member["pinset"] or {} for member in http.get("/raft/overview").json()["members"]
+            ],
+            lambda pinsets: all(pinset.get("verdict") == "equal" for pinset in pinsets),
+            every_s=0.5,
+        )
 
 
 @pytest.mark.timeout(240)
-@pytest.mark.parametrize("release", [pytest.param("aa3958b", marks=pytest.mark.long), RELEASES[-1]])
+@pytest.mark.parametrize("release", first_in_ci(1, reversed(RELEASES[2:])))
 def test_upgrade_peer_by_peer_loses_no_acknowledged_write(tmp_path: Path, release: str) -> None:
     old = program_of(release, tmp_path / "release")
     with made_peers(tmp_path, 3) as daemons:
@@ -98,7 +99,7 @@ def test_upgrade_peer_by_peer_loses_no_acknowledged_write(tmp_path: Path, releas
                 for leader in (daemon, last):  # Each version leads the other.
                     _make_leader(leader)
                     _wait_for_more_writes(daemons, acknowledged)
-                if daemon is first and release == RELEASES[-1]:
+                if daemon is first and release != "aa3958b":  # Release 0.3 has no digests.
                     _wait_for_equal_digests(daemon)
 
         pinsets = [pinset_of(daemon) for daemon in daemons]
@@ -106,7 +107,7 @@ def test_upgrade_peer_by_peer_loses_no_acknowledged_write(tmp_path: Path, releas
     assert pinsets[0] == pinsets[1] == pinsets[2]
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", first_in_ci(1, reversed(RELEASES)))
 def test_python_of_a_release_imports_its_code_and_not_todays(tmp_path: Path, release: str) -> None:
     program = "import keys, node, pinstate, raft_over_libp2p as r; print(keys, node, pinstate, r)"
 

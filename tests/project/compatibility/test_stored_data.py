@@ -29,7 +29,9 @@ from raft_over_libp2p.types import LogPosition
 from tests.project.compatibility.write_data import (
     ADOPTED,
     ANY_PORT,
+    COPY_TABLES,
     DAMAGED,
+    FILES,
     REMOVED,
     UPKEEP_TABLES,
     Shelf,
@@ -39,14 +41,21 @@ from tests.project.compatibility.write_data import (
     listed_ipfs,
     pinset_of,
     rows_of,
+    run_ipfs,
     serve_ipfs,
+    sizes_of,
+    start_until_ready,
     state_of,
     wait_for_content,
+    with_kubo,
 )
 from tests.support.node.fake_ipfs import FakeIPFS
 from tests.support.node.tracker_rig import recorded
-from tests.support.processes.daemons import PATIENCE_S, Daemon, made_peers
+from tests.support.processes.daemons import Daemon, made_peers
+from tests.support.processes.go_build import build_ipfs
+from tests.support.processes.kubo import Kubo
 from tests.support.releases import RELEASES, extract_fixture, extract_release, python_of
+from tests.support.waiting import eventually, until
 
 pytestmark = pytest.mark.slow
 
@@ -67,6 +76,11 @@ def data_since_0_3(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
 
 @pytest.fixture(params=RELEASES[3:])
 def data_since_0_4(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+    return extract_fixture(f"data-of-{request.param}", tmp_path / "data")
+
+
+@pytest.fixture(params=RELEASES[4:])
+def data_since_0_5(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     return extract_fixture(f"data-of-{request.param}", tmp_path / "data")
 
 
@@ -206,9 +220,7 @@ async def test_embedded_peer_of_a_release_unpins_only_its_own_content_in_the_sto
     async with ClusterPeer.open(data_since_0_3 / "embedded", store=shelf) as peer:
         assert expected["names"] == {pin.cid_text: pin.name async for pin in peer.pins()}
         await peer.unpin(cid_of(1))
-        with trio.move_on_after(PATIENCE_S):
-            while shelf.cids & {cid_of(0), cid_of(1)}:  # noqa: ASYNC110 - the store has no event
-                await trio.sleep(0.05)
+        await eventually(shelf.cids.copy, {cid_of(0), cid_of(1)}.isdisjoint)
 
     assert set(map(cid_of, (2, 3, 99))) == shelf.cids
 
@@ -292,6 +304,79 @@ async def test_daemon_of_a_release_remembers_damaged_adopted_and_removed_copies(
 
     with _daemon_in(data_since_0_4 / "listed", tmp_path, await serve_ipfs(ipfs)) as daemon:
         await trio.to_thread.run_sync(_check_listed, daemon, ipfs, expected)
+
+
+@pytest.fixture
+def ipfs_program() -> Path:
+    """Build Kubo before the time limit of a test begins."""
+    return build_ipfs()
+
+
+@contextmanager
+def _running_with_managed_kubo(folder: Path, tmp_path: Path) -> Iterator[Daemon]:
+    (folder / "peerstore").unlink()  # Other programs may use its ports by now.
+    with _daemon_in(folder, tmp_path) as daemon:
+        del daemon.environment["CLUSTER_IPFSHTTP_NODEMULTIADDRESS"]  # The stored setting applies.
+        daemon.environment |= with_kubo()
+        start_until_ready(daemon)
+        yield daemon
+        assert 0 == daemon.stop(), daemon.said()
+
+
+@pytest.mark.go
+@pytest.mark.timeout(120, func_only=True)
+@pytest.mark.usefixtures("ipfs_program")
+def test_daemon_of_a_release_keeps_its_content_sizes_and_borrowed_and_moved_pins(
+    data_since_0_5: Path, tmp_path: Path
+) -> None:
+    expected, folder = _expected(data_since_0_5, "managed"), data_since_0_5 / "managed"
+    cids, record = expected["cids"], Folder(folder).ipfs_pins
+    untouched = shutil.copytree(folder, tmp_path / "copy") / record.name
+    written = {table: rows_of(untouched, table) for table in COPY_TABLES}
+    assert all(written.values())
+    with PinRecord.open(
+        record
+    ):  # A daemon would hide a loss, because it measures its copies again.
+        assert written == {table: rows_of(record, table) for table in COPY_TABLES}
+
+    with _running_with_managed_kubo(folder, tmp_path) as daemon, daemon.http() as http:
+        assert expected["pins"] == pinset_of(daemon)
+        assert FILES == {name: http.get(f"/ipfs/{cid}").content for name, cid in cids.items()}
+        assert expected["sizes"] == sizes_of(daemon)
+
+        for name in ("borrowed", "uploaded"):
+            http.delete(f"/pins/{cids[name]}").raise_for_status()
+        until(lambda: sizes_of(daemon)["total"], lambda total: total == expected["sizes"]["moved"])
+        pinned = run_ipfs(daemon, "pin", "ls", "--quiet", "--type=recursive").split()
+
+    # The borrowed pin is the operator's, and the new holder of the moved pin is still down.
+    assert {"borrowed", "moved"} == {name for name, cid in cids.items() if cid in pinned}
+    assert written["ceded"] == rows_of(record, "ceded")
+
+
+@pytest.mark.go
+@pytest.mark.timeout(120, func_only=True)
+def test_managed_kubo_of_a_release_keeps_its_identity_and_its_private_network(
+    data_since_0_5: Path, tmp_path: Path, ipfs_program: Path, request: pytest.FixtureRequest
+) -> None:
+    expected, folder = _expected(data_since_0_5, "managed"), data_since_0_5 / "managed"
+    released_key = (folder / "kubo/repo/swarm.key").read_text()
+    other = Kubo(ipfs_program, tmp_path / "other", has_swarm_key=False)
+    request.addfinalizer(other.stop)
+    other.start()
+
+    with _running_with_managed_kubo(folder, tmp_path) as daemon:
+        kubo_id, address = run_ipfs(daemon, "id", "-f", "<id> <addrs>").split()
+        assert expected["kubo_id"] == kubo_id
+        assert "Message" in other.post("swarm/connect", arg=address)
+
+        other.stop()
+        (other.folder / "swarm.key").write_text(
+            released_key
+        )  # As at a member that is not upgraded.
+        other.start()
+        other.run("swarm", "connect", address)
+        assert FILES["moved"].decode() == other.run("cat", expected["cids"]["moved"])
 
 
 @pytest.mark.parametrize("release", RELEASES)

@@ -20,6 +20,12 @@ Since 0.4, each database of a pinset has a digest, and there is one more::
     listed/, listed.json  the remaining one of two peers with a list of founders, so with ``raft/FOUNDERS``.
                           Each of its ``UPKEEP_TABLES`` has rows. It was killed in a round of its scrub.
 
+Since 0.5, there is one more::
+
+    managed/, managed.json  the only voter of two peers, with the repository of a real managed Kubo. It stores
+                            ``FILES``, and each of its ``COPY_TABLES`` has rows. It was killed while a pin
+                            moved to the other peer, which was down. Kubo's reserve of 16 MiB is left out.
+
 The keys and the secret in these files protect nothing.
 """
 
@@ -48,7 +54,10 @@ from pinstate import PinMode, cid_text, parse_cid, raw_sha256_cid
 from raft_over_libp2p import Raft
 from raft_over_libp2p.replicated import Acquire, Add, CompareAndSet, Delete, Put, Store
 from tests.support.node.fake_ipfs import FakeIPFS
-from tests.support.processes.daemons import PATIENCE_S, Daemon, made_peers
+from tests.support.paths import PROJECT
+from tests.support.processes.daemons import Daemon, made_peers
+from tests.support.processes.go_build import build_ipfs
+from tests.support.waiting import until
 
 ANY_PORT: Final = "/ip4/127.0.0.1/tcp/0"
 SEARCHES: Final = ("", "name=renamed", "name-prefix=Z", "meta-owner=ann")
@@ -59,6 +68,14 @@ UPKEEP_TABLES: Final = (
 """The tables that 0.4 added to ``ipfs-pins.sqlite``."""
 DAMAGED, UNREADABLE, REMOVED, ADOPTED = range(4)
 """The numbers of the special pins in ``listed/``."""
+COPY_TABLES: Final = ("sizes", "size_totals", "borrowed", "ceded")
+"""The tables in which 0.5 describes its copies, in ``ipfs-pins.sqlite``."""
+FILES: Final = {
+    "uploaded": b"three blocks " * 50_000,
+    "borrowed": b"of the operator",
+    "moved": b"last copy",
+}
+"""The content of ``managed/``, by the name of its pin."""
 
 
 class Shelf(AsyncContentStore):
@@ -97,10 +114,7 @@ async def serve_ipfs(ipfs: FakeIPFS) -> str:
 
 def wait_for_content(ipfs: FakeIPFS, cids: Iterable[str]) -> None:
     """Wait until ``ipfs`` has exactly these pins. Call this outside of its event loop."""
-    wanted, deadline = set(cids), time.monotonic() + PATIENCE_S
-    while differing := set(map(cid_text, ipfs.pinned.copy())) ^ wanted:
-        assert time.monotonic() < deadline, differing
-        time.sleep(0.05)
+    until(lambda: set(map(cid_text, ipfs.pinned.copy())), set(cids).__eq__)
 
 
 def init_again(daemon: Daemon, *membership: str, ipfs: str = "none") -> None:
@@ -114,7 +128,7 @@ def init_again(daemon: Daemon, *membership: str, ipfs: str = "none") -> None:
     )  # fmt: skip
     subprocess.run(
         [*daemon.program, "-c", str(daemon.folder), "init", *options],
-        env=os.environ | {"CLUSTER_SECRET": config.cluster.secret_hex},
+        env=os.environ | daemon.environment | {"CLUSTER_SECRET": config.cluster.secret_hex},
         check=True,
     )
 
@@ -184,7 +198,9 @@ def _use_cluster(founder: Daemon, joined: Daemon, target: Path) -> None:
 def _kill_and_keep(daemon: Daemon, folder: Path, expected: object) -> None:
     time.sleep(2)  # The record follows an unpin, and the database follows the log.
     daemon.stop(signal.SIGKILL)
-    shutil.copytree(daemon.folder, folder, ignore=shutil.ignore_patterns("raft.old-*"))
+    until(lambda: not (daemon.folder / "kubo/repo/repo.lock").exists())  # Kubo ends after its peer.
+    left_out = shutil.ignore_patterns("raft.old-*", "*.sock", "raft-node.reserve")
+    shutil.copytree(daemon.folder, folder, ignore=left_out)
     folder.with_suffix(".json").write_text(json.dumps(expected))
 
 
@@ -262,10 +278,12 @@ def _use_listed(daemon: Daemon, other: Daemon, ipfs: FakeIPFS, address: str, tar
         http.delete(f"/pins/{cid_of(REMOVED)}").raise_for_status()
     ipfs.torn.add(parse_cid(cid_of(DAMAGED)))
     assert 1 == daemon.command("pin", "verify", "--dry-run", cid_of(DAMAGED)).returncode
-    record, deadline = Folder(daemon.folder).ipfs_pins, time.monotonic() + 60
-    while not (all(rows_of(record, t) for t in UPKEEP_TABLES) and rows_of(record, "scrub")[0][0]):
-        assert time.monotonic() < deadline, daemon.said()
-        time.sleep(0.1)
+    record = Folder(daemon.folder).ipfs_pins
+    until(
+        lambda: all(rows_of(record, t) for t in UPKEEP_TABLES) and rows_of(record, "scrub")[0][0],
+        within_s=60,
+        explain=daemon.said,
+    )
     expected = {
         "founders": entries,
         "cluster_id": daemon.status()["cluster_id"],
@@ -284,6 +302,69 @@ async def _write_listed(scratch: Path, target: Path) -> None:
         with made_peers(scratch, 2) as daemons:
             await trio.to_thread.run_sync(_use_listed, *daemons, ipfs, address, target)
         nursery.cancel_scope.cancel()
+
+
+def with_kubo() -> dict[str, str]:
+    """Return an environment with Kubo on the PATH, so that a peer downloads none."""
+    return {"PATH": f"{build_ipfs().parent}{os.pathsep}{os.environ['PATH']}"}
+
+
+def start_until_ready(daemon: Daemon) -> None:
+    """Start a daemon, and wait until it and its Kubo are ready."""
+    daemon.start()
+    with daemon.http() as http:
+        daemon.wait_until(lambda _: http.get("/health/ready").is_success)
+
+
+def run_ipfs(daemon: Daemon, *arguments: str, stdin: bytes = b"") -> str:
+    """Run ``ipfs`` on the repository of the daemon's managed Kubo, and return its output."""
+    output = subprocess.check_output(
+        [build_ipfs(), *arguments],
+        input=stdin,
+        cwd=daemon.folder / "kubo",
+        env=os.environ | {"IPFS_PATH": "repo"},
+    )
+    return output.decode().strip()
+
+
+def sizes_of(daemon: Daemon) -> dict[str, int]:
+    """Return the sizes that ``raft-node usage`` shows: each pin's by its name, and their total."""
+    with daemon.http() as http:
+        usage = http.get("/raft/usage").raise_for_status().json()
+    sizes = {pin["name"]: pin["size_bytes"] for pin in usage["largest"]}
+    return sizes | {"total": usage["total"]["pinned_bytes"]}
+
+
+def _use_managed(daemon: Daemon, other: Daemon, target: Path) -> None:
+    for each, membership in (daemon, ()), (other, ("--join", daemon.multiaddr, "--non-voter")):
+        each.environment = with_kubo()
+        init_again(each, *membership, ipfs="managed")
+        start_until_ready(each)
+    run_ipfs(daemon, "add", stdin=FILES["borrowed"])
+    record, cids = Folder(daemon.folder).ipfs_pins, {}
+    with daemon.http() as http:
+        until(lambda: len(http.get("/monitor/metrics/freespace").json()) == 2)
+        for name, content in FILES.items():
+            query = f"name={name}&replication=1&user-allocations={daemon.peer_id}"
+            added = http.post(f"/add?{query}", files={"file": content})
+            cids[name] = added.raise_for_status().json()["cid"]
+        until(lambda: len(rows_of(record, "sizes")) == len(FILES))
+        other.stop(signal.SIGKILL)
+        query = f"name=moved&replication=1&user-allocations={other.peer_id}"
+        http.post(f"/pins/{cids['moved']}?{query}").raise_for_status()
+    until(lambda: {t: rows_of(record, t) for t in COPY_TABLES}, lambda rows: all(rows.values()))
+    expected = {
+        "cids": cids,
+        "pins": pinset_of(daemon),
+        "sizes": sizes_of(daemon),
+        "kubo_id": run_ipfs(daemon, "id", "-f", "<id>"),
+    }
+    _kill_and_keep(daemon, target / "managed", expected)
+
+
+async def _write_managed(scratch: Path, target: Path) -> None:
+    with made_peers(scratch, 2) as daemons:
+        await trio.to_thread.run_sync(_use_managed, *daemons, target)
 
 
 async def _write_library(folder: Path, target: Path) -> None:
@@ -328,7 +409,9 @@ def state_of(store: Store) -> Any:
 
 
 if __name__ == "__main__":
+    # The launcher forks daemons in the project's folder, where they would import today's code.
+    os.environ |= {"PYTHONSAFEPATH": "1", "PYTHONPATH": f"{Path.cwd()}{os.pathsep}{PROJECT}"}
     Path(sys.argv[1]).mkdir()
-    for write in (_write_daemon, _write_listed, _write_library, _write_embedded):
+    for write in (_write_daemon, _write_listed, _write_managed, _write_library, _write_embedded):
         with tempfile.TemporaryDirectory() as temporary:
             trio.run(write, Path(temporary), Path(sys.argv[1]))

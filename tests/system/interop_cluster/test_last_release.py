@@ -1,6 +1,7 @@
 """A member of the last release and one of this release work on each other's content.
 
 Their IPFS daemons cannot reach each other, so each block travels through the members' own methods.
+``make test-long`` also runs a member of 0.4, which asks for CAR files in another way and cannot keep options.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from tests.system.content_chaos.disks import block_file
 
 pytestmark = pytest.mark.ipfs_cluster
 
+_RELEASE_0_4 = pytest.param("6ca4be5", marks=pytest.mark.long)
 _SAVE_CAR = """
 import node, sys
 assert "/release/" in node.__file__
@@ -28,17 +30,20 @@ with node.ClusterClient(sys.argv[1]) as client:
 """
 
 
-@pytest.fixture(scope="module")
-def cluster(network: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+@pytest.fixture(scope="module", params=[RELEASES[-1], _RELEASE_0_4])
+def cluster(
+    network: None, tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest
+) -> Iterator[Cluster]:
     folder = tmp_path_factory.mktemp("releases")
     with open_cluster(folder, "python python") as cluster:
         old = cluster.members[0]
         old.stop()
-        old.program = program_of(RELEASES[-1], folder / "release")
+        old.program = program_of(request.param, folder / "release")
         old.start()
         cluster.wait_until_ready()
         [overview] = cluster.members[1].get("/raft/overview")
-        assert 2 == len({member["version"] for member in overview["members"]})
+        versions = {member["version"] for member in overview["members"]}
+        assert 2 == len(versions), "install the project again after its version has changed"
         with apart([member.kubo for member in cluster.members]):
             yield cluster
 
@@ -115,6 +120,7 @@ def test_verification_heals_the_other_member(members: list[Daemon]) -> None:
     assert text == damaged.kubo.read(cid)
 
 
+@pytest.mark.parametrize("cluster", [_RELEASE_0_4], indirect=True)
 def test_options_are_kept_or_the_old_member_refuses(cluster: Cluster, tmp_path: Path) -> None:
     old, new = cluster.members
     cluster.remove_all_pins()
