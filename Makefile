@@ -153,6 +153,7 @@ LOCK := uv pip compile --quiet --universal --generate-hashes --no-emit-find-link
 lock:
 	$(LOCK) --extra daemon --group build pyproject.toml -o requirements/run.lock
 	$(LOCK) --extra daemon --group dev pyproject.toml -o requirements/dev.lock
+	$(LOCK) --extra daemon --group test --constraint requirements/dev.lock pyproject.toml -o requirements/test.lock
 	$(LOCK) --group bench --constraint requirements/dev.lock -o requirements/bench.lock
 
 $(VENV)/bin/python:
@@ -173,13 +174,20 @@ $(VENV)/.run: requirements/run.lock pyproject.toml | $(VENV)/bin/python
 	@$(PIP) --no-deps --no-build-isolation -e .
 	@touch $@
 
+# Most modules of these packages are never imported, so Python compiles each at its first use.
+$(VENV)/.test: requirements/test.lock pyproject.toml | $(VENV)/bin/python
+	@echo "Setting up .venv: downloading about 85 packages named in requirements/test.lock ..."
+	@$(PIP) --no-deps --no-compile --require-hashes -r requirements/test.lock
+	@$(PIP) --no-deps --no-build-isolation -e .
+	@touch $@ $(VENV)/.run
+
 $(VENV)/.dev: requirements/dev.lock pyproject.toml | $(VENV)/bin/python
 	@echo "Setting up .venv: downloading about 150 packages named in requirements/dev.lock ..."
-	@$(PIP) --no-deps --require-hashes -r requirements/dev.lock
+	@$(PIP) --no-deps --no-compile --require-hashes -r requirements/dev.lock
 	@$(PIP) --no-deps --no-build-isolation -e .
 	@# libp2p pulls in trio-typing, whose outdated stubs would hide trio's own types from mypy.
 	@rm -rf $(VENV)/lib/python*/site-packages/trio-stubs
-	@touch $@ $(VENV)/.run
+	@touch $@ $(VENV)/.test $(VENV)/.run
 
 $(VENV)/.bench: requirements/bench.lock $(VENV)/.dev
 	@echo "Adding matplotlib to .venv: downloading the packages named in requirements/bench.lock ..."

@@ -55,6 +55,17 @@ class Fault:
         drawn = Profile.draw(random.Random(seed))
         return replace(drawn, raft=replace(drawn.raft, **self.raft), **self.world)
 
+    def function(self) -> FunctionType:
+        """Return the function that the fault changes."""
+        module_name, _, path = self.where.partition(":")
+        module = importlib.import_module(f"{self.package}.{module_name}")
+        original: Any = module
+        for name in path.split("."):
+            original = getattr(original, name, None)
+        if original is None:
+            raise LookupError(f"there is no {self.where} any more: write the fault anew")
+        return inspect.unwrap(original)  # The code of a decorator is not that of the function.
+
     @contextmanager
     def seeded(self) -> Iterator[None]:
         """Seed the fault for the duration of a with block.
@@ -63,21 +74,14 @@ class Fault:
             LookupError: the function does not contain the text that the fault replaces.
 
         """
-        module_name, _, path = self.where.partition(":")
-        module = importlib.import_module(f"{self.package}.{module_name}")
-        original: Any = module
-        for name in path.split("."):
-            original = getattr(original, name, None)
-        if original is None:
-            raise LookupError(f"there is no {self.where} any more: write the fault anew")
-        original = inspect.unwrap(original)  # The code of a decorator is not that of the function.
+        original = self.function()
         source = textwrap.dedent(inspect.getsource(original))
         if source.count(self.old) != 1:
             message = f"{self.where} does not hold {self.old!r} exactly once: write the fault anew"
             raise LookupError(message)
         names: dict[str, FunctionType] = {}
         future = "from __future__ import annotations\n"
-        exec(future + source.replace(self.old, self.new), module.__dict__, names)  # noqa: S102
+        exec(future + source.replace(self.old, self.new), original.__globals__, names)  # noqa: S102
         faulty = inspect.unwrap(names[original.__name__])
         # Replace only the code object, so that modules that imported the function have the fault, too.
         right = original.__code__

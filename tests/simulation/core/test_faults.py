@@ -17,7 +17,7 @@ from tests.simulation.core.outside_faults import (
 from tests.simulation.core.rule_scenarios import RULE_SCENARIOS
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("mutant", MUTANTS, ids=str)
 def test_a_fault_of_the_list_is_caught_by_a_checker_it_names(mutant: Mutant) -> None:
@@ -26,7 +26,7 @@ def test_a_fault_of_the_list_is_caught_by_a_checker_it_names(mutant: Mutant) -> 
     assert caught.checker in mutant.caught_by, f"{caught.checker or 'nobody'}: {caught.after}"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("fault", OTHERS, ids=str)
 def test_any_other_seeded_fault_is_caught_by_a_checker_it_names(fault: Fault) -> None:

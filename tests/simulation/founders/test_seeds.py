@@ -36,6 +36,7 @@ def test_seed_gives_the_same_run_again() -> None:
     assert run_seed(1, moves=5).lines == run_seed(1, moves=5).lines
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", FAULTS, ids=str)
 def test_seeded_fault_is_caught(fault: Fault) -> None:
     assert search(fault)[0] in fault.caught_by
