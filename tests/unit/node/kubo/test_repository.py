@@ -75,6 +75,25 @@ def test_network_can_change_and_only_a_public_kubo_keeps_its_operators_routing(c
     assert swarm_key(config) == (config.repository / "swarm.key").read_text()
 
 
+def test_new_secret_replaces_the_swarm_key(config):
+    changed = config_of(config.folder.path, secret_hex="cd" * 32)
+    prepare_start(changed)
+
+    assert swarm_key(config) != (config.repository / "swarm.key").read_text() == swarm_key(changed)
+
+
+@pytest.mark.parametrize("is_private", [True, False])
+def test_new_repository_is_private_before_its_first_start(tmp_path, tools, is_private):
+    write_ipfs(tools)
+    set_up(config := config_of(tmp_path, is_private=is_private), str)
+    found = document(config)
+
+    assert is_private == (config.repository / "swarm.key").exists()
+    assert is_private == ({"Type": "none"} == found["Routing"]) == ("Bootstrap" not in found)
+    assert is_private != found["Discovery"]["MDNS"]["Enabled"]
+    assert [] == found["Addresses"]["API"] == found["Addresses"]["Gateway"]
+
+
 def test_ordinary_start_writes_no_file(config, monkeypatch):
     monkeypatch.setattr(
         "node.kubo.repository.replace_private_file", lambda *_: pytest.fail("write")

@@ -1,0 +1,160 @@
+"""A member that collects by itself deletes no block that a pin, an upload or a move may need."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
+
+import pytest
+import trio
+
+from node.content.upkeep.automatic_collection import QUIET_S
+from node.content.upkeep.garbage_collection import COMMIT_S
+from node.ipfs.pin_gate import Leavings
+from node.rpc.peer_description import IPFSDescription
+from node.tracker.interface import TrackerStatus
+from pinstate.cid import raw_sha256_cid
+from tests.support.node.cluster_fakes import OTHER, OWN, THIRD
+from tests.support.node.collection_rig import FILE, FILE_BLOCKS, Cluster, collecting
+
+DONE_S = QUIET_S + 30
+"""By this time a member has collected, unless something holds it back."""
+BLOCK = raw_sha256_cid(b"block")
+
+
+def unpin(cluster: Cluster, *, is_moved: bool = False) -> None:
+    with cluster.own.ipfs.gate.unpinning(Leavings.UNPIN, is_moved=is_moved):
+        pass
+
+
+@asynccontextmanager
+async def due_collection(*, watermark: float = 90, **options) -> AsyncIterator[Cluster]:
+    """Yield a cluster in which ``OWN`` is at its limit, and has removed a pin."""
+    async with collecting(watermark=watermark, **options) as cluster:
+        cluster.own.kubo.limit_bytes = cluster.own.kubo.size_bytes
+        unpin(cluster)
+        yield cluster
+
+
+async def test_member_collects_by_itself_only_a_minute_after_its_start(autojump_clock) -> None:
+    async with due_collection() as cluster:
+        await trio.sleep_until(QUIET_S - 1)
+        assert not cluster.own.has_collected
+
+        await trio.sleep_until(DONE_S)
+        assert [True, False, False] == [member.has_collected for member in cluster.members]
+
+
+async def test_member_without_a_watermark_does_not_collect_by_itself(autojump_clock) -> None:
+    async with due_collection(watermark=0) as cluster:
+        cluster.own.monitor.full.add(OWN)
+        await trio.sleep(DONE_S)
+
+        assert not cluster.own.has_collected
+
+
+@pytest.mark.parametrize("from_s", [0, QUIET_S / 2])
+@pytest.mark.parametrize("limit_bytes", [0, 1000], ids=["no limit", "room"])
+async def test_member_below_its_watermark_does_not_collect(
+    autojump_clock, limit_bytes, from_s
+) -> None:
+    async with due_collection() as cluster:
+        await trio.sleep(from_s)
+        cluster.own.kubo.limit_bytes = limit_bytes
+        await trio.sleep_until(DONE_S)
+
+        assert not cluster.own.has_collected
+
+
+async def test_blocks_of_a_moved_copy_stay_until_the_new_copy_is_on_disk(autojump_clock) -> None:
+    async with collecting(watermark=90) as cluster:
+        cluster.own.kubo.limit_bytes = 1
+        await trio.sleep(DONE_S)
+        unpin(cluster, is_moved=True)
+
+        await trio.sleep(QUIET_S - 1)
+        assert (False, True) == (cluster.own.has_collected, cluster.own.ipfs.gate.keeps_copies)
+        await trio.sleep_until(2 * DONE_S)
+        assert (True, False) == (cluster.own.has_collected, cluster.own.ipfs.gate.keeps_copies)
+
+
+@pytest.mark.parametrize("from_s", [0, QUIET_S / 2])
+@pytest.mark.parametrize("daemon", ["own", "other"])
+async def test_member_that_shares_its_kubo_does_not_collect_by_itself(
+    autojump_clock, daemon, from_s
+) -> None:
+    async with due_collection() as cluster:
+        await trio.sleep(from_s)
+        for peer, name in ((OWN, "own"), (OTHER, daemon), (THIRD, "third")):
+            cluster.own.directory.ipfs[peer] = IPFSDescription(id=name)
+        await trio.sleep_until(DONE_S)
+
+        assert (daemon != "own") == cluster.own.has_collected
+
+
+async def test_automatic_collection_waits_until_a_file_has_a_copy(autojump_clock) -> None:
+    async with due_collection() as cluster:
+        cluster.pin(FILE, OTHER)
+        cluster.other.tracker.report(FILE, TrackerStatus.PINNING)
+        await trio.sleep(DONE_S)
+        assert not cluster.own.has_collected
+
+        cluster.other.tracker.report(FILE, TrackerStatus.PINNED)
+        await trio.sleep(DONE_S)
+        assert cluster.own.has_collected
+
+
+async def test_automatic_collection_finds_the_damage_of_its_own_copy_first(autojump_clock) -> None:
+    async with due_collection() as cluster:
+        cluster.pin(FILE, OWN, lagging=[OWN])
+        cluster.own.tracker.damage_found_at[FILE] = 0
+        await trio.sleep(DONE_S)
+
+        assert not cluster.own.has_collected
+
+
+# -- one attempt
+
+
+async def attempt(cluster: Cluster) -> bool:
+    await cluster.own.content.garbage.collect_unattended(patience_s=20)
+    return cluster.own.has_collected
+
+
+async def test_automatic_collection_spares_pushed_blocks_whose_pin_follows(autojump_clock) -> None:
+    async with collecting() as cluster:
+        async with cluster.own.ipfs.gate.receiving():
+            cluster.own.kubo.add_blocks(FILE_BLOCKS)
+        cluster.own.tracker.report(FILE, TrackerStatus.PIN_QUEUED)
+        cluster.after(COMMIT_S - 0.1, partial(cluster.pin, FILE, OWN, lagging=[OWN]))
+
+        assert not await attempt(cluster)
+
+
+@pytest.mark.parametrize("go", [(), (OTHER,)], ids=["python", "go"])
+async def test_automatic_collection_waits_for_the_pin_of_an_upload_through_go(
+    autojump_clock, go
+) -> None:
+    async with collecting(go=go) as cluster:
+        awaited = cluster.own.ipfs.gate.awaited_pins
+        awaited.note_upload(OTHER, [FILE])
+        assert (not go) == await attempt(cluster)
+
+        awaited.note_pins([FILE])
+        assert await attempt(cluster)
+
+
+@pytest.mark.parametrize("is_stored", [True, False])
+async def test_automatic_collection_sees_a_pin_that_was_added_while_it_waited(
+    autojump_clock, is_stored
+) -> None:
+    async with collecting() as cluster:
+        cluster.pin(BLOCK, OWN)
+        for cid in (BLOCK, FILE):
+            cluster.own.tracker.report(cid, TrackerStatus.PINNING)
+        cluster.after(3, partial(cluster.pin, FILE, OWN, lagging=[OWN]))
+        if is_stored:
+            cluster.after(4, cluster.own.tracker.report, BLOCK, TrackerStatus.PINNED)
+
+        assert not await attempt(cluster)

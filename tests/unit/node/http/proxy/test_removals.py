@@ -1,0 +1,35 @@
+"""The proxy removes no block that an upload needs, and no pin that its client wants to keep."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+
+from pinstate.cid import raw_sha256_cid
+from pinstate.pin import Pin
+from tests.support.node.proxy_rig import Rig
+
+OLD, NEW = (Pin.of(raw_sha256_cid(text)) for text in (b"old", b"new"))
+
+
+async def test_block_rm_does_not_reach_kubo_during_an_upload(autojump_clock, rig: Rig) -> None:
+    async with rig.member.gate.uploading():
+        await rig.ask(f"block/rm?arg={OLD.cid_text}")
+        assert [] == rig.received
+        assert b"kubo" == (await rig.ask(f"block/stat?arg={OLD.cid_text}")).body
+
+    assert b"kubo" == (await rig.ask(f"block/rm?arg={OLD.cid_text}")).body
+
+
+@pytest.mark.parametrize("command", ["add", "block/put"])
+async def test_upload_holds_a_collection_back_until_it_is_pinned(
+    autojump_clock, rig: Rig, nursery, command
+) -> None:
+    rig.member.added = [{"Name": "a", "Hash": NEW.cid_text, "Key": NEW.cid_text, "Size": "5"}]
+    rig.member.keep_s = 3
+    nursery.start_soon(rig.upload, f"{command}?pin=true")
+    await trio.sleep(1)
+
+    async with rig.member.gate.closed(waits_for_uploads=True):
+        assert NEW.cid in rig.member.consensus.pins
+    await trio.sleep(1)
