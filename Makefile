@@ -7,15 +7,29 @@ PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 # Many containers set this. The tests start hundreds of processes, and each would compile the project again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run test test-all test-long test-versions docs reference check lint format types imports simulate simulate-server simulate-founders simulate-content mutants model crash-images go-peers interop interop-cluster chaos chaos-content fuzz bench bench-embedding install-check deploy-check picture lock clean
+.PHONY: run test test-node test-libraries test-all test-long test-versions docs reference check lint format types imports simulate simulate-server simulate-founders simulate-content mutants model crash-images go-peers interop interop-cluster chaos chaos-content fuzz bench bench-embedding install-check deploy-check picture lock clean
 
 run: $(VENV)/.run
 	@$(BIN)/python examples/demo $(ARGS)
 
 # The quick tests that need only Python. The markers are explained in pyproject.toml.
 NOT_QUICK := slow or go or root or tlc or ipfs_cluster
-test: $(VENV)/.dev
-	@$(BIN)/python -m pytest -n 2 --dist worksteal -m "not ($(NOT_QUICK) or long)" $(ARGS)
+QUICK_TESTS := $(BIN)/python -m pytest -q -m "not ($(NOT_QUICK) or long)"
+test: $(VENV)/.test
+ifdef ARGS
+	@$(QUICK_TESTS) -o testpaths=tests/unit $(ARGS)
+else
+	@echo "Testing node and the libraries in two processes. Each prints its result when it ends ..."
+	@$(MAKE) --no-print-directory --jobs=2 $(IN_ORDER) test-node test-libraries
+endif
+
+# The two halves of `make test`. Workers of xdist would each collect all tests, and report each case to a third process.
+# The make of macOS is too old to keep their output apart.
+IN_ORDER := $(if $(filter output-sync,$(.FEATURES)),--output-sync)
+test-node: $(VENV)/.test
+	@$(QUICK_TESTS) tests/unit/node
+test-libraries: $(VENV)/.test
+	@$(QUICK_TESTS) tests/unit --ignore tests/unit/node
 
 # All other tests but those of interop-cluster and test-long: slow ones, Go peers, real daemons, faults, crash images,
 # the model checker. Many of them wait for timers, so two cores need three workers.

@@ -1,4 +1,4 @@
-"""Settings for the whole test suite: Hypothesis, garbage collection and skipped tests."""
+"""Settings for the whole test suite: log segments, Hypothesis, stages and skipped tests."""
 
 from __future__ import annotations
 
@@ -41,6 +41,12 @@ def pytest_collection() -> Iterator[None]:
         gc.enable()
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Leave each test outside of ``tests/unit`` to ``make test-all``, since ``make test`` never sees it."""
+    if not item.nodeid.startswith("tests/unit/"):
+        item.add_marker(pytest.mark.slow)
+
+
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Skip tests that need TLC if Java or Maven is missing."""
     judged = [item for item in items if item.get_closest_marker("tlc") is not None]
@@ -60,7 +66,8 @@ def pytest_sessionfinish(session: pytest.Session, exitstatus: int) -> None:
 
 
 def pytest_terminal_summary(terminalreporter) -> None:
-    """List the tests that were skipped in CI."""
+    """Print the processor time, and list the tests that were skipped in CI."""
+    terminalreporter.write_line(f"processor time: {sum(os.times()[:4]):.0f} s")
     if os.environ.get("CI"):
         for report in terminalreporter.stats.get("skipped", ()):
             terminalreporter.write_line(

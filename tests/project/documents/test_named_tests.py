@@ -107,7 +107,9 @@ def test_every_test_that_is_named_exists(document: str) -> None:
 
 def test_map_of_the_tests_names_every_folder_and_links_every_page() -> None:
     page = (PROJECT / "docs/testing.md").read_text()
-    folders = {file.parent.name for file in PROJECT.glob("tests/*/*.py")}
+    folders = {
+        file.parent.name for depth in ("*", "*/*") for file in PROJECT.glob(f"tests/{depth}/*.py")
+    }
     pages = {str(file.relative_to(PROJECT)) for file in PROJECT.glob("tests/**/README.md")}
 
     assert [] == sorted(folder for folder in folders if f"`{folder}`" not in page)

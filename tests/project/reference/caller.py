@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -15,7 +14,7 @@ import httpx
 
 from docgen.openapi import OpenAPI
 from tests.project.reference.conformance import Conformance
-from tests.support.processes.daemons import PATIENCE_S
+from tests.support.waiting import until
 
 
 class Caller:
@@ -65,11 +64,9 @@ class Caller:
         self, holds: Callable[[Any], object], route: str, argument: str = "", **options: Any
     ) -> Any:
         """Call ``route`` until its body ``holds``, and return that."""
-        deadline = time.monotonic() + PATIENCE_S
-        while not holds(body := self(route, argument, status=None, **options)):
-            assert time.monotonic() < deadline, (route, body)
-            time.sleep(0.05)
-        return body
+        return until(
+            lambda: self(route, argument, status=None, **options), holds, explain=lambda: route
+        )
 
     def check_coverage(self) -> None:
         """Check that each route has succeeded, and has read exactly its query parameters."""

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable
 from contextlib import nullcontext
+from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest.mock import create_autospec, patch
@@ -22,6 +22,7 @@ from tests.simulation.content.cluster import Cluster
 from tests.simulation.content.machine import Machine
 from tests.simulation.content.stage import File, pin, scenario
 from tests.support.kubo.model import KuboPin
+from tests.support.waiting import eventually
 
 _SITES = {
     "size": 3,
@@ -33,10 +34,7 @@ _SITES = {
 _FOREVER_S = 1e6
 
 
-async def until(is_true: Callable[[], object]) -> None:
-    with trio.fail_after(180):
-        while not is_true():  # noqa: ASYNC110 - a poll
-            await trio.sleep(0.5)
+until = partial(eventually, within_s=180, every_s=0.5)
 
 
 def holders(cluster: Cluster, file: File) -> list[Machine]:

@@ -1,7 +1,6 @@
 """A script in place of ``ipfs``, for the failures that the real program cannot be made to show."""
 
 import json
-import time
 from pathlib import Path
 
 from node.config import Folder
@@ -44,11 +43,3 @@ def is_running(pid):
         return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] != "Z"
     except (FileNotFoundError, ProcessLookupError):
         return False
-
-
-def wait_until(holds):
-    deadline = time.monotonic() + 50
-    while not (result := holds()):
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
-    return result

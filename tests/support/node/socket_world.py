@@ -34,6 +34,7 @@ from raft_over_libp2p.transport.libp2p_transport import Libp2pTransport
 from raft_over_libp2p.transport.negotiation import preamble
 from tests.support.node.fake_content import FakeContent
 from tests.support.raft.fake_filesystem import FakeFileSystem
+from tests.support.waiting import eventually
 
 LOOPBACK = Multiaddr("/ip4/127.0.0.1/tcp/0")
 RAFT = preamble("/raft/1.0.0/rpc")
@@ -156,9 +157,19 @@ class World:
         assert standing == self.standing
         assert slowest_s <= max(3 * baseline_s, _SLOWEST_WRITE_S), (slowest_s, baseline_s)
         assert more_bytes <= _MOST_MORE_BYTES
-        await _wait_until(lambda: self.streams <= streams + 2, lambda: (streams, self.streams))
-        await _wait_until(lambda: _tasks() <= tasks + 4, lambda: (tasks, _tasks()))
-        await _wait_until(self._agrees, lambda: [len(v.consensus.state()) for v in self.victims])
+        await eventually(
+            lambda: self.streams <= streams + 2,
+            within_s=_PATIENCE_S,
+            explain=lambda: (streams, self.streams),
+        )
+        await eventually(
+            lambda: _tasks() <= tasks + 4, within_s=_PATIENCE_S, explain=lambda: (tasks, _tasks())
+        )
+        await eventually(
+            self._agrees,
+            within_s=_PATIENCE_S,
+            explain=lambda: [len(v.consensus.state()) for v in self.victims],
+        )
 
     @property
     def streams(self) -> int:
@@ -208,13 +219,6 @@ async def answer(
                 received += await stream.read()
         await stream.reset()
     return received
-
-
-async def _wait_until(holds: Callable[[], bool], shown: Callable[[], object]) -> None:
-    deadline = trio.current_time() + _PATIENCE_S
-    while not holds():
-        assert trio.current_time() < deadline, shown()
-        await trio.sleep(0.05)
 
 
 def _pin(number: int) -> Pin:

@@ -24,6 +24,7 @@ from raft_over_libp2p.changes import Changes
 from raft_over_libp2p.errors import ProposalRefused
 from tests.support.kubo.stocked import StockedKubo, cid, stocked_kubo
 from tests.support.node.fakes import A, B
+from tests.support.waiting import eventually
 
 OWN, OTHER = PeerID.parse(A), PeerID.parse(B)
 HISTORY = History(log_id="log", cluster_id="cluster", opened_index=5)
@@ -157,9 +158,7 @@ class Peer:
 
     async def until(self, condition: Callable[[], bool]) -> None:
         """Wait until ``condition`` is true, for at most an hour of the fake clock."""
-        with trio.fail_after(3600):
-            while not condition():  # noqa: ASYNC110 - the daemon has no events
-                await trio.sleep(0.1)
+        await eventually(condition, within_s=3600, every_s=0.1)
 
     async def until_pinned(self, *names: object) -> None:
         await self.until(lambda: {cid(name) for name in names} <= self.ipfs.pins.keys())
@@ -183,10 +182,12 @@ class Peer:
 
     async def until_failed(self, name: object) -> PinInfo:
         """Wait until the operation on ``name`` has failed, and return its status."""
-        with trio.fail_after(3600):
-            while not (info := await self.tracker.status(cid(name))).status & ANY_ERROR:  # noqa: ASYNC110
-                await trio.sleep(0.1)
-        return info
+        return await eventually(
+            lambda: self.tracker.status(cid(name)),
+            lambda info: info.status & ANY_ERROR,
+            within_s=3600,
+            every_s=0.1,
+        )
 
 
 @asynccontextmanager

@@ -16,6 +16,7 @@ from node.http.rest.content import ContentHandlers
 from pinstate import cid_text
 from tests.support.node.dags import MemoryBlocks
 from tests.support.node.embedded_peers import local
+from tests.support.waiting import eventually
 
 _LARGE = b"0123456789abcdef" * 2**18
 
@@ -83,9 +84,7 @@ async def test_cancelled_download_leaves_nothing(held: _Held, tmp_path: Path) ->
             )
         assert scope.cancelled_caught
         assert not (out / "tree").exists()
-        with trio.fail_after(30):
-            while any(out.iterdir()):  # noqa: ASYNC110 - a thread removes the hidden folder
-                await trio.sleep(0.01)
+        await eventually(lambda: not any(out.iterdir()), within_s=30, every_s=0.01)
 
 
 class _Reader(local_content.LocalContent):

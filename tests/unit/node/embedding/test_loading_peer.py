@@ -27,6 +27,7 @@ from raft_over_libp2p import limits
 from raft_over_libp2p.errors import ChangeInProgress, ProposalRefused
 from tests.support.node.embedded_peers import cid, local
 from tests.support.processes.daemons import free_ports
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.slow
 
@@ -59,10 +60,7 @@ def multiaddr(port: int) -> str:
     return f"/ip4/127.0.0.1/tcp/{port}"
 
 
-async def until(holds) -> None:
-    with trio.fail_after(30):
-        while not holds():  # noqa: ASYNC110 - no event tells
-            await trio.sleep(0.05)
+until = partial(eventually, within_s=30)
 
 
 async def check_reads(late: ClusterPeer, http: httpx.AsyncClient, proxy: int) -> None:

@@ -10,7 +10,8 @@ import trio
 
 from node.kubo import guard
 from node.kubo.process import KuboProcess
-from tests.support.kubo.stand_in import config_of, is_running, wait_until, write_ipfs
+from tests.support.kubo.stand_in import config_of, is_running, write_ipfs
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -61,7 +62,7 @@ async def test_stop_kills_the_child_of_a_script_that_ignores_sigterm(tmp_path):
         assert "" == await process.read()
     await process.stop()
 
-    assert wait_until(lambda: not is_running(int((tmp_path / "kubo/pid").read_text())))
+    assert until(lambda: not is_running(int((tmp_path / "kubo/pid").read_text())))
 
 
 @pytest.mark.parametrize("ended", ["peer", "guard", "input"])
@@ -77,4 +78,4 @@ def test_each_of_three_signs_alone_ends_kubo(ended):
         else:
             os.kill(peer.pid if ended == "peer" else guard_pid, signal.SIGKILL)
 
-        assert wait_until(lambda: not (is_running(kubo) or is_running(guard_pid)))
+        assert until(lambda: not (is_running(kubo) or is_running(guard_pid)))

@@ -12,7 +12,8 @@ import trio
 from node import ClusterPeer
 from node.errors import NodeError
 from node.kubo.repository import set_up
-from tests.support.kubo.stand_in import config_of, is_running, wait_until, write_ipfs
+from tests.support.kubo.stand_in import config_of, is_running, write_ipfs
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -69,11 +70,11 @@ def test_killed_init_ends_its_download_and_can_be_repeated(tmp_path, tools):
     (tools / "hold").touch()
     with subprocess.Popen([*INIT, tmp_path / "peer"]) as init:
         try:
-            [installer] = wait_until(lambda: calls(tools))
+            [installer] = until(lambda: calls(tools))
         finally:
             os.kill(init.pid, signal.SIGKILL)
     try:
-        wait_until(lambda: not is_running(installer))
+        until(lambda: not is_running(installer))
     finally:
         (tools / "hold").unlink()
 
@@ -98,7 +99,7 @@ async def test_cancelled_open_ends_its_download_and_leaves_nothing(tmp_path, too
     (tools / "hold").touch()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(open_peer)
-        [installer] = await trio.to_thread.run_sync(wait_until, lambda: calls(tools))
+        [installer] = await trio.to_thread.run_sync(until, lambda: calls(tools))
         nursery.cancel_scope.cancel()
 
     assert not is_running(installer)

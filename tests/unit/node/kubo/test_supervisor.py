@@ -12,6 +12,7 @@ from node.errors import IPFSUnavailable, NodeError
 from node.kubo import supervisor
 from node.kubo.supervisor import FIRST_START_S, SILENCE_S, STABLE_S, ManagedKubo
 from tests.support.kubo.stand_in import config_of
+from tests.support.waiting import eventually
 
 FAULTS = ("exit", "exit", "exit", "crash", "crash", "never ready", "hang", "full disk")
 
@@ -80,9 +81,7 @@ async def test_kubo_is_restarted_only_for_a_cause_and_with_growing_pauses(
         assert min(runs[0].ready_at, runs[0].stopped_at, FIRST_START_S) == trio.current_time()
         kubo.is_silent = lambda: runs[-1].has("hang")
         kubo.needs_restart = lambda: runs[-1].has("full disk")
-        with trio.fail_after(20_000):
-            while faults:  # noqa: ASYNC110
-                await trio.sleep(100)
+        await eventually(lambda: not faults, within_s=20000, every_s=100)
         await trio.sleep(2 * SILENCE_S)
         assert kubo.is_ready
         assert not kubo.task.is_failing

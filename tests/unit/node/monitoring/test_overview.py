@@ -36,6 +36,7 @@ from tests.support.node.fakes import (
     fake_overview,
 )
 from tests.support.node.world import PEERS, World, a_world, three_peers
+from tests.support.waiting import eventually
 from tests.unit.node.monitoring.named_events import named_events
 
 NAMES = dict(zip(PEERS, ("node-1", "node-2", "node-3"), strict=True))
@@ -56,10 +57,7 @@ class Overviews:
 
     async def until(self, peer: PeerID, holds) -> dict:
         """Return the overview of ``peer`` as soon as it ``holds``."""
-        with trio.fail_after(60):
-            while not holds(body := await self.by_peer[peer].gather()):  # noqa: ASYNC110 - as a user
-                await trio.sleep(0.1)
-        return body
+        return await eventually(self.by_peer[peer].gather, holds, within_s=60, every_s=0.1)
 
 
 @asynccontextmanager

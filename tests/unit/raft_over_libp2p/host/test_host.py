@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import socket
-from collections.abc import Callable
+from functools import partial
 
 import pytest
 import trio
@@ -21,6 +21,7 @@ from keys.identity import Identity
 from raft_over_libp2p.host.errors import DialFailed, ListenFailed
 from raft_over_libp2p.host.host import PeerSwarm, open_swarm
 from tests.support.raft.connections import ECHO, LOOPBACK, echo, echoed, swarm_pair
+from tests.support.waiting import eventually
 
 
 async def _read_to_the_end(stream: IMuxedStream) -> None:
@@ -235,10 +236,7 @@ async def test_a_peer_that_is_connected_is_told_what_is_new(change: str) -> None
             await _until(lambda: bool(_addresses(one, two)))
 
 
-async def _until(is_so: Callable[[], bool]) -> None:
-    with trio.fail_after(5):
-        while not is_so():
-            await trio.lowlevel.checkpoint()
+_until = partial(eventually, within_s=5, every_s=0)
 
 
 def _addresses(one: PeerSwarm, two: PeerSwarm) -> list[Multiaddr]:

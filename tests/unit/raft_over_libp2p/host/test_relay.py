@@ -3,6 +3,7 @@
 import os
 import random
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from functools import partial
 
 import pytest
 import trio
@@ -26,6 +27,7 @@ from raft_over_libp2p.host.host import open_swarm
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.transport.priority import Priority
 from raft_over_libp2p.transport.streams import HostAdapter, PeerUnreachable, StreamBroken
+from tests.support.waiting import eventually
 
 LOOPBACK = Multiaddr("/ip4/127.0.0.1/tcp/0")
 ECHO = "/test/echo"
@@ -78,9 +80,7 @@ def name(swarm):
     return str(swarm.peer_id)
 
 
-async def until(condition):
-    while not condition():  # noqa: ASYNC110
-        await trio.sleep(0.01)
+until = partial(eventually, every_s=0.01)
 
 
 async def hang(_):

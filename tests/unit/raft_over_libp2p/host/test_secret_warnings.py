@@ -14,6 +14,7 @@ from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.host.host import open_swarm
 from raft_over_libp2p.host.private_network import Mismatch
 from raft_over_libp2p.host.secret_warnings import MAX_ADDRESSES, QUIET_S, SecretWarnings
+from tests.support.waiting import eventually
 
 LOOPBACK = Multiaddr("/ip4/127.0.0.1/tcp/0")
 OLD, NEW, OTHER = (ClusterSecret(bytes([n]) * 32) for n in range(3))
@@ -52,9 +53,7 @@ async def test_both_sides_warn_once_of_a_wrong_secret_and_name_the_remedy(
         for _ in range(3):
             with pytest.raises(DialFailed, match="cluster secret"):
                 await one.connect(two.peer_id, [address], timeout_s=30)
-        with trio.fail_after(30):
-            while len(_warnings(caplog)) < 2:  # noqa: ASYNC110 - a log has no event
-                await trio.sleep(0.01)
+        await eventually(lambda: len(_warnings(caplog)) >= 2, within_s=30, every_s=0.01)
 
     dialled, refused = _warnings(caplog)
     assert dialled.startswith(f"cannot connect to {address}: {dialling.value}. ")

@@ -26,6 +26,7 @@ from raft_over_libp2p.errors import (
 from raft_over_libp2p.raft.snapshots import write_snapshot
 from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.types import CallID, Configuration, Index, Term
+from tests.support.waiting import eventually
 from tests.unit.raft_over_libp2p.raft.cluster import Cluster, ListFSM, Node, wait_until_equal
 
 CONFIG = RaftConfig(trailing_logs=0)
@@ -81,9 +82,9 @@ def begin_snapshot(node: Node, leader: Node, index: int, data: bytes) -> Request
 
 
 async def until_adopted(node: Node, index: int) -> None:
-    with trio.fail_after(600):
-        while node.raft.status().core.snapshot_index != index:  # noqa: ASYNC110 - no event tells
-            await trio.sleep(0.5)
+    await eventually(
+        lambda: node.raft.status().core.snapshot_index == index, within_s=600, every_s=0.5
+    )
 
 
 @asynccontextmanager
@@ -239,9 +240,11 @@ async def test_a_server_stops_with_a_remedy_if_its_adopted_snapshot_is_malformed
 
 
 async def until_reported(leader: Node, late: Node, *, is_loading: bool) -> None:
-    with trio.fail_after(600):
-        while leader.raft.status().peers[late.server_id].is_loading != is_loading:  # noqa: ASYNC110 - no event
-            await trio.sleep(0.1)
+    await eventually(
+        lambda: leader.raft.status().peers[late.server_id].is_loading == is_loading,
+        within_s=600,
+        every_s=0.1,
+    )
 
 
 async def test_a_loading_voter_gets_no_leadership_and_makes_no_new_majority(

@@ -26,6 +26,7 @@ from raft_over_libp2p.transport.memory import MemoryNetwork
 from raft_over_libp2p.transport.timing import TransportTiming
 from tests.support.long_cases import first_in_ci
 from tests.support.raft.timeouts import draw_timeouts, longest_pause_s
+from tests.support.waiting import eventually
 
 
 async def start(stack: AsyncExitStack, network: MemoryNetwork, configs, rng: Random) -> list[Raft]:
@@ -48,11 +49,16 @@ async def start(stack: AsyncExitStack, network: MemoryNetwork, configs, rng: Ran
 
 
 async def common_leader(rafts: list[Raft], timeout_s: float) -> Raft:
-    with trio.fail_after(timeout_s):
-        while len({(raft.leader(), raft.current_term) for raft in rafts}) > 1 or not any(  # noqa: ASYNC110
-            raft.is_leader for raft in rafts
-        ):
-            await trio.sleep(timeout_s / 5000)
+    await eventually(
+        lambda: (
+            not (
+                len({(raft.leader(), raft.current_term) for raft in rafts}) > 1
+                or not any(raft.is_leader for raft in rafts)
+            )
+        ),
+        within_s=timeout_s,
+        every_s=timeout_s / 5000,
+    )
     return next(raft for raft in rafts if raft.is_leader)
 
 

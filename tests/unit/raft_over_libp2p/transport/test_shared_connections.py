@@ -40,6 +40,7 @@ from tests.support.raft.hosts import (
     running_host,
 )
 from tests.support.raft.transport_contract import SHORT, serving, vote
+from tests.support.waiting import eventually
 from tests.unit.raft_over_libp2p.transport.echoes import MESSAGE, echo, know, refusing
 
 pytestmark = pytest.mark.slow
@@ -143,9 +144,9 @@ async def test_call_that_is_cancelled_at_any_step_harms_no_other_stream(kind: st
                 break
 
         [connection] = program.one.get_network().get_connections()
-        with trio.fail_after(5):  # Yamux allows 256 streams, so none may be left open.
-            while [program.stream] != list(connection.get_streams()):  # noqa: ASYNC110
-                await trio.sleep(0.01)
+        await eventually(
+            lambda: [program.stream] == list(connection.get_streams()), within_s=5, every_s=0.01
+        )
 
 
 async def test_cancelled_reads_lose_no_data_and_keep_the_window_open() -> None:

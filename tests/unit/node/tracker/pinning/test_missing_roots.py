@@ -16,6 +16,7 @@ from tests.support.kubo.blocks import split
 from tests.support.kubo.stocked import PEER_IDS
 from tests.support.node.healing_rig import Kubo, daemon_of, holder
 from tests.support.node.tracker_rig import cid, pin, running
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.slow
 
@@ -34,9 +35,9 @@ def kubos(count: int) -> list[Kubo]:
 
 
 async def stored_within(timeout_s: float, kubo: Kubo, cids: Iterable[bytes]) -> None:
-    with trio.fail_after(timeout_s):
-        while not set(cids) <= kubo.pins.keys():  # noqa: ASYNC110 - the model has no events
-            await trio.sleep(timeout_s / 50)
+    await eventually(
+        lambda: set(cids) <= kubo.pins.keys(), within_s=timeout_s, every_s=timeout_s / 50
+    )
 
 
 @pytest.mark.parametrize("count", [1, 40])
