@@ -13,8 +13,8 @@ from tests.project.mutation import places
 from tests.project.mutation.probes import Probes
 from tests.project.mutation.trials import Trials
 
-# The thread that enforces faulthandler_timeout does not survive a fork.
-_OPTIONS = ("-qq", "--tb=native", "--assert=plain", "-o", "faulthandler_timeout=0")
+# Trials has its own timeouts. Those of pytest would take its signal, and need a thread.
+_OPTIONS = ("-qq", "--tb=native", "--assert=plain", "-otimeout=0", "-ofaulthandler_timeout=0")
 
 
 def main() -> int:

@@ -18,8 +18,10 @@ from tests.project.mutation.probes import Fault, Probes
 
 CAUGHT = ("caught", "hung")
 _NOT_QUICK = {"slow", "go", "root", "tlc", "ipfs_cluster", "long"}
-_HANG_FACTOR, _HANG_S = 4, 0.5
+_HANG_FACTOR, _HANG_S = 3, 0.25
 """A test hangs if it needs this many times its usual processor time, plus these seconds."""
+_DEADLOCK_S = 10
+"""The limit for one test on the wall clock. A deadlock uses no processor time."""
 
 
 class Trials:
@@ -122,6 +124,7 @@ class Trials:
                 for test in tests:
                     hang_s = _HANG_FACTOR * self._cost_s[test] + _HANG_S
                     signal.setitimer(signal.ITIMER_PROF, hang_s)
+                    signal.alarm(_DEADLOCK_S)
                     if not self._passes(test):
                         break
                     os.write(writer, b".")
