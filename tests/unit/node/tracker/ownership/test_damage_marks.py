@@ -1,0 +1,114 @@
+"""No restart lets a damaged or suspect copy count again."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+
+from node.tracker.interface import TrackerStatus
+from node.tracker.ownership.damage_marks import DamageMarks
+from node.tracker.ownership.pin_record import PinRecord
+from node.tracker.verification import DAMAGED, Finding
+from tests.support.kubo.stocked import cid
+from tests.support.node.tracker_rig import pin, running
+from tests.unit.node.tracker.steps import (
+    A,
+    B,
+    finding,
+    settle,
+)
+
+
+@asynccontextmanager
+async def opened(folder: Path) -> AsyncIterator[DamageMarks]:
+    """Yield the marks that a peer would find if it started now."""
+    with PinRecord.open(folder / "record", inline=True) as record:
+        marks = DamageMarks(lambda: 1)
+        await marks.open(record, can_verify=True)
+        yield marks
+
+
+async def test_marks_outlast_a_restart(tmp_path) -> None:
+    given_up, healed = cid("given up"), cid("healed")
+    async with opened(tmp_path) as marks:
+        for root in A, given_up, healed:
+            await marks.mark(root, DAMAGED)
+        await marks.give_up(given_up)
+        await marks.clear(healed)
+        await marks.suspect([A, B])
+
+    async with opened(tmp_path) as marks:
+        found = marks.among([A, B, given_up, healed])
+        assert {A: DAMAGED, B: "", given_up: ""} == {c: mark.error for c, mark in found.items()}
+
+
+async def test_mark_whose_write_has_failed_holds_and_is_written_later(tmp_path) -> None:
+    with PinRecord.open(tmp_path / "record", inline=True) as record:
+        marks = DamageMarks(lambda: 1)
+        await marks.open(record, can_verify=True)
+        refusal = "TRIGGER refusal BEFORE INSERT ON damaged BEGIN SELECT raise(FAIL, 'no'); END"
+        await record.write(f"CREATE TEMP {refusal}", ())
+        await marks.mark(A, DAMAGED)
+        assert DAMAGED == marks.error_of(A)
+        await record.write("DROP TRIGGER refusal", ())
+        await marks.save_all()
+
+    async with opened(tmp_path) as marks:
+        assert DAMAGED == marks.error_of(A)
+
+
+@pytest.mark.parametrize("is_harmless", [False, True])
+async def test_removal_of_unknown_blocks_makes_all_checks_due_even_after_a_kill(
+    tmp_path, is_harmless
+) -> None:
+    losses = []
+    async with opened(tmp_path) as marks:
+        async with marks.recheck.removal(lambda: losses.append(1)) as removal:
+            async with opened(tmp_path) as after_kill:
+                assert after_kill.recheck.is_due
+            removal.is_harmless = is_harmless
+        assert is_harmless != marks.recheck.is_needed == bool(losses)
+
+    async with opened(tmp_path) as marks:
+        assert is_harmless != marks.recheck.is_due
+
+
+async def test_check_of_all_copies_goes_on_after_a_restart(tmp_path) -> None:
+    async with opened(tmp_path) as marks:
+        await marks.recheck.begin()
+
+    async with opened(tmp_path) as marks:
+        assert (True, False) == (marks.recheck.is_needed, marks.recheck.is_due)
+        await marks.recheck.end()
+
+    async with opened(tmp_path) as marks:
+        assert not marks.recheck.is_needed
+
+
+async def test_copy_that_was_unpinned_damaged_stays_suspect(tmp_path, autojump_clock) -> None:
+    async with running(tmp_path, pin("a")) as peer:
+        await peer.until_idle()
+        peer.ipfs.torn.add(A)
+        assert Finding.DAMAGED is await finding(peer)
+        for change in peer.consensus.unpin, peer.consensus.pin:
+            change(pin("a"))
+            await settle()
+
+        assert TrackerStatus.PIN_ERROR is await peer.status("a")
+
+
+async def test_suspect_copy_does_not_count_while_it_cannot_be_read(
+    tmp_path, autojump_clock
+) -> None:
+    async with running(tmp_path, pin("a")) as peer:
+        await peer.until_idle()
+        del peer.ipfs.pins[A]
+        peer.ipfs.script("block/get", error="too many open files")
+        peer.consensus.pin(pin("a"))
+        await settle()
+
+        assert A in peer.ipfs.pins
+        assert TrackerStatus.PIN_ERROR is await peer.status("a")

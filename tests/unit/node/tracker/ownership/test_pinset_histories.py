@@ -1,0 +1,80 @@
+"""A pin that is absent from the pinset of another history was not removed by a user."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from node.tracker.ownership.pin_record import PinRecord
+from pinstate.pin import PinMode
+from tests.support.kubo.model import KuboPin
+from tests.support.node.tracker_rig import HISTORY, OTHER, OWN, pin, running
+from tests.unit.node.tracker.steps import (
+    NEW_HISTORY,
+    A,
+    B,
+    settle,
+)
+
+UNDER_GO = replace(HISTORY, cluster_id="")
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "applied_index", "is_new"),
+    [
+        pytest.param(HISTORY, HISTORY, 5, False, id="restart"),
+        pytest.param(HISTORY, UNDER_GO, 5, False, id="Go leads now"),
+        pytest.param(HISTORY, replace(HISTORY, cluster_id="new"), 5, True, id="new cluster"),
+        pytest.param(UNDER_GO, replace(UNDER_GO, log_id="new"), 5, True, id="new log under Go"),
+        pytest.param(HISTORY, replace(HISTORY, opened_index=4), 9, True, id="old copy of the log"),
+        pytest.param(HISTORY, replace(HISTORY, log_id="new"), 4, True, id="cluster went back"),
+    ],
+)
+async def test_record_tells_a_new_history_from_a_restart(
+    tmp_path, before, after, applied_index, is_new
+) -> None:
+    index = 1
+    with PinRecord.open(tmp_path / "record", lambda: index, inline=True) as record:
+        await record.enter(before)
+        index = 5
+        await record.add([A], PinMode.RECURSIVE, is_named=True, is_upload=False)
+
+    index = 0
+    with PinRecord.open(tmp_path / "record", lambda: index, inline=True) as record:
+        await record.add_found([B])  # A write before the first sync must not hide the old index.
+        index = applied_index
+
+        assert is_new == await record.enter(after)
+        assert is_new != record.get(A).is_current
+
+
+async def test_pin_stays_if_a_running_peer_gets_the_pinset_of_a_new_history(
+    tmp_path, autojump_clock
+) -> None:
+    async with running(tmp_path, pin("a")) as peer:
+        await peer.until_idle()
+        peer.consensus.known_history = NEW_HISTORY
+        peer.consensus.unpin(pin("a"))
+        await settle()
+
+        assert A in peer.ipfs.pins
+
+
+@pytest.mark.parametrize("was_ours", [False, True])
+async def test_pin_of_another_member_on_the_same_kubo_is_not_taken_over(
+    tmp_path, autojump_clock, was_ours
+) -> None:
+    async with running(tmp_path, pin("a")) as peer:
+        await peer.until_idle()
+        name = peer.ipfs.names[A].replace(str(OWN), str(OTHER))
+        peer.consensus.unpin(pin("a"))
+        await settle()
+
+    async with running(tmp_path if was_ours else tmp_path / "new", pin("a")) as peer:
+        peer.ipfs.pins[A] = KuboPin("recursive", name)
+        await peer.until_idle()
+        peer.consensus.unpin(pin("a"))
+        await settle()
+
+        assert A in peer.ipfs.pins
