@@ -54,7 +54,7 @@ def with_ipfs(without_ipfs: dict[str, str]) -> dict[str, str]:
 
 @pytest.fixture(
     params=[
-        pytest.param("without_ipfs", marks=pytest.mark.long),
+        "without_ipfs",
         pytest.param("with_ipfs", marks=pytest.mark.go),
     ]
 )
@@ -62,6 +62,7 @@ def environment(request: pytest.FixtureRequest) -> dict[str, str]:
     return request.getfixturevalue(request.param)
 
 
+@pytest.mark.long
 def test_demo_goes_on_without_kubo_and_can_keep_its_cluster(
     tmp_path: Path, command: list[str], without_ipfs: dict[str, str]
 ) -> None:
@@ -108,6 +109,7 @@ def test_demo_with_ipfs_heals_a_block_and_reads_its_folder_back(
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.long
 def test_interrupted_demo_stops_its_daemons(
     tmp_path: Path, command: list[str], environment: dict[str, str]
 ) -> None:

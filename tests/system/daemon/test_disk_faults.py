@@ -108,7 +108,7 @@ def _pins_after_a_restart(daemon: Daemon) -> set[int]:
 @pytest.mark.parametrize(
     ("call", "at"),
     first_in_ci(
-        2, [("fdatasync", 2), ("pwrite64", 5), ("fdatasync", 1), ("fdatasync", 5), ("pwrite64", 2)]
+        1, [("fdatasync", 2), ("pwrite64", 5), ("fdatasync", 1), ("fdatasync", 5), ("pwrite64", 2)]
     ),
 )
 def test_a_write_or_sync_of_the_log_that_fails_ends_the_peer_and_loses_nothing(
@@ -121,7 +121,7 @@ def test_a_write_or_sync_of_the_log_that_fails_ends_the_peer_and_loses_nothing(
         assert told.done <= _pins_after_a_restart(daemon)
 
 
-@pytest.mark.parametrize("at", [1, 2])
+@pytest.mark.parametrize("at", first_in_ci(1, [2, 1]))
 def test_a_vote_that_cannot_be_synced_ends_the_peer(at: int, tmp_path: Path) -> None:
     """The first sync of each thread: of the bootstrap, and, when that is over, of the election."""
     with made_peers(tmp_path) as [daemon]:
@@ -171,6 +171,7 @@ def test_a_full_disk_refuses_what_it_cannot_write_and_goes_on_when_there_is_spac
         assert told.done == _pins_after_a_restart(daemon)
 
 
+@pytest.mark.long
 def test_on_a_full_disk_a_peer_does_not_start_and_may_be_started_again(tmp_path: Path) -> None:
     with made_peers(tmp_path) as [daemon]:
         _run_into(daemon, "error=ENOSPC:when=1", call="pwrite64", path=_SEGMENT)
@@ -182,6 +183,7 @@ def test_on_a_full_disk_a_peer_does_not_start_and_may_be_started_again(tmp_path:
         assert set() == _pins_after_a_restart(daemon)
 
 
+@pytest.mark.long
 def test_a_snapshot_that_cannot_be_synced_costs_nothing_that_was_acknowledged(
     tmp_path: Path,
 ) -> None:

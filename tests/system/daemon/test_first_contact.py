@@ -184,6 +184,7 @@ def test_public_kubo_says_so_and_needs_no_secret(machines: tuple[Machine, Machin
         assert "in the public IPFS network" in ran.stdout + ran.stderr
 
 
+@pytest.mark.long
 def test_a_newcomer_that_was_told_to_join_itself_says_so_and_is_corrected(
     machines: tuple[Machine, Machine],
 ) -> None:

@@ -85,6 +85,7 @@ def test_single_peer_reports_the_disk_of_its_database(tmp_path: Path) -> None:
         fill_and_free(daemon, daemon, "raft/pinset")
 
 
+@pytest.mark.long
 def test_leader_and_follower_report_the_disk_of_their_logs(tmp_path: Path) -> None:
     with made_peers(tmp_path, 2) as daemons:
         for daemon in daemons:

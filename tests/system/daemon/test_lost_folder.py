@@ -83,6 +83,7 @@ def test_founder_stops_and_returns_as_its_message_says(
         lost.wait_until(lambda status: (status["standing"], status["pins"]) == ("voter", 1))
 
 
+@pytest.mark.long
 def test_peer_of_an_earlier_release_notices_its_loss_and_returns_without_its_first_member(
     tmp_path: Path,
 ) -> None:

@@ -166,6 +166,7 @@ def test_no_command_deletes_the_repository(tmp_path, stack):
     assert "content" == ipfs(peer, "cat", cid)
 
 
+@pytest.mark.long
 def test_survivor_serves_its_content_after_recover_cluster(tmp_path, stack):
     survivor, lost = stack.enter_context(made_peers(tmp_path, 2, ipfs=("managed",) * 2))
     start(survivor, lost)
@@ -183,6 +184,7 @@ def test_survivor_serves_its_content_after_recover_cluster(tmp_path, stack):
     assert "after it" == run(survivor, "cat", add(survivor, "after it"))
 
 
+@pytest.mark.long
 def test_content_moves_between_networks_and_into_a_new_repository(tmp_path, stack, ordinary):
     daemons = ("managed", "managed", ordinary.api_multiaddr)
     peers = stack.enter_context(made_peers(tmp_path, 3, ipfs=daemons, secrets=("ab" * 32,) * 3))

@@ -20,7 +20,7 @@ Launch: TypeAlias = Callable[[str, PeerOptions], Awaitable[PeerProcess]]
 one_among_two = pytest.mark.parametrize(
     "languages",
     [
-        pytest.param(("go", "python", "python"), id="one Go, two Python"),
+        pytest.param(("go", "python", "python"), id="one Go, two Python", marks=pytest.mark.long),
         pytest.param(("python", "go", "go"), id="one Python, two Go"),
     ],
 )

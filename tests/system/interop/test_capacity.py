@@ -96,6 +96,7 @@ class User:
         return self.members_with_room() == {metric["peer"] for metric in metrics}
 
 
+@pytest.mark.long
 def test_full_cluster_takes_uploads_again_after_it_has_grown(kubos, tmp_path: Path) -> None:
     ipfs = tuple(kubo.api_multiaddr for kubo in kubos)
     with made_peers(tmp_path, 4, founders=3, ipfs=ipfs) as daemons, daemons[0].http() as http:

@@ -45,6 +45,7 @@ async def test_a_peer_with_another_secret_cannot_connect(launch: Launch) -> None
         await stranger.ask("connect", peer=ours.id, address=ours.address, timeout_ms=500)
 
 
+@pytest.mark.long
 async def test_a_killed_leader_is_replaced_and_catches_up(launch: Launch) -> None:
     leader, *others = await agree(await start_cluster(launch, ["go"] * 3, PeerOptions()))
     await leader.apply(b"before")
@@ -64,6 +65,7 @@ async def test_a_killed_leader_is_replaced_and_catches_up(launch: Launch) -> Non
     assert [b"before", b"after"] == [data for _, _, data in await leader.applied()]
 
 
+@pytest.mark.long
 async def test_a_paused_leader_is_replaced(launch: Launch) -> None:
     leader, *others = await agree(
         await start_cluster(launch, ["go"] * 3, PeerOptions(store="inmem"))
@@ -77,6 +79,7 @@ async def test_a_paused_leader_is_replaced(launch: Launch) -> None:
     await leader.wait(leader_is_not=leader.id)
 
 
+@pytest.mark.long
 async def test_a_blocked_peer_hears_nothing_until_it_is_unblocked(launch: Launch) -> None:
     options = PeerOptions(store="inmem", heartbeat_timeout="2s", election_timeout="2s")
     leader, away, near = await agree(await start_cluster(launch, ["go"] * 3, options))
@@ -92,6 +95,7 @@ async def test_a_blocked_peer_hears_nothing_until_it_is_unblocked(launch: Launch
     await away.wait(applied=last)
 
 
+@pytest.mark.long
 async def test_a_snapshot_is_installed_on_a_peer_that_joins(launch: Launch) -> None:
     options = PeerOptions(trailing_logs=0)
     leader, *_others = await agree(await start_cluster(launch, ["go"] * 3, options))
@@ -107,6 +111,7 @@ async def test_a_snapshot_is_installed_on_a_peer_that_joins(launch: Launch) -> N
     assert 50 == len(await newcomer.applied())
 
 
+@pytest.mark.long
 async def test_leadership_can_be_handed_over(launch: Launch) -> None:
     leader, heir, _ = await agree(
         await start_cluster(launch, ["go"] * 3, PeerOptions(store="inmem"))
@@ -117,6 +122,7 @@ async def test_leadership_can_be_handed_over(launch: Launch) -> None:
     assert heir.id == (await heir.wait(state="Leader")).leader
 
 
+@pytest.mark.long
 async def test_a_pin_given_to_a_cluster_follower_is_on_every_peer(launch: Launch) -> None:
     options = PeerOptions(mode="cluster", secret=_SECRET)
     leader, *followers = await agree(await start_cluster(launch, ["go"] * 3, options))

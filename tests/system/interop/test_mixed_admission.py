@@ -85,6 +85,7 @@ def test_wiped_joined_peer_takes_nothing_from_a_go_leader_until_it_is_removed(
             assert status["leader"] in {daemon.peer_id for daemon in go}
 
 
+@pytest.mark.long
 def test_sole_founder_with_only_its_key_stops_when_its_go_members_contact_it(
     tmp_path: Path, cluster_daemon: Path
 ) -> None:

@@ -6,13 +6,14 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.long_cases import first_in_ci
 from tests.support.processes.daemons import made_peers
 from tests.system.interop.go_daemons import STARTED, pin_until_go_has_it, run_by_go
 
 pytestmark = [pytest.mark.go, pytest.mark.slow]
 
 
-@pytest.mark.parametrize("leading", ["go", "python"])
+@pytest.mark.parametrize("leading", first_in_ci(1, ["go", "python"]))
 def test_running_voter_stays_and_dead_voter_is_removed(
     tmp_path: Path, cluster_daemon: Path, leading: str
 ) -> None:

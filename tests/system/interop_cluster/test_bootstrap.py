@@ -11,6 +11,7 @@ from tests.support.processes.cluster import open_cluster
 pytestmark = pytest.mark.ipfs_cluster
 
 
+@pytest.mark.long
 def test_go_daemons_join_through_a_python_peer_and_work_without_it(
     network: None, tmp_path: Path
 ) -> None:

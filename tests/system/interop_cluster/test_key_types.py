@@ -13,6 +13,7 @@ from tests.system.interop_cluster.manual import replace
 pytestmark = pytest.mark.ipfs_cluster
 
 
+@pytest.mark.long
 def test_go_peer_with_an_ecdsa_key_and_linked_files_is_replaced(
     network: None, tmp_path: Path
 ) -> None:

@@ -9,6 +9,7 @@ import pytest
 
 from pinstate.cid import cid_text, raw_sha256_cid
 from pinstate.pin import Pin
+from tests.support.long_cases import first_in_ci
 from tests.support.node.odd_pins import FALSE_HOLDER, ORIGINS
 from tests.support.processes.cluster import open_cluster
 
@@ -30,7 +31,7 @@ _REFUSED = [
 ]
 
 
-@pytest.mark.parametrize("leader", ["go", "python"])
+@pytest.mark.parametrize("leader", first_in_ci(1, ["python", "go"]))
 def test_go_member_lists_and_exports_all_accepted_pins(
     network: None, tmp_path: Path, leader: str
 ) -> None:

@@ -70,6 +70,7 @@ def test_founders_wait_for_each_other_and_the_first_takes_its_place_after_a_loss
 
 
 @follows("With peer IDs")
+@pytest.mark.long
 def test_founder_with_another_list_stays_out_beside_go_until_it_is_corrected(
     network: None, tmp_path: Path
 ) -> None:

@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.long_cases import first_in_ci
 from tests.support.processes.cluster import open_cluster
 from tests.system.interop_cluster.manual import Files, follows, run, stored_pin
 
@@ -57,7 +56,8 @@ def test_a_pod_leaves_a_go_leader_and_returns_with_its_content(
 
 
 @follows("Returning after a stop")
-@pytest.mark.parametrize("founder", first_in_ci(1, ["python", "go"]))
+@pytest.mark.parametrize("founder", ["python", "go"])
+@pytest.mark.long
 def test_a_pod_keeps_its_content_when_its_cluster_has_begun_anew(
     network: None, tmp_path: Path, founder: str
 ) -> None:

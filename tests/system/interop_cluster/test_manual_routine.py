@@ -149,6 +149,7 @@ def test_drained_peer_is_removed_with_its_disk_and_added_again(cluster: Cluster)
 
 
 @follows("When a change of voters is refused")
+@pytest.mark.long
 def test_running_voter_is_not_removed_while_another_is_down(cluster: Cluster) -> None:
     first, second, down = cluster.members
     stop(down)
@@ -201,6 +202,7 @@ def test_lost_peer_is_replaced_and_its_pins_are_repaired(cluster: Cluster) -> No
 
 
 @follows("Moving a cluster", "Addresses", "After addresses changed")
+@pytest.mark.long
 def test_peer_continues_in_another_folder_at_another_address(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -249,6 +251,7 @@ def test_users_are_reloaded_and_a_lower_role_ends_a_watch(cluster: Cluster) -> N
 
 
 @follows("Switching an API off", "Who may change the cluster")
+@pytest.mark.long
 def test_voters_return_with_other_settings(cluster: Cluster) -> None:
     first, *others = cluster.members
     with sole_copies(cluster) as files:
@@ -274,6 +277,7 @@ def test_voters_return_with_other_settings(cluster: Cluster) -> None:
 
 @follows("Changing the cluster's secret", "Restarting and upgrading")
 @pytest.mark.timeout(240, func_only=True)
+@pytest.mark.long
 def test_cluster_accepts_writes_while_its_secret_is_changed(cluster: Cluster) -> None:
     members = cluster.members
     old, new = secret_of(members[0]), ClusterSecret.generate().reveal_hex()

@@ -166,6 +166,7 @@ def test_go_holder_is_migrated_and_returns_with_a_new_secret(cluster: Cluster) -
 
 
 @follows("A majority is lost for good")
+@pytest.mark.long
 def test_go_holder_keeps_its_content_through_recover_cluster(
     cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -165,6 +165,7 @@ def test_recover_pins_what_was_unpinned_behind_the_back_of_a_peer(cluster: Clust
     assert 0 == recovered.returncode, recovered
 
 
+@pytest.mark.long
 def test_hundreds_of_pins_at_once_are_committed_through_followers(cluster: Cluster) -> None:
     """Go followers open a stream to the leader for each pin, and some of them fail."""
     ours = cluster.members[:2]  # One of them may lead.

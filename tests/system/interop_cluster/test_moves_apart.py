@@ -102,6 +102,7 @@ def test_go_holder_with_a_bad_sector_is_replaced(cluster: Cluster, tmp_path: Pat
     assert can_read(spare, {cid: text})
 
 
+@pytest.mark.long
 def test_drain_brings_many_pins_to_the_others(cluster: Cluster) -> None:
     cluster.remove_all_pins()
     drained, *others = cluster.members

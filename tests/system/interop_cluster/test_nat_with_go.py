@@ -25,6 +25,7 @@ def cluster(nftables: None, tmp_path: Path) -> Iterator[NatCluster]:
 
 
 @pytest.mark.timeout(240, func_only=True)
+@pytest.mark.long
 def test_all_pairs_are_relayed_and_go_on_when_their_relay_dies_under_writes(
     cluster: NatCluster,
 ) -> None:

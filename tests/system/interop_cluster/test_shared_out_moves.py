@@ -12,6 +12,7 @@ from typing import Final
 
 import pytest
 
+from tests.support.long_cases import first_in_ci
 from tests.support.processes.cluster import Cluster, open_cluster
 
 pytestmark = pytest.mark.ipfs_cluster
@@ -33,7 +34,7 @@ def wait_until_held_as_allocated(cluster: Cluster) -> list[int]:
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("language", ["python", "go"])
+@pytest.mark.parametrize("language", first_in_ci(1, ["go", "python"]))
 def test_rebalance_and_drain_leave_each_copy_pinned(
     network: None, tmp_path: Path, language: str
 ) -> None:
