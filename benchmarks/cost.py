@@ -9,6 +9,7 @@ from __future__ import annotations
 import argparse
 import signal
 import subprocess
+import sys
 from collections import defaultdict
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -29,7 +30,9 @@ def _checked_out(revision: str, folder: Path) -> Contender:
     folder.mkdir()
     archive = subprocess.check_output(["git", "archive", revision], cwd=PROJECT)  # noqa: S607
     subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)  # noqa: S607
-    return Contender(revision[:12], lambda: ["env", "-C", str(folder), *PYTHON.command()])
+    [package] = folder.glob("tests/**/python_peer")  # Its place depends on the revision.
+    peer = [sys.executable, "-m", ".".join(package.relative_to(folder).parts)]
+    return Contender(revision[:12], lambda: ["env", "-C", str(folder), *peer])
 
 
 class _Meter:
