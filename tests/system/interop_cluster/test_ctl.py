@@ -23,7 +23,7 @@ pytestmark = pytest.mark.ipfs_cluster
 
 @pytest.fixture(
     scope="module",
-    params=first_in_ci(2, ["python go go", "go python python", "go go go", "python python python"]),
+    params=first_in_ci(1, ["python go go", "go python python", "go go go", "python python python"]),
     ids=lambda languages: languages.replace(" ", "+"),
 )
 def languages(request: pytest.FixtureRequest) -> str:

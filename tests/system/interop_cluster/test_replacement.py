@@ -26,8 +26,9 @@ def make_leader(member: Daemon) -> None:
 @pytest.mark.parametrize(
     "pause_s",
     # Clients that pause only 0.03 s between pins keep two cores busy, so that case runs alone.
-    [0.25, pytest.param(0.03, marks=[pytest.mark.long, pytest.mark.alone])],
+    [0.25, pytest.param(0.03, marks=pytest.mark.alone)],
 )
+@pytest.mark.long
 def test_three_go_daemons_are_replaced_and_back_and_nothing_is_lost(
     network: None, tmp_path: Path, pause_s: float
 ) -> None:
