@@ -1,26 +1,39 @@
-"""Stand-ins for the API of Kubo. Without any IPFS daemon, Go peers never become ready."""
+"""The model of Kubo as a stand-in. Without any IPFS daemon, Go peers never become ready."""
 
 from __future__ import annotations
 
-import itertools
-import json
 import multiprocessing
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from urllib.parse import parse_qs
+import socket
+from collections.abc import Iterator, Sequence
+from contextlib import aclosing, contextmanager
+from functools import partial
+
+import trio
 
 from benchmarks.generated_dag import GeneratedDag
 from benchmarks.http_calls import call, port_of
 from benchmarks.prepared_pinset import PreparedPinset
-from keys.identity import Identity
-from pinstate.cid import parse_cid
+from node.errors import IPFSError
+from pinstate.cid import cid_text, cid_texts, parse_cid
+from tests.support.kubo.model import Answers, KuboModel, KuboPin, Request
+from tests.support.kubo.scripted import canned
+from tests.support.kubo.server import serve
 
-_Query = Mapping[str, list[str]]
+_PREPARED = KuboPin("recursive")
 
 
-class _Server(ThreadingHTTPServer):
-    request_queue_size = 256
+class _Pins(dict[bytes, KuboPin]):
+    """The pins that were made since the start. Only a lookup finds the prepared ones."""
+
+    def __init__(self, prepared: PreparedPinset | None) -> None:
+        self._prepared = prepared or ()
+
+    def get(self, cid: bytes) -> KuboPin | None:
+        return super().get(cid) or (_PREPARED if cid_text(cid) in self._prepared else None)
+
+
+class _StandIn(KuboModel):
+    """Keeps neither blocks nor prepared pins in memory, so it starts at once with millions of them."""
 
     def __init__(
         self,
@@ -29,132 +42,58 @@ class _Server(ThreadingHTTPServer):
         dags: Sequence[GeneratedDag],
         daemons: int,
     ) -> None:
-        super().__init__(("127.0.0.1", 0), _Handler)
-        self.answers = {
-            "id": {"ID": _peer_id(number), "Addresses": []},
-            "swarm/peers": {"Peers": [{"Peer": _peer_id(n)} for n in range(daemons)]},
-            "repo/stat": {"RepoSize": 0, "StorageMax": 10**12},
-        }
-        self.prepared = prepared
-        self.added: dict[str, str] = {}
-        """The name of each pin that was made since the start."""
-        self.dags = dags
-        self.commands = itertools.count()
-        self.reads: list[None] = []
-        """One item for each block that was read. Threads may append to a list at once."""
+        super().__init__(number, lambda: 0)
+        self.peers = [KuboModel(each, lambda: 0) for each in range(daemons)]
+        self.pins, self.max_bytes = _Pins(prepared), 10**12
+        self._prepared, self._dags, self._read_count = prepared, dags, 0
 
+    def run(self, command: str, request: Request) -> Answers:
+        match command:
+            case "id" | "swarm/peers" | "repo/stat":
+                return super().run(command, request)
+            case "block/get" | "dag/export":  # No client parses an export.
+                answers = self._read(*request.arguments)
+            case "diag/cmds":
+                answers = canned([{"ID": self.calls.total()}])
+            case "stand-in/reads":
+                answers = canned(self._read_count)
+            case _:
+                answers = self._pin(command, request) if command.startswith("pin/") else canned({})
+        self.calls[command] += 1
+        return answers
 
-class _Handler(BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"
-    disable_nagle_algorithm = True
-    server: _Server
-
-    def do_POST(self) -> None:
-        command, _, text = self.path.removeprefix("/api/v0/").partition("?")
-        query, prepared = parse_qs(text), self.server.prepared
-        self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        counts = {
-            "diag/cmds": [{"ID": next(self.server.commands)}],
-            "stand-in/reads": len(self.server.reads),
-        }
-        if command in {"block/get", "dag/export"}:  # No client parses an export.
-            self._read(_cids(query)[0])
-        elif command in counts:
-            self._send(_lines(counts[command]))
-        elif not command.startswith("pin/"):
-            self._send(_lines(self.server.answers.get(command, {})))
-        elif prepared is None and "arg" in query:
-            self.rfile.read()  # Returns when the peer closes the connection.
-        elif prepared is None:
-            self._send(b"")
-        elif command == "pin/add" and query.get("recursive") != ["false"]:
-            self.server.added |= dict.fromkeys(_cids(query), query.get("name", [""])[0])
-            self._send(_lines({"Pins": _cids(query)}))
-        elif command == "pin/ls" and "arg" in query:
-            self._list_some(prepared, query)
-        elif command == "pin/ls" and query.get("stream") == ["true"]:
-            self._list_all(prepared, query)
-        elif command == "pin/ls" and not _wants_recursive(query):
-            self._send(_lines({}))
-        else:
-            self._fail(f"the stand-in for Kubo does not support {self.path[:100]}")
-
-    def _read(self, cid: str) -> None:
-        prepared = self.server.prepared
-        generated = filter(None, (dag.block(parse_cid(cid)) for dag in self.server.dags))
-        data = next(generated, None) or (prepared.block(cid) if prepared else None)
+    async def _read(self, text: str) -> Answers:
+        generated = filter(None, (dag.block(parse_cid(text)) for dag in self._dags))
+        data = next(generated, None) or (self._prepared and self._prepared.block(text))
         if data is None:  # A peer must not take this for damage.
-            self._fail("the stand-in for Kubo knows only the blocks of prepared pins")
-        else:
-            self.server.reads.append(None)
-            self._send(data)
+            raise IPFSError("the stand-in for Kubo knows only the blocks of prepared pins")
+        self._read_count += 1
+        yield data
 
-    def _list_some(self, prepared: PreparedPinset, query: _Query) -> None:
-        """Answer as Kubo does, which stops at the first CID that is not pinned."""
-        found, error = [], ""
-        for cid in _cids(query):
-            if not (_wants_recursive(query) and (cid in self.server.added or cid in prepared)):
-                error = f"path '{cid}' is not pinned"
-                break
-            found.append(cid)
-        if found and query.get("stream") == ["true"]:
-            self._send(self._stream(found, query), error)
-        elif error:
-            self._fail(error)
-        else:
-            self._send(_lines({"Keys": {cid: self._describe(cid, query) for cid in found}}))
-
-    def _list_all(self, prepared: PreparedPinset, query: _Query) -> None:
-        if not _wants_recursive(query):
-            self._send(b"")
+    async def _pin(self, command: str, request: Request) -> Answers:
+        if self._prepared is None and request.arguments:
+            await trio.sleep_forever()
+        if command == "pin/add" and request.flag("recursive", default=True):
+            pin = KuboPin("recursive", request.query.get("name", ""))
+            self.pins |= {cid: pin for cid in request.cids if self.pins.get(cid) is not _PREPARED}
+            yield {"Pins": cid_texts(request.cids)}
             return
-        added = self._stream([cid for cid in list(self.server.added) if cid not in prepared], query)
-        self.send_response_only(200)
-        self.send_header("Content-Length", str(prepared.listing.stat().st_size + len(added)))
-        self.end_headers()
-        with prepared.listing.open("rb") as file:
-            self.connection.sendfile(file)
-        self.wfile.write(added)
-
-    def _stream(self, cids: list[str], query: _Query) -> bytes:
-        return _lines(*({"Cid": cid, **self._describe(cid, query)} for cid in cids))
-
-    def _describe(self, cid: str, query: _Query) -> dict[str, str]:
-        name = self.server.added.get(cid, "") if query.get("names") == ["true"] else ""
-        return {"Type": "recursive", "Name": name}
-
-    def _fail(self, message: str) -> None:
-        self._send(_lines({"Message": message, "Code": 0, "Type": "error"}), status=500)
-
-    def _send(self, body: bytes, late_error: str = "", status: int = 200) -> None:
-        head = b"HTTP/1.1 %d \r\nContent-Type: application/json\r\n" % status
-        trailer = b"X-Stream-Error: %b\r\n" % late_error.encode() if late_error else b""
-        unsent = b"%bTransfer-Encoding: chunked\r\n\r\n%b" % (head, _chunk(body))
-        self.wfile.write(b"%b0\r\n%b\r\n" % (unsent, trailer))
-
-    def handle(self) -> None:
-        with suppress(ConnectionError):  # Peers are killed.
-            super().handle()
+        kind = "direct" if request.query.get("type") == "direct" else "recursive"
+        lists_prepared = self._prepared and kind == "recursive" and not request.arguments
+        if command != "pin/ls" or (lists_prepared and not request.flag("stream")):
+            raise IPFSError(f"the stand-in for Kubo does not support this {command}")
+        if lists_prepared:
+            with self._prepared.listing.open("rb") as file:
+                while lines := file.read(1 << 20):
+                    yield lines
+        async with aclosing(self._do_pin_ls(Request({**request.query, "type": kind}, b""))) as pins:
+            async for answer in pins:
+                yield answer
 
 
-def _peer_id(number: int) -> str:
-    return str(Identity(number.to_bytes(32)).peer_id)
-
-
-def _chunk(data: bytes) -> bytes:
-    return b"%x\r\n%b\r\n" % (len(data), data) if data else b""
-
-
-def _cids(query: _Query) -> list[str]:
-    return [path.removeprefix("/ipfs/") for path in query["arg"]]
-
-
-def _wants_recursive(query: _Query) -> bool:
-    return query.get("type", ["all"])[0] in {"all", "recursive"}
-
-
-def _lines(*answers: object) -> bytes:
-    return "".join(json.dumps(answer) + "\n" for answer in answers).encode()
+async def _serve(kubo: KuboModel, server: socket.socket) -> None:
+    listener = trio.SocketListener(trio.socket.from_stdlib_socket(server))
+    await trio.serve_listeners(partial(serve, kubo), [listener])
 
 
 def count_reads(multiaddr: str) -> int:
@@ -176,13 +115,14 @@ def fake_ipfs(
     ``number`` determines its peer ID. It has the blocks of ``holding`` and of ``dags``. It claims
     connections to the stand-ins whose numbers are below ``daemons``.
     """
-    with _Server(holding, number, dags, daemons) as server:
+    kubo = _StandIn(holding, number, dags, daemons)
+    with socket.create_server(("127.0.0.1", 0), backlog=256) as server:
         process = multiprocessing.get_context("fork").Process(
-            target=server.serve_forever, daemon=True
+            target=trio.run, args=(_serve, kubo, server), daemon=True
         )
         process.start()
         try:
-            yield f"/ip4/127.0.0.1/tcp/{server.server_port}"
+            yield f"/ip4/127.0.0.1/tcp/{server.getsockname()[1]}"
         finally:
             process.kill()
             process.join()

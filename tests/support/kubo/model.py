@@ -450,7 +450,8 @@ class KuboModel(Blockstore):
     async def _do_pin_ls(self, request: Request) -> Answers:
         wanted = request.query["type"]
         assert wanted in {"recursive", "direct"}, "the model lists no indirect pins"
-        pins = {cid: pin for cid, pin in self.pins.items() if pin.type == wanted}
+        asked = request.cids or self.pins
+        pins = {cid: pin for cid in asked if (pin := self.pins.get(cid)) and pin.type == wanted}
         keys = {}
         if not (request.cids or request.flag("stream")):
             self.asked_at = trio.current_time()
