@@ -10,7 +10,7 @@ import os
 import re
 import socket
 import sys
-from collections.abc import AsyncGenerator, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -21,11 +21,12 @@ import trio
 
 from node import ClusterPeer
 from pinstate import cid_text, raw_sha256_cid
-from tests.project.compatibility.write_data import cid_of, serve_ipfs
+from tests.project.compatibility.write_data import cid_of
 from tests.support.documents import blocks, run, started
+from tests.support.kubo.scripted import ScriptedKubo
+from tests.support.kubo.server import on_loopback
 from tests.support.long_cases import first_in_ci
 from tests.support.node.embedded_peers import ANY_PORT, SETTINGS, local
-from tests.support.node.fake_ipfs import PEER_IDS, Answer, FakeIPFS, Query
 from tests.support.processes.daemons import free_ports, made_peers
 from tests.support.processes.go_build import build_ipfs
 from tests.support.rattler_stand_in import write_stand_in
@@ -186,22 +187,14 @@ def test_released_fastapi_application_counts(tmp_path: Path, release: str) -> No
         ]
 
 
-class _OneBlockIPFS(FakeIPFS):
-    """Its uploads are single blocks without links."""
-
-    async def _refs(self, _query: Query, _body: bytes) -> AsyncGenerator[Answer]:
-        for link in ():
-            yield link
-
-
 async def _check_output(page: Path, program: Path, argument: str) -> None:
-    """Compare what ``program`` prints with ``page``. The fake IPFS daemon gives content other CIDs."""
+    """Compare what ``program`` prints with ``page``. The model of Kubo gives content other CIDs."""
     printed = await trio.to_thread.run_sync(
         partial(run, "python", program, argument, cwd=program.parent)
     )
     [shown] = blocks(page, "text")
 
-    assert re.sub(r"Qm\w{44}", "CID", shown) == re.sub(r"bafkrei\w{52}", "CID", printed)
+    assert re.sub(r"Qm\w{44}", "CID", shown) == re.sub(r"baf\w{56}", "CID", printed)
 
 
 async def test_cluster_peer_on_the_page_of_0_3_uploads_and_watches(
@@ -210,14 +203,14 @@ async def test_cluster_peer_on_the_page_of_0_3_uploads_and_watches(
     page = save_program("aa3958b", "cluster-peer", program := tmp_path / "program.py")
     keep_on_loopback(program)
 
-    await _check_output(page, program, await serve_ipfs(_OneBlockIPFS(nursery)))
+    await _check_output(page, program, await on_loopback(ScriptedKubo(), nursery))
 
 
 async def test_client_on_the_page_of_0_3_uploads_two_copies(
     tmp_path: Path, nursery: trio.Nursery
 ) -> None:
     page = save_program("aa3958b", "client", program := tmp_path / "program.py")
-    one, other = [await serve_ipfs(_OneBlockIPFS(nursery, peer_id)) for peer_id in PEER_IDS]
+    one, other = [await on_loopback(ScriptedKubo(number), nursery) for number in range(2)]
     open_peer = partial(ClusterPeer.open, listen=ANY_PORT, settings=SETTINGS)
 
     async with (
@@ -256,7 +249,7 @@ async def test_archive_of_0_4_joins_and_downloads_a_car_file(
 ) -> None:
     (tmp_path / "archive.py").write_text((examples / "6ca4be5/archive.py").read_text())
     keep_on_loopback(tmp_path / "archive.py")
-    ipfs = await serve_ipfs(_OneBlockIPFS(nursery, data={raw_sha256_cid(b"text"): b"text"}))
+    ipfs = await on_loopback(ScriptedKubo(blocks={raw_sha256_cid(b"text"): b"text"}), nursery)
     cid = cid_text(raw_sha256_cid(b"text"))
 
     async with ClusterPeer.open(

@@ -42,14 +42,15 @@ from tests.project.compatibility.write_data import (
     pinset_of,
     rows_of,
     run_ipfs,
-    serve_ipfs,
     sizes_of,
     start_until_ready,
     state_of,
     wait_for_content,
     with_kubo,
 )
-from tests.support.node.fake_ipfs import FakeIPFS
+from tests.support.kubo.model import KuboPin
+from tests.support.kubo.server import on_loopback
+from tests.support.kubo.stocked import StockedKubo
 from tests.support.node.tracker_rig import recorded
 from tests.support.processes.daemons import Daemon, made_peers
 from tests.support.processes.go_build import build_ipfs
@@ -175,7 +176,7 @@ def test_data_of_0_3_has_all_that_the_release_added(tmp_path: Path) -> None:
     assert 4 == value(data / "embedded/store/pins.sqlite", "SELECT count(*) FROM pins")
 
 
-def _check_recovered(daemon: Daemon, ipfs: FakeIPFS, expected: dict[str, Any]) -> None:
+def _check_recovered(daemon: Daemon, ipfs: StockedKubo, expected: dict[str, Any]) -> None:
     pins, leftovers = expected["pins"], set(map(cid_of, range(20, 30)))
     daemon.start()
     assert (
@@ -203,11 +204,13 @@ def _check_recovered(daemon: Daemon, ipfs: FakeIPFS, expected: dict[str, Any]) -
 async def test_recovered_daemon_of_a_release_keeps_its_cluster_database_and_history(
     data_since_0_3: Path, tmp_path: Path, nursery: trio.Nursery
 ) -> None:
-    expected, ipfs = _expected(data_since_0_3, "recovered"), FakeIPFS(nursery)
+    expected, ipfs = _expected(data_since_0_3, "recovered"), StockedKubo()
     for cid, (mode, name) in expected["ipfs"].items():
-        ipfs.pinned[parse_cid(cid)], ipfs.names[parse_cid(cid)] = PinMode(mode), name
+        ipfs.pins[parse_cid(cid)] = KuboPin(PinMode(mode).name.lower(), name)
 
-    with _daemon_in(data_since_0_3 / "recovered", tmp_path, await serve_ipfs(ipfs)) as daemon:
+    with _daemon_in(
+        data_since_0_3 / "recovered", tmp_path, await on_loopback(ipfs, nursery)
+    ) as daemon:
         await trio.to_thread.run_sync(_check_recovered, daemon, ipfs, expected)
 
 
@@ -267,7 +270,7 @@ def _digest_in(folder: Path) -> str:
     return json.loads(head)["digest"]
 
 
-def _check_listed(daemon: Daemon, ipfs: FakeIPFS, expected: dict[str, Any]) -> None:
+def _check_listed(daemon: Daemon, ipfs: StockedKubo, expected: dict[str, Any]) -> None:
     # The stored entries have ports that other programs may use by now.
     (daemon.folder / "peerstore").unlink()
     own = daemon.multiaddr.partition("/p2p/")[0]
@@ -295,14 +298,16 @@ def _check_listed(daemon: Daemon, ipfs: FakeIPFS, expected: dict[str, Any]) -> N
 async def test_daemon_of_a_release_remembers_damaged_adopted_and_removed_copies(
     data_since_0_4: Path, tmp_path: Path, nursery: trio.Nursery
 ) -> None:
-    expected, ipfs = _expected(data_since_0_4, "listed"), listed_ipfs(nursery)
+    expected, ipfs = _expected(data_since_0_4, "listed"), listed_ipfs()
     ipfs.torn.add(parse_cid(cid_of(DAMAGED)))
     # The removed pin is back, as after a restore of the IPFS repository.
     for cid, name in (expected["ipfs"] | expected["removed"]).items():
-        ipfs.pinned[parse_cid(cid)], ipfs.names[parse_cid(cid)] = PinMode.RECURSIVE, name
+        ipfs.pins[parse_cid(cid)] = KuboPin("recursive", name)
     assert _digest_in(shutil.copytree(data_since_0_4 / "listed", tmp_path / "copy"))
 
-    with _daemon_in(data_since_0_4 / "listed", tmp_path, await serve_ipfs(ipfs)) as daemon:
+    with _daemon_in(
+        data_since_0_4 / "listed", tmp_path, await on_loopback(ipfs, nursery)
+    ) as daemon:
         await trio.to_thread.run_sync(_check_listed, daemon, ipfs, expected)
 
 

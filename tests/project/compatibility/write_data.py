@@ -50,10 +50,13 @@ import trio
 
 from node import AsyncContentStore, ClusterPeer, open_host
 from node.config import Folder, load_config
-from pinstate import PinMode, cid_text, parse_cid, raw_sha256_cid
+from pinstate import cid_text, parse_cid
 from raft_over_libp2p import Raft
 from raft_over_libp2p.replicated import Acquire, Add, CompareAndSet, Delete, Put, Store
-from tests.support.node.fake_ipfs import FakeIPFS
+from tests.support.kubo import stocked
+from tests.support.kubo.model import KuboPin
+from tests.support.kubo.server import on_loopback
+from tests.support.kubo.stocked import StockedKubo
 from tests.support.paths import PROJECT
 from tests.support.processes.daemons import Daemon, made_peers
 from tests.support.processes.go_build import build_ipfs
@@ -102,19 +105,12 @@ class Shelf(AsyncContentStore):
 
 def cid_of(number: int) -> str:
     """Return the CID of the pin with this number."""
-    return cid_text(raw_sha256_cid(bytes([number])))
+    return cid_text(stocked.cid(bytes([number])))
 
 
-async def serve_ipfs(ipfs: FakeIPFS) -> str:
-    """Serve the API of ``ipfs`` on loopback, and return its multiaddr."""
-    [listener] = await trio.open_tcp_listeners(0, host="127.0.0.1")
-    ipfs.nursery.start_soon(trio.serve_listeners, ipfs._serve, [listener])
-    return f"/ip4/127.0.0.1/tcp/{listener.socket.getsockname()[1]}"
-
-
-def wait_for_content(ipfs: FakeIPFS, cids: Iterable[str]) -> None:
+def wait_for_content(ipfs: StockedKubo, cids: Iterable[str]) -> None:
     """Wait until ``ipfs`` has exactly these pins. Call this outside of its event loop."""
-    until(lambda: set(map(cid_text, ipfs.pinned.copy())), set(cids).__eq__)
+    until(lambda: set(map(cid_text, ipfs.pinned)), set(cids).__eq__)
 
 
 def init_again(daemon: Daemon, *membership: str, ipfs: str = "none") -> None:
@@ -214,13 +210,13 @@ def _restore_and_recover(daemon: Daemon, backup: Path) -> None:
     daemon.wait_until(lambda status: status["leader"])
 
 
-def _use_recovered(daemon: Daemon, ipfs: FakeIPFS) -> dict[str, Any]:
+def _use_recovered(daemon: Daemon, ipfs: StockedKubo) -> dict[str, Any]:
     """Write before and after a snapshot. The pins 20 to 29 are leftovers, because the backup lacks them."""
     _change_pins(daemon, "POST", range(30, 36))
     daemon.command("snapshot", "save", str(daemon.folder.with_suffix(".tar"))).check_returncode()
     _change_pins(daemon, "POST", range(36, 40))
     wait_for_content(ipfs, map(cid_of, range(40)))
-    ipfs.is_hanging = True
+    ipfs.freeze()
     _change_pins(daemon, "DELETE", range(9, 12))
     with daemon.http() as http:  # The last transaction keeps the rows that it replaces.
         for number in (3, 36):
@@ -233,7 +229,7 @@ def _use_recovered(daemon: Daemon, ipfs: FakeIPFS) -> dict[str, Any]:
     }
 
 
-def _write_folders(founder: Daemon, joined: Daemon, ipfs: FakeIPFS, target: Path) -> None:
+def _write_folders(founder: Daemon, joined: Daemon, ipfs: StockedKubo, target: Path) -> None:
     _use_cluster(founder, joined, target)
     pins = pinset_of(joined)
     wait_for_content(ipfs, pins)
@@ -244,25 +240,30 @@ def _write_folders(founder: Daemon, joined: Daemon, ipfs: FakeIPFS, target: Path
 
 async def _write_daemon(scratch: Path, target: Path) -> None:
     async with trio.open_nursery() as nursery:
-        ipfs = FakeIPFS(nursery)
-        with made_peers(scratch, 2, founders=1, ipfs=("", await serve_ipfs(ipfs))) as daemons:
+        ipfs = StockedKubo()
+        with made_peers(
+            scratch, 2, founders=1, ipfs=("", await on_loopback(ipfs, nursery))
+        ) as daemons:
             await trio.to_thread.run_sync(_write_folders, *daemons, ipfs, target)
         nursery.cancel_scope.cancel()
 
 
-def listed_ipfs(nursery: trio.Nursery) -> FakeIPFS:
+def listed_ipfs() -> StockedKubo:
     """Return the IPFS daemon of ``listed/``, without its pins."""
-    data = {parse_cid(cid_of(n)): bytes([n]) for n in range(12) if n != UNREADABLE}
-    return FakeIPFS(nursery, data=data)
+    ipfs, cids = StockedKubo(), [parse_cid(cid_of(number)) for number in range(12)]
+    ipfs.script("block/get", error="too many open files", only=lambda r: cids[UNREADABLE] in r.cids)
+    return ipfs
 
 
-def _use_listed(daemon: Daemon, other: Daemon, ipfs: FakeIPFS, address: str, target: Path) -> None:
+def _use_listed(
+    daemon: Daemon, other: Daemon, ipfs: StockedKubo, address: str, target: Path
+) -> None:
     entries = {each.multiaddr.partition("/p2p/")[0]: each.peer_id for each in (daemon, other)}
     init_again(daemon, "--founders", ",".join(entries), ipfs=address)
     init_again(other, "--founders", ",".join(entries))
     daemon.environment = {"CLUSTER_RAFTNODE_SCRUBINTERVAL": "1m"}
     adopted = parse_cid(cid_of(ADOPTED))
-    ipfs.pinned[adopted], ipfs.names[adopted] = PinMode.RECURSIVE, "of the operator"
+    ipfs.pins[adopted] = KuboPin("recursive", "of the operator")
     daemon.start()
     other.start()
     daemon.wait_until(lambda status: status["leader"] and status["cluster_id"])
@@ -297,8 +298,8 @@ def _use_listed(daemon: Daemon, other: Daemon, ipfs: FakeIPFS, address: str, tar
 
 async def _write_listed(scratch: Path, target: Path) -> None:
     async with trio.open_nursery() as nursery:
-        ipfs = listed_ipfs(nursery)
-        address = await serve_ipfs(ipfs)
+        ipfs = listed_ipfs()
+        address = await on_loopback(ipfs, nursery)
         with made_peers(scratch, 2) as daemons:
             await trio.to_thread.run_sync(_use_listed, *daemons, ipfs, address, target)
         nursery.cancel_scope.cancel()

@@ -21,6 +21,7 @@ from node.api.events import EventsMissed, event_to_json
 from node.content.replication.progress import Progress
 from node.content.status.pinset_check import Difference
 from node.content.upkeep.garbage_collection import Refusal
+from node.errors import IPFSError
 from node.http.rest import check, health, moves
 from node.ipfs.daemon import RemovedBlock
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
@@ -28,12 +29,15 @@ from pinstate.pin import Pin, PinType
 from raft_over_libp2p.errors import NoLeader
 from tests.project.reference.caller import Caller
 from tests.project.reference.conformance import PINNING, REST, TYPED_BODIES, Conformance, named
-from tests.support.node.fake_ipfs import PEER_IDS, Answer, FakeIPFS, Query, Refused
+from tests.support.kubo import stocked
+from tests.support.kubo.model import Answers, Request
+from tests.support.kubo.server import on_loopback
+from tests.support.kubo.stocked import PEER_IDS, StockedKubo
 from tests.support.processes.daemons import PATIENCE_S, Daemon, made_peers
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
 
-A, B, C, D, LOST, BROKEN = (cid_text(raw_sha256_cid(bytes([n]))) for n in range(6))
+A, B, C, D, LOST, BROKEN = (cid_text(stocked.cid(bytes([n]))) for n in range(6))
 STRANGER: Final = Identity(bytes(32)).peer_id
 ORIGIN: Final = f"/ip4/127.0.0.1/tcp/1/p2p/{PEER_IDS[1]}"
 WATCH: Final = "GET /raft/watch"
@@ -42,38 +46,34 @@ USER: Final = ("ann", "secret")
 ONLY_IN_ANSWERS: Final = {"max_depth", "reference", "timestamp", "pin_update"}
 
 
-class _IPFS(FakeIPFS):
-    """It reports the progress of an upload, and refuses the file ``refused``."""
+def _kubo(number: int) -> StockedKubo:
+    """Return a daemon that reports the progress of an upload, and refuses the file ``refused``."""
 
-    async def _add(self, query: Query, body: bytes) -> AsyncGenerator[Answer]:
-        if query["progress"] == ["true"]:
+    async def add(request: Request) -> Answers:
+        if request.flag("progress"):
             yield {"Name": "file", "Bytes": 1}
-        if b'filename="refused"' in body:
-            raise Refused("no space left on device")
-        async for answer in super()._add(query, body):
+        if b'filename="refused"' in request.body:
+            raise IPFSError("no space left on device")
+        async for answer in kubo.answer("add", request):
             yield answer
 
-    async def _refs(self, query: Query, body: bytes) -> AsyncGenerator[Answer]:
-        if "recursive" not in query:  # No block has links.
-            async for answer in super()._refs(query, body):
-                yield answer
-
-    async def _resolve(self, query: Query, _body: bytes) -> AsyncGenerator[Answer]:
-        if query["arg"] != ["/ipns/site"]:
-            raise Refused("could not resolve name")
+    async def resolve(request: Request) -> Answers:
+        if request.arguments != ["/ipns/site"]:
+            raise IPFSError("could not resolve name")
         yield {"Path": f"/ipfs/{B}"}
+
+    kubo = StockedKubo(number)
+    kubo.script("add", add)
+    kubo.script("resolve", resolve)
+    kubo.missing, kubo.unpinnable = {parse_cid(LOST)}, {parse_cid(BROKEN)}
+    kubo.peers = [StockedKubo(1)]
+    kubo.add_blocks({raw_sha256_cid(b"garbage"): b"garbage"})
+    return kubo
 
 
 async def test_every_route_answers_as_the_openapi_files_say(tmp_path: Path) -> None:
     async with trio.open_nursery() as nursery:
-        addresses = []
-        for peer_id in PEER_IDS:
-            fake = _IPFS(nursery, peer_id)
-            fake.missing, fake.unpinnable = {parse_cid(LOST)}, {parse_cid(BROKEN)}
-            fake.blocks.add(raw_sha256_cid(b"garbage"))
-            listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
-            nursery.start_soon(trio.serve_listeners, fake._serve, listeners)
-            addresses.append(f"/ip4/127.0.0.1/tcp/{listeners[0].socket.getsockname()[1]}")
+        addresses = [await on_loopback(_kubo(number), nursery) for number in range(2)]
         await trio.to_thread.run_sync(_call_every_route, tmp_path, tuple(addresses))
         nursery.cancel_scope.cancel()
 

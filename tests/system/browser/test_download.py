@@ -17,9 +17,10 @@ from node.http.rest.pin_status import PinStatusHandlers
 from node.http.rest.search import SearchHandlers
 from pinstate import PinState
 from pinstate.cid import cid_text, raw_sha256_cid
+from tests.support.kubo.scripted import ScriptedKubo
+from tests.support.kubo.server import on_loopback
 from tests.support.node.dags import MemoryBlocks
 from tests.support.node.embedded_peers import SETTINGS
-from tests.support.node.fake_ipfs import FakeIPFS
 from tests.support.node.fakes import FakeClusterPins, FakeConsensus, api_config, fake_backend
 from tests.support.node.searched_pins import pin_on
 from tests.support.processes.daemons import free_ports
@@ -40,16 +41,14 @@ LOOPBACK = "/ip4/127.0.0.1/tcp"
 async def test_html_file_is_downloaded_and_its_script_does_not_run(
     tmp_path: Path, nursery: trio.Nursery
 ) -> None:
-    kubo, cid, [port] = FakeIPFS(nursery), raw_sha256_cid(HTML), free_ports(1)
-    kubo.data[cid] = HTML
-    listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
-    await nursery.start(trio.serve_listeners, kubo._serve, listeners)
+    kubo, cid, [port] = ScriptedKubo(), raw_sha256_cid(HTML), free_ports(1)
+    kubo.add_blocks({cid: HTML})
     users = {"ann": {"password": "secret", "role": "read"}}
     opening = ClusterPeer.open(
         tmp_path / "peer",
         listen=f"{LOOPBACK}/0",
         api=f"{LOOPBACK}/{port}",
-        ipfs=f"{LOOPBACK}/{listeners[0].socket.getsockname()[1]}",
+        ipfs=await on_loopback(kubo, nursery),
         settings=SETTINGS | {"consensus.raft_node.api_users": users},
     )
     target = tmp_path / "downloads" / "a & b.html"

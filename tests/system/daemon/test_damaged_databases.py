@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.project.compatibility.write_data import cid_of, serve_ipfs, wait_for_content
-from tests.support.node.fake_ipfs import FakeIPFS
+from tests.project.compatibility.write_data import cid_of, wait_for_content
+from tests.support.kubo.server import on_loopback
+from tests.support.kubo.stocked import StockedKubo
 from tests.support.processes.daemons import Daemon, made_peers
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
@@ -24,7 +25,7 @@ def request(daemon: Daemon, method: str, number: int) -> None:
         http.request(method, f"/pins/{cid_of(number)}").raise_for_status()
 
 
-def damage_and_use(daemon: Daemon, ipfs: FakeIPFS) -> None:
+def damage_and_use(daemon: Daemon, ipfs: StockedKubo) -> None:
     path = daemon.folder / "ipfs-pins.sqlite"
     path.mkdir()  # Unlike a permission, this also stops root.
     daemon.start()
@@ -52,6 +53,6 @@ def damage_and_use(daemon: Daemon, ipfs: FakeIPFS) -> None:
 
 
 async def test_daemon_recovers_from_an_unusable_record(tmp_path: Path, nursery) -> None:
-    ipfs = FakeIPFS(nursery)
-    with made_peers(tmp_path, ipfs=(await serve_ipfs(ipfs),)) as [daemon]:
+    ipfs = StockedKubo()
+    with made_peers(tmp_path, ipfs=(await on_loopback(ipfs, nursery),)) as [daemon]:
         await trio.to_thread.run_sync(damage_and_use, daemon, ipfs)

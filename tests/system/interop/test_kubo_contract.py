@@ -1,4 +1,4 @@
-"""What the simulation assumes about Kubo. Each test runs with the model and with real daemons."""
+"""What the tests assume about Kubo. Each test runs with the model and with real daemons."""
 
 from __future__ import annotations
 
@@ -34,6 +34,7 @@ from tests.support.kubo.blocks import (
 from tests.support.kubo.blockstore import DAMAGES, DISK_BYTES
 from tests.support.kubo.client import CONFIG, KuboClient
 from tests.support.kubo.model import KuboModel
+from tests.support.kubo.scripted import canned
 from tests.support.node.cars import car
 from tests.support.processes.go_build import build_ipfs
 from tests.support.processes.kubo import Kubo
@@ -224,6 +225,27 @@ async def test_added_file_has_the_expected_blocks_and_no_pin(kubo: API, data: by
     assert list(split(data)[1]) == [parse_cid(text) for text in (*links, cid)]
     assert split(data)[1] == dict([block async for block in kubo.daemon.blocks(parse_cid(cid))])
     assert [] == await kubo.pins_of(cid)
+
+
+@pytest.mark.parametrize("size_bytes", [CHUNK_BYTES, CHUNK_BYTES + 1])
+async def test_add_tells_the_name_and_makes_no_node_for_one_chunk(
+    kubo: API, data: bytes, size_bytes: int
+) -> None:
+    body = multipart(data[:size_bytes]).replace(b'filename="file"', b'filename="a"')
+    root, blocks = split(data[:size_bytes])
+
+    [added] = [
+        a async for a in kubo.daemon.add(canned(body), MULTIPART, ADD_OPTIONS | {"pin": "false"})
+    ]
+
+    size = str(sum(map(len, blocks.values())))
+    assert ("a", cid_text(root), size) == (added["Name"], added["Hash"], added["Size"])
+
+
+async def test_path_of_a_root_stands_for_its_cid(kubo: API, data: bytes) -> None:
+    cid = await kubo.add(data)
+
+    assert [{"Pins": [cid]}] == await kubo.ask("pin/add", f"/ipfs/{cid}")
 
 
 async def test_one_walk_of_two_dags_finds_a_gap_in_either(kubo: API, data: bytes) -> None:

@@ -44,7 +44,7 @@ class Store(AsyncContentStore):
         del self._fake.pins[parse_cid(cid)]
 
     async def list(self):
-        return [*map(cid_text, self._fake.pinned)]
+        return [*map(cid_text, self._fake.pins)]
 
     async def free_bytes(self) -> int:
         return 2**30
@@ -101,7 +101,7 @@ async def use(folder: Path, ipfs) -> None:
             with trio.fail_after(60):
                 while True:
                     assert TrackerStatus.PINNED is not await peer.status("rotten")
-                    assert ipfs.pinned.keys() >= KEPT
+                    assert ipfs.pins.keys() >= KEPT
                     if await peer.status(name) is status:
                         return
                     await trio.sleep(0.5)
@@ -119,7 +119,7 @@ async def use(folder: Path, ipfs) -> None:
                     await adopt()
                 peer.consensus.unpin(pin(name))
                 await until(name, TrackerStatus.UNPINNED)
-        assert KEPT == ipfs.pinned.keys()
+        assert KEPT == ipfs.pins.keys()
 
 
 @pytest.mark.slow
