@@ -136,3 +136,16 @@ async def test_old_kubo_that_keeps_an_altered_block_does_not_seem_to_remove_it(
 
     with pytest.raises(IPFSError, match="upgrade it"):
         await anext(daemon_of(kubo).altered_blocks(drops=True))
+
+
+async def test_direct_pin_does_not_end_a_paused_recursive_one(
+    autojump_clock, kubo, nursery
+) -> None:
+    ipfs = await stuck_pin(kubo, nursery)
+
+    async with ipfs.gate.closed(waits_for_uploads=False):
+        kubo.pins[FILE] = KuboPin("direct")
+        kubo.add_blocks(LEAVES)
+    await trio.sleep(1)
+
+    assert kubo.is_recursive(FILE)

@@ -5,6 +5,7 @@ import os
 import subprocess
 import sys
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -92,6 +93,25 @@ def test_new_repository_is_private_before_its_first_start(tmp_path, tools, is_pr
     assert is_private == ({"Type": "none"} == found["Routing"]) == ("Bootstrap" not in found)
     assert is_private != found["Discovery"]["MDNS"]["Enabled"]
     assert [] == found["Addresses"]["API"] == found["Addresses"]["Gateway"]
+
+
+def test_private_kubo_uses_no_relay_and_opens_no_port_of_the_router(config):
+    network = {"Relay": False, "Websocket": False}
+
+    assert {"DisableNatPortMap": True, "Transports": {"Network": network}} == document(config)[
+        "Swarm"
+    ]
+    assert list(config.listen_multiaddrs) == document(config)["Addresses"]["Swarm"]
+
+
+def test_locked_repository_keeps_its_swarm_key(config, monkeypatch):
+    monkeypatch.setattr("node.kubo.repository.LOCK_WAIT_S", 0.01)
+    monkeypatch.setattr("fcntl.lockf", Mock(side_effect=BlockingIOError))
+    (config.repository / "repo.lock").touch()
+
+    with pytest.raises(FolderError, match="another `ipfs` process"):
+        prepare_start(config_of(config.folder.path, is_private=False))
+    assert (config.repository / "swarm.key").exists()
 
 
 def test_ordinary_start_writes_no_file(config, monkeypatch):

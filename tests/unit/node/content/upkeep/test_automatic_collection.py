@@ -11,12 +11,14 @@ import trio
 
 from node.content.upkeep.automatic_collection import QUIET_S
 from node.content.upkeep.garbage_collection import COMMIT_S
+from node.ipfs.awaited_pins import MAX_UPLOADS
 from node.ipfs.pin_gate import Leavings
-from node.rpc.peer_description import IPFSDescription
+from node.peers.directory import Directory
+from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.tracker.interface import TrackerStatus
 from pinstate.cid import raw_sha256_cid
-from tests.support.node.cluster_fakes import OTHER, OWN, THIRD
-from tests.support.node.collection_rig import FILE, FILE_BLOCKS, Cluster, collecting
+from tests.support.node.cluster_fakes import OTHER, OWN, THIRD, Member
+from tests.support.node.collection_rig import FILE, FILE_BLOCKS, Cluster, Tracker, collecting
 
 DONE_S = QUIET_S + 30
 """By this time a member has collected, unless something holds it back."""
@@ -38,11 +40,12 @@ async def due_collection(*, watermark: float = 90, **options) -> AsyncIterator[C
 
 
 async def test_member_collects_by_itself_only_a_minute_after_its_start(autojump_clock) -> None:
+    await trio.sleep(1000)
     async with due_collection() as cluster:
-        await trio.sleep_until(QUIET_S - 1)
+        await trio.sleep(QUIET_S - 1)
         assert not cluster.own.has_collected
 
-        await trio.sleep_until(DONE_S)
+        await trio.sleep_until(1000 + DONE_S)
         assert [True, False, False] == [member.has_collected for member in cluster.members]
 
 
@@ -112,6 +115,38 @@ async def test_automatic_collection_finds_the_damage_of_its_own_copy_first(autoj
         await trio.sleep(DONE_S)
 
         assert not cluster.own.has_collected
+
+
+@pytest.mark.parametrize("lack", ["tracker", "daemon", "Kubo"])
+async def test_member_that_does_not_pin_on_kubo_has_no_automatic_collection(
+    autojump_clock, lack
+) -> None:
+    member = Member() if lack == "tracker" else Member(tracker=Tracker(None))
+    member.ipfs.is_configured, member.ipfs.is_store = lack != "daemon", lack == "Kubo"
+
+    assert not member.content(settings={"gc_watermark": 90}).collector.is_enabled
+
+
+async def test_uploads_of_one_go_member_do_not_displace_the_awaited_one_of_another(
+    autojump_clock,
+) -> None:
+    async with collecting(go=[OTHER]) as cluster:
+        for sender in (OTHER, *[THIRD] * MAX_UPLOADS):
+            cluster.own.ipfs.gate.awaited_pins.note_upload(sender, [FILE])
+        await trio.sleep(QUIET_S)
+
+        assert not await attempt(cluster)
+
+
+@pytest.mark.parametrize(
+    ("version", "keeps"),
+    [("", False), ("1.1.6", False), ("0.1.0", False), ("0.4.0", True), ("2", True)],
+)
+def test_only_a_release_since_0_4_is_trusted_to_keep_its_uploads(version, keeps) -> None:
+    directory = Directory(None, None, None, None, peername="", version="2")
+    directory.latest = lambda peer: PeerDescription(id=str(peer), version=version)
+
+    assert keeps == directory.keeps_uploads(OTHER)
 
 
 # -- one attempt

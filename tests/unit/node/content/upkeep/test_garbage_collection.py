@@ -239,6 +239,47 @@ async def test_collection_looks_at_further_lost_pins_when_the_first_are_restored
         assert {OTHER, THIRD} == await cluster.collect()
 
 
+async def test_long_queues_hide_no_file_without_a_copy(autojump_clock, monkeypatch) -> None:
+    monkeypatch.setattr(garbage_collection, "MAX_RESTORING_PINS", 0)
+    async with collecting() as cluster:
+        for member, cid in zip(cluster.members, LEAVES, strict=True):
+            cluster.pin(cid)
+            member.tracker.report(cid, TrackerStatus.PIN_QUEUED)
+        cluster.pin(FILE, OWN)
+        cluster.own.tracker.report(FILE, TrackerStatus.PIN_ERROR)
+
+        assert set() == await cluster.collect()
+
+
+async def test_many_blocks_without_a_copy_hide_no_unfinished_pin(
+    autojump_clock, monkeypatch
+) -> None:
+    monkeypatch.setattr(garbage_collection, "MAX_RESTORING_PINS", 1)
+    monkeypatch.setattr(garbage_collection, "SETTLE_S", 0)
+    async with collecting() as cluster:
+        cluster.own.kubo.add_blocks(FILE_BLOCKS)
+        for cid in (FILE, *(raw_sha256_cid(b"%d" % number) for number in range(32))):
+            cluster.pin(cid, OWN, *[OTHER] * (cid == FILE))
+            cluster.own.tracker.report(cid, TrackerStatus.PIN_QUEUED)
+
+        assert set() == await cluster.collect(is_local=True)
+
+
+async def test_go_holder_does_not_collect_while_it_fetches_a_pin(autojump_clock) -> None:
+    async with collecting(go=[OTHER]) as cluster:
+        cluster.pin(FILE, OWN, OTHER)
+        cluster.other.tracker.report(FILE, TrackerStatus.PINNING)
+
+        assert {OWN, THIRD} == await cluster.collect()
+
+
+async def test_member_that_pins_on_no_kubo_does_not_collect(autojump_clock) -> None:
+    async with collecting() as cluster:
+        cluster.other.tracker.has_ipfs = False
+
+        assert {OWN, THIRD} == await cluster.collect()
+
+
 # -- a member's own uploads and pins
 
 

@@ -7,6 +7,7 @@ import trio
 
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
+from pinstate.state import PinState
 from tests.support.node.proxy_rig import Rig
 
 OLD, NEW = (Pin.of(raw_sha256_cid(text)) for text in (b"old", b"new"))
@@ -33,3 +34,15 @@ async def test_upload_holds_a_collection_back_until_it_is_pinned(
     async with rig.member.gate.closed(waits_for_uploads=True):
         assert NEW.cid in rig.member.consensus.pins
     await trio.sleep(1)
+
+
+@pytest.mark.parametrize("query", ["", "&expire-at=2200-01-01T00:00:00Z"])
+async def test_updated_pin_expires_no_sooner_than_requested(
+    autojump_clock, rig: Rig, query
+) -> None:
+    rig.member.consensus.pins = PinState([OLD.replace(expire_at=7 * 10**18 if query else None)])
+
+    await rig.ask(f"pin/update?arg={OLD.cid_text}&arg={NEW.cid_text}&unpin=false{query}")
+
+    [new] = rig.member.consensus.committed
+    assert (7_258_118_400 * 10**9 if query else None) == new.expire_at

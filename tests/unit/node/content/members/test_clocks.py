@@ -1,0 +1,57 @@
+"""Only the present time of a majority of the voters lets a pin expire."""
+
+from __future__ import annotations
+
+from unittest.mock import patch
+
+import pytest
+import trio
+
+from node.tracker.interface import PinInfo, TrackerStatus
+from node.tracker.pin_info import encode_pin_info
+from pinstate.pin import NANOSECONDS_PER_S
+from raft_over_libp2p.errors import ProposalRefused
+from tests.support.node.cluster_fakes import OTHER, OWN, THIRD, Member
+from tests.unit.node.content.replication.rounds_rig import CID, pin_on
+
+DAY_S = 86400
+
+
+async def test_clock_of_a_non_voter_makes_no_majority(autojump_clock) -> None:
+    member = Member(clock_offsets_s={OWN: DAY_S, OTHER: 1, THIRD: DAY_S}).answer_statuses()
+    member.consensus.non_voters.add(THIRD)
+
+    assert await member.content().clocks.agreed_time() is None
+
+
+@pytest.mark.parametrize(
+    ("status", "since"), [(TrackerStatus.PINNED, 10**18), (TrackerStatus.UNPINNED, 0)]
+)
+async def test_status_without_the_present_time_is_no_reading_of_a_clock(
+    autojump_clock, status, since
+) -> None:
+    member = Member()
+    for peer in (OTHER, THIRD):
+        info = PinInfo(cid=CID, status=status, since=since, peer=peer)
+        member.client.replies[peer, "PinTracker.Status"] = encode_pin_info(info)
+
+    assert await member.content().clocks.agreed_time() is None
+
+
+@pytest.mark.parametrize("trouble", ["no agreement", "lags", "is no voter", "was alone"])
+async def test_peer_with_the_slowest_clock_sets_no_expiry(autojump_clock, trouble) -> None:
+    member = Member(clock_offsets_s={OTHER: DAY_S, THIRD: DAY_S}).answer_statuses()
+    content = member.content()
+    if trouble == "no agreement":
+        member.clock_offsets_s[THIRD] *= 2
+    elif trouble == "lags":
+        member.consensus.early_voters, member.consensus.is_in_sync = [OWN], False
+    elif trouble == "is no voter":
+        member.consensus.non_voters.add(OWN)
+    else:
+        with patch.object(member.monitor, "silent", {OTHER, THIRD}):
+            await content.clocks.agreed_time()
+        await trio.sleep(2)
+
+    with pytest.raises(ProposalRefused, match="behind"):
+        await content.pins.pin(pin_on().replace(expire_at=3600 * NANOSECONDS_PER_S), timeout_s=5)

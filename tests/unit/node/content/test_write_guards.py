@@ -1,0 +1,155 @@
+"""A write to the pinset undoes no write that this peer has not seen, and keeps the new content."""
+
+from __future__ import annotations
+
+from functools import partial
+from unittest.mock import AsyncMock
+
+import pytest
+import trio
+
+from node.content.cluster_pins import PinConflict
+from node.content.placement.follower_mode import FollowerMode
+from pinstate.cid import raw_sha256_cid
+from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
+from pinstate.state import PinState
+from raft_over_libp2p.errors import ProposalRefused
+from tests.support.node.cluster_fakes import OTHER, OWN, THIRD, Member
+from tests.support.node.upload_fakes import Cluster
+from tests.unit.node.content.replication.rounds_rig import CID, member_with, pin_on
+
+NEW = pin_on(least=1, cid=raw_sha256_cid(b"new"))
+SHARD = pin_on(OWN).replace(type=PinType.SHARD)
+WRITES = {
+    "pin": lambda pins: pins.pin(NEW, timeout_s=5),
+    "ensure": lambda pins: pins.ensure(NEW, timeout_s=5),
+    "update": lambda pins: pins.update(CID, NEW, timeout_s=5),
+    "replace": lambda pins: pins.replace(CID, NEW, timeout_s=5),
+}
+
+
+def lagging(known: list[Pin], latest: list[Pin], *, is_in_sync: bool = True) -> Member:
+    member = member_with(*known)
+    member.consensus.unseen, member.consensus.is_in_sync = PinState(latest), is_in_sync
+    return member
+
+
+@pytest.mark.parametrize("write", WRITES)
+async def test_contacted_member_keeps_the_content_of_a_new_pin(autojump_clock, write) -> None:
+    temporary_pins = AsyncMock()
+
+    new = await WRITES[write](member_with(pin_on(OWN)).content(temporary_pins=temporary_pins).pins)
+
+    assert [new] == [call.args[0] for call in temporary_pins.keep.await_args_list]
+
+
+@pytest.mark.parametrize("write", WRITES)
+async def test_member_in_follower_mode_overwrites_no_pin(autojump_clock, write) -> None:
+    with pytest.raises(FollowerMode):
+        await WRITES[write](member_with(pin_on(OWN)).content(settings={"follower_mode": True}).pins)
+
+
+async def test_lagging_peer_neither_overwrites_nor_removes_a_new_shard(autojump_clock) -> None:
+    with pytest.raises(PinConflict):
+        await lagging([], [SHARD], is_in_sync=False).pins().pin(pin_on(), timeout_s=5)
+    with pytest.raises(PinConflict):
+        await lagging([pin_on()], [SHARD], is_in_sync=False).pins().unpin(CID, timeout_s=5)
+
+
+async def test_peer_with_a_full_disk_does_not_remove_a_new_shard(autojump_clock) -> None:
+    member = lagging([pin_on()], [SHARD], is_in_sync=False)
+    member.consensus.is_disk_full = True
+
+    with pytest.raises(ProposalRefused):
+        await member.pins().unpin(CID, timeout_s=5)
+
+
+async def test_removal_of_a_file_spares_a_shard_that_a_new_file_shares(autojump_clock) -> None:
+    member = Member()
+    _, dag, shared, own = pins = member.store_sharded_file(CID)
+    member.consensus.unseen = PinState([*pins, dag.replace(cid=NEW.cid, reference=None)])
+    member.ipfs.cluster_dags[NEW.cid] = [shared.cid]
+
+    await member.pins().unpin(CID, timeout_s=5)
+
+    assert [own.cid, dag.cid, CID] == member.consensus.unpinned
+
+
+async def test_bare_cid_is_pinned_again_after_a_removal_that_this_peer_has_not_applied(
+    autojump_clock,
+) -> None:
+    pins = lagging([NEW], [pin_on()]).pins()
+
+    await pins.ensure(NEW, timeout_s=5)
+
+    assert NEW.cid in await pins.latest_state()
+
+
+async def test_new_version_gets_the_latest_factors_of_the_old_one(autojump_clock) -> None:
+    pins = lagging([pin_on(OWN)], [pin_on(OWN, OTHER)]).pins()
+
+    assert 2 == (await pins.replace(CID, NEW, timeout_s=5)).replication_factor_min
+
+
+async def test_pin_keeps_the_holder_of_a_write_that_overtakes_it(autojump_clock, nursery) -> None:
+    member = member_with(pin_on(OWN))
+    member.consensus.commit_s = 1
+    nursery.start_soon(member.consensus.log_pin, pin_on(THIRD))
+    await trio.sleep(0.5)
+
+    assert (THIRD.multihash,) == (await member.pins().pin(pin_on(least=1), timeout_s=5)).allocations
+
+
+async def test_pin_under_a_go_leader_keeps_a_holder_that_is_not_in_this_peers_log(
+    autojump_clock,
+) -> None:
+    member = member_with(pin_on(OWN))
+    member.consensus.leader_is_go = True
+    member.consensus.wait_for_sync = partial(member.consensus.log_pin, pin_on(THIRD))
+
+    assert (THIRD.multihash,) == (await member.pins().pin(pin_on(least=1), timeout_s=5)).allocations
+
+
+async def test_kept_options_are_those_of_the_latest_pin(autojump_clock) -> None:
+    pins = lagging([], [pin_on().replace(name="kept")]).pins()
+
+    new = await pins.pin(pin_on(), timeout_s=5, amend=lambda wanted, stored: stored or wanted)
+
+    assert "kept" == new.name
+
+
+async def test_recursive_pin_is_a_second_newer_than_the_direct_one_before_it(
+    autojump_clock,
+) -> None:
+    await trio.sleep(9)
+    direct = pin_on(OWN).replace(mode=PinMode.DIRECT, max_depth=0, timestamp=9 * NANOSECONDS_PER_S)
+
+    new = await member_with(direct).pins().pin(pin_on(OWN), timeout_s=5)
+
+    assert 10 * NANOSECONDS_PER_S == new.timestamp
+
+
+async def test_imported_pin_gets_those_of_its_holders_that_can_store_it(autojump_clock) -> None:
+    member = member_with()
+    del member.monitor.space[OTHER]
+
+    new = await member.pins().pin(pin_on(OTHER, THIRD, least=1), timeout_s=5)
+
+    assert (THIRD.multihash,) == new.allocations
+
+
+@pytest.mark.parametrize("old", [pin_on(OTHER).replace(timestamp=NANOSECONDS_PER_S), pin_on()])
+async def test_repeated_upload_keeps_its_copy_until_this_peer_has_applied_the_new_pin(
+    autojump_clock, old
+) -> None:
+    await trio.sleep(9)
+    cluster = Cluster()
+    cluster.consensus.pins = PinState([old])
+
+    async def commit_on_leader(pin: Pin, **_: object) -> None:
+        cluster.consensus.unseen = PinState([pin])
+
+    cluster.consensus.log_pin = commit_on_leader
+    await cluster.content().uploads.store([CID], pin_on(), is_local=True, timeout_s=5)
+
+    assert 9 * NANOSECONDS_PER_S == cluster.consensus.pins.get(CID).timestamp
