@@ -10,7 +10,6 @@ from types import SimpleNamespace
 import trio
 
 from keys.peer_id import PeerID
-from node.config.settings import IPFSConfig
 from node.content.members.go_services import ContentServices
 from node.content.members.survey_service import unusual_stream
 from node.content.members.verify_service import verify_method
@@ -29,7 +28,7 @@ from pinstate.log_op import LogOp
 from pinstate.pin import Pin
 from pinstate.state import PinState
 from tests.support.kubo.blocks import split
-from tests.support.kubo.client import KuboClient
+from tests.support.kubo.client import CONFIG, KuboClient
 from tests.support.kubo.model import KuboModel, KuboPin
 from tests.support.node import cluster_fakes, survey_rig
 from tests.support.node.cluster_fakes import OTHER, OWN, THIRD
@@ -38,17 +37,10 @@ from tests.support.node.memory_streams import MemorySwarm
 FILE, FILE_BLOCKS = split(b"a file with three leaves")
 LEAVES = {cid: block for cid, block in FILE_BLOCKS.items() if cid != FILE}
 _RUBBISH = {raw_sha256_cid(b"rubbish"): b"rubbish"}
-_CONFIG = IPFSConfig(
-    node_multiaddr="model",
-    ipfs_request_timeout_s=300,
-    pin_timeout_s=120,
-    unpin_timeout_s=60,
-    repogc_timeout_s=60,
-)
 
 
 def daemon_of(kubo: KuboModel, **settings: object) -> IPFSDaemon:
-    return IPFSDaemon(KuboClient(kubo), replace(_CONFIG, **settings))
+    return IPFSDaemon(KuboClient(kubo), replace(CONFIG, **settings))
 
 
 class _Consensus(cluster_fakes.Consensus):

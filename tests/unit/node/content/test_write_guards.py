@@ -11,6 +11,7 @@ import trio
 from node.content.cluster_pins import PinConflict
 from node.content.placement.follower_mode import FollowerMode
 from pinstate.cid import raw_sha256_cid
+from pinstate.origins import parse_origin
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
 from pinstate.state import PinState
 from raft_over_libp2p.errors import ProposalRefused
@@ -153,3 +154,20 @@ async def test_repeated_upload_keeps_its_copy_until_this_peer_has_applied_the_ne
     await cluster.content().uploads.store([CID], pin_on(), is_local=True, timeout_s=5)
 
     assert 9 * NANOSECONDS_PER_S == cluster.consensus.pins.get(CID).timestamp
+
+
+@pytest.mark.parametrize("is_given", [True, False])
+async def test_new_version_has_its_own_metadata_and_origins_or_else_the_old_ones(
+    autojump_clock, is_given
+) -> None:
+    options = {
+        "metadata": {"a": "b"},
+        "origins": (parse_origin(f"/ip4/127.0.0.1/tcp/1/p2p/{OWN}"),),
+    }
+    old, wanted = (
+        (pin_on(), NEW.replace(**options)) if is_given else (pin_on().replace(**options), NEW)
+    )
+
+    new = await member_with(old).pins().update(CID, wanted, timeout_s=5)
+
+    assert options == {"metadata": new.metadata, "origins": new.origins}

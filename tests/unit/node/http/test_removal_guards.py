@@ -11,7 +11,13 @@ from node.http.pinning_service import build_pinning_service
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin, PinType
 from pinstate.pin_json import pin_to_json
-from tests.support.node.fakes import api_client, api_config, client_of, fake_backend
+from tests.support.node.fakes import (
+    FakeClusterPins,
+    api_client,
+    api_config,
+    client_of,
+    fake_backend,
+)
 from tests.unit.node.content.replication.rounds_rig import CID, member_with, pin_on
 
 NEW = Pin.of(raw_sha256_cid(b"new")).replace(pin_update=CID)
@@ -50,3 +56,14 @@ async def test_correction_keeps_its_content_and_overwrites_no_shard(
         await client.post("/pins", json=pin_to_json(pin_on()) | {"expected": pin_to_json(stored)})
 
     assert count == len(member.consensus.committed) == temporary_pins.keep.await_count
+
+
+@pytest.mark.parametrize("query", ["", "force=false", "force=true"])
+async def test_collection_is_forced_only_on_request(autojump_clock, tmp_path, query) -> None:
+    pins = FakeClusterPins(consensus := member_with().consensus)
+    pins.collect = AsyncMock(return_value=[])
+
+    async with api_client(consensus, tmp_path, pins=pins) as client:
+        await client.post(f"/ipfs/gc?{query}")
+
+    pins.collect.assert_awaited_once_with(is_local=False, force=query == "force=true")

@@ -149,3 +149,20 @@ async def test_direct_pin_does_not_end_a_paused_recursive_one(
     await trio.sleep(1)
 
     assert kubo.is_recursive(FILE)
+
+
+async def test_search_for_altered_blocks_that_ends_early_is_no_clean_result(
+    autojump_clock, kubo
+) -> None:
+    async def end_early(*_: object):
+        yield {"Msg": "", "Progress": 1}
+
+    kubo.run = end_early
+    with pytest.raises(IPFSError, match="without a result"):
+        await anext(daemon_of(kubo).altered_blocks(drops=False), None)
+
+
+async def test_pin_gets_the_name_that_tells_it_from_an_operators_pin(autojump_clock, kubo) -> None:
+    await daemon_of(kubo).pin(FILE, max_depth=-1, name="cluster")
+
+    assert "cluster" == kubo.pins[FILE].name

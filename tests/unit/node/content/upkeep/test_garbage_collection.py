@@ -123,6 +123,22 @@ async def test_holder_that_has_not_applied_its_pin_allows_no_collection(
         assert set() == await cluster.collect()
 
 
+async def test_copy_of_an_earlier_direct_pin_allows_no_collection(autojump_clock) -> None:
+    async with collecting() as cluster:
+        cluster.pin(FILE, OTHER, max_depth=0, timestamp=10**9)
+        cluster.pin(FILE, OTHER, lagging=[OTHER])
+
+        assert set() == await cluster.collect()
+
+
+async def test_member_without_ipfs_is_no_copy_of_a_pin_for_all_members(autojump_clock) -> None:
+    async with collecting() as cluster:
+        cluster.pin(FILE, lagging=[OTHER, THIRD])
+        cluster.own.tracker.has_ipfs = False
+
+        assert set() == await cluster.collect()
+
+
 async def test_collection_sees_a_pin_that_this_peer_had_not_applied(autojump_clock) -> None:
     async with collecting() as cluster:
         cluster.pin(FILE, OTHER, lagging=[OWN])
