@@ -6,14 +6,15 @@ import base64
 import json
 import os
 import shutil
-import subprocess
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from functools import partial
+import socket
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
 import trio
+
+from tests.support.processes.launcher import launch
 
 BINARY: Final = shutil.which("chromium") or shutil.which("google-chrome")
 _ANSWER_S: Final = 30
@@ -36,29 +37,37 @@ _KEYS: Final = {
 
 
 class Browser:
-    """One page."""
+    """A connection to Chromium. It controls one page at a time."""
 
-    def __init__(self, process: trio.Process) -> None:
-        """``process`` reads commands from its standard input."""
-        assert process.stdin is not None
-        assert process.stdout is not None
-        self._commands, self._answers = process.stdin, process.stdout
+    def __init__(self, connection: socket.socket) -> None:
+        self._stream = trio.SocketStream(trio.socket.from_stdlib_socket(connection))
         self._received = b""
         self._number = 0
         self._session: dict[str, str] = {}
 
-    async def open_window(self) -> None:
-        target = await self.devtools("Target.createTarget", url="about:blank")
+    async def open_window(self, **context: str) -> None:
+        target = await self.devtools("Target.createTarget", url="about:blank", **context)
         session = await self.devtools("Target.attachToTarget", flatten=True, **target)
         self._session = session
         await self.devtools("Page.enable")
+
+    @asynccontextmanager
+    async def private_window(self) -> AsyncIterator[None]:
+        """Open a window that shares no storage, cache or password with earlier ones."""
+        context = await self.devtools("Target.createBrowserContext")
+        try:
+            await self.open_window(**context)
+            yield
+        finally:
+            self._session = {}
+            await self.devtools("Target.disposeBrowserContext", **context)
 
     async def devtools(self, command: str, **parameters: object) -> dict[str, Any]:
         """Send a command of the DevTools protocol, and return its result."""
         self._number += 1
         message = {"id": self._number, "method": command, "params": parameters, **self._session}
         with trio.fail_after(_ANSWER_S):
-            await self._commands.send_all(json.dumps(message).encode() + b"\0")
+            await self._stream.send_all(json.dumps(message).encode() + b"\0")
             while (answer := await self._receive()).get("id") != self._number:
                 pass  # An event.
         if "error" in answer:
@@ -113,7 +122,7 @@ class Browser:
 
     async def _receive(self) -> dict[str, Any]:
         while b"\0" not in self._received:
-            data = await self._answers.receive_some()
+            data = await self._stream.receive_some()
             if not data:
                 raise RuntimeError("Chromium has ended")
             self._received += data
@@ -121,20 +130,26 @@ class Browser:
         return json.loads(message)
 
 
+@contextmanager
+def running_chromium() -> Iterator[Browser]:
+    """Start Chromium, and stop it at the end of the block."""
+    ours, theirs = socket.socketpair()
+    with TemporaryDirectory(ignore_cleanup_errors=True) as folder:
+        command = [*_WITH_PIPES, BINARY, *_OPTIONS, f"--user-data-dir={folder}/profile"]
+        environment = os.environ | {"TMPDIR": folder, "XDG_CONFIG_HOME": folder}
+        with theirs:
+            process = launch(command, theirs, stdin=theirs, environment=environment)
+        try:
+            with ours:
+                yield Browser(ours)
+        finally:
+            process.terminate()
+            process.wait(_ANSWER_S)
+
+
 @asynccontextmanager
 async def chromium() -> AsyncIterator[Browser]:
-    """Start Chromium, and stop it at the end of the block."""
-    with TemporaryDirectory(ignore_cleanup_errors=True) as folder:
-        run = partial(
-            trio.run_process,
-            [*_WITH_PIPES, BINARY, *_OPTIONS, f"--user-data-dir={folder}/profile"],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            check=False,
-            env=os.environ | {"TMPDIR": folder, "XDG_CONFIG_HOME": folder},
-        )
-        async with trio.open_nursery() as nursery:
-            browser = Browser(await nursery.start(run))
-            await browser.open_window()
-            yield browser
-            await browser.devtools("Browser.close")
+    """Run a new Chromium with one window."""
+    with running_chromium() as browser:
+        await browser.open_window()
+        yield browser

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
 
-from tests.system.browser.chromium import BINARY, Browser, chromium
+from tests.system.browser.chromium import BINARY, Browser, running_chromium
 from tests.system.browser.fake_peer import (
     DEGRADED,
     FAKE_CLOCK,
@@ -28,26 +28,37 @@ pytestmark = [
 ]
 
 
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    """The tests share one Chromium, because its start takes longer than most of them."""
+    with running_chromium() as running:
+        yield running
+
+
 @asynccontextmanager
 async def _page(
-    folder: Path, samples: Sequence[dict] = (), script: str = "", **overview: object
-) -> AsyncIterator[tuple[Browser, FakePeer]]:
+    browser: Browser,
+    folder: Path,
+    samples: Sequence[dict] = (),
+    script: str = "",
+    **overview: object,
+) -> AsyncIterator[FakePeer]:
     """Open the page of a peer whose overview has these fields. ``script`` runs first."""
-    async with serving(folder) as peer, chromium() as browser:
+    async with serving(folder) as peer, browser.private_window():
         peer.overview |= overview
         peer.samples += samples
         await browser.devtools("Page.addScriptToEvaluateOnNewDocument", source=FAKE_CLOCK + script)
         await browser.open(peer.url)
         await _state(browser, "live")
-        yield browser, peer
+        yield peer
 
 
 async def _state(browser: Browser, state: str) -> None:
     await browser.until(f"document.body.dataset.state === '{state}'")
 
 
-async def test_page_shows_the_overview(tmp_path: Path) -> None:
-    async with _page(tmp_path) as (browser, _):
+async def test_page_shows_the_overview(browser: Browser, tmp_path: Path) -> None:
+    async with _page(browser, tmp_path):
         shown = await browser.text("main")
 
     for text in (
@@ -63,10 +74,12 @@ async def test_page_shows_the_overview(tmp_path: Path) -> None:
         assert text in shown
 
 
-async def test_page_warns_of_single_copies_and_of_copies_in_one_group(tmp_path: Path) -> None:
+async def test_page_warns_of_single_copies_and_of_copies_in_one_group(
+    browser: Browser, tmp_path: Path
+) -> None:
     single = {"survives_members": 0, "survival": "losing one member can lose content"}
     crowded = {"survives_members": 1, "survives_group": False, "groups": 2}
-    async with _page(tmp_path, copies=HEALTHY["copies"] | single) as (browser, peer):
+    async with _page(browser, tmp_path, copies=HEALTHY["copies"] | single) as peer:
         answer, shown = await browser.text("#copies .big.warning"), await browser.text("#copies")
         peer.overview |= {"copies": HEALTHY["copies"] | crowded}
         await browser.until(
@@ -77,12 +90,14 @@ async def test_page_warns_of_single_copies_and_of_copies_in_one_group(tmp_path: 
     assert single["survival"] in shown
 
 
-async def test_page_shows_versions_a_low_disk_and_a_pinset_that_differs(tmp_path: Path) -> None:
+async def test_page_shows_versions_a_low_disk_and_a_pinset_that_differs(
+    browser: Browser, tmp_path: Path
+) -> None:
     members = [
         member(1, is_self=True, is_disk_low=True, version="0.4.0", pinset={"verdict": "differs"}),
         member(2, role="leader", implementation="go", version="1.1.6", pinset=None),
     ]
-    async with _page(tmp_path, members=members) as (browser, _):
+    async with _page(browser, tmp_path, members=members):
         headline, table = await browser.text("#headline .error"), await browser.text("#members")
 
     assert headline == "The pinsets of the members differ."
@@ -90,13 +105,13 @@ async def test_page_shows_versions_a_low_disk_and_a_pinset_that_differs(tmp_path
     assert "node-2 leader responds none ok ok not compared Go 1.1.6" in table
 
 
-async def test_page_marks_the_members_that_are_not_ready(tmp_path: Path) -> None:
+async def test_page_marks_the_members_that_are_not_ready(browser: Browser, tmp_path: Path) -> None:
     members = [
         member(1, is_self=True, not_ready="loading", lag_entries=None),
         member(2, role="leader", not_ready=None),
         member(3, not_ready="no-contact", lag_entries=None),
     ]
-    async with _page(tmp_path, members=members) as (browser, _):
+    async with _page(browser, tmp_path, members=members):
         table = await browser.text("#members")
 
     for row in (
@@ -115,7 +130,7 @@ async def _lines(browser: Browser, series: str) -> list[str]:
 
 
 async def test_charts_open_with_the_history_and_its_gaps_despite_a_wrong_clock(
-    tmp_path: Path,
+    browser: Browser, tmp_path: Path
 ) -> None:
     samples = [sample(300, 10), sample(295, 5), sample(100, 0), sample(95, 2)]
     samples += [sample(90, None), sample(85, 4), sample(80, 4)]
@@ -125,7 +140,7 @@ async def test_charts_open_with_the_history_and_its_gaps_despite_a_wrong_clock(
             constructor(time = Date.now()) { super(time); }
             static now() { return RealDate.now() + 86_400_000; }
         };"""
-    async with _page(tmp_path, samples, one_day_ahead) as (browser, _):
+    async with _page(browser, tmp_path, samples, one_day_ahead):
         lines = await _lines(browser, "commits")
         current = await browser.text("#commits .value")
 
@@ -138,9 +153,9 @@ async def test_charts_open_with_the_history_and_its_gaps_despite_a_wrong_clock(
 
 
 async def test_page_of_a_follower_adds_the_leaders_latency_and_forgets_it_after_a_restart(
-    tmp_path: Path,
+    browser: Browser, tmp_path: Path
 ) -> None:
-    async with _page(tmp_path, [sample(10, 1), sample(5, 1)]) as (browser, peer):
+    async with _page(browser, tmp_path, [sample(10, 1), sample(5, 1)]) as peer:
         peer.samples.append(sample(0, 7))
         await browser.until("document.querySelector('#commits .value').innerText === '7'")
         watched = await _lines(browser, "commit")
@@ -152,8 +167,10 @@ async def test_page_of_a_follower_adds_the_leaders_latency_and_forgets_it_after_
     assert (["M295.00 30.00L300.00 30.00"], []) == (watched, restarted)
 
 
-async def test_page_shows_missing_copies_and_a_full_member_that_is_drained(tmp_path: Path) -> None:
-    async with _page(tmp_path, **DEGRADED) as (browser, _):
+async def test_page_shows_missing_copies_and_a_full_member_that_is_drained(
+    browser: Browser, tmp_path: Path
+) -> None:
+    async with _page(browser, tmp_path, **DEGRADED):
         shown = await browser.text("main")
 
     assert "At risk 2 pins have too few copies" in shown
@@ -161,7 +178,7 @@ async def test_page_shows_missing_copies_and_a_full_member_that_is_drained(tmp_p
 
 
 async def test_page_tells_certain_copies_only_while_it_is_live_and_shows_the_checks(
-    tmp_path: Path,
+    browser: Browser, tmp_path: Path
 ) -> None:
     reason = "2 copies of every pin are certain; node-3 does not respond"
     copies = HEALTHY["copies"] | {"verdict": "unknown", "reason": reason, "certain_copies": 2}
@@ -169,7 +186,7 @@ async def test_page_tells_certain_copies_only_while_it_is_live_and_shows_the_che
     off = checks | {"damaged": 1, "scrub_interval_s": 0, "oldest_check_age_s": None}
     members = [member(1, is_self=True, checks=checks), member(2, checks=off), member(3)]
     notes = ["the scrub is off on <b>node-2"]
-    async with _page(tmp_path, copies=copies, members=members, notes=notes) as (browser, peer):
+    async with _page(browser, tmp_path, copies=copies, members=members, notes=notes) as peer:
         shown = await browser.text("main")
         about_members = await browser.text("[aria-labelledby=members-title]")
         peer.stop.set()
@@ -182,8 +199,10 @@ async def test_page_tells_certain_copies_only_while_it_is_live_and_shows_the_che
     assert outdated.startswith("Unknown this page is not up to date")
 
 
-async def test_page_follows_the_cluster_into_the_loss_of_its_quorum(tmp_path: Path) -> None:
-    async with _page(tmp_path) as (browser, peer):
+async def test_page_follows_the_cluster_into_the_loss_of_its_quorum(
+    browser: Browser, tmp_path: Path
+) -> None:
+    async with _page(browser, tmp_path) as peer:
         peer.overview |= NO_QUORUM
         await browser.until("document.title.startsWith('✕')")
         verdict = await browser.text("#verdict")
@@ -194,8 +213,10 @@ async def test_page_follows_the_cluster_into_the_loss_of_its_quorum(tmp_path: Pa
     assert "no response for 31 s: no route to host" in members
 
 
-async def test_page_shows_the_first_refusal_of_a_starting_peer_at_once(tmp_path: Path) -> None:
-    async with serving(tmp_path) as peer, chromium() as browser:
+async def test_page_shows_the_first_refusal_of_a_starting_peer_at_once(
+    browser: Browser, tmp_path: Path
+) -> None:
+    async with serving(tmp_path) as peer, browser.private_window():
         peer.failure = "this peer is not ready"
         await browser.devtools(
             "Page.addScriptToEvaluateOnNewDocument", source="performance.now = () => 0;"
@@ -206,8 +227,10 @@ async def test_page_shows_the_first_refusal_of_a_starting_peer_at_once(tmp_path:
         assert "this peer is not ready" in await browser.text("#stale")
 
 
-async def test_page_says_that_its_data_is_old_until_the_peer_answers_again(tmp_path: Path) -> None:
-    async with _page(tmp_path) as (browser, peer):
+async def test_page_says_that_its_data_is_old_until_the_peer_answers_again(
+    browser: Browser, tmp_path: Path
+) -> None:
+    async with _page(browser, tmp_path) as peer:
         peer.failure = "too many requests at once"
         await _state(browser, "stale")
         refused = await browser.text("#stale")
@@ -223,12 +246,12 @@ async def test_page_says_that_its_data_is_old_until_the_peer_answers_again(tmp_p
     assert gone.startswith("node-1 does not respond. Everything below is from ")
 
 
-async def test_page_fits_a_phone_and_shows_names_as_text(tmp_path: Path) -> None:
+async def test_page_fits_a_phone_and_shows_names_as_text(browser: Browser, tmp_path: Path) -> None:
     name = "<img src=x>" + "long" * 50
     members = [member(1, name=name, lag_entries=123_456, lag_s=75.0, problem=name)]
     pins = {"total": 1, "queued": 0, "failed": 1, "error": name}
     pins["pinning"] = [{"cid": "b" * 100, "name": name, "blocks": None}]
-    async with _page(tmp_path, members=members, pins=pins, problems=[name]) as (browser, _):
+    async with _page(browser, tmp_path, members=members, pins=pins, problems=[name]):
         await browser.resize(360, 640)
         width = await browser.evaluate("document.documentElement.scrollWidth")
         images = await browser.evaluate("document.images.length")
@@ -240,14 +263,16 @@ _BARS = """[...document.querySelectorAll('#usage .bar')].map((bar) => Object.fro
   [...bar.children].map((part) => [part.classList[0], Math.round(100 * part.getBBox().width / bar.clientWidth)])))"""
 
 
-async def test_page_draws_a_bar_for_each_member_and_says_its_numbers(tmp_path: Path) -> None:
+async def test_page_draws_a_bar_for_each_member_and_says_its_numbers(
+    browser: Browser, tmp_path: Path
+) -> None:
     members = [
         space(1, 100, 70, 50, is_self=True, name="<img src=x>\u202e" + "long" * 50),
         space(2, 200, 50, None, implementation="go"),
         space(3, 100, 200, 300),
         member(4, is_reachable=False),
     ]
-    async with _page(tmp_path, members=members) as (browser, peer):
+    async with _page(browser, tmp_path, members=members) as peer:
         await browser.until("document.querySelector('#usage .bar')")
         bars, shown = await browser.evaluate(_BARS), await browser.text("#usage")
         await browser.resize(360, 640)
@@ -268,8 +293,8 @@ async def test_page_draws_a_bar_for_each_member_and_says_its_numbers(tmp_path: P
         assert text in shown
 
 
-async def test_updates_can_be_paused_with_the_keyboard(tmp_path: Path) -> None:
-    async with _page(tmp_path) as (browser, _):
+async def test_updates_can_be_paused_with_the_keyboard(browser: Browser, tmp_path: Path) -> None:
+    async with _page(browser, tmp_path):
         await browser.press("Tab")
         await browser.press("Space")
         await _state(browser, "paused")
@@ -277,16 +302,20 @@ async def test_updates_can_be_paused_with_the_keyboard(tmp_path: Path) -> None:
         await _state(browser, "live")
 
 
-async def test_browser_sends_the_password_of_its_login_with_every_request(tmp_path: Path) -> None:
-    async with serving(tmp_path, basic_auth={"ann": "secret"}) as peer, chromium() as browser:
+async def test_browser_sends_the_password_of_its_login_with_every_request(
+    browser: Browser, tmp_path: Path
+) -> None:
+    async with serving(tmp_path, basic_auth={"ann": "secret"}) as peer, browser.private_window():
         await browser.open(peer.url.replace("://", "://ann:secret@"))
         await _state(browser, "live")
 
 
-async def test_page_names_a_relayed_pair_and_counts_its_relay(tmp_path: Path) -> None:
+async def test_page_names_a_relayed_pair_and_counts_its_relay(
+    browser: Browser, tmp_path: Path
+) -> None:
     note = "node-1 and node-3 reach each other only through node-2"
     relayed = [{"members": [member(1)["id"], member(3)["id"]], "relay": member(2)["id"]}]
-    async with _page(tmp_path, may_fail=0, relayed=relayed, notes=[note]) as (browser, _):
+    async with _page(browser, tmp_path, may_fail=0, relayed=relayed, notes=[note]):
         shown = await browser.text("main")
 
     for text in ("one more voter or relay fails", "No member may fail", "Relayed: 1 pair", note):
