@@ -7,9 +7,16 @@ import pytest
 from tests.simulation.content import faults as content
 from tests.simulation.core.faults import Fault
 from tests.simulation.core.mutants import MUTANTS, OTHERS
+from tests.simulation.core.storage_faults import STORAGE_FAULTS
 from tests.simulation.founders import faults as founders
 
-FAULTS = [*(mutant.fault for mutant in MUTANTS), *OTHERS, *content.FAULTS, *founders.FAULTS]
+FAULTS = [
+    *(mutant.fault for mutant in MUTANTS),
+    *OTHERS,
+    *STORAGE_FAULTS,
+    *content.FAULTS,
+    *founders.FAULTS,
+]
 
 
 @pytest.mark.parametrize("fault", FAULTS, ids=str)

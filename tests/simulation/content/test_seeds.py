@@ -95,7 +95,7 @@ def test_overtaken_pin_keeps_the_holders_of_an_upload(seed: int) -> None:
     assert journal.violation is None, "\n".join(journal.lines)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(400)
 def test_seeds_pass_and_reach_every_kind_of_event() -> None:
     missing = {

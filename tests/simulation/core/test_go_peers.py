@@ -22,6 +22,7 @@ from tests.simulation.core.recovery import Recovery
 from tests.simulation.core.seeds import run_seed
 from tests.simulation.core.violation import Violation
 from tests.simulation.core.world import World
+from tests.support.long_cases import first_in_ci
 
 _SEEDS = range(2000, 2030)
 
@@ -94,7 +95,9 @@ def test_a_leader_that_heals_no_stale_tail_is_found(monkeypatch: pytest.MonkeyPa
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", [(293, 409), *(range(n, n + 15) for n in range(700, 760, 15))])
+@pytest.mark.parametrize(
+    "seeds", first_in_ci(1, [[293, 409], *(range(n, n + 15) for n in range(700, 760, 15))])
+)
 def test_a_leader_that_sends_any_snapshot_is_found(monkeypatch: pytest.MonkeyPatch, seeds) -> None:
     """Mixed-cluster rule 4: a late snapshot resets the Go peer to an older state and configuration."""
     monkeypatch.setattr(Leader, "_may_have_applied", lambda *_: Index(0))

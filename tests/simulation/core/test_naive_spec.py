@@ -47,7 +47,7 @@ _KINDS = {
 _FAULTS = [fault for fault in (*FAULTS, *CHANGE_FAULTS) if fault.name in _CAUGHT_BY]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("fault", _FAULTS, ids=str)
 def test_a_seeded_fault_is_caught_by_the_naive_specification(fault: Fault) -> None:
     caught_by = ""

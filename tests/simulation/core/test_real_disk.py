@@ -73,7 +73,7 @@ def test_a_full_disk_leaves_nothing_of_a_write_or_its_hard_state() -> None:
     assert {(None, (1,)), ("s1", (1,))} == found
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("fault", STORAGE_FAULTS, ids=str)
 def test_a_fault_in_the_storage_code_is_caught(fault: Fault) -> None:
     caught_by = ""

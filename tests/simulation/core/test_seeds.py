@@ -21,7 +21,7 @@ _FIRSTS = range(0, 1000, _CHUNK)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", first_in_ci(5, _FIRSTS))
+@pytest.mark.parametrize("first", first_in_ci(2, _FIRSTS))
 def test_no_seed_breaks_a_rule(first: int) -> None:
     total = run_seeds(range(first, first + _CHUNK))
 

@@ -24,7 +24,7 @@ def test_the_model_breaks_no_invariant(bound: Bound) -> None:
 
 @pytest.mark.parametrize(
     "bound",
-    first_in_ci(8, (bound for bound in FAULTS if bound.is_cheap)),
+    first_in_ci(1, (bound for bound in FAULTS if bound.is_cheap)),
     ids=lambda bound: bound.fault.replace(" ", "-"),
 )
 def test_a_seeded_fault_of_the_model_is_found(bound: Bound) -> None:

@@ -14,6 +14,7 @@ from tests.simulation.model.runs import (
     simulate_fault,
 )
 from tests.simulation.model.traces import judge, lines_of
+from tests.support.long_cases import first_in_ci
 from tests.support.raft.traced_machine import TraceRecord
 
 pytestmark = [pytest.mark.tlc, pytest.mark.slow, pytest.mark.timeout(300)]
@@ -44,13 +45,16 @@ def test_a_run_of_which_one_server_left_no_trace_is_a_behaviour_of_the_model() -
 
 @pytest.mark.parametrize(
     ("fault_name", "refused"),
-    [
-        ("a vote is not stored", ("says", "vote")),
-        ("a reply leaves before its write", ("says", "vote")),
-        ("the sent commit index is not capped", ("says", "entries")),
-        ("a vote without a look at the log", ("vote request", None)),
-        ("a vote is forgotten on restart", ("start", None)),
-    ],
+    first_in_ci(
+        1,
+        [
+            ("a vote is not stored", ("says", "vote")),
+            ("a reply leaves before its write", ("says", "vote")),
+            ("the sent commit index is not capped", ("says", "entries")),
+            ("a vote without a look at the log", ("vote request", None)),
+            ("a vote is forgotten on restart", ("start", None)),
+        ],
+    ),
 )
 def test_the_trace_of_a_seeded_fault_is_refused_at_its_line(
     fault_name: str, refused: tuple[str, str | None]

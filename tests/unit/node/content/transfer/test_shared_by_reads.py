@@ -48,7 +48,7 @@ async def read(held, root, names=(), form="raw", selection=ONE_BLOCK) -> bytes |
         return BadDag
 
 
-@pytest.mark.parametrize("seed", first_in_ci(4, range(50)))
+@pytest.mark.parametrize("seed", first_in_ci(1, range(50)))
 async def test_block_is_served_only_while_a_pin_covers_it(seed, autojump_clock) -> None:
     dag, chance = MemoryBlocks(), random.Random(seed)
     links = {dag.put(b"%d" % number): [] for number in range(3)}
@@ -139,7 +139,7 @@ async def test_links_that_nobody_uses_are_forgotten(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", first_in_ci(4, range(50)))
+@pytest.mark.parametrize("seed", first_in_ci(1, range(50)))
 async def test_readers_get_what_they_get_alone_within_one_budget(
     seed, autojump_clock, monkeypatch
 ) -> None:
