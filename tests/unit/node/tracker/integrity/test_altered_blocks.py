@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from node.errors import IPFSError
+from node.tracker.interface import TrackerStatus
 from node.tracker.verification import Finding
 from pinstate.cid import cid_text
 from pinstate.pin import Pin
@@ -111,3 +112,15 @@ async def test_failed_drop_puts_all_copies_in_doubt_unless_kubo_has_refused_it(
     _, is_in_doubt = await heal(tmp_path, kubo)
 
     assert (end != "refusal") == is_in_doubt
+
+
+async def test_pin_that_failed_over_its_root_is_healed_below_it_too(
+    tmp_path, autojump_clock, kubo
+) -> None:
+    kubo.pins.clear()
+    kubo.damage(FILE, "garbled")
+    kubo.peers = [other := Kubo(1, FILE_BLOCKS)]
+    async with holder(tmp_path, daemon_of(kubo), daemon_of(other), pins=[Pin.of(FILE)]) as peer:
+        await peer.until(TrackerStatus.PINNED, FILE)
+
+        assert FILE_BLOCKS | {A: b"a"} == kubo.blocks

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
+from node.tracker.interface import TrackerStatus
 from node.tracker.verification import Finding
 from tests.support.kubo.model import KuboPin
 from tests.support.node.healing_rig import BLOCKS, PIN, ROOT
@@ -108,3 +109,26 @@ async def test_copy_is_not_new_after_a_snapshot(tmp_path, autojump_clock) -> Non
         install_snapshot(peer, pin("a"))
 
         assert not peer.tracker.has_made(A)
+
+
+async def test_direct_pin_is_not_reported_as_a_recursive_copy(tmp_path, autojump_clock) -> None:
+    async with running(tmp_path, pin("a")) as peer:
+        await peer.until_idle()
+        peer.ipfs.pins[A] = KuboPin("direct")
+
+        assert TrackerStatus.UNEXPECTEDLY_UNPINNED is await peer.status("a")
+
+
+async def test_verification_from_before_a_pin_was_lost_does_not_count(
+    tmp_path, autojump_clock
+) -> None:
+    async with running(tmp_path, pin("a")) as peer:
+        await peer.until_idle()
+        assert Finding.WHOLE is await finding(peer)
+        del peer.ipfs.pins[A]
+        peer.ipfs.torn.add(A)
+        peer.ipfs.script("block/get", delay_s=2)
+        peer.consensus.pin(pin("a"))
+        await trio.sleep(1)
+
+        assert Finding.DAMAGED is await finding(peer, max_age_s=60)

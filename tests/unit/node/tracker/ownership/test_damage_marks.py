@@ -7,13 +7,16 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
+import trio
 
 from node.tracker.interface import TrackerStatus
 from node.tracker.ownership.damage_marks import DamageMarks
 from node.tracker.ownership.pin_record import PinRecord
 from node.tracker.verification import DAMAGED, Finding
+from tests.support.kubo.model import KuboPin
 from tests.support.kubo.stocked import cid
 from tests.support.node.tracker_rig import pin, running
+from tests.support.waiting import eventually
 from tests.unit.node.tracker.steps import (
     A,
     B,
@@ -112,3 +115,51 @@ async def test_suspect_copy_does_not_count_while_it_cannot_be_read(
 
         assert A in peer.ipfs.pins
         assert TrackerStatus.PIN_ERROR is await peer.status("a")
+
+
+async def test_damage_that_is_found_while_an_older_mark_is_cleared_holds(
+    tmp_path, autojump_clock
+) -> None:
+    async def find_damage() -> None:
+        await eventually(lambda: not marks.get(A), every_s=0)
+        await marks.mark(A, DAMAGED)
+
+    async def write_slowly(writes, *, is_durable) -> None:
+        await trio.sleep(1 + is_durable)
+        await write(writes)
+
+    with PinRecord.open(tmp_path / "record", inline=True) as record:
+        marks = DamageMarks(lambda: 1)
+        await marks.open(record, can_verify=True)
+        await marks.suspect([A])
+        write, record.write_all = record.write_all, write_slowly
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(find_damage)
+            await marks.clear(A)
+
+            assert DAMAGED == marks.error_of(A)
+
+
+async def test_mark_is_synced_to_the_disk(tmp_path) -> None:
+    with PinRecord.open(tmp_path / "record", inline=True) as record:
+        marks = DamageMarks(lambda: 1)
+        await marks.open(record, can_verify=True)
+        await record.write(
+            "CREATE TEMP TRIGGER sync AFTER INSERT ON damaged BEGIN "
+            "UPDATE damaged SET since = (SELECT synchronous FROM pragma_synchronous); END",
+            (),
+        )
+        await marks.mark(A, DAMAGED)
+
+        assert 2 == marks.get(A).since, "SQLite's number for synchronous = FULL"
+
+
+async def test_no_copy_counts_before_the_marks_are_read(
+    tmp_path, autojump_clock, monkeypatch
+) -> None:
+    monkeypatch.setattr(DamageMarks, "open", lambda *_, **__: trio.Event().wait())
+    async with running(tmp_path, pin("a")) as peer:
+        peer.ipfs.pins[A] = KuboPin("recursive")
+        await trio.sleep(1)
+
+        assert TrackerStatus.CLUSTER_ERROR is await peer.status("a")

@@ -6,8 +6,11 @@ import pytest
 import trio
 
 from node.tracker.interface import TrackerStatus
+from node.tracker.ownership.pin_record import PinRecord
+from node.tracker.ownership.record_file import condemn
+from pinstate.pin import PinMode
 from tests.support.kubo.model import KuboPin
-from tests.support.node.tracker_rig import OTHER, on_other_peer, pin, running
+from tests.support.node.tracker_rig import HISTORY, OTHER, on_other_peer, pin, running
 from tests.unit.node.tracker.steps import (
     A,
     B,
@@ -71,3 +74,41 @@ async def test_no_copy_counts_while_lost_marks_wait_for_the_first_sync(
         await settle()
 
         assert TrackerStatus.CLUSTER_ERROR is await peer.status("a")
+
+
+async def test_condemned_record_is_replaced_once_by_a_private_file(tmp_path) -> None:
+    with PinRecord.open(path := tmp_path / "record", inline=True):
+        condemn(path)
+
+    for has_lost_marks in True, False:
+        with PinRecord.open(path, inline=True) as record:
+            assert (has_lost_marks, 0o600) == (record.has_lost_marks, path.stat().st_mode & 0o777)
+            await record.end_lost_marks()
+
+
+async def test_write_ahead_log_of_a_damaged_record_does_not_hide_the_lost_marks(tmp_path) -> None:
+    path, log = tmp_path / "record", tmp_path / "record-wal"
+    with PinRecord.open(path, inline=True):
+        old_log = log.read_bytes()
+    condemn(path)
+    with PinRecord.open(path, inline=True):
+        pass
+    path.rename(tmp_path / "record.new")  # A kill between the two renames leaves these files.
+    log.write_bytes(old_log)
+
+    with PinRecord.open(path, inline=True) as record:
+        assert record.has_lost_marks
+
+
+@pytest.mark.parametrize("is_intact", [True, False])
+async def test_new_record_gets_the_old_entries_only_if_they_are_intact(tmp_path, is_intact) -> None:
+    with PinRecord.open(path := tmp_path / "record", inline=True) as record:
+        await record.enter(HISTORY)
+        await record.add([A], PinMode.RECURSIVE, is_named=False, is_upload=False)
+        entries = list(record.pages())
+    condemn(path)
+    if not is_intact:
+        path.write_bytes(path.read_bytes().replace(A, B, 1))
+
+    with PinRecord.open(path, inline=True) as record:
+        assert (entries if is_intact else []) == list(record.pages())

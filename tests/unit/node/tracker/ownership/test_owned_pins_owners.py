@@ -95,6 +95,9 @@ async def test_lost_pin_whose_call_had_failed_counts_only_after_a_verification(
         peer.ipfs.script("pin/add", error="context canceled")
         await settle()
         peer.ipfs.script("pin/add")
+        peer.consensus.raft.is_in_sync = False
+        peer.consensus.unpin(*map(pin, names))  # Only new pins share a batch.
+        await trio.sleep(1)
         peer.ipfs.pins |= dict.fromkeys(map(cid, names), KuboPin("recursive"))
         peer.consensus.pin(*map(pin, names))
         await settle()
@@ -123,6 +126,20 @@ async def test_archive_keeps_moved_and_removed_copies(tmp_path, autojump_clock) 
         await settle()
 
         assert {A, B} == peer.ipfs.pins.keys()
+
+
+async def test_unnamed_pin_that_the_operator_names_after_an_upgrade_of_kubo_stays(
+    tmp_path, autojump_clock
+) -> None:
+    async with running(tmp_path, pin("a")) as peer:
+        peer.ipfs.version = OLD_KUBO
+        await peer.until_idle()
+
+    async with running(tmp_path) as peer:
+        peer.ipfs.pins[A] = KuboPin("recursive", "mine")
+        await peer.until_idle()
+
+        assert A in peer.ipfs.pins
 
 
 # -- leftovers

@@ -13,6 +13,7 @@ from tests.support.kubo.model import KuboPin
 from tests.support.node.tracker_rig import pin, running
 from tests.unit.node.tracker.steps import (
     NEW_HISTORY,
+    OLD_KUBO,
     A,
     adopt,
     earlier_run,
@@ -32,6 +33,7 @@ async def test_upload_is_unpinned_only_if_its_commit_has_surely_failed(
         await settle()
 
         assert kept == peer.ipfs.pins.keys()
+        assert bool(kept) == peer.tracker.has_made(A)
 
 
 @pytest.mark.parametrize("is_batched", [False, True])
@@ -133,9 +135,10 @@ async def test_upload_during_an_unpin_is_pinned_after_it(
         assert {A} == peer.ipfs.pins.keys()
 
 
-async def test_upload_of_pinned_content_is_no_new_copy(tmp_path, autojump_clock) -> None:
+@pytest.mark.parametrize("depth", [-1, 0], ids=["recursive", "direct"])
+async def test_upload_of_pinned_content_is_no_new_copy(tmp_path, autojump_clock, depth) -> None:
     """A new copy needs no verification, but Kubo has not read the blocks of this one."""
-    async with running(tmp_path, pin("a")) as peer:
+    async with running(tmp_path, pin("a", max_depth=depth)) as peer:
         await peer.until_idle()
         assert peer.tracker.has_made(A)
         await upload(peer, NoLeader)
@@ -149,3 +152,12 @@ async def test_peer_that_was_never_in_sync_refuses_an_upload(tmp_path, autojump_
 
         with pytest.raises(ProposalRefused, match="not in sync"):
             await upload(peer, OutcomeUnknown)
+
+
+async def test_uploads_share_no_call_on_a_kubo_without_names(tmp_path, autojump_clock) -> None:
+    async with running(tmp_path) as peer:
+        peer.ipfs.version = OLD_KUBO
+        await peer.until_idle()
+        await upload(peer, OutcomeUnknown, is_batched=True)
+
+        assert {A: ""} == peer.ipfs.names, "a batch would have given the pin a name"

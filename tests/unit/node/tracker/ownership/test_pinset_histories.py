@@ -7,13 +7,15 @@ from dataclasses import replace
 import pytest
 
 from node.tracker.ownership.pin_record import PinRecord
-from pinstate.pin import PinMode
+from pinstate.pin import NANOSECONDS_PER_S, PinMode
 from tests.support.kubo.model import KuboPin
 from tests.support.node.tracker_rig import HISTORY, OTHER, OWN, pin, running
 from tests.unit.node.tracker.steps import (
     NEW_HISTORY,
     A,
     B,
+    earlier_run,
+    remove_leftover,
     settle,
 )
 
@@ -78,3 +80,18 @@ async def test_pin_of_another_member_on_the_same_kubo_is_not_taken_over(
         await settle()
 
         assert A in peer.ipfs.pins
+
+
+async def test_pin_that_had_expired_in_a_restored_pinset_keeps_its_content(
+    tmp_path, autojump_clock
+) -> None:
+    pins = pin("a", expire_at=NANOSECONDS_PER_S), pin("b")
+    kubo = await earlier_run(tmp_path, pin("a"), pin("b"))
+    async with running(tmp_path, *pins, ipfs=kubo, history=NEW_HISTORY) as peer:
+        await peer.until_idle()
+        peer.consensus.unpin(*pins)
+        await settle()
+        assert {A} == peer.ipfs.pins.keys()
+
+        await remove_leftover(peer)
+        assert {} == peer.ipfs.pins

@@ -74,7 +74,7 @@ async def test_change_just_before_an_unpin_keeps_the_copy(
     async with running(tmp_path, HERE, *others) as peer:
         await settle()
         peer.holders.lacking = {b"empty"}
-        peer.ipfs.script("pin/ls", delay_s=2.5, only=lambda request: request.cids)
+        peer.ipfs.script("pin/ls", delay_s=2.5)
         peer.consensus.apply([write(on_other_peer(each)) for each in (HERE, *others)])
         await until_command(peer.ipfs, "pin/ls")
         change(peer)
