@@ -65,6 +65,23 @@ async def test_pin_on_all_members_is_not_replaced_by_a_single_copy(
     assert removed == member.consensus.unpinned
 
 
+async def test_successor_that_is_removed_at_once_and_pinned_again_replaces_nothing(
+    autojump_clock, monkeypatch
+) -> None:
+    monkeypatch.setattr("node.limits.MOVE_TURN_S", 5)
+    member = Member()
+
+    async with upkeep(member, pin_on(OWN)) as content:
+        await trio.sleep(6)
+        await content.pins.replace(CID, Pin.of(NEW), timeout_s=5)
+        await content.pins.unpin(NEW, timeout_s=5)
+        await trio.sleep(2)
+        await content.pins.pin(Pin.of(NEW), timeout_s=5)
+        await trio.sleep(16)
+
+    assert [NEW] == member.consensus.unpinned
+
+
 # -- moves
 
 
