@@ -106,3 +106,14 @@ async def test_pin_and_unpin_that_begin_together_do_not_overlap_in_a_store(autoj
         nursery.start_soon(connector.pin, A)
 
     assert ["end", "end"] == store.changes[1::2]
+
+
+async def test_store_whose_verification_hangs_is_asked_again(autojump_clock) -> None:
+    """The suspect copies of a store that cannot verify would count without a check."""
+    store = LateStore()
+    store.list = trio.sleep_forever
+    async with connected(store) as connector:
+        assert not await is_whole(connector)
+        del store.list
+
+        assert await is_whole(connector)

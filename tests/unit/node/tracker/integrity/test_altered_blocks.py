@@ -124,3 +124,12 @@ async def test_pin_that_failed_over_its_root_is_healed_below_it_too(
         await peer.until(TrackerStatus.PINNED, FILE)
 
         assert FILE_BLOCKS | {A: b"a"} == kubo.blocks
+
+
+async def test_dropped_block_is_replaced_although_its_source_has_stopped(
+    tmp_path, autojump_clock, kubo
+) -> None:
+    other = Kubo(1, FILE_BLOCKS)
+    kubo.on_removal = lambda *_: other.stop()
+    async with holder(tmp_path, daemon_of(kubo), daemon_of(other), pins=[Pin.of(FILE)]) as peer:
+        assert Finding.HEALED is (await peer.verify(FILE)).finding

@@ -15,7 +15,7 @@ from node.tracker.ownership.pin_record import PinRecord
 from node.tracker.verification import DAMAGED, Finding
 from tests.support.kubo.model import KuboPin
 from tests.support.kubo.stocked import cid
-from tests.support.node.tracker_rig import pin, running
+from tests.support.node.tracker_rig import OTHER, on_other_peer, pin, running
 from tests.support.waiting import eventually
 from tests.unit.node.tracker.steps import (
     A,
@@ -163,3 +163,29 @@ async def test_no_copy_counts_before_the_marks_are_read(
         await trio.sleep(1)
 
         assert TrackerStatus.CLUSTER_ERROR is await peer.status("a")
+
+
+async def test_moved_copy_stays_damaged_while_it_waits_for_its_unpin(
+    tmp_path, autojump_clock
+) -> None:
+    async with running(tmp_path, pin("a")) as peer:
+        await peer.until_idle()
+        peer.ipfs.torn, peer.holders.lacking = {A}, {OTHER.multihash}
+        assert Finding.DAMAGED is await finding(peer)
+        peer.consensus.pin(on_other_peer(pin("a")))
+        await settle()
+
+        assert peer.tracker.damage.error_of(A)
+
+
+async def test_old_damage_of_blocks_without_a_pin_leaves_them_suspect(
+    tmp_path, autojump_clock
+) -> None:
+    async with opened(tmp_path) as marks:
+        await marks.mark(A, DAMAGED)
+    (tmp_path / "record").rename(tmp_path / "pinned")
+
+    async with running(tmp_path) as peer:
+        await settle()
+
+        assert peer.tracker.damage.get(A)
