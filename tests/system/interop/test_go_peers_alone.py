@@ -151,12 +151,11 @@ async def test_go_reads_an_identity_that_python_saved(launch: Launch, tmp_path: 
 async def test_a_peer_ends_when_its_test_does(launch: Launch) -> None:
     peer = await launch("go1", PeerOptions(store="inmem"))
     process = peer._running()
-    assert process.stdin is not None
 
-    await process.stdin.aclose()
+    await peer._stdin.aclose()
 
     with trio.fail_after(5):
-        assert 0 == await process.wait()
+        assert 0 == await trio.to_thread.run_sync(process.wait, abandon_on_cancel=True)
 
 
 async def test_an_unknown_command_is_refused_by_name(launch: Launch) -> None:
