@@ -9,6 +9,8 @@ from tests.simulation.core.faults import Fault
 from tests.simulation.core.mutants import MUTANTS, OTHERS
 from tests.simulation.core.storage_faults import STORAGE_FAULTS
 from tests.simulation.founders import faults as founders
+from tests.simulation.model import bounds
+from tests.simulation.model.tlc import MODEL
 
 FAULTS = [
     *(mutant.fault for mutant in MUTANTS),
@@ -28,3 +30,9 @@ def test_fault_replaces_the_code_of_its_function_and_puts_it_back(fault: Fault) 
         assert function.__code__ is not right
 
     assert function.__code__ is right
+
+
+def test_model_has_each_of_its_faults() -> None:
+    model = (MODEL / "Raft.tla").read_text()
+
+    assert [] == [bound.fault for bound in bounds.FAULTS if f'Has("{bound.fault}")' not in model]

@@ -13,7 +13,7 @@ _WORKERS = 1
 
 
 @pytest.mark.parametrize(
-    "bound", first_in_ci(2, _CHEAP), ids=lambda bound: bound.name.replace(" ", "-")
+    "bound", first_in_ci(1, _CHEAP), ids=lambda bound: bound.name.replace(" ", "-")
 )
 def test_the_model_breaks_no_invariant(bound: Bound) -> None:
     verdict = check(bound, workers=_WORKERS)

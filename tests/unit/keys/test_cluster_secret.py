@@ -15,6 +15,7 @@ from keys import ClusterSecret, InvalidClusterSecret
 SECRET = bytes(range(200, 232))
 
 
+@pytest.mark.slow
 @given(st.binary(min_size=32, max_size=32))
 def test_cluster_secret_survives_hex_round_trip(secret: bytes) -> None:
     assert secret == ClusterSecret.from_hex(ClusterSecret(secret).reveal_hex()).reveal()

@@ -248,12 +248,14 @@ def test_error_for_malformed_identity_file_shows_path_and_reason(go_file: Path) 
         Identity.load(go_file)
 
 
+@pytest.mark.slow
 @given(st.binary(min_size=32, max_size=32))
 def test_identity_survives_json_round_trip(seed: bytes) -> None:
     identity = Identity(seed)
     assert seed == Identity.from_json(identity.to_json()).reveal_seed()
 
 
+@pytest.mark.slow
 @given(st.integers(0, 182))
 def test_truncated_identity_raises_invalid_identity(end: int) -> None:
     with pytest.raises(InvalidIdentity):

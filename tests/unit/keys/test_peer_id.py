@@ -53,6 +53,7 @@ def test_rsa_peer_id_survives_text_round_trip() -> None:
     assert str(PeerID.parse(RSA_TEXT)) == RSA_TEXT
 
 
+@pytest.mark.slow
 @given(peer_ids)
 def test_all_text_forms_give_the_same_peer_id(peer: PeerID) -> None:
     cid = b"\x01\x72" + peer.multihash
@@ -142,6 +143,7 @@ def test_public_key_of_wrong_length_is_rejected() -> None:
         PeerID.of_ed25519_public_key(bytes(31))
 
 
+@pytest.mark.slow
 @given(st.text(max_size=80))
 def test_random_text_raises_only_invalid_peer_id(text: str) -> None:
     with contextlib.suppress(InvalidPeerID):

@@ -51,6 +51,7 @@ def test_datastore_key_matches_go(vector: dict) -> None:
     assert (vector["ds_key"], cid) == (datastore_key(cid), cid_of_datastore_key(vector["ds_key"]))
 
 
+@pytest.mark.slow
 @given(cids)
 def test_cid_is_parsed_from_every_supported_multibase(cid: bytes) -> None:
     b32 = base64.b32encode(cid).decode()
@@ -78,6 +79,7 @@ def test_cid_is_parsed_from_every_supported_multibase(cid: bytes) -> None:
     assert [cid] * len(texts) == [parse_cid(text) for text in texts]
 
 
+@pytest.mark.slow
 @given(cids)
 def test_cid_survives_datastore_key_round_trip(cid: bytes) -> None:
     key = datastore_key(cid)
@@ -135,12 +137,14 @@ def test_malformed_cid_text_is_rejected_with_the_reason(text: str, reason: str) 
     assert repr(text)[:100].rstrip("'") in str(caught.value)
 
 
+@pytest.mark.slow
 @given(st.text(max_size=80) | st.text("Qmbfkzu12345abcdef", max_size=80))
 def test_random_text_raises_only_invalid_cid(text: str) -> None:
     with contextlib.suppress(InvalidCid):
         check_cid_bytes(parse_cid(text))
 
 
+@pytest.mark.slow
 @given(cids, st.data())
 def test_truncated_or_extended_cid_is_rejected(cid: bytes, data: st.DataObject) -> None:
     end = data.draw(st.integers(0, len(cid) - 1))
@@ -165,6 +169,7 @@ def test_datastore_key_without_cid_is_rejected(key: str | bytes) -> None:
         cid_of_datastore_key(key)
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=300))
 def test_multiaddr_survives_identity_cid_round_trip(address: bytes) -> None:
     cid = identity_multiaddr_cid(address)

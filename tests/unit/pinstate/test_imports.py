@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 LAZY = """
 import sys, pinstate
 assert not [m for m in sys.modules if m.startswith("pinstate.")], "imported early"
@@ -15,6 +17,7 @@ assert not loud, loud
 """
 
 
+@pytest.mark.slow
 def test_pinstate_imports_its_modules_lazily_and_no_large_package() -> None:
     done = subprocess.run([sys.executable, "-c", LAZY], capture_output=True, text=True)
     assert (0, "") == (done.returncode, done.stderr)

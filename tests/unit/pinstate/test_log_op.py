@@ -79,12 +79,14 @@ def test_log_entry_with_a_changed_byte_raises_only_malformed_operation(vector: d
                 LogOp.decode(data[:place] + bytes((byte,)) + data[place + 1 :])
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=200))
 def test_random_log_entry_raises_only_malformed_operation(data: bytes) -> None:
     with contextlib.suppress(MalformedOperation):
         LogOp.decode(data)
 
 
+@pytest.mark.slow
 @given(ops)
 def test_operation_survives_encoding_round_trip(op: LogOp) -> None:
     assert [op, op] == [LogOp.decode(go_entry(op)), LogOp.decode(op.encode())]
@@ -98,6 +100,7 @@ def test_pin_inherits_no_field_of_the_previous_log_entry() -> None:
     assert bare == codec.decode(go_entry(bare))
 
 
+@pytest.mark.slow
 @given(ops)
 def test_codec_encodes_and_decodes_operations(op: LogOp) -> None:
     codec = OpCodec()

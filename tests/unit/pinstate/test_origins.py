@@ -39,6 +39,7 @@ def parts_to_try(rng):
     yield from map(varint, range(500))
 
 
+@pytest.mark.slow
 def test_every_origin_that_a_go_peer_can_commit_is_listed_and_imported():
     accepted = 0
     for origin in parts_to_try(random.Random(1)):

@@ -90,11 +90,13 @@ def test_truncated_pin_in_protobuf_raises_only_malformed_pin(vector: dict) -> No
             assert isinstance(decode_stored(value[:end], CID), Pin)
 
 
+@pytest.mark.slow
 @given(pins)
 def test_pin_survives_msgpack_round_trip(pin: Pin) -> None:
     assert [pin, pin] == [decode_pin(encode_pin(pin)), decode_pin(encode_every_field(pin))]
 
 
+@pytest.mark.slow
 @given(pins)
 def test_stored_pin_does_not_change_when_stored_again(pin: Pin) -> None:
     value = encode_stored(pin)
@@ -119,6 +121,7 @@ def test_stored_pin_loses_only_the_documented_fields(pin: Pin) -> None:
     assert expected == as_stored(pin)
 
 
+@pytest.mark.slow
 @given(pins)
 def test_pin_of_known_type_survives_json_round_trip(pin: Pin) -> None:
     known = pin.replace(type=PinType.DATA)
@@ -133,6 +136,7 @@ def test_pin_with_field_of_wrong_type_is_rejected(data: bytes) -> None:
         decode_pin(data)
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=200))
 def test_random_bytes_raise_only_malformed_pin(data: bytes) -> None:
     with contextlib.suppress(MalformedPin):
@@ -315,6 +319,7 @@ def test_unsigned_integers_survive_msgpack_round_trip(number: int) -> None:
     assert number == decode_pin(encode_pin(Pin().replace(shard_size=number))).shard_size
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [15, 16, 70000])
 def test_long_allocations_survive_msgpack_round_trip(count: int) -> None:
     pin = Pin().replace(allocations=(b"\x00\x01a",) * count)

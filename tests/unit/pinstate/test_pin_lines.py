@@ -57,6 +57,7 @@ def test_lines_have_the_bytes_of_each_pin_in_json(pins: list[Pin], types: set[Pi
     _check(PinState(pins), types)
 
 
+@pytest.mark.slow
 def test_a_field_that_only_some_pins_have_stays_with_its_pin() -> None:
     fields = [
         {"name": "n"}, {"shard_size": 1}, {"max_depth": 2}, {"timestamp": 10**18},

@@ -92,12 +92,14 @@ def test_list_of_pins_is_in_order_of_cids(found: list[Pin]) -> None:
     assert sorted({pin.cid for pin in found}) == listed
 
 
+@pytest.mark.slow
 @given(op_lists, st.integers(0, 8))
 def test_state_does_not_depend_on_batch_size(found: list[LogOp], cut: int) -> None:
     whole = PinState().apply(found)
     assert whole == PinState().apply(found[:cut]).apply(found[cut:])
 
 
+@pytest.mark.slow
 @given(op_lists)
 def test_state_built_from_log_equals_state_from_snapshot(found: list[LogOp]) -> None:
     state = PinState().apply(found)
@@ -105,6 +107,7 @@ def test_state_built_from_log_equals_state_from_snapshot(found: list[LogOp]) -> 
     assert (state, state.digest()) == (restored, restored.digest())
 
 
+@pytest.mark.slow
 @given(op_lists, op_lists)
 def test_digests_are_equal_for_equal_states_only(one: list[LogOp], two: list[LogOp]) -> None:
     a, b = PinState().apply(one), PinState().apply(two)
@@ -259,6 +262,7 @@ def test_snapshot_record_above_size_limit_is_rejected() -> None:
         PinState().restore([data])
 
 
+@pytest.mark.slow
 def test_large_snapshot_chunk_is_restored() -> None:
     state = PinState(Pin.of(raw_sha256_cid(str(n).encode()), name="n" * 500) for n in range(6200))
     data = snapshot_of(state)

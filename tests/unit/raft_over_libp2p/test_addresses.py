@@ -41,6 +41,7 @@ def test_malformed_address_in_the_log_is_skipped() -> None:
     assert [THERE] == list(map(str, addresses_of(configuration, A)))
 
 
+@pytest.mark.slow
 async def test_member_keeps_its_addresses_through_other_changes_and_snapshots(
     autojump_clock,
 ) -> None:

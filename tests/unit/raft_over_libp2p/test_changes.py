@@ -9,6 +9,7 @@ from raft_over_libp2p.replicated import Add, Counters
 from raft_over_libp2p.testing import memory_cluster
 
 
+@pytest.mark.slow
 async def test_subscriber_gets_the_state_and_then_operations_with_results(autojump_clock) -> None:
     async with memory_cluster(3, state_machine=Counters) as cluster:
         leader = await cluster.leader()
@@ -21,6 +22,7 @@ async def test_subscriber_gets_the_state_and_then_operations_with_results(autoju
         assert Change(3, (Add("a"), Add("a", 2)), (1, 3)) == await anext(changes)
 
 
+@pytest.mark.slow
 async def test_subscription_continues_across_an_installed_snapshot(autojump_clock) -> None:
     config = RaftConfig(trailing_logs=0)
     async with memory_cluster(3, state_machine=Counters, config=config) as cluster:

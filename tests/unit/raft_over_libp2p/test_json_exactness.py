@@ -251,6 +251,7 @@ def test_snapshot_keeps_objects_shared_inside_frozen_ones() -> None:
     assert first is frozen.price is last is not other
 
 
+@pytest.mark.slow
 async def test_restarted_server_keeps_a_shared_object_and_an_int(autojump_clock) -> None:
     check_state_machine(Shop, ["a", "b", "a"], in_other_processes=False)
     async with memory_cluster(1, state_machine=Shop) as cluster:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import ast
 from collections.abc import Iterator
 
+import pytest
+
 from tests.support.paths import PROJECT
 
 
@@ -34,6 +36,7 @@ trio.to_thread.run_sync(work, limiter=own)"""
     assert [1, 2, 3, 4] == sorted(_shared_threads(source))
 
 
+@pytest.mark.slow
 def test_each_call_in_a_thread_names_its_limiter() -> None:
     paths = (
         path for name in ("node", "raft_over_libp2p") for path in (PROJECT / name).rglob("*.py")

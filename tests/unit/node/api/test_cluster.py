@@ -190,6 +190,7 @@ def test_blocking_class_has_each_method_with_its_parameters_and_docstring() -> N
     assert described(Cluster) == described(BlockingCluster)
 
 
+@pytest.mark.slow
 def test_shared_classes_import_no_event_loop_and_no_network_package() -> None:
     heavy = "{'httpx', 'trio', 'starlette', 'libp2p'}"
     program = f"import sys, node.api.blocking; print({heavy} & set(sys.modules))"

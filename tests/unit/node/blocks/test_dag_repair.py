@@ -34,6 +34,7 @@ class FarMembers(Members):
         return reply
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("reply_s", "most_calls"), [(0.1, MAX_CALLS), (1.4, 1)])
 async def test_walk_makes_concurrent_calls_only_over_a_fast_link(
     autojump_clock, reply_s, most_calls
@@ -54,6 +55,7 @@ async def test_walk_makes_concurrent_calls_only_over_a_fast_link(
     assert kubo.commands.count("block/get") < 8
 
 
+@pytest.mark.slow
 async def test_member_finds_many_missing_blocks_with_few_exchanges(autojump_clock) -> None:
     cids = [raw_sha256_cid(b"%d" % number) for number in range(256)]
     ipfs = daemon_of(Kubo(0, {cids[99]: b"99"}))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from unittest.mock import patch
 
+import pytest
 import trio
 
 from node.blocks.sources import BlockSearch
@@ -42,6 +43,7 @@ async def find(world: World, cids: list[bytes]) -> dict[bytes, bytes]:
     return {cid: data async for blocks in search.find(cids) for cid, data in blocks}
 
 
+@pytest.mark.slow
 async def test_many_healings_finish_over_a_slow_link(autojump_clock) -> None:
     world = OneLink(dict.fromkeys(CIDS, 10))
 
@@ -68,6 +70,7 @@ async def test_replies_without_blocks_do_not_raise_the_calls_to_a_member(autojum
             assert 2 == world.calls
 
 
+@pytest.mark.slow
 async def test_hanging_pulls_neither_delay_nor_fail_reads(autojump_clock) -> None:
     world = OneLink({CIDS[-1]: math.inf})
 

@@ -251,6 +251,7 @@ def test_add_makes_a_valid_name_of_a_long_file_name_that_is_not_utf8(
     assert "a" + "\ufffd" * 84 == daemon.requests[0].query["name"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("content", [b"", b"\r\n\0\xff" * 2**19], ids=["empty", "large"])
 def test_add_reads_standard_input(run: Run, daemon: FakeDaemon, content: bytes) -> None:
     assert 0 == run("--host", daemon.url, "add", "-", stdin=content).code

@@ -17,6 +17,7 @@ def print_script(shell: str) -> str:
     return run(sys.executable, "-m", "node.cli.main", "completion", shell)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "expected"),
     [
@@ -44,6 +45,7 @@ def test_bash_completes_commands_options_and_values(
     assert expected == completed.splitlines()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shell", ["zsh", "fish"])
 def test_other_shells_get_a_script_that_asks_raft_node(shell: str) -> None:
     assert f"_RAFT_NODE_COMPLETE={shell}_complete" in print_script(shell)

@@ -158,6 +158,7 @@ def test_init_names_malformed_variables_and_creates_no_file(
     assert [] == list(folder.path.glob("*"))
 
 
+@pytest.mark.slow
 def test_a_variable_does_not_switch_an_api_on_again(
     run: Run, folder: Folder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -191,6 +192,7 @@ def test_init_writes_the_peerstore_that_a_variable_names(
     assert f"{address(OTHER)}\n" == load_config(folder, {}).cluster.peerstore.read_text()
 
 
+@pytest.mark.slow
 def test_init_saves_the_given_identity_but_never_replaces_a_key(
     run: Run, folder: Folder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -265,6 +267,7 @@ def test_a_given_identity_cannot_use_the_log_of_another_peer(
     assert f"belongs to peer {owner}, not to {GIVEN.peer_id}" in ran.err
 
 
+@pytest.mark.slow
 def test_an_empty_secret_means_none_and_is_kept(
     run: Run, folder: Folder, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -35,6 +35,7 @@ def secret_in(folder: Path) -> str:
     return json.loads((folder / "service.json").read_text())["cluster"]["secret"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("typed", [SECRET, ""])
 @pytest.mark.parametrize(
     "flag", ["--wait", f"--join={MEMBER}", f"--peers={MEMBER}", f"--founders={FOUNDERS}"]
@@ -50,6 +51,7 @@ def test_init_force_asks_for_the_secret_of_the_other_members(
     assert (0, [], typed or old) == (ran.code, answers, secret_in(tmp_path / "peer"))
 
 
+@pytest.mark.slow
 def test_init_force_without_a_terminal_keeps_the_secret_and_says_how_to_change_it(
     run: Run, tmp_path: Path
 ) -> None:
@@ -62,6 +64,7 @@ def test_init_force_without_a_terminal_keeps_the_secret_and_says_how_to_change_i
     assert "--custom-secret" in ran.out
 
 
+@pytest.mark.slow
 def test_init_asks_for_no_secret_that_it_would_not_use(run: Run, answers: list[str]) -> None:
     run("init")
 
@@ -71,6 +74,7 @@ def test_init_asks_for_no_secret_that_it_would_not_use(run: Run, answers: list[s
     assert "state cleanup" not in refused.err
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("answers")
 def test_first_error_of_init_join_has_the_whole_remedy(run: Run, tmp_path: Path) -> None:
     folder = tmp_path / "my peer"

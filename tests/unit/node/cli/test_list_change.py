@@ -41,6 +41,7 @@ def test_list_of_kubo_is_pinned_with_its_modes_and_removed(
     assert {} == stored(consensus)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flags", [(), ("--json",), ("--limit", "5")])
 def test_own_listing_is_imported(
     pin: Command, run: Run, url: str, consensus: FakeConsensus, flags: tuple[str, ...]

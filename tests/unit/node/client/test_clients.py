@@ -61,6 +61,7 @@ def test_client_changes_and_reads_pins_at_the_daemon_that_answers(
         client.unpin(CID_V0)
 
 
+@pytest.mark.slow
 def test_client_sends_its_password_and_trusts_only_the_given_certificate(
     connect: Connect, consensus: FakeConsensus, tmp_path: Path
 ) -> None:

@@ -68,6 +68,7 @@ def test_read_waits_for_a_daemon_without_a_free_place(connect, daemon, monkeypat
         connect(daemon.url).read(CID, timeout_s=0.05)
 
 
+@pytest.mark.slow
 async def test_time_of_a_read_begins_after_its_wait_behind_others(
     autojump_clock, monkeypatch
 ) -> None:
@@ -129,6 +130,7 @@ def test_daemon_without_the_route_does_not_mean_not_pinned(daemon, other, outcom
         client.ls(CID)
 
 
+@pytest.mark.slow
 def test_open_file_seeks_and_serves_zipfile(connect, daemon) -> None:
     packed = io.BytesIO()
     with zipfile.ZipFile(packed, "w") as archive:

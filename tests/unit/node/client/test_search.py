@@ -97,6 +97,7 @@ def test_daemon_without_searches_is_passed_over_and_never_lists_all_pins(
         assert client.search(**CONDITIONS).hits == (FIRST_HIT,)
 
 
+@pytest.mark.slow
 def test_cursor_goes_to_the_daemon_that_wrote_it_or_fails(url: str, tmp_path: Path) -> None:
     with serving(FakeConsensus(PinState(), peer_id=PeerID.parse(B)), tmp_path) as second:
         with ClusterClient(url) as client:
@@ -127,6 +128,7 @@ async def test_list_that_the_embedded_peer_cannot_finish_is_an_error(tmp_path: P
         _ = [pin async for pin in peer.pins()]
 
 
+@pytest.mark.slow
 def test_long_list_arrives_whole_and_in_order(run: Run, url: str, consensus: FakeConsensus) -> None:
     consensus.pins = PinState([*PINS, *(pin_on(1, f"写 {number}") for number in range(600))])
 

@@ -33,6 +33,7 @@ def _start(folder: Folder, **environ: str) -> Path:
     return StoredPeer.read(load_config(folder, environ), environ).config.data_folder
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("named", ["log", "raft", "../log", ".", "empty"])
 def test_go_folder_whose_log_is_not_found_is_neither_started_nor_read_nor_rewritten(
     tmp_path: Path, named: str

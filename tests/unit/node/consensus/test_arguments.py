@@ -38,6 +38,7 @@ each_form = pytest.mark.parametrize(
 NO_PEERS = [5, None, A.multihash, "", "node-2", ADDRESS, Multiaddr(ADDRESS), ID(b"x"), cid(1), [A]]
 
 
+@pytest.mark.slow
 @each_form
 async def test_each_call_takes_a_peer_in_each_form(form, autojump_clock) -> None:
     async with a_world() as world, world.peer(A, [form(A)]) as one, world.peer(B, None):

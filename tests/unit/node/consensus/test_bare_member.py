@@ -128,6 +128,7 @@ async def test_bare_member_commits_pins_of_others_and_says_that_it_stores_none(p
     assert [] == recovered
 
 
+@pytest.mark.slow
 async def test_bare_member_describes_itself_as_a_peer_without_ipfs(pair: Pair) -> None:
     own = str(pair.served.peer_id)
     async with pair.open(first=[]):
@@ -148,6 +149,7 @@ async def test_bare_member_describes_itself_as_a_peer_without_ipfs(pair: Pair) -
     assert not report.has_ipfs
 
 
+@pytest.mark.slow
 async def test_bare_member_serves_every_method_and_only_open_ones_to_strangers(pair: Pair) -> None:
     names = {value for value in vars(methods).values() if isinstance(value, ServiceID)}
     open_ones = {
@@ -183,6 +185,7 @@ async def test_waiting_bare_member_connects_to_the_leader_that_it_is_told(pair: 
         assert pair.served.dialler.is_connected(leader.host.get_id())
 
 
+@pytest.mark.slow
 async def test_rpc_handler_is_removed_when_consensus_shuts_down(pair: Pair) -> None:
     for _ in range(2):  # The next Consensus on the host serves again.
         async with pair.open() as consensus:
@@ -193,12 +196,14 @@ async def test_rpc_handler_is_removed_when_consensus_shuts_down(pair: Pair) -> N
                 await pair.call(methods.CLUSTER_ID)
 
 
+@pytest.mark.slow
 async def test_consensus_that_waits_for_a_member_answers_no_call(pair: Pair) -> None:
     async with pair.open(serves_rpc=False):
         with pytest.raises(CallNotSent):
             await pair.status(PIN.cid)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_registered_first", [True, False])
 async def test_rpc_server_of_the_program_is_kept(pair: Pair, *, is_registered_first: bool) -> None:
     if is_registered_first:
@@ -211,6 +216,7 @@ async def test_rpc_server_of_the_program_is_kept(pair: Pair, *, is_registered_fi
     assert [encode_bytes(b"own")] * 2 == [during, await pair.call(OWN_METHOD)]
 
 
+@pytest.mark.slow
 async def test_handler_that_the_program_gives_to_the_host_itself_is_used(pair: Pair) -> None:
     is_called = trio.Event()
 
@@ -226,6 +232,7 @@ async def test_handler_that_the_program_gives_to_the_host_itself_is_used(pair: P
     assert is_called.is_set()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("secret", [None, ClusterSecret(bytes(32))])
 async def test_stranger_may_add_itself_only_on_a_host_with_a_secret(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, secret: ClusterSecret | None
@@ -279,7 +286,6 @@ async def test_member_on_a_stock_host_with_gossipsub_gets_commits(
         assert PIN.cid in new.state()
 
 
-@pytest.mark.slow
 async def test_bare_follower_forwards_a_change_of_members_without_set_client(pair: Pair) -> None:
     other = Consensus.open(None, pair.calling.host, pair.folder / "other", config=FAST)
     async with pair.open(is_trusted=False, first=[]) as leader, other as follower:

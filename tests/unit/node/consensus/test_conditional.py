@@ -70,6 +70,7 @@ async def test_concurrent_changes_share_requests_and_survive_a_cancelled_caller(
     assert 2 == len(requests)
 
 
+@pytest.mark.slow
 async def test_pins_are_compared_in_their_stored_form(autojump_clock) -> None:
     exact = A.replace(timestamp=5_500_000_000, user_allocations=(PEERS[0].multihash,))
     later = exact.replace(timestamp=6_000_000_000)
@@ -91,6 +92,7 @@ async def test_batch_with_a_malformed_change_commits_nothing(autojump_clock, bad
         assert before == world.leader.raft.last_index
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "value",
     [
@@ -108,6 +110,7 @@ async def test_leader_refuses_a_malformed_conditional_request(autojump_clock, va
             await client.call(world.leader.peer_id, LOG_IF_UNCHANGED, packb(value), timeout_s=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "size_bytes"), [(130, 3800), (9, 64 * 1024)])
 async def test_follower_forwards_a_batch_that_exceeds_one_message(
     autojump_clock, count, size_bytes
@@ -121,6 +124,7 @@ async def test_follower_forwards_a_batch_that_exceeds_one_message(
             await follower.log_if_unchanged([(None, A.replace(name="x" * 300_000))])
 
 
+@pytest.mark.slow
 async def test_leader_decides_for_a_follower_whose_disk_is_full(autojump_clock) -> None:
     async with three_peers() as world:
         follower = world.followers[0]
@@ -171,6 +175,7 @@ async def test_follower_syncs_and_compares_if_the_leader_cannot(autojump_clock, 
         assert ["later"] == [each.name for each in follower.state().list()]
 
 
+@pytest.mark.slow
 async def test_entry_that_is_never_committed_does_not_count_as_a_change(autojump_clock) -> None:
     async with three_peers() as world, trio.open_nursery() as nursery:
         leader = world.leader

@@ -57,7 +57,6 @@ async def lead_like_go(world: World) -> None:
             await follower.raft.propose(b"")
 
 
-@pytest.mark.slow
 async def test_ready_may_be_awaited_many_times(autojump_clock) -> None:
     async with three_peers() as three:
         await three.leader.ready(timeout_s=1)
@@ -80,14 +79,12 @@ async def test_peer_that_has_applied_only_its_snapshot_is_not_in_sync(autojump_c
     )
 
 
-@pytest.mark.slow
 async def test_all_peers_name_the_same_leader_and_members(autojump_clock) -> None:
     async with three_peers() as three:
         assert {three.leader.peer_id} == {peer.leader() for peer in three.peers.values()}
         assert [sorted(PEERS)] * 3 == [peer.peers() for peer in three.peers.values()]
 
 
-@pytest.mark.slow
 async def test_a_pin_logged_at_any_peer_is_in_every_state(autojump_clock) -> None:
     async with three_peers() as three:
         for number, peer in enumerate(three.peers.values()):

@@ -43,6 +43,7 @@ def are_different(histories: list[History]) -> bool:
     )
 
 
+@pytest.mark.slow
 async def test_members_share_a_history_that_survives_restarts_and_rehearsals(
     autojump_clock,
 ) -> None:
@@ -58,6 +59,7 @@ async def test_members_share_a_history_that_survives_restarts_and_rehearsals(
     assert (0, last_index) == (first[0].opened_index, second[0].opened_index)
 
 
+@pytest.mark.slow
 async def test_each_founding_and_each_restore_begins_a_history(autojump_clock) -> None:
     async with a_world() as world:
         found = await run(world)
@@ -93,6 +95,7 @@ async def test_each_recovery_with_the_same_members_begins_a_history(autojump_clo
     assert found[-1].log_id == restarted.log_id
 
 
+@pytest.mark.slow
 async def test_recovery_that_fails_after_its_snapshot_begins_a_history(autojump_clock) -> None:
     def fail(_record) -> None:
         raise DiskFull("no space for the record")

@@ -28,6 +28,7 @@ async def test_restarted_peer_without_a_leader_does_not_deny_a_pin_in_its_log(
             assert not may_lack_pins(peer)
 
 
+@pytest.mark.slow
 async def test_joining_peer_lacks_pins_until_it_has_applied_the_leaders_log(autojump_clock) -> None:
     async with (
         a_world() as world,
@@ -55,6 +56,7 @@ async def test_peer_that_loads_its_first_pinset_says_so(autojump_clock, monkeypa
             new.state()
 
 
+@pytest.mark.slow
 async def test_member_that_restarts_in_an_idle_cluster_hears_the_leader(autojump_clock) -> None:
     async with a_world() as world, world.peer(PEERS[0], []) as leader:
         async with world.peer(PEERS[1], None) as member:

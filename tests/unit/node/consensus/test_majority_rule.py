@@ -106,6 +106,7 @@ async def test_running_voter_stays_and_dead_voter_is_removed(
         assert {leader.peer_id, asked.peer_id} == set(leader.peers())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", [RM_PEER, CLUSTER_PEER_REMOVE], ids=str)
 async def test_removal_by_a_go_peer_is_checked(method: ServiceID, autojump_clock) -> None:
     async with voters(3) as world:
@@ -120,6 +121,7 @@ async def test_removal_by_a_go_peer_is_checked(method: ServiceID, autojump_clock
         assert 3 == len(world.leader.peers())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leader_kind", ["new", "0.3", "go"])
 async def test_voter_with_a_full_disk_does_not_count(leader_kind: str, autojump_clock) -> None:
     async with voters(3, leader_kind) as world:
@@ -131,6 +133,7 @@ async def test_voter_with_a_full_disk_does_not_count(leader_kind: str, autojump_
             await asked.log_rm_peer(asked.peer_id)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_log", [False, True])
 async def test_go_voter_counts_unless_it_says_that_it_has_no_log(
     has_log: bool, autojump_clock
@@ -176,6 +179,7 @@ async def test_dead_voter_is_replaced_in_either_order(autojump_clock) -> None:
             assert 4 == len(world.leader.raft.configuration().voters)
 
 
+@pytest.mark.slow
 async def test_check_is_repeated_if_another_change_is_committed_after_it(autojump_clock) -> None:
     async def remove_other(_checked: CheckedChange) -> None:
         await raft.remove_server(other.raft.server_id)
@@ -194,6 +198,7 @@ async def test_check_is_repeated_if_another_change_is_committed_after_it(autojum
             )
 
 
+@pytest.mark.slow
 async def test_simultaneous_removals_are_checked_one_after_the_other(autojump_clock) -> None:
     async with voters(5) as world:
         leader, (one, two, three, dead) = world.leader, world.followers
@@ -214,6 +219,7 @@ async def test_simultaneous_removals_are_checked_one_after_the_other(autojump_cl
         await leader.log_pin(pin("writes go on"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("leader_kind", "change"),
     [("new", "log_rm_peer"), ("new", "demote_peer"), ("0.3", "log_rm_peer"), ("go", "log_rm_peer")],
@@ -235,6 +241,7 @@ async def test_only_voter_that_connects_the_others_stays(
         await one.log_rm_peer(world.followers[-1].peer_id)
 
 
+@pytest.mark.slow
 async def test_hub_stays_if_the_leader_reaches_no_other_voter(autojump_clock) -> None:
     async with voters(3) as world:
         hub, far = world.followers
@@ -262,6 +269,7 @@ async def test_leader_is_removed_if_enough_others_connect(
         assert old.peer_id not in one.peers()
 
 
+@pytest.mark.slow
 async def test_follower_behind_nat_counts_the_voters_that_the_go_leader_reaches(
     autojump_clock,
 ) -> None:

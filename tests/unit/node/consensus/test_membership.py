@@ -88,6 +88,7 @@ async def test_a_peer_is_added_through_a_follower(autojump_clock) -> None:
         assert Multiaddr(multiaddr(C)).to_bytes() == world.addresses[world.leader.peer_id].known(C)
 
 
+@pytest.mark.slow
 async def test_adding_a_multiaddr_without_a_peer_id_is_refused(autojump_clock) -> None:
     async with three_peers() as three:
         with pytest.raises(ValueError, match="has no peer ID"):
@@ -148,6 +149,7 @@ async def test_membership_change_without_a_quorum_changes_nothing(autojump_clock
         assert sorted(PEERS) == leader.peers()
 
 
+@pytest.mark.slow
 async def test_a_removed_peer_comes_back_with_an_empty_disk(autojump_clock) -> None:
     async with a_world() as world, AsyncExitStack() as stack:
         for peer in (A, B):
@@ -166,6 +168,7 @@ async def test_a_removed_peer_comes_back_with_an_empty_disk(autojump_clock) -> N
         assert pin("meanwhile").cid in world.peers[C].state()
 
 
+@pytest.mark.slow
 async def test_leadership_goes_to_the_named_peer(autojump_clock) -> None:
     async with three_peers() as three:
         old, target = three.leader, three.followers[1].peer_id
@@ -182,6 +185,7 @@ async def test_follower_cannot_transfer_leadership(autojump_clock) -> None:
             await three.followers[0].transfer_leadership()
 
 
+@pytest.mark.slow
 async def test_leader_transfers_leadership_before_it_shuts_down(autojump_clock) -> None:
     async with three_peers() as three:
         old, other = three.leader, three.followers[0]
@@ -226,6 +230,7 @@ async def test_snapshot_at_shutdown_has_the_pins_if_the_last_entry_is_a_membersh
     assert PinState([pin("a")]) == decode_snapshot(OpFSM(PinState(), OpCodec()), reader)
 
 
+@pytest.mark.slow
 async def test_removed_pin_stays_removed_at_a_follower_that_gets_a_snapshot(
     autojump_clock,
 ) -> None:
@@ -279,12 +284,14 @@ async def test_a_rollback_ends_an_inconsistency(autojump_clock) -> None:
         assert PinState([pin("b")]) == three.leader.state()
 
 
+@pytest.mark.slow
 async def test_only_the_leader_rolls_back(autojump_clock) -> None:
     async with three_peers() as three:
         with pytest.raises(NotLeader):
             await three.followers[0].rollback(PinState())
 
 
+@pytest.mark.slow
 async def test_follower_passes_on_the_leaders_refusal_at_once(autojump_clock) -> None:
     async with three_peers() as three:
         stranger = Identity(bytes([9]) * 32).peer_id

@@ -108,6 +108,7 @@ async def _a_cluster() -> AsyncIterator[Cluster]:
         yield cluster
 
 
+@pytest.mark.slow
 async def test_new_peer_connects_to_the_go_leader_and_is_added(
     cluster: Cluster, autojump_clock
 ) -> None:
@@ -130,6 +131,7 @@ async def test_go_leader_gives_no_vote_to_an_unreachable_peer(
     assert 1 == cluster.leader.status().core.configuration_index
 
 
+@pytest.mark.slow
 async def test_go_leader_gives_no_vote_to_a_peer_that_cannot_connect_to_it(
     cluster: Cluster,
     autojump_clock,
@@ -142,6 +144,7 @@ async def test_go_leader_gives_no_vote_to_a_peer_that_cannot_connect_to_it(
     assert 1 == cluster.leader.status().core.configuration_index
 
 
+@pytest.mark.slow
 async def test_new_peer_is_removed_again_if_the_caller_leaves(
     cluster: Cluster, autojump_clock
 ) -> None:
@@ -162,6 +165,7 @@ async def test_new_peer_is_removed_again_if_the_caller_leaves(
     assert NEW not in cluster.leader.peers()
 
 
+@pytest.mark.slow
 async def test_new_peer_that_still_installs_a_snapshot_stays_a_member(
     cluster: Cluster, autojump_clock
 ) -> None:
@@ -178,6 +182,7 @@ async def test_new_peer_that_still_installs_a_snapshot_stays_a_member(
     assert NEW in cluster.leader.peers()
 
 
+@pytest.mark.slow
 async def test_new_peer_that_does_not_follow_the_go_leader_is_removed_again(
     cluster: Cluster,
     autojump_clock,
@@ -191,6 +196,7 @@ async def test_new_peer_that_does_not_follow_the_go_leader_is_removed_again(
     await cluster.leader.log_pin(pin("two are enough"))
 
 
+@pytest.mark.slow
 async def test_outcome_is_unknown_if_a_new_peer_cannot_be_removed_again(
     cluster: Cluster, autojump_clock
 ) -> None:
@@ -203,6 +209,7 @@ async def test_outcome_is_unknown_if_a_new_peer_cannot_be_removed_again(
         await cluster.asked.log_add_peer(address_of(NEW), timeout_s=20)
 
 
+@pytest.mark.slow
 async def test_adding_a_go_peer_is_refused_with_the_way_to_join(
     cluster: Cluster, autojump_clock
 ) -> None:
@@ -222,6 +229,7 @@ def serve_as_new_go_peer(cluster: Cluster) -> None:
     cluster.serve(cluster.new, {"Cluster.ID": cluster_id})
 
 
+@pytest.mark.slow
 async def test_new_go_peer_is_added_without_being_told_to_connect(
     cluster: Cluster, autojump_clock
 ) -> None:
@@ -233,6 +241,7 @@ async def test_new_go_peer_is_added_without_being_told_to_connect(
     assert sorted(PEERS) == cluster.new.peers()
 
 
+@pytest.mark.slow
 async def test_new_go_peer_that_gets_no_entries_is_removed_again(
     cluster: Cluster, autojump_clock
 ) -> None:
@@ -245,6 +254,7 @@ async def test_new_go_peer_that_gets_no_entries_is_removed_again(
     assert sorted([A, B]) == cluster.leader.peers()
 
 
+@pytest.mark.slow
 async def test_go_leader_adds_a_peer_by_its_id(cluster: Cluster, autojump_clock) -> None:
     await cluster.asked.add_peer(NEW, timeout_s=20)
 
@@ -258,6 +268,7 @@ async def test_go_leader_is_not_asked_to_add_a_member(cluster: Cluster, autojump
     assert 1 == cluster.leader.status().core.configuration_index
 
 
+@pytest.mark.slow
 async def test_go_leader_removes_a_peer(cluster: Cluster, autojump_clock) -> None:
     await cluster.asked.log_add_peer(address_of(NEW), timeout_s=20)
 

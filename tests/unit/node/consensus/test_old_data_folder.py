@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from keys.identity import Identity
 from node.consensus import Consensus
 from node.consensus_config import ConsensusConfig
@@ -23,6 +25,7 @@ DIGEST = "cdc5365dca319f823bee8e0a737ac67be5169b16d69f2a4ca0d247ec94b480a6"
 SOON = RaftConfig(heartbeat_timeout_s=0.05, election_timeout_s=0.05, leader_lease_timeout_s=0.05)
 
 
+@pytest.mark.slow
 async def test_peer_continues_from_the_data_folder_of_an_earlier_version(tmp_path: Path) -> None:
     extract_fixture("raft-folder-of-1bc56ef", tmp_path)
     peer = Identity(bytes(32)).peer_id

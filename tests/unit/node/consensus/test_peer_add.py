@@ -108,6 +108,7 @@ async def test_go_peer_without_a_reachable_address_is_added_by_its_open_connecti
     assert None is world.addresses[MEMBER].known(ONE)
 
 
+@pytest.mark.slow
 async def test_two_go_peers_that_start_together_are_both_added(
     autojump_clock, world: World
 ) -> None:

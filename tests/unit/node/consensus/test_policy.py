@@ -48,6 +48,7 @@ async def call(world: World, caller: PeerID, method: str, argument: bytes) -> by
     return await client.call(leader, ServiceID("Consensus", method), argument, timeout_s=30)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", CHANGES)
 async def test_rpc_from_a_peer_outside_the_cluster_changes_nothing(
     autojump_clock, method: str
@@ -60,6 +61,7 @@ async def test_rpc_from_a_peer_outside_the_cluster_changes_nothing(
         assert sorted(PEERS) == three.leader.peers()
 
 
+@pytest.mark.slow
 async def test_member_may_pin_by_rpc(autojump_clock) -> None:
     async with three_peers() as three:
         follower = three.followers[0].peer_id
@@ -67,6 +69,7 @@ async def test_member_may_pin_by_rpc(autojump_clock) -> None:
         assert EMPTY_STRUCT == await call(three, follower, "LogPin", CHANGES["LogPin"])
 
 
+@pytest.mark.slow
 async def test_go_peer_may_repeat_a_removal_when_it_missed_the_answer(autojump_clock) -> None:
     async with three_peers() as three:
         follower, removed = (peer.peer_id for peer in three.followers)
@@ -78,6 +81,7 @@ async def test_go_peer_may_repeat_a_removal_when_it_missed_the_answer(autojump_c
         assert removed not in three.leader.peers()
 
 
+@pytest.mark.slow
 async def test_rpc_from_a_removed_member_changes_nothing(autojump_clock) -> None:
     async with three_peers() as three:
         removed = three.followers[0].peer_id
@@ -100,6 +104,7 @@ async def test_trusted_peer_outside_the_cluster_may_pin_by_rpc(autojump_clock) -
         assert EMPTY_STRUCT == await call(world, STRANGER, "LogPin", CHANGES["LogPin"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "argument"),
     [("AddPeer", encode_bytes(STRANGER.multihash)), ("LogAddPeer", address_of(STRANGER))],
@@ -112,6 +117,7 @@ async def test_peer_outside_the_cluster_may_ask_to_be_added_itself(
             await call(three, STRANGER, method, argument)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", ["AddPeer", "LogAddPeer"])
 async def test_malformed_request_to_be_added_is_refused(autojump_clock, method: str) -> None:
     async with three_peers() as three:

@@ -77,6 +77,7 @@ async def test_a_daemon_is_ready_once_its_pin_tracker_answers(
     assert 12 < await seconds_until_ready(host) < 12.2
 
 
+@pytest.mark.slow
 async def test_a_daemon_that_serves_no_rpc_yet_is_asked_again(
     autojump_clock, swarm: MemorySwarm, host: Host, nursery: trio.Nursery
 ) -> None:
@@ -91,6 +92,7 @@ async def test_a_daemon_that_serves_no_rpc_yet_is_asked_again(
     assert 20 < await seconds_until_ready(host) < 20.2
 
 
+@pytest.mark.slow
 async def test_a_daemon_that_never_answers_is_waited_for_a_minute(
     autojump_clock, host: Host
 ) -> None:
@@ -123,6 +125,7 @@ async def test_python_peer_without_rpc_is_ready_at_once_whatever_it_announced(
     assert 0 == await seconds_until_ready(host)
 
 
+@pytest.mark.slow
 async def test_go_daemon_is_not_taken_for_the_python_peer_that_had_its_id(
     autojump_clock, host: Host
 ) -> None:

@@ -196,6 +196,7 @@ def test_every_call_of_consensus_is_made_on_stock_hosts() -> None:
     assert called_by_open == {name for name in calls if f".{name}(" not in source}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "open_server",
     [partial(Consensus.open, []), lambda host, folder: Raft.serve(host, folder, Counters())],

@@ -75,6 +75,7 @@ async def test_non_voter_accepts_writes_and_is_not_needed_for_them(autojump_cloc
         assert 2 == len(follower.state())
 
 
+@pytest.mark.slow
 async def test_adding_a_member_again_changes_its_address_but_not_its_suffrage(
     autojump_clock,
 ) -> None:
@@ -92,6 +93,7 @@ async def test_adding_a_member_again_changes_its_address_but_not_its_suffrage(
         assert moved == world.addresses[world.leader.peer_id].known(C)
 
 
+@pytest.mark.slow
 async def test_stranger_may_add_only_itself_as_a_non_voter(autojump_clock) -> None:
     async with two_voters_and_c(is_added=False) as (world, _):
         authorise = policy_of(world.leader)
@@ -103,6 +105,7 @@ async def test_stranger_may_add_only_itself_as_a_non_voter(autojump_clock) -> No
         assert not authorise(C, DEMOTE_PEER, encode_bytes(A.multihash))
 
 
+@pytest.mark.slow
 async def test_non_voters_that_join_at_once_are_all_added(autojump_clock) -> None:
     async with a_world() as world, world.peer(A, [A]) as leader:
         await leader.ready(timeout_s=30)
@@ -113,6 +116,7 @@ async def test_non_voters_that_join_at_once_are_all_added(autojump_clock) -> Non
         assert [Suffrage.NONVOTER] * 2 == [suffrage(world, B), suffrage(world, C)]
 
 
+@pytest.mark.slow
 async def test_leader_without_the_methods_changes_no_non_voter(autojump_clock) -> None:
     async with two_voters_and_c() as (world, follower):
         make_old(world, world.leader)
@@ -148,6 +152,7 @@ async def test_promotion_waits_until_the_member_has_caught_up(autojump_clock) ->
         assert Suffrage.VOTER is suffrage(world, C)
 
 
+@pytest.mark.slow
 async def test_member_that_is_down_is_not_promoted_and_stays_a_member(autojump_clock) -> None:
     async with two_voters_and_c() as (world, follower):
         world.cut_off(C)
@@ -159,6 +164,7 @@ async def test_member_that_is_down_is_not_promoted_and_stays_a_member(autojump_c
         assert Suffrage.NONVOTER is suffrage(world, C)
 
 
+@pytest.mark.slow
 async def test_only_members_are_promoted_or_demoted(autojump_clock) -> None:
     async with two_voters_and_c(is_added=False) as (world, follower):
         for change in (follower.promote_peer, follower.demote_peer):
@@ -168,6 +174,7 @@ async def test_only_members_are_promoted_or_demoted(autojump_clock) -> None:
         assert suffrage(world, C) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("asked", range(3))
 async def test_leader_hands_over_before_it_is_demoted(asked: int, autojump_clock) -> None:
     async with three_peers() as world:
@@ -180,6 +187,7 @@ async def test_leader_hands_over_before_it_is_demoted(asked: int, autojump_clock
         assert Suffrage.NONVOTER is suffrage(world, old.peer_id)
 
 
+@pytest.mark.slow
 async def test_leader_hands_over_only_to_a_voter_that_can_demote_it(autojump_clock) -> None:
     async with three_peers() as world:
         old, (first, second) = world.leader, sorted(world.followers, key=lambda peer: peer.peer_id)
@@ -193,6 +201,7 @@ async def test_leader_hands_over_only_to_a_voter_that_can_demote_it(autojump_clo
         assert second is world.leader
 
 
+@pytest.mark.slow
 async def test_member_that_is_or_may_be_a_go_peer_is_not_demoted(autojump_clock) -> None:
     async with three_peers() as world:
         go, silent = world.followers
@@ -207,6 +216,7 @@ async def test_member_that_is_or_may_be_a_go_peer_is_not_demoted(autojump_clock)
         assert 3 == len(world.leader.raft.configuration().voters)
 
 
+@pytest.mark.slow
 async def test_demotion_that_leaves_no_working_majority_is_refused(autojump_clock) -> None:
     async with three_peers() as world:
         leader, (working, down) = world.leader, world.followers
@@ -220,6 +230,7 @@ async def test_demotion_that_leaves_no_working_majority_is_refused(autojump_cloc
         assert leader is world.leader
 
 
+@pytest.mark.slow
 async def test_last_voter_is_neither_demoted_nor_removed(autojump_clock) -> None:
     async with two_voters_and_c() as (world, follower):
         await follower.demote_peer(follower.peer_id)
@@ -230,6 +241,7 @@ async def test_last_voter_is_neither_demoted_nor_removed(autojump_clock) -> None
                 await change(world.leader.peer_id)
 
 
+@pytest.mark.slow
 async def test_leadership_is_not_transferred_to_a_non_voter(autojump_clock) -> None:
     async with two_voters_and_c() as (world, _):
         with pytest.raises(ProposalRefused, match="is not a voter"):

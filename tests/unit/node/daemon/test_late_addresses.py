@@ -68,6 +68,7 @@ async def test_start_waits_for_an_address_and_names_its_setting_once(
     ]
 
 
+@pytest.mark.slow
 async def test_wait_for_an_address_ends_with_the_exit_code_that_allows_a_restart(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:

@@ -76,6 +76,7 @@ async def a_peer(folder: Path) -> AsyncIterator[Peer]:
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_a_new_password_is_asked_for_also_on_open_connections(tmp_path: Path) -> None:
     async with a_peer(tmp_path) as peer:
         before = await peer.client.get("/id")
@@ -91,6 +92,7 @@ async def test_a_new_password_is_asked_for_also_on_open_connections(tmp_path: Pa
     assert "api.pinsvcapi changes pins without one" in warning
 
 
+@pytest.mark.slow
 async def test_api_keeps_its_password_when_its_section_is_removed(tmp_path: Path) -> None:
     async with a_peer(tmp_path) as peer:
         peer.set(RESTAPI, "basic_auth_credentials", {"ann": "secret"})
@@ -103,6 +105,7 @@ async def test_api_keeps_its_password_when_its_section_is_removed(tmp_path: Path
     assert text.endswith("api.restapi: restart the daemon to switch this API off")
 
 
+@pytest.mark.slow
 async def test_the_log_level_changes(tmp_path: Path) -> None:
     async with a_peer(tmp_path) as peer:
         peer.set(OWN, "log_level", "debug")
@@ -111,6 +114,7 @@ async def test_the_log_level_changes(tmp_path: Path) -> None:
     assert ["debug"] == peer.levels
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key_file", ["missing.pem", "zero\0.pem"], ids=["missing", "zero-byte"])
 async def test_one_wrong_setting_leaves_all_others_as_they_were(
     tmp_path: Path, key_file: str
@@ -129,6 +133,7 @@ async def test_one_wrong_setting_leaves_all_others_as_they_were(
     assert ([], 200) == (peer.levels, answer.status_code)
 
 
+@pytest.mark.slow
 async def test_a_malformed_file_changes_nothing(tmp_path: Path) -> None:
     async with a_peer(tmp_path) as peer:
         (tmp_path / "service.json").write_text("{")
@@ -138,6 +143,7 @@ async def test_a_malformed_file_changes_nothing(tmp_path: Path) -> None:
     assert "is not JSON" in text
 
 
+@pytest.mark.slow
 async def test_a_setting_that_needs_a_restart_is_named_until_then(tmp_path: Path) -> None:
     async with a_peer(tmp_path) as peer:
         peer.set(("cluster",), "peername", "ann")
@@ -148,6 +154,7 @@ async def test_a_setting_that_needs_a_restart_is_named_until_then(tmp_path: Path
     assert ("warning", "restart the daemon to change cluster.peername") == first[-1]
 
 
+@pytest.mark.slow
 async def test_a_renewed_certificate_is_used_for_new_connections(tmp_path: Path) -> None:
     cert_file, key_file = self_signed(tmp_path)
     async with a_peer(tmp_path) as peer:

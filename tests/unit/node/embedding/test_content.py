@@ -96,6 +96,7 @@ class _Reader(local_content.LocalContent):
     _run_blocking = staticmethod(trio.to_thread.run_sync)
 
 
+@pytest.mark.slow
 async def test_time_of_a_read_begins_after_its_wait_behind_others(
     held: _Held, autojump_clock: object, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -10,6 +10,7 @@ from pinstate.state import PinState
 from tests.support.node.fakes import FakeConsensus, api_config, fake_backend
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("timeout_s", [1.9, 30], ids=["without size", "with size"])
 async def test_calls_of_status_wait_their_turn(autojump_clock, tmp_path, timeout_s) -> None:
     pin = Pin.of(raw_sha256_cid(b"asked"))

@@ -125,6 +125,7 @@ def _pins(count: int) -> FakeClusterPins:
     )
 
 
+@pytest.mark.slow
 async def test_long_list_is_read_page_by_page_with_each_pin_once(tmp_path: Path) -> None:
     found: list[str] = []
     query = {"limit": "7"}

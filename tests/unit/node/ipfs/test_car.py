@@ -42,6 +42,7 @@ def test_keys_of_the_header_may_have_any_order() -> None:
     assert (A.cid, [A]) == read(with_header(b"\xa2" + VERSION + b"\x65roots\x81" + LINK))
 
 
+@pytest.mark.slow
 def test_file_may_end_only_after_a_block() -> None:
     ends = {len(car(A.cid, *BLOCKS[:count])) for count in range(1, len(BLOCKS) + 1)}
     wrapped = version_2(WHOLE).removesuffix(b"an index")

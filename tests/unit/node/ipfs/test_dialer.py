@@ -78,6 +78,7 @@ async def test_suffix_chooses_the_protocol_and_the_connection_is_kept(
     assert [2] == [data.count(b"Host: 127.0.0.1:%d\r\n" % port) for data in received]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fault", "problem"),
     [

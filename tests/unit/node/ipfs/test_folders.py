@@ -66,6 +66,7 @@ async def settled(tree: Tree, kubo_bytes: int | None) -> tuple[Link, int]:
     return results[-1] or root, blocks.writes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kubo_bytes", [None, 1024])
 @pytest.mark.parametrize(
     ("last_names", "cid", "size_bytes"),
@@ -95,6 +96,7 @@ def any_tree(rng: Random, depth: int) -> Tree:
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 async def test_nested_folders_do_not_depend_on_the_limit_of_kubo(
     seed: int, monkeypatch: pytest.MonkeyPatch

@@ -443,6 +443,7 @@ async def test_request_that_ends_after_the_close_leaves_no_socket(*, is_apart: b
 # -- uploads
 
 
+@pytest.mark.slow
 async def test_upload_reads_answers_while_it_sends(autojump_clock) -> None:
     """A daemon that answers each file stops reading until its output is read."""
     line = b'{"Name": "%b"}\n' % (b"x" * 10_000)

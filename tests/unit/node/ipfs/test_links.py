@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -29,6 +30,7 @@ def test_link_inside_a_string_is_no_link() -> None:
     assert [] == _links(0x55, _cbor_link(A))
 
 
+@pytest.mark.slow
 @given(
     st.sampled_from([0x70, 0x71, 0x78, 0x85, 0x0129]),
     st.lists(st.binary(max_size=8) | st.sampled_from([_cbor_link(A), b"\xd8\x2a", b'{"/":"a"}'])),

@@ -92,6 +92,7 @@ async def test_part_without_a_disposition_is_refused(piece_bytes: int) -> None:
         await passes([part("a"), "--b\r\n\r\ntext\r\n", part("c")], piece_bytes)
 
 
+@pytest.mark.slow
 async def test_headers_of_a_part_have_a_limit(piece_bytes: int) -> None:
     assert await passes([part("%20" * 4096)], piece_bytes)
     with pytest.raises(BadUpload, match="the headers of a part exceed"):

@@ -185,6 +185,7 @@ async def test_content_is_no_copy_while_an_overdue_unpin_goes_on(
         assert {text(1)} == store.cids
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 async def test_store_ends_equal_to_the_pinset_whatever_interrupts_its_calls(
     tmp_path: Path, autojump_clock, seed: int
@@ -266,6 +267,7 @@ async def test_list_of_paths_is_an_error_and_not_an_empty_store() -> None:
             await anext(connector.pin_pages(PinMode.RECURSIVE))
 
 
+@pytest.mark.slow
 async def test_peer_survives_a_store_whose_list_fails(tmp_path: Path, autojump_clock) -> None:
     class Flaky(SlowStore):
         failures = 5

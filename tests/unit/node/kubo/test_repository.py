@@ -202,6 +202,7 @@ def test_forced_init_keeps_a_managed_kubo_unless_it_names_another_daemon(config)
     assert (config.repository / "block").exists()
 
 
+@pytest.mark.slow
 def test_only_a_managed_kubo_collects_garbage_by_default(config):
     def watermark(environ, **options):
         return load_config(config.folder, environ, **options).cluster.gc_watermark
@@ -222,6 +223,7 @@ def test_private_network_for_an_ordinary_kubo_is_reported_as_without_effect(conf
     ).without_effect
 
 
+@pytest.mark.slow
 def test_restarts_on_a_disk_that_fills_again_never_use_the_reserve_up(tmp_path, monkeypatch):
     def reserved_bytes():
         return sum(path.stat().st_size for path in tmp_path.iterdir())

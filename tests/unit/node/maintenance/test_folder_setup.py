@@ -13,6 +13,7 @@ from node.errors import FolderError
 from node.maintenance.folder_setup import NewPeer, create_folder
 
 
+@pytest.mark.slow
 def test_init_that_was_killed_at_any_rename_can_run_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

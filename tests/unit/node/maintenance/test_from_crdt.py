@@ -37,6 +37,7 @@ def files_of(peer: StoppedPeer) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in paths}
 
 
+@pytest.mark.slow
 def test_first_peer_gets_the_pins_of_all_exports_in_their_latest_version(
     run: Run, tmp_path: Path
 ) -> None:
@@ -64,6 +65,7 @@ def test_first_peer_gets_the_pins_of_all_exports_in_their_latest_version(
     assert "converted already" in migrate(peer, exports).err
 
 
+@pytest.mark.slow
 def test_a_peer_that_may_found_a_second_cluster_or_leaves_at_each_stop_is_warned(
     run: Run, tmp_path: Path
 ) -> None:

@@ -54,6 +54,7 @@ def test_inspect_lists_the_same_pins_without_sorting_them(
     assert f"reading snapshot {GO_SNAPSHOT.name}: 0 of 0 MiB" in large.err
 
 
+@pytest.mark.slow
 def test_a_recovery_keeps_the_pins_and_deletes_the_database_of_a_killed_one(
     run: Run, tmp_path: Path
 ) -> None:
@@ -91,6 +92,7 @@ def test_a_migration_gives_the_same_result_with_a_database_as_in_memory(
     assert large == there_and_back("small")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["restore", "recover", "from-go", "to-go"])
 def test_a_command_is_refused_before_it_begins_if_the_disk_lacks_the_space(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str

@@ -18,6 +18,7 @@ def peer(run: Run, tmp_path: Path) -> Peer:
     return Peer(run, tmp_path)
 
 
+@pytest.mark.slow
 def test_recover_replaces_the_members_by_those_in_the_file(peer: Peer) -> None:
     ran = peer.recover()
     assert 0 == ran.code, ran.err
@@ -29,6 +30,7 @@ def test_recover_replaces_the_members_by_those_in_the_file(peer: Peer) -> None:
     assert Configuration.of_voters(peer.id) == peer.members()
 
 
+@pytest.mark.slow
 def test_a_dry_run_says_the_same_and_keeps_the_members(peer: Peer) -> None:
     before = peer.members()
     ran = peer.recover("--dry-run")
@@ -37,6 +39,7 @@ def test_a_dry_run_says_the_same_and_keeps_the_members(peer: Peer) -> None:
     assert before == peer.members()
 
 
+@pytest.mark.slow
 def test_a_peer_that_had_left_is_an_ordinary_member_afterwards(peer: Peer) -> None:
     note = peer.data / "ABSENT"
     note.write_text('{"is_non_voter": false, "has_left": true}')
@@ -45,6 +48,7 @@ def test_a_peer_that_had_left_is_an_ordinary_member_afterwards(peer: Peer) -> No
     assert (0, False) == (peer.recover().code, note.exists())
 
 
+@pytest.mark.slow
 def test_programs_get_json(peer: Peer) -> None:
     told = json.loads(peer.recover("--json").out)
     assert (peer.id, 3, 1, 3, False) == (
@@ -54,6 +58,7 @@ def test_programs_get_json(peer: Peer) -> None:
     assert [{"id": peer.id, "suffrage": "voter"}] == told["members"]
 
 
+@pytest.mark.slow
 def test_a_running_peer_is_refused(peer: Peer) -> None:
     with peer.open():
         before = look(peer.data)
@@ -63,6 +68,7 @@ def test_a_running_peer_is_refused(peer: Peer) -> None:
     assert "is running on this folder" in ran.err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("peers", "why"),
     [

@@ -43,6 +43,7 @@ def test_snapshot_inspect_describes_a_saved_snapshot(run: Run, saved: Path) -> N
     } == shown
 
 
+@pytest.mark.slow
 def test_pins_of_a_saved_snapshot_can_be_added_again(
     run: Run, saved: Path, consensus: FakeConsensus, url: str, tmp_path: Path
 ) -> None:
@@ -64,6 +65,7 @@ def test_pin_import_refuses_a_saved_snapshot_and_says_how_to_list_its_pins(
     assert "raft-node snapshot inspect --pins FILE" in ran.err
 
 
+@pytest.mark.slow
 def test_snapshot_restore_accepts_a_saved_file(run: Run, saved: Path, tmp_path: Path) -> None:
     ran = Peer(run, tmp_path / "new").restore(saved)
 
@@ -72,6 +74,7 @@ def test_snapshot_restore_accepts_a_saved_file(run: Run, saved: Path, tmp_path: 
     assert "expire" not in ran.err
 
 
+@pytest.mark.slow
 def test_snapshot_restore_warns_of_pins_that_expire(
     run: Run, consensus: FakeConsensus, url: str, tmp_path: Path
 ) -> None:

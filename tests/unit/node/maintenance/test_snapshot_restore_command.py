@@ -21,6 +21,7 @@ def peer(run: Run, tmp_path: Path) -> Peer:
     return Peer(run, tmp_path)
 
 
+@pytest.mark.slow
 def test_the_peer_becomes_the_only_voter_of_a_new_cluster(peer: Peer) -> None:
     ran = peer.restore()
 
@@ -39,6 +40,7 @@ def test_programs_get_json(peer: Peer) -> None:
     } == told  # fmt: skip
 
 
+@pytest.mark.slow
 def test_snapshot_restore_refuses_a_peer_with_raft_state(peer: Peer) -> None:
     peer.restore()
     before = look(peer.data / "snapshots")

@@ -54,6 +54,7 @@ def would_found_a_cluster(peer: StoppedPeer) -> bool:
 # -- export
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("others", [(), (OTHER,)])
 def test_export_applies_the_log_and_warns_unless_the_peer_is_the_only_voter(
     peer: StoppedPeer, others: tuple[str, ...]
@@ -72,6 +73,7 @@ def test_export_reads_the_log_of_a_go_peer(peer: StoppedPeer) -> None:
     assert {"hello"} == peer.exported().keys()
 
 
+@pytest.mark.slow
 def test_export_of_a_lost_folder_keeps_the_earlier_file(peer: StoppedPeer, tmp_path: Path) -> None:
     file = tmp_path / "pins.json"
     peer.was_member((), OLD)
@@ -84,6 +86,7 @@ def test_export_of_a_lost_folder_keeps_the_earlier_file(peer: StoppedPeer, tmp_p
     assert "Nothing was exported" in ran.err
 
 
+@pytest.mark.slow
 def test_export_writes_to_an_open_descriptor(peer: StoppedPeer, tmp_path: Path) -> None:
     peer.was_member((), OLD)
     with (tmp_path / "pins.json").open("w+") as file:
@@ -101,6 +104,7 @@ def test_export_names_a_file_that_cannot_be_written(peer: StoppedPeer, tmp_path:
 # -- import
 
 
+@pytest.mark.slow
 def test_import_keeps_every_field_of_an_export(peer: StoppedPeer) -> None:
     held = {"replication_factor_min": 1, "replication_factor_max": 2, "allocations": [HOLDER]}
     pins = [
@@ -118,6 +122,7 @@ def test_import_keeps_every_field_of_an_export(peer: StoppedPeer) -> None:
     assert 1 == ran.err.count("warning")
 
 
+@pytest.mark.slow
 def test_import_stores_no_pin_that_go_cannot_list(peer: StoppedPeer) -> None:
     odd = export_of(pin("odd", allocations=[b"\x11\x14" + bytes(20)]))
     assert "no peer ID" in peer.state("import", "-f", stdin=odd).err
@@ -127,6 +132,7 @@ def test_import_stores_no_pin_that_go_cannot_list(peer: StoppedPeer) -> None:
     assert "9999-12-30T23:59:59Z" == peer.exported()["late"]["timestamp"]
 
 
+@pytest.mark.slow
 def test_import_completes_a_short_pin_and_takes_the_last_of_two(peer: StoppedPeer) -> None:
     short = json.dumps({"cid": pin("new").cid_text, "name": "short"}, indent=2).encode()
 
@@ -135,6 +141,7 @@ def test_import_completes_a_short_pin_and_takes_the_last_of_two(peer: StoppedPee
     assert {"short": pin_to_json(pin("new").replace(name="short", origins=()))} == peer.exported()
 
 
+@pytest.mark.slow
 def test_import_has_the_flags_that_its_refusals_name(peer: StoppedPeer) -> None:
     sheet = f"cid;name;expire_at\n{pin('new').cid_text};Köln;01/02/2131 09:00\n".encode("cp1252")
     flags = ["-f", "--format", "csv", "--time-zone", "+09:00"]
@@ -147,6 +154,7 @@ def test_import_has_the_flags_that_its_refusals_name(peer: StoppedPeer) -> None:
     assert "2131-02-01T00:00:00Z" == peer.exported()["Köln"]["expire_at"]
 
 
+@pytest.mark.slow
 def test_import_overrides_factors_and_allocations(peer: StoppedPeer) -> None:
     ran = peer.state("import", "-f", "--rmin", "2", "--rmax", "3", "--allocs", OTHER, stdin=NEW)
 
@@ -155,6 +163,7 @@ def test_import_overrides_factors_and_allocations(peer: StoppedPeer) -> None:
     assert "1 pins have too few allocations" in ran.err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flag", ["--rmin", "--rmax", "--replication"])
 def test_import_takes_one_flag_for_both_factors(peer: StoppedPeer, flag: str) -> None:
     assert 0 == peer.state("import", "-f", flag, "2", stdin=NEW).code
@@ -167,6 +176,7 @@ def test_import_says_why_it_takes_no_names_of_members(peer: StoppedPeer) -> None
     assert "knows no names" in peer.state("import", "-f", "--allocs", "ann", stdin=NEW).err
 
 
+@pytest.mark.slow
 def test_import_begins_a_new_history_and_keeps_the_old_data(
     peer: StoppedPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -188,6 +198,7 @@ def test_import_begins_a_new_history_and_keeps_the_old_data(
     assert {"old"} == peer.exported().keys()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "options", "problem"),
     [
@@ -244,6 +255,7 @@ def test_import_survives_a_crash_at_each_step(peer: StoppedPeer) -> None:
 # -- cleanup
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("others", "options", "is_first_start"),
     [((), (), True), ((OTHER,), (), False), ((OTHER,), ("--forget-cluster",), True)],
@@ -275,6 +287,7 @@ def test_cleanup_sets_damaged_data_aside_and_assumes_other_members(peer: Stopped
     assert not would_found_a_cluster(peer)
 
 
+@pytest.mark.slow
 def test_cleanup_sets_a_malformed_snapshot_aside(peer: StoppedPeer) -> None:
     peer.was_member((), OLD)
     with peer.open() as stores:
@@ -284,6 +297,7 @@ def test_cleanup_sets_a_malformed_snapshot_aside(peer: StoppedPeer) -> None:
     assert 1 == len(peer.backups())
 
 
+@pytest.mark.slow
 def test_no_backup_replaces_another(peer: StoppedPeer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.maintenance.raft_folder.time.strftime", lambda *_: "now")
     for _ in range(3):
@@ -295,6 +309,7 @@ def test_no_backup_replaces_another(peer: StoppedPeer, monkeypatch: pytest.Monke
 # -- all commands
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", [("export",), ("import", "-f"), ("cleanup", "-f")])
 def test_running_peer_is_refused(peer: StoppedPeer, command: tuple[str, ...]) -> None:
     peer.was_member((), OLD)
@@ -305,6 +320,7 @@ def test_running_peer_is_refused(peer: StoppedPeer, command: tuple[str, ...]) ->
     assert "is running on this folder" in ran.err
 
 
+@pytest.mark.slow
 def test_nothing_is_changed_without_confirmation(peer: StoppedPeer, tmp_path: Path) -> None:
     peer.was_member((), OLD)
     (file := tmp_path / "pins.json").write_bytes(NEW)

@@ -227,6 +227,7 @@ def test_only_the_new_program_can_start_after_a_migration(case: Case) -> None:
     check_done(fs, case)
 
 
+@pytest.mark.slow
 @each_case
 def test_power_lost_at_any_moment_leaves_one_side_at_most_and_a_rerun_finishes(case: Case) -> None:
     images = 0
@@ -243,6 +244,7 @@ def test_power_lost_at_any_moment_leaves_one_side_at_most_and_a_rerun_finishes(c
     assert images > 20
 
 
+@pytest.mark.slow
 @each_case
 def test_power_loss_before_the_journal_is_written_leaves_the_old_data(case: Case) -> None:
     """What was not synced is lost; that and everything kept are the two extremes."""
@@ -295,6 +297,7 @@ def test_crash_while_a_migration_is_resumed_is_harmless(case: Case) -> None:
     assert cuts > 5
 
 
+@pytest.mark.slow
 @each_case
 def test_migration_can_be_resumed_after_a_failed_directory_sync(case: Case) -> None:
     first = before(case)
@@ -314,6 +317,7 @@ def test_migration_can_be_resumed_after_a_failed_directory_sync(case: Case) -> N
     assert failures == first.directory_syncs - start
 
 
+@pytest.mark.slow
 @each_case
 def test_full_disk_leaves_the_old_data_unchanged(case: Case) -> None:
     for capacity in range(10_000, 60_000, 5_000):
@@ -345,6 +349,7 @@ def test_full_disk_removes_the_incomplete_journal(monkeypatch: pytest.MonkeyPatc
     assert names == fs.listdir(BASE)
 
 
+@pytest.mark.slow
 def test_crash_tests_detect_a_wrong_order_of_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without hiding the identity first, Go could start afresh between the renames."""
     monkeypatch.setattr(

@@ -78,6 +78,7 @@ def sockets() -> Iterator[str]:
         yield folder
 
 
+@pytest.mark.slow
 def test_absent_pinning_service_stays_off(run: Run, tmp_path: Path) -> None:
     patch = {
         "api": {"pinsvcapi": None, "restapi": {"basic_auth_credentials": {"admin": "example"}}}
@@ -88,6 +89,7 @@ def test_absent_pinning_service_stays_off(run: Run, tmp_path: Path) -> None:
     assert () == peer.config.pinning_service.listen_multiaddrs
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("usable", [["/ip4/127.0.0.1/tcp/9096"], []])
 def test_address_that_the_machine_lacks_is_skipped_unless_it_is_the_only_one(
     run: Run, tmp_path: Path, usable: list[str]
@@ -103,12 +105,14 @@ def test_address_that_the_machine_lacks_is_skipped_unless_it_is_the_only_one(
     assert (not usable) == ("would not start now" in said)
 
 
+@pytest.mark.slow
 def test_absent_allocator_uses_free_space(run: Run, tmp_path: Path) -> None:
     patch = {"allocator": None, "informer": {"tags": None, "pinqueue": None}}
 
     assert ("freespace",) == _migrate(run, _go_peer(tmp_path, patch))[1].config.metrics.allocate_by
 
 
+@pytest.mark.slow
 def test_retired_keys_are_named_in_one_warning(run: Run, tmp_path: Path) -> None:
     patch = {
         "cluster": {"ipfs_sync_interval": "2m10s"},
@@ -122,6 +126,7 @@ def test_retired_keys_are_named_in_one_warning(run: Run, tmp_path: Path) -> None
         assert (True, True) == (name in said, name in peer.config.without_effect)
 
 
+@pytest.mark.slow
 def test_unpin_disable_and_follower_mode_are_obeyed(run: Run, tmp_path: Path) -> None:
     patch = {
         "ipfs_connector": {"ipfshttp": {"unpin_disable": True}},
@@ -133,6 +138,7 @@ def test_unpin_disable_and_follower_mode_are_obeyed(run: Run, tmp_path: Path) ->
     assert (True, True) == (config.ipfs.unpin_disable, config.cluster.follower_mode)
 
 
+@pytest.mark.slow
 def test_kubo_is_asked_at_its_socket(run: Run, tmp_path: Path, sockets: str) -> None:
     with _serving(socketserver.UnixStreamServer(f"{sockets}/kubo.sock", _Kubo)):
         said, _ = _migrate(run, _go_peer(tmp_path, _kubo_at(f"/unix{sockets}/kubo.sock")))
@@ -140,6 +146,7 @@ def test_kubo_is_asked_at_its_socket(run: Run, tmp_path: Path, sockets: str) -> 
     assert "kubo.sock, as before" in said
 
 
+@pytest.mark.slow
 def test_kubo_is_asked_at_an_address_that_ends_in_http(run: Run, tmp_path: Path) -> None:
     with _serving(socketserver.TCPServer(("127.0.0.1", 0), _Kubo)) as kubo:
         address = f"/ip4/127.0.0.1/tcp/{kubo.server_address[1]}/http"
@@ -148,6 +155,7 @@ def test_kubo_is_asked_at_an_address_that_ends_in_http(run: Run, tmp_path: Path)
     assert f"pinned on the IPFS daemon at {address}, as before" in said
 
 
+@pytest.mark.slow
 def test_kubo_that_does_not_answer_is_a_warning(run: Run, tmp_path: Path, sockets: str) -> None:
     said, _ = _migrate(run, _go_peer(tmp_path, _kubo_at(f"/unix{sockets}/kubo.sock")))
 
@@ -155,6 +163,7 @@ def test_kubo_that_does_not_answer_is_a_warning(run: Run, tmp_path: Path, socket
     assert "as before" not in said
 
 
+@pytest.mark.slow
 def test_api_on_a_socket_can_listen(run: Run, tmp_path: Path, sockets: str) -> None:
     patch = {"api": {"restapi": {"http_listen_multiaddress": f"/unix{sockets}/cluster.sock"}}}
 
@@ -165,12 +174,14 @@ def test_api_on_a_socket_can_listen(run: Run, tmp_path: Path, sockets: str) -> N
         assert 0 == client.connect_ex(f"{sockets}/cluster.sock")
 
 
+@pytest.mark.slow
 def test_missing_folder_of_a_socket_is_a_warning(run: Run, tmp_path: Path, sockets: str) -> None:
     patch = {"api": {"restapi": {"http_listen_multiaddress": f"/unix{sockets}/run/cluster.sock"}}}
 
     assert "the daemon would not start now" in _migrate(run, _go_peer(tmp_path, patch))[0]
 
 
+@pytest.mark.slow
 def test_peerstore_with_a_bom_and_a_line_without_id_is_read(run: Run, tmp_path: Path) -> None:
     folder = _go_peer(tmp_path, {})
     lines = f"\ufeff/ip4/127.0.0.1/tcp/21001/p2p/{LEADER_ID}\n/ip4/127.0.0.1/tcp/9196\n"
@@ -183,6 +194,7 @@ def test_peerstore_with_a_bom_and_a_line_without_id_is_read(run: Run, tmp_path: 
     assert "line 2 of peerstore" in peer.config.without_effect
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_relay", [True, False])
 def test_relay_is_warned_that_traffic_passes_through_it(
     run: Run, tmp_path: Path, is_relay: bool
@@ -192,6 +204,7 @@ def test_relay_is_warned_that_traffic_passes_through_it(
     assert is_relay == ("behind NAT" in said)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("target", ["go", "ours"])
 def test_api_without_an_address_keeps_the_default_port(
     run: Run, tmp_path: Path, target: str
@@ -203,6 +216,7 @@ def test_api_without_an_address_keeps_the_default_port(
     assert ("/ip4/127.0.0.1/tcp/9094",) == peer.config.api.listen_multiaddrs
 
 
+@pytest.mark.slow
 def test_moved_peer_keeps_its_certificate_and_its_peerstore(run: Run, tmp_path: Path) -> None:
     (tmp_path / "tls").mkdir()
     cert, key = (f"../tls/{path.name}" for path in self_signed(tmp_path / "tls"))
@@ -235,6 +249,7 @@ def test_all_reasons_are_listed_and_nothing_is_changed(run: Run, tmp_path: Path)
     assert all(r in line for r, line in zip(reasons, ran.err.splitlines(), strict=True)), ran.err
 
 
+@pytest.mark.slow
 def test_linked_files_are_migrated_and_never_written_through(run: Run, tmp_path: Path) -> None:
     folder = _go_peer(tmp_path, {"api": {"restapi": {"http_listen_multiaddress": ""}}})
     links = [folder / name for name in ("identity.json", "service.json", "peerstore")]
@@ -250,6 +265,7 @@ def test_linked_files_are_migrated_and_never_written_through(run: Run, tmp_path:
     assert [True, False, True] == [link.is_symlink() for link in links]
 
 
+@pytest.mark.slow
 def test_files_with_a_bom_are_migrated_and_go_gets_none_back(run: Run, tmp_path: Path) -> None:
     folder = _go_peer(tmp_path, {})
     encodings = {"service.json": "utf-16", "identity.json": "utf-8-sig", "peerstore": "utf-8-sig"}

@@ -66,6 +66,7 @@ class TestFromGo:
         assert (2, True) == (ran.code, (go_peer / "raft/raft.db").is_file())
         assert "CLUSTER_ID and CLUSTER_PRIVATEKEY" in ran.err
 
+    @pytest.mark.slow
     def test_migrate_from_go_in_place_keeps_the_data(self, run: Run, go_peer: Path) -> None:
         kept = {
             name: data_of(go_peer / name) for name in ("identity.json", "service.json", "peerstore")
@@ -82,6 +83,7 @@ class TestFromGo:
         assert "equal the old data" in ran.out
         assert f"raft-node daemon -c {go_peer}" in ran.out
 
+    @pytest.mark.slow
     @pytest.mark.parametrize("is_in_place", [True, False])
     def test_migrate_from_go_lists_what_the_go_peer_pinned(
         self, run: Run, go_peer: Path, tmp_path: Path, *, is_in_place: bool
@@ -93,6 +95,7 @@ class TestFromGo:
         with PinRecord.open(Folder(folder).ipfs_pins) as record:
             assert recorded(record)
 
+    @pytest.mark.slow
     def test_migrate_from_go_keeps_a_backup(self, run: Run, go_peer: Path) -> None:
         before = look(go_peer / "raft")
         run("migrate", "from-go", str(go_peer))
@@ -100,6 +103,7 @@ class TestFromGo:
         after = look(backup)
         assert list(before.values()) == list(after.values())
 
+    @pytest.mark.slow
     def test_go_cannot_start_in_the_old_folder_after_migration_to_a_new_one(
         self, run: Run, go_peer: Path, tmp_path: Path
     ) -> None:
@@ -124,6 +128,7 @@ class TestFromGo:
         assert f"put a file at {go_peer / 'raft'}" in ran.out
         assert before == look(tmp_path)
 
+    @pytest.mark.slow
     @pytest.mark.parametrize("is_moved", [False, True])
     def test_migrate_from_go_keeps_the_addresses_that_only_go_uses(
         self, run: Run, go_peer: Path, tmp_path: Path, is_moved: bool
@@ -160,6 +165,7 @@ class TestFromGo:
         assert "The old data is unchanged" in ran.err
         assert before == set(look(go_peer))
 
+    @pytest.mark.slow
     def test_migrating_a_moved_peer_again_names_its_new_folder(
         self, run: Run, go_peer: Path, tmp_path: Path
     ) -> None:
@@ -170,12 +176,14 @@ class TestFromGo:
         assert f"moved to {tmp_path / 'ours'}" in ran.err
         assert before == look(tmp_path)
 
+    @pytest.mark.slow
     def test_migrating_in_place_twice_is_refused(self, run: Run, go_peer: Path) -> None:
         run("migrate", "from-go", str(go_peer))
         ran = run("migrate", "from-go", str(go_peer))
         assert 2 == ran.code
         assert "is already converted to this program" in ran.err
 
+    @pytest.mark.slow
     def test_programs_are_told_in_json(self, run: Run, go_peer: Path) -> None:
         ran = run("migrate", "from-go", str(go_peer), "--json")
         told = json.loads(ran.out)
@@ -185,6 +193,7 @@ class TestFromGo:
         assert told["entries"] == told["last_index"] - told["first_index"] + 1
         assert Path(told["backup"]).is_dir()
 
+    @pytest.mark.slow
     def test_migrate_converts_a_separate_data_folder_in_place(
         self, run: Run, go_peer: Path, tmp_path: Path
     ) -> None:
@@ -406,6 +415,7 @@ class TestToGo:
             folder.log.write(None, entries(9, 12, term=2))
         return go_peer
 
+    @pytest.mark.slow
     def test_migrate_to_go_keeps_the_data(self, run: Run, ours: Path) -> None:
         with DataFolder.open(ours / "raft", ServerID(GO_ID)) as folder:
             log = list(stored_entries(folder, folder.log.first_index()))
@@ -417,6 +427,7 @@ class TestToGo:
             assert log == list(go.entries())
         assert f"ipfs-cluster-service --config {ours} daemon" in ran.out
 
+    @pytest.mark.slow
     @pytest.mark.parametrize("is_moved", [False, True])
     def test_migrate_to_go_adds_the_informer_that_go_needs(
         self, run: Run, tmp_path: Path, is_moved: bool
@@ -434,6 +445,7 @@ class TestToGo:
         service = json.loads(data_of((back if is_moved else made) / "service.json"))
         assert "freespace" == service["informer"]["disk"]["metric_type"]
 
+    @pytest.mark.slow
     @pytest.mark.parametrize("is_moved", [False, True])
     def test_migrate_to_go_removes_an_api_that_go_would_open(
         self, run: Run, tmp_path: Path, is_moved: bool
@@ -447,6 +459,7 @@ class TestToGo:
         service = json.loads(data_of((back if is_moved else made) / "service.json"))
         assert ["restapi"] == list(service["api"])
 
+    @pytest.mark.slow
     def test_daemon_cannot_start_after_migration_to_go(
         self, run: Run, ours: Path, tmp_path: Path
     ) -> None:
@@ -454,6 +467,7 @@ class TestToGo:
         assert 2 == run("daemon", "-c", str(ours)).code
         assert 2 == run("daemon", "-c", str(tmp_path / "back")).code
 
+    @pytest.mark.slow
     def test_migrate_to_go_dry_run_leaves_the_data(self, run: Run, ours: Path) -> None:
         ran = run("migrate", "to-go", "-c", str(ours), "--dry-run", "--json")
         assert 0 == ran.code, ran.err
@@ -470,12 +484,14 @@ class TestToGo:
         assert "is not a data folder of this program" in ran.err
         assert before == look(go_peer)
 
+    @pytest.mark.slow
     def test_a_running_peer_is_refused(self, run: Run, ours: Path) -> None:
         with DataFolder.open(ours / "raft", ServerID(GO_ID)):
             ran = run("migrate", "to-go", "-c", str(ours))
         assert 2 == ran.code
         assert "is locked" in ran.err
 
+    @pytest.mark.slow
     def test_repeated_migrations_each_keep_a_backup(self, run: Run, ours: Path) -> None:
         """Also within one second: each has a backup of its own."""
         for _ in range(2):

@@ -118,6 +118,7 @@ async def test_a_lost_majority_is_reported_once_with_the_missing_voters(autojump
     assert [expected] == [text for _, component, text in told if component == "raft"]
 
 
+@pytest.mark.slow
 async def test_a_peer_without_a_cluster_tells_how_to_add_it(autojump_clock) -> None:
     async with (
         a_world() as world,

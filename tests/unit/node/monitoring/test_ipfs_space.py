@@ -109,6 +109,7 @@ async def test_refusal_inside_a_streamed_answer_makes_the_member_full(autojump_c
         assert space.is_full
 
 
+@pytest.mark.slow
 async def test_kubo_whose_journal_has_failed_is_full_until_its_restart(autojump_clock) -> None:
     async with measured() as (kubo, ipfs, space):
         await ipfs.identity()
@@ -167,6 +168,7 @@ async def test_full_disk_is_noticed_beside_a_thousand_dead_pins(tmp_path, autoju
 # -- probes
 
 
+@pytest.mark.slow
 async def test_disk_stays_full_until_a_probe_succeeds_and_failing_probes_slow_down(
     autojump_clock,
 ) -> None:
@@ -184,6 +186,7 @@ async def test_disk_stays_full_until_a_probe_succeeds_and_failing_probes_slow_do
         assert ("", 13) == (space.why_full(OWN), kubo.commands.count("block/put"))
 
 
+@pytest.mark.slow
 async def test_room_retries_only_the_refused_pins(tmp_path, autojump_clock) -> None:
     refused, malformed = pin("refused"), pin("malformed")
     async with running(tmp_path) as peer:
@@ -200,6 +203,7 @@ async def test_room_retries_only_the_refused_pins(tmp_path, autojump_clock) -> N
         assert 1 == (await peer.tracker.status(malformed.cid)).attempts
 
 
+@pytest.mark.slow
 async def test_probe_runs_soon_after_the_recovery_of_one_pin(tmp_path, autojump_clock) -> None:
     async with running(tmp_path) as peer:
         space = IPFSSpace(OWN, None, peer.tracker._ipfs)
@@ -215,6 +219,7 @@ async def test_probe_runs_soon_after_the_recovery_of_one_pin(tmp_path, autojump_
         assert not space.is_full
 
 
+@pytest.mark.slow
 async def test_each_probe_writes_several_mb_of_new_data(monkeypatch) -> None:
     monkeypatch.undo()
     async with stocked_kubo() as (kubo, ipfs):
@@ -296,6 +301,7 @@ async def test_store_is_full_from_a_refused_pin_until_it_has_free_space(
         assert not space.is_full
 
 
+@pytest.mark.slow
 async def test_store_that_refuses_the_same_pin_gets_it_ever_more_rarely(
     autojump_clock, nursery
 ) -> None:

@@ -86,6 +86,7 @@ async def gathering(*, go_peers: bool = False, circuits: dict | None = None):
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_follower_tells_who_leads_and_how_far_each_member_lags(autojump_clock) -> None:
     async with gathering() as overviews:
         leader, asked = overviews.world.leader.peer_id, overviews.world.followers[0].peer_id
@@ -99,6 +100,7 @@ async def test_follower_tells_who_leads_and_how_far_each_member_lags(autojump_cl
     assert [] == body["problems"]
 
 
+@pytest.mark.slow
 async def test_voters_with_full_disks_are_no_reserve_but_still_make_a_quorum(
     autojump_clock,
 ) -> None:
@@ -113,6 +115,7 @@ async def test_voters_with_full_disks_are_no_reserve_but_still_make_a_quorum(
     assert ["the disk is full"] * 3 == [text[8:24] for text in body["problems"]]
 
 
+@pytest.mark.slow
 async def test_full_disk_does_not_hide_the_problem_of_the_ipfs_daemon(autojump_clock) -> None:
     async with gathering() as overviews:
         overview = overviews.by_peer[overviews.world.leader.peer_id]
@@ -142,6 +145,7 @@ class Reporting:
         return encode_report(PeerReport(has_ipfs=False, is_disk_full=False, leader=None))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_joining", [True, False])
 async def test_peer_outside_a_cluster_tells_whether_it_asks_to_be_added(
     autojump_clock, is_joining
@@ -162,6 +166,7 @@ async def test_peer_outside_a_cluster_tells_whether_it_asks_to_be_added(
     assert is_joining == any("asks to be added" in problem for problem in problems)
 
 
+@pytest.mark.slow
 async def test_leader_after_a_transfer_names_the_former_leader(autojump_clock) -> None:
     async with gathering() as overviews:
         old, new, asked = (c.peer_id for c in (overviews.world.leader, *overviews.world.followers))
@@ -172,6 +177,7 @@ async def test_leader_after_a_transfer_names_the_former_leader(autojump_clock) -
     assert f"{NAMES[old]} transferred its leadership" == body["leader"]["reason"]
 
 
+@pytest.mark.slow
 async def test_leader_after_a_failure_tells_how_long_the_former_one_was_silent(
     autojump_clock,
 ) -> None:
@@ -188,6 +194,7 @@ async def test_leader_after_a_failure_tells_how_long_the_former_one_was_silent(
     assert body["problems"][0].startswith(f"{NAMES[old]}: does not respond")
 
 
+@pytest.mark.slow
 async def test_member_without_a_quorum_names_the_voters_that_do_not_respond(autojump_clock) -> None:
     async with gathering() as overviews:
         first, second, asked = PEERS
@@ -233,6 +240,7 @@ async def test_peer_that_the_others_removed_says_what_to_do(
     assert is_removed == ("the other members removed this peer" in problems[0])
 
 
+@pytest.mark.slow
 async def test_values_that_a_go_leader_does_not_tell_are_null(autojump_clock) -> None:
     async with gathering(go_peers=True) as overviews:
         asked = overviews.world.followers[0].peer_id
@@ -244,6 +252,7 @@ async def test_values_that_a_go_leader_does_not_tell_are_null(autojump_clock) ->
     assert 1 == body["may_fail"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("error", "pairs"), [("", 1), ("dial backoff", 0)])
 async def test_a_pair_is_named_if_only_a_go_member_reaches_both(
     autojump_clock, error: str, pairs: int
@@ -266,6 +275,7 @@ async def test_a_pair_is_named_if_only_a_go_member_reaches_both(
     assert [sorted((str(asked), str(other)))] * pairs == body["unconnected"]
 
 
+@pytest.mark.slow
 async def test_peer_outside_the_cluster_gets_no_report(autojump_clock) -> None:
     async with gathering() as overviews:
         stranger = RpcClient(overviews.world.swarm.host(Identity(bytes([8]) * 32).peer_id))
@@ -326,6 +336,7 @@ async def test_voter_with_a_full_disk_counts_as_failed(autojump_clock) -> None:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("round_trip_s", "advice"),
     [
@@ -355,6 +366,7 @@ async def test_any_member_recommends_timeouts_for_the_farthest_voter(
     assert [f"a round trip takes {each} on all members" for each in advice] == body["problems"]
 
 
+@pytest.mark.slow
 async def test_relayed_pair_is_a_note_and_its_relay_may_not_fail(autojump_clock) -> None:
     circuits = {}
     async with gathering(circuits=circuits) as overviews:
@@ -371,6 +383,7 @@ async def test_relayed_pair_is_a_note_and_its_relay_may_not_fail(autojump_clock)
     assert note in body["notes"]
 
 
+@pytest.mark.slow
 async def test_member_that_has_not_heard_from_the_leader_does_not_look_up_to_date(
     autojump_clock,
 ) -> None:

@@ -38,6 +38,7 @@ def _names(world: World) -> tuple[str, str]:
     return NAMES[world.leader.peer_id], NAMES[world.followers[0].peer_id]
 
 
+@pytest.mark.slow
 async def test_the_first_known_leader_has_no_other_reason(autojump_clock) -> None:
     async with three_peers() as world, a_monitor(world.followers[0]) as events:
         leader, own = _names(world)
@@ -50,6 +51,7 @@ async def test_the_first_known_leader_has_no_other_reason(autojump_clock) -> Non
     )
 
 
+@pytest.mark.slow
 async def test_an_election_tells_how_long_the_last_leader_did_not_respond(autojump_clock) -> None:
     async with three_peers() as world, a_monitor(world.followers[0]) as events:
         lost = NAMES[world.leader.peer_id]
@@ -61,6 +63,7 @@ async def test_an_election_tells_how_long_the_last_leader_did_not_respond(autoju
     assert re.search(rf"; elected because {lost} did not respond for [1-9]\.\d s$", text), text
 
 
+@pytest.mark.slow
 async def test_a_transfer_of_leadership_is_told_as_one_by_all_peers(autojump_clock) -> None:
     async with (
         three_peers() as world,
@@ -92,6 +95,7 @@ async def test_a_leader_without_a_majority_says_so(autojump_clock) -> None:
     )
 
 
+@pytest.mark.slow
 async def test_changes_of_other_members_are_reported(autojump_clock) -> None:
     async with three_peers() as world, a_monitor(world.followers[0]) as events:
         other = world.followers[1].peer_id

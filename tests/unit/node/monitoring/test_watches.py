@@ -276,6 +276,7 @@ async def test_copy_that_follows_a_watch_ends_equal_to_the_peer(
             assert world.configuration().ids == mirror.last[MembersChanged].peer_ids
 
 
+@pytest.mark.slow
 async def test_failed_questions_are_recorded_until_the_last_watch_ends(autojump_clock) -> None:
     async with running() as world:
         world.unfinished[cid(1)] = TrackerStatus.PINNING

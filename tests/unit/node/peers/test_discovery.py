@@ -117,6 +117,7 @@ async def test_moved_member_is_found_although_a_relay_reaches_it(
     assert NEW == cluster.known
 
 
+@pytest.mark.slow
 async def test_moved_member_is_found_where_it_announces_itself(
     cluster: Cluster, finder: MemberFinder, autojump_clock
 ) -> None:
@@ -127,6 +128,7 @@ async def test_moved_member_is_found_where_it_announces_itself(
     assert NEW == cluster.known
 
 
+@pytest.mark.slow
 async def test_member_that_announces_itself_before_it_listens_is_found_later(
     cluster: Cluster, finder: MemberFinder, autojump_clock
 ) -> None:
@@ -159,6 +161,7 @@ async def test_announcement_of_a_stranger_is_ignored(
     assert [] == cluster.swarm.checked
 
 
+@pytest.mark.slow
 async def test_dead_member_is_searched_less_and_less_often(
     cluster: Cluster, finder: MemberFinder, autojump_clock
 ) -> None:
@@ -168,6 +171,7 @@ async def test_dead_member_is_searched_less_and_less_often(
     assert 10 < cluster.asked < 20
 
 
+@pytest.mark.slow
 async def test_false_announcements_start_at_most_one_search_a_second(
     cluster: Cluster, finder: MemberFinder, autojump_clock
 ) -> None:
@@ -190,6 +194,7 @@ async def test_address_of_a_connected_member_is_learnt_if_none_is_known(
     assert NEW == cluster.known
 
 
+@pytest.mark.slow
 async def test_removed_member_is_searched_no_more_until_it_returns(
     cluster: Cluster, finder: MemberFinder, autojump_clock
 ) -> None:
@@ -206,6 +211,7 @@ async def test_removed_member_is_searched_no_more_until_it_returns(
     assert NEW == cluster.known
 
 
+@pytest.mark.slow
 async def test_connected_member_with_a_known_address_costs_no_question(
     cluster: Cluster, finder: MemberFinder, autojump_clock
 ) -> None:

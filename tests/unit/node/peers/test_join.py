@@ -75,6 +75,7 @@ async def a_cluster_and_a_newcomer(
         )
 
 
+@pytest.mark.slow
 async def test_joining_peer_does_not_give_up_while_it_installs_a_snapshot(autojump_clock) -> None:
     told: list[str] = []
     async with a_world() as world, world.peer(C, None) as newcomer:
@@ -94,6 +95,7 @@ async def test_joining_peer_does_not_give_up_while_it_installs_a_snapshot(autoju
     assert trio.current_time() > 1000 + limits.JOIN_GIVE_UP_S
 
 
+@pytest.mark.slow
 async def test_joining_peer_does_not_give_up_before_its_caller(autojump_clock) -> None:
     async with a_world() as world, world.peer(C, None) as newcomer:
         blank = newcomer.status()
@@ -123,6 +125,7 @@ async def test_joining_peer_waits_for_a_member_as_long_as_the_network_timeout(
     assert trio.current_time() > 60
 
 
+@pytest.mark.slow
 async def test_joining_peer_becomes_a_voter_and_its_address_is_logged(
     autojump_clock,
 ) -> None:
@@ -162,6 +165,7 @@ async def test_peer_that_nobody_can_dial_joins_over_its_own_connections(
         assert "no route to host; trying over the connections that this peer opens" in told[1]
 
 
+@pytest.mark.slow
 async def test_peer_behind_nat_names_the_remedy_if_it_cannot_dial_the_leader(
     autojump_clock,
 ) -> None:
@@ -178,6 +182,7 @@ async def test_peer_behind_nat_names_the_remedy_if_it_cannot_dial_the_leader(
         assert "run `raft-node leader transfer NAME`" in told[-1]
 
 
+@pytest.mark.slow
 async def test_non_voter_joins_through_the_member_that_knows_non_voters(autojump_clock) -> None:
     told: list[str] = []
     async with a_cluster_and_a_newcomer(told, is_non_voter=True) as (world, joiner):
@@ -204,6 +209,7 @@ async def test_non_voter_does_not_join_members_that_would_give_it_a_vote(autojum
         assert C not in world.leader.peers()
 
 
+@pytest.mark.slow
 async def test_only_voters_confirm_the_removal_of_a_peer(autojump_clock) -> None:
     async with a_cluster_and_a_newcomer([]) as (world, joiner):
         [non_voter] = {A, B} - {world.leader.peer_id}
@@ -216,6 +222,7 @@ async def test_only_voters_confirm_the_removal_of_a_peer(autojump_clock) -> None
         assert await joiner.is_removed(members)
 
 
+@pytest.mark.slow
 async def test_joining_peer_skips_a_member_that_is_down(autojump_clock) -> None:
     told: list[str] = []
     async with a_cluster_and_a_newcomer(told) as (world, joiner):
@@ -244,6 +251,7 @@ async def test_joining_peer_reports_why_no_member_answers_and_gives_up(
         assert len(told) < 60
 
 
+@pytest.mark.slow
 async def test_joining_peer_connects_to_all_members_before_it_asks_a_go_member(
     autojump_clock,
 ) -> None:
@@ -264,6 +272,7 @@ async def test_joining_peer_connects_to_all_members_before_it_asks_a_go_member(
         assert C in world.peers[A].peers()
 
 
+@pytest.mark.slow
 async def test_removed_peer_reports_its_removal_and_its_return(autojump_clock) -> None:
     told: list[str] = []
     events = Events()
@@ -306,6 +315,7 @@ def take_announcements(world: World, peer: PeerID) -> None:
     serve(world, peer, address_method(world.peers[peer], world.addresses[peer]))
 
 
+@pytest.mark.slow
 async def test_peer_with_a_new_address_has_it_logged(autojump_clock) -> None:
     async with a_cluster_and_a_newcomer([]) as (world, joiner):
         await joiner.join()
@@ -320,6 +330,7 @@ async def test_peer_with_a_new_address_has_it_logged(autojump_clock) -> None:
         assert {expected} == {world.addresses[peer].known(C) for peer in PEERS}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("error", "calls", "warning"),
     [
@@ -349,6 +360,7 @@ async def test_announcement_is_repeated_until_the_leader_answers_with_one_warnin
     assert warning in logged
 
 
+@pytest.mark.slow
 async def test_removed_peer_that_announces_its_address_is_not_added_again(autojump_clock) -> None:
     async with a_cluster_and_a_newcomer([]) as (world, joiner):
         await joiner.join()
@@ -367,6 +379,7 @@ async def test_removed_peer_that_announces_its_address_is_not_added_again(autoju
         assert C not in world.peers[A].peers()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("argument", "named"),
     [
@@ -389,6 +402,7 @@ async def test_malformed_address_announcement_is_refused(
             )
 
 
+@pytest.mark.slow
 async def test_a_peer_that_came_by_a_snapshot_learns_where_the_others_are(autojump_clock) -> None:
     async with a_cluster_and_a_newcomer([]) as (world, joiner):
         await joiner.join()

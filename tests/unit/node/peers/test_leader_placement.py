@@ -107,6 +107,7 @@ async def a_cluster(size, *, go=()):
             nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_a_stranded_member_can_write_after_the_transfer(autojump_clock):
     one, two, hub = MEMBERS[:3]
     async with a_cluster(3) as cluster:
@@ -131,6 +132,7 @@ async def test_a_python_voter_is_preferred_to_a_go_voter(autojump_clock, python)
         assert cluster.leader == MEMBERS[python]
 
 
+@pytest.mark.slow
 async def test_a_voter_is_not_asked_to_lead_while_it_loads(autojump_clock, monkeypatch):
     one, two, hub = MEMBERS[:3]
     async with a_cluster(3) as cluster:

@@ -53,6 +53,7 @@ def test_a_damaged_note_is_named() -> None:
         AbsenceNote(disk, PurePosixPath("/")).read()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("role", ["leader", "follower", "non-voter"])
 async def test_a_peer_leaves_and_returns_in_the_same_history(
     autojump_clock: trio.abc.Clock, role: str
@@ -80,6 +81,7 @@ async def test_a_peer_leaves_and_returns_in_the_same_history(
         assert (role != "non-voter") == world.leader.raft.configuration().is_voter(str(peer))
 
 
+@pytest.mark.slow
 async def test_a_peer_that_stops_while_it_is_added_still_leaves(
     autojump_clock: trio.abc.Clock,
 ) -> None:
@@ -92,6 +94,7 @@ async def test_a_peer_that_stops_while_it_is_added_still_leaves(
         assert Departure(Outcome.DONE) == await pods.leave(C)
 
 
+@pytest.mark.slow
 async def test_a_learner_that_leaves_returns_as_a_voter(
     autojump_clock: trio.abc.Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -119,6 +122,7 @@ async def test_the_last_voter_stays(autojump_clock: trio.abc.Clock) -> None:
         assert not pods.note(A).exists
 
 
+@pytest.mark.slow
 async def test_a_peer_stays_if_the_others_would_have_no_majority(
     autojump_clock: trio.abc.Clock,
 ) -> None:
@@ -133,6 +137,7 @@ async def test_a_peer_stays_if_the_others_would_have_no_majority(
         await pods.world.leader.log_pin(pin("still works"), timeout_s=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_go", [False, True])
 async def test_a_voter_that_has_lost_its_log_does_not_count_for_the_majority(
     autojump_clock: trio.abc.Clock, is_go: bool
@@ -153,6 +158,7 @@ async def test_a_voter_that_has_lost_its_log_does_not_count_for_the_majority(
         await pods.world.leader.log_pin(pin("still works"), timeout_s=1)
 
 
+@pytest.mark.slow
 async def test_a_voter_with_a_full_disk_does_not_count_for_the_majority(
     autojump_clock: trio.abc.Clock,
 ) -> None:
@@ -163,6 +169,7 @@ async def test_a_voter_with_a_full_disk_does_not_count_for_the_majority(
         assert Outcome.NOT_DONE is (await pods.leave(leaving)).outcome
 
 
+@pytest.mark.slow
 async def test_the_only_voter_that_reaches_the_others_stays(autojump_clock: trio.abc.Clock) -> None:
     async with running(A, B, C) as pods:
         hub, (one, two) = pods.world.leader, (str(each.peer_id) for each in pods.world.followers)
@@ -177,6 +184,7 @@ async def test_the_only_voter_that_reaches_the_others_stays(autojump_clock: trio
         await hub.log_pin(pin("still works"), timeout_s=1)
 
 
+@pytest.mark.slow
 async def test_a_peer_that_cannot_write_its_note_stays(
     autojump_clock: trio.abc.Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -189,6 +197,7 @@ async def test_a_peer_that_cannot_write_its_note_stays(
         assert A in pods.world.leader.peers()
 
 
+@pytest.mark.slow
 async def test_a_removal_by_the_operator_lasts(autojump_clock: trio.abc.Clock) -> None:
     async with running(A, B, C) as pods:
         removed = pods.world.followers[0].peer_id
@@ -229,6 +238,7 @@ async def test_a_peer_without_a_leader_has_no_note_if_it_is_killed_while_it_leav
         assert (True, False) == (killed.cancelled_caught, pods.note(peer).exists)
 
 
+@pytest.mark.slow
 async def test_a_peer_returns_after_all_other_members_were_replaced(
     autojump_clock: trio.abc.Clock,
 ) -> None:
@@ -247,6 +257,7 @@ async def test_a_peer_returns_after_all_other_members_were_replaced(
         assert {A, C} == set(pods.world.leader.peers())
 
 
+@pytest.mark.slow
 async def test_a_leader_that_does_not_answer_leaves_the_outcome_unknown(
     autojump_clock: trio.abc.Clock,
 ) -> None:
@@ -262,6 +273,7 @@ async def test_a_leader_that_does_not_answer_leaves_the_outcome_unknown(
         assert pods.note(peer).exists
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_done", [False, True])
 async def test_a_removal_of_unknown_outcome_is_repeated_or_confirmed(
     autojump_clock: trio.abc.Clock, is_done: bool
@@ -282,6 +294,7 @@ async def test_a_removal_of_unknown_outcome_is_repeated_or_confirmed(
         assert pods.note(peer).has_left()
 
 
+@pytest.mark.slow
 async def test_a_refusal_after_an_unknown_outcome_keeps_the_note(
     autojump_clock: trio.abc.Clock,
 ) -> None:

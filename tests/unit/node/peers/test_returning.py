@@ -143,6 +143,7 @@ async def test_a_peer_keeps_its_log_away_from_another_cluster(
         assert Departure(Outcome.DONE) == await pods.leave(A)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("has_id", "reason"),
     [(True, "shows yet that it is in sync"), (False, "no majority of the cluster")],
@@ -166,6 +167,7 @@ async def test_a_peer_keeps_its_log_while_the_cluster_has_no_majority(
         assert pods.note(A).has_left()
 
 
+@pytest.mark.slow
 async def test_an_operator_can_add_a_peer_that_has_left(autojump_clock: trio.abc.Clock) -> None:
     async with running(A, B) as pods:
         await pods.leave(A)

@@ -34,6 +34,7 @@ async def _wait_for(world: World, leader: object) -> None:
             await world.peers[PEERS[0]].raft.changed()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_asked_at_leader", [True, False])
 async def test_any_member_can_transfer_leadership_to_a_named_peer(
     autojump_clock, *, is_asked_at_leader: bool
@@ -47,6 +48,7 @@ async def test_any_member_can_transfer_leadership_to_a_named_peer(
         await _wait_for(three, target)
 
 
+@pytest.mark.slow
 async def test_transfer_without_a_target_makes_a_follower_the_leader(autojump_clock) -> None:
     async with three_peers() as three:
         served, old = _served(three), three.leader.peer_id
@@ -56,6 +58,7 @@ async def test_transfer_without_a_target_makes_a_follower_the_leader(autojump_cl
         assert new in set(PEERS) - {old}
 
 
+@pytest.mark.slow
 async def test_transfer_to_the_leader_itself_changes_nothing(autojump_clock) -> None:
     async with three_peers() as three:
         served, leader = _served(three), three.leader.peer_id
@@ -64,6 +67,7 @@ async def test_transfer_to_the_leader_itself_changes_nothing(autojump_clock) -> 
         assert leader == await served[three.followers[0].peer_id].transfer(leader, timeout_s=5)
 
 
+@pytest.mark.slow
 async def test_transfer_to_a_peer_outside_the_cluster_is_refused(autojump_clock) -> None:
     async with three_peers() as three:
         served, leader = _served(three), three.leader.peer_id
@@ -73,6 +77,7 @@ async def test_transfer_to_a_peer_outside_the_cluster_is_refused(autojump_clock)
         assert leader == three.leader.peer_id
 
 
+@pytest.mark.slow
 async def test_transfer_to_a_peer_that_is_down_keeps_the_leader(autojump_clock) -> None:
     async with three_peers() as three:
         served, leader, down = _served(three), three.leader, three.followers[0].peer_id
@@ -84,6 +89,7 @@ async def test_transfer_to_a_peer_that_is_down_keeps_the_leader(autojump_clock) 
         assert leader.raft.is_leader
 
 
+@pytest.mark.slow
 async def test_transfer_is_refused_while_a_go_peer_leads(autojump_clock) -> None:
     async with three_peers() as three:
         served = _served(three, is_go=True)
@@ -92,6 +98,7 @@ async def test_transfer_is_refused_while_a_go_peer_leads(autojump_clock) -> None
             await served[three.followers[0].peer_id].transfer(None, timeout_s=5)
 
 
+@pytest.mark.slow
 async def test_transfer_without_a_leader_raises_no_leader(autojump_clock) -> None:
     async with three_peers() as three:
         served, alone = _served(three), three.followers[0]

@@ -323,6 +323,7 @@ def test_removal_needs_no_options_and_takes_expired_pins() -> None:
     assert [{"cid": A}] * 2 == [entry.fields for entry in pins]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "list_of",
     [

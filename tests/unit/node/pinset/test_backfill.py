@@ -54,6 +54,7 @@ def build_during_writes(seed: int, folder) -> None:
         check_entries(pinset.database)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_indexes_that_are_built_during_writes_have_exactly_the_pins(seed, tmp_path) -> None:
     build_during_writes(seed, tmp_path)
@@ -66,6 +67,7 @@ def test_a_backfill_that_ignores_replaced_pins_is_caught(tmp_path, monkeypatch) 
         build_during_writes(0, tmp_path)
 
 
+@pytest.mark.slow
 def test_a_file_has_the_format_of_0_3_only_with_all_its_entries(tmp_path) -> None:
     """Each copy is the folder after a kill."""
     copies = []
@@ -92,6 +94,7 @@ def test_a_small_pinset_has_its_indexes_at_once(tmp_path, monkeypatch) -> None:
         check_entries(pinset.database)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("schema", ["main", "scratch"])
 def test_a_full_disk_is_no_damage_and_stops_no_writer(schema, tmp_path, monkeypatch) -> None:
     pins = [pin.replace(metadata={str(n): "" for n in range(20)}) for pin in PINS]
@@ -126,6 +129,7 @@ def test_a_sort_that_is_stopped_is_no_damage(tmp_path, monkeypatch) -> None:
         assert not pinset.database.damage
 
 
+@pytest.mark.slow
 async def test_a_search_waits_for_the_newer_of_two_snapshots(tmp_path, monkeypatch) -> None:
     """This one uses threads."""
     monkeypatch.setattr(limits, "BACKFILL_PAUSE_S", 0.001)
@@ -145,6 +149,7 @@ async def test_a_search_waits_for_the_newer_of_two_snapshots(tmp_path, monkeypat
         assert not list(tmp_path.glob("*.entries"))
 
 
+@pytest.mark.slow
 async def test_a_peer_serves_by_cid_while_its_searches_wait(tmp_path, autojump_clock) -> None:
     async with a_world() as world:
         await fill(world, tmp_path / "first")
@@ -169,6 +174,7 @@ async def test_a_peer_serves_by_cid_while_its_searches_wait(tmp_path, autojump_c
             assert (PINS[1].cid, created_ms) in [(hit.pin.cid, hit.created_ms) for hit in hits]
 
 
+@pytest.mark.slow
 async def test_without_space_a_search_fails_until_there_is_some(
     tmp_path, autojump_clock, monkeypatch, caplog
 ) -> None:

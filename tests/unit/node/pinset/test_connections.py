@@ -129,6 +129,7 @@ def _no_place_is_chosen(monkeypatch: pytest.MonkeyPatch) -> None:
     temporary_folder("= ''")  # A command in this process may have set it.
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_no_place_is_chosen")
 def test_command_sorts_in_the_folder_of_the_peer(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -137,6 +138,7 @@ def test_command_sorts_in_the_folder_of_the_peer(
         assert {tmp_path} == places_of_sorts(tmp_path / "pinset", monkeypatch)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_no_place_is_chosen")
 def test_library_keeps_the_programs_temporary_folder_and_also_works_without_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -31,6 +31,7 @@ from tests.support.node.world import PEERS, a_world
 from tests.unit.node.pinset.database_rig import PINS, alone, execute, fill, hits_of, pin_all
 
 
+@pytest.mark.slow
 async def test_a_restart_reads_no_snapshot_and_applies_no_entry_again(
     tmp_path, autojump_clock, monkeypatch
 ) -> None:
@@ -58,6 +59,7 @@ DAMAGE = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "statement", [*DAMAGE.values(), "UPDATE head SET crc = 0"], ids=[*DAMAGE, "head"]
 )
@@ -100,6 +102,7 @@ async def test_damage_that_a_start_misses_reaches_no_snapshot(
             assert peer.state() == PinState(PINS)
 
 
+@pytest.mark.slow
 async def test_a_start_with_a_malformed_snapshot_names_a_remedy(tmp_path, autojump_clock) -> None:
     async with a_world() as world:
         await fill(world, tmp_path)
@@ -120,6 +123,7 @@ async def test_the_space_for_a_leaders_snapshot_includes_its_database(
             peer.raft._driver.folder.snapshots.check_space(100 * 2**20, is_decoded=True)
 
 
+@pytest.mark.slow
 async def test_an_inconsistent_pinset_stays_so_after_a_restart(tmp_path, autojump_clock) -> None:
     async with a_world() as world:
         async with alone(world, tmp_path) as peer:
@@ -133,6 +137,7 @@ async def test_an_inconsistent_pinset_stays_so_after_a_restart(tmp_path, autojum
             assert peer.state() == PinState(PINS[1:])
 
 
+@pytest.mark.slow
 async def test_a_database_without_space_stops_the_writes_until_it_has_some(
     tmp_path, autojump_clock, monkeypatch
 ) -> None:
@@ -198,6 +203,7 @@ def test_a_load_that_is_stopped_leaves_no_file(tmp_path, monkeypatch) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.slow
 def test_a_scratch_pinset_follows_a_snapshot_and_a_log(tmp_path, monkeypatch) -> None:
     monkeypatch.setattr(limits, "WRITE_BATCH_BYTES", 1000)
     with scratch_pinset(tmp_path) as empty:

@@ -102,6 +102,7 @@ def test_kept_checkpoints_are_limited_and_fit_into_a_reply() -> None:
     assert (kept[-1].log_index, kept[0].log_index // 1000) == (79_992, 46)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("verified_bytes", [0, 2**30], ids=["large", "small"])
 async def test_database_without_a_digest_gets_one_and_keeps_created(
     tmp_path, autojump_clock, monkeypatch, verified_bytes
@@ -119,6 +120,7 @@ async def test_database_without_a_digest_gets_one_and_keeps_created(
     assert read_head(path)["digest"] == digest
 
 
+@pytest.mark.slow
 async def test_start_rebuilds_a_small_database_with_a_wrong_digest(
     tmp_path, autojump_clock, caplog
 ) -> None:

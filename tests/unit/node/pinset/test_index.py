@@ -65,6 +65,7 @@ async def test_pins_of_a_snapshot_are_ordered_by_second_and_cid(tmp_path) -> Non
         assert await pinset.created() == expected
 
 
+@pytest.mark.slow
 async def test_a_scan_in_memory_gives_the_times_of_a_snapshot(tmp_path) -> None:
     rng = Random(0)
     state = PinState().apply([random_op(rng) for _ in range(100)])
@@ -103,6 +104,7 @@ async def test_created_follows_the_log_in_any_batches(tmp_path, monkeypatch, bat
         assert await pinset.index.get(CIDS[9]) is None
 
 
+@pytest.mark.slow
 async def test_no_step_of_a_search_or_a_write_grows_with_the_pinset(tmp_path) -> None:
     """Counts the instructions of SQLite, which show a statement that scans a table."""
 

@@ -56,6 +56,7 @@ async def test_entries_wait_for_their_lookups_on_a_slow_disk(disk: Disk) -> None
     assert (len(disk.state), disk.loop_queries) == (len(CIDS) - 20, 1)
 
 
+@pytest.mark.slow
 def test_a_late_lookup_of_an_old_state_hides_no_change(
     disk: Disk, monkeypatch: pytest.MonkeyPatch
 ) -> None:

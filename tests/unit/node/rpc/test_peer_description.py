@@ -100,6 +100,7 @@ def test_a_description_with_a_wrong_field_is_refused(change: dict[bytes, object]
         CLUSTER_ID.reply.decode(msgpack.packb(fields, use_bin_type=False))
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=80))
 def test_no_bytes_at_all_make_the_decoder_fail_otherwise(data: bytes) -> None:
     with contextlib.suppress(MalformedMessage):

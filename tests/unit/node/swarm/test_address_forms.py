@@ -80,6 +80,7 @@ def test_init_refuses_an_unsupported_address(tmp_path: Path, peer: NewPeer, mess
     assert not (tmp_path / "peer").exists()
 
 
+@pytest.mark.slow
 async def test_a_cluster_name_stays_in_the_peerstore_and_is_dialled(tmp_path: Path) -> None:
     folder = Folder(tmp_path)
     create_folder(folder, NewPeer(join=("/dnsaddr/a.test",)))

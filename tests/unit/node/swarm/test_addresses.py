@@ -44,6 +44,7 @@ async def _swarms(count: int) -> AsyncIterator[list[PeerSwarm]]:
         ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_connected", [False, True])
 async def test_a_peer_is_reached_where_it_listens(tmp_path: Path, *, is_connected: bool) -> None:
     async with _swarms(2) as [one, two]:
@@ -74,6 +75,7 @@ async def test_error_names_the_peer_that_answers_at_another_peers_address(
             )
 
 
+@pytest.mark.slow
 async def test_connection_at_another_address_does_not_confirm_a_new_address(tmp_path: Path) -> None:
     """A connection that stands, or an address known already, says nothing about a new address."""
     async with _swarms(2) as [one, two]:
@@ -98,6 +100,7 @@ async def test_check_of_a_silent_address_ends_in_time(tmp_path: Path) -> None:
                 )
 
 
+@pytest.mark.slow
 async def test_a_peer_is_reached_by_its_id_where_it_is_known(tmp_path: Path) -> None:
     async with _swarms(3) as [one, two, three]:
         addresses = _addresses(one, tmp_path, f"{two.listen_addrs[0]}/p2p/{two.peer_id}")

@@ -238,6 +238,7 @@ async def test_member_without_a_connection_is_not_asked(dht: DHT, swarm: MemoryS
     assert () == await dht.find(NEW)
 
 
+@pytest.mark.slow
 async def test_members_learn_from_a_third_one_where_they_are() -> None:
     """The third member, the first of them here, knows their addresses only from identify."""
     members: list[PeerID] = []

@@ -224,6 +224,7 @@ async def test_wrong_pubsub_message_is_neither_received_nor_passed_on(
     assert ([b"right"], [b"right"]) == (data_of(peer.received), other.received)
 
 
+@pytest.mark.slow
 async def test_malformed_key_of_a_member_with_an_rsa_key_is_ignored(
     autojump_clock, swarm: MemorySwarm
 ) -> None:
@@ -242,6 +243,7 @@ async def test_malformed_key_of_a_member_with_an_rsa_key_is_ignored(
     assert [(PeerID(peer_id), b"data")] == peer.received
 
 
+@pytest.mark.slow
 async def test_members_with_each_type_of_key_accept_each_others_messages(
     autojump_clock, swarm: MemorySwarm
 ) -> None:
@@ -362,6 +364,7 @@ async def test_stream_with_a_malformed_pubsub_message_is_reset(
         await stream.send_bytes(b"more")
 
 
+@pytest.mark.slow
 async def test_frozen_member_does_not_delay_messages_to_others(
     autojump_clock, swarm: MemorySwarm
 ) -> None:
@@ -383,6 +386,7 @@ async def test_frozen_member_does_not_delay_messages_to_others(
 # -- streams that end, restarts, membership
 
 
+@pytest.mark.slow
 async def test_restarted_member_gets_messages_again_when_it_subscribes(
     autojump_clock, swarm: MemorySwarm
 ) -> None:
@@ -419,6 +423,7 @@ async def test_messages_after_a_restart_are_no_repetitions(
     assert [b"before", b"after"] == data_of(other.received)
 
 
+@pytest.mark.slow
 async def test_member_without_pubsub_is_asked_rarely(autojump_clock, swarm: MemorySwarm) -> None:
     asked: list[float] = []
 
@@ -458,6 +463,7 @@ async def publish_regularly(peers: Iterable[Peer], rounds: int) -> None:
         await trio.sleep(15)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [3, 6, 9])
 async def test_each_member_receives_one_copy_of_each_message_of_the_others(
     autojump_clock, swarm: MemorySwarm, monkeypatch: pytest.MonkeyPatch, size: int

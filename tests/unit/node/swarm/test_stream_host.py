@@ -61,6 +61,7 @@ async def served() -> AsyncIterator[Served]:
         yield both
 
 
+@pytest.mark.slow
 async def test_hundreds_of_calls_at_once_are_all_answered() -> None:
     """py-libp2p's own negotiation lost some of 64."""
     async with served() as both:
@@ -93,6 +94,7 @@ async def test_call_to_a_peer_that_no_longer_serves_rpc_was_not_sent() -> None:
         assert both.calls == calls
 
 
+@pytest.mark.slow
 async def test_streaming_call_transfers_more_than_the_windows_in_both_directions() -> None:
     arguments = [*[encode_bytes(bytes(100_000))] * 100, LAST]
 

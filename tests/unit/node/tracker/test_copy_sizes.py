@@ -36,6 +36,7 @@ def files(count: int) -> dict[bytes, dict[bytes, bytes]]:
     return dict(split(b"%016d" % number) for number in range(count))
 
 
+@pytest.mark.slow
 async def test_block_that_a_file_repeats_counts_once(autojump_clock, tmp_path) -> None:
     root, blocks = split(bytes(80))
     assert 2 == len(blocks)
@@ -44,6 +45,7 @@ async def test_block_that_a_file_repeats_counts_once(autojump_clock, tmp_path) -
         assert [(root, sum(map(len, blocks.values())))] == peer.tracker.sizes.largest(5)
 
 
+@pytest.mark.slow
 async def test_size_that_the_daemon_tells_with_a_pin_needs_no_read(
     autojump_clock, tmp_path
 ) -> None:
@@ -55,6 +57,7 @@ async def test_size_that_the_daemon_tells_with_a_pin_needs_no_read(
         assert (MEASURED, False) == (peer.tracker.sizes.totals, "block/get" in kubo.commands)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_operators", [False, True])
 async def test_old_copies_are_read_once_after_an_upgrade(
     autojump_clock, tmp_path, is_operators: bool
@@ -77,6 +80,7 @@ async def test_old_copies_are_read_once_after_an_upgrade(
             assert (MEASURED, reads) == (peer.tracker.sizes.totals, "block/get" in kubo.commands)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_operators", [False, True])
 async def test_copies_that_a_late_comparison_finds_get_their_sizes(
     autojump_clock, tmp_path, is_operators: bool
@@ -104,6 +108,7 @@ async def test_copies_that_a_late_comparison_finds_get_their_sizes(
         assert MEASURED == peer.tracker.sizes.totals
 
 
+@pytest.mark.slow
 async def test_size_follows_the_mode_and_ends_with_the_copy(autojump_clock, tmp_path) -> None:
     direct = PIN.replace(mode=PinMode.DIRECT, max_depth=0)
     async with holder(tmp_path, daemon_of(Kubo(0)), pins=[direct]) as peer:
@@ -117,6 +122,7 @@ async def test_size_follows_the_mode_and_ends_with_the_copy(autojump_clock, tmp_
         assert SizeTotals(0, 0, 0, 0) == peer.tracker.sizes.totals
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("work", ["uploading", "receiving"])
 async def test_background_reads_slow_down_during_an_upload(
     autojump_clock, tmp_path, work: str
@@ -172,6 +178,7 @@ async def test_background_reads_wait_only_for_a_pin_that_gets_blocks(
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_direct_leftover_has_the_size_of_its_root(autojump_clock, tmp_path) -> None:
     kubo, direct = Kubo(0), PIN.replace(mode=PinMode.DIRECT, max_depth=0)
     async with holder(tmp_path, daemon_of(kubo), pins=[direct]):
@@ -191,6 +198,7 @@ async def test_request_does_not_wait_for_the_background(autojump_clock, tmp_path
         assert ({ROOT: SIZE}, False) == await sizes.of([ROOT, dead.cid], measures=True, wait_s=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["missing", "empty"])
 async def test_damaged_copy_has_no_size_and_is_not_read_again_until_it_is_verified(
     autojump_clock, tmp_path, kind: str
@@ -211,6 +219,7 @@ async def test_damaged_copy_has_no_size_and_is_not_read_again_until_it_is_verifi
         assert MEASURED == peer.tracker.sizes.totals
 
 
+@pytest.mark.slow
 async def test_copies_that_overflow_the_memory_or_meet_an_outage_get_their_sizes(
     autojump_clock, tmp_path, monkeypatch
 ) -> None:
@@ -251,6 +260,7 @@ async def test_further_waits_do_not_read_an_incomplete_copy_again(autojump_clock
         assert ({}, False) == await peer.tracker.sizes.of([ROOT], wait_s=0.1)
 
 
+@pytest.mark.slow
 async def test_copy_is_read_once_although_its_size_cannot_be_recorded(
     autojump_clock, tmp_path
 ) -> None:
@@ -271,6 +281,7 @@ async def test_copy_is_read_once_although_its_size_cannot_be_recorded(
         )
 
 
+@pytest.mark.slow
 async def test_verification_corrects_a_wrong_size(autojump_clock, tmp_path) -> None:
     async with holder(tmp_path, daemon_of(Kubo(0))) as peer:
         peer.tracker.sizes.note_size(ROOT, SIZE - 8)  # A pin has met an emptied block.
@@ -281,6 +292,7 @@ async def test_verification_corrects_a_wrong_size(autojump_clock, tmp_path) -> N
         assert MEASURED == peer.tracker.sizes.totals
 
 
+@pytest.mark.slow
 async def test_copy_that_the_daemon_has_lost_does_not_count(autojump_clock, tmp_path) -> None:
     kubo = Kubo(0)
     async with holder(tmp_path, daemon_of(kubo)) as peer:
@@ -292,6 +304,7 @@ async def test_copy_that_the_daemon_has_lost_does_not_count(autojump_clock, tmp_
         assert SizeTotals(0, 0, 1, 0) == peer.tracker.sizes.totals
 
 
+@pytest.mark.slow
 async def test_size_of_a_copy_that_is_lost_before_it_is_recorded_does_not_count(
     autojump_clock, tmp_path
 ) -> None:
@@ -307,6 +320,7 @@ async def test_size_of_a_copy_that_is_lost_before_it_is_recorded_does_not_count(
         assert SizeTotals(0, 0, 1, 0) == peer.tracker.sizes.totals
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restarts", [False, True])
 async def test_lost_copy_that_waited_for_its_new_holder_does_not_count(
     autojump_clock, tmp_path, restarts: bool
@@ -331,6 +345,7 @@ async def test_lost_copy_that_waited_for_its_new_holder_does_not_count(
         assert 0 == peer.tracker.sizes.totals.pinned_bytes
 
 
+@pytest.mark.slow
 async def test_long_read_delays_no_told_size_and_ends_with_its_pin(autojump_clock, tmp_path):
     root, blocks = split(b"a new file")
     kubo, source = Kubo(0), Kubo(1, blocks)

@@ -19,6 +19,7 @@ async def restart(peer, pins):
     await peer.until_idle()
 
 
+@pytest.mark.slow
 async def test_restart_between_two_checks_is_noticed(tmp_path, autojump_clock):
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_pinned("a")
@@ -27,6 +28,7 @@ async def test_restart_between_two_checks_is_noticed(tmp_path, autojump_clock):
         assert cid("a") in peer.ipfs.pinned
 
 
+@pytest.mark.slow
 async def test_cancelled_pin_is_no_restart(tmp_path, autojump_clock):
     async with running(tmp_path) as peer:
         await peer.until_idle()
@@ -40,6 +42,7 @@ async def test_cancelled_pin_is_no_restart(tmp_path, autojump_clock):
         assert stops == []
 
 
+@pytest.mark.slow
 async def test_proxy_that_closes_idle_connections_causes_no_endless_comparisons(
     tmp_path, autojump_clock
 ):
@@ -55,6 +58,7 @@ async def test_proxy_that_closes_idle_connections_causes_no_endless_comparisons(
         assert set(peer.ipfs.commands) == {"id"}
 
 
+@pytest.mark.slow
 async def test_own_pins_in_a_restored_repository_are_found(tmp_path, autojump_clock):
     async with running(tmp_path, pin("removed"), pin("moved"), pin("taken")) as peer:
         await peer.until_pinned("removed", "moved", "taken")
@@ -74,6 +78,7 @@ async def test_own_pins_in_a_restored_repository_are_found(tmp_path, autojump_cl
         assert leftovers == [(cid("removed"), PinMode.RECURSIVE)]
 
 
+@pytest.mark.slow
 async def test_lost_pin_that_a_count_finds_is_pinned_at_once(tmp_path, autojump_clock):
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_pinned("a")
@@ -96,6 +101,7 @@ async def test_refused_cid_is_an_error_of_that_pin_only(tmp_path, autojump_clock
         assert (await peer.status("b"), peer.tracker.outage) == (TrackerStatus.PINNED, "")
 
 
+@pytest.mark.slow
 async def test_proxy_that_closes_connections_after_some_idle_seconds_causes_few_comparisons(
     tmp_path, autojump_clock
 ):
@@ -124,6 +130,7 @@ async def test_stop_of_an_idle_daemon_is_noticed_at_the_next_check(tmp_path, aut
         assert peer.tracker.outage
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("is_configured", "failing"), [(True, ["ipfs-watch"]), (False, [])])
 async def test_long_outage_fails_one_task_unless_the_peer_has_no_daemon(
     tmp_path, autojump_clock, is_configured, failing
@@ -140,6 +147,7 @@ async def test_long_outage_fails_one_task_unless_the_peer_has_no_daemon(
         assert len(tasks) == len({task.name for task in tasks})
 
 
+@pytest.mark.slow
 async def test_all_workers_resume_after_an_outage(tmp_path, autojump_clock):
     async with running(tmp_path) as peer:
         peer.ipfs.missing = set(map(cid, range(30)))

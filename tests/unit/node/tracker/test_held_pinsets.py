@@ -32,6 +32,7 @@ async def refuse_lists(*_, **__):
     yield
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["is_down", "is_hanging", "cannot list"])
 async def test_tracker_lets_go_of_its_first_pinset_during_an_outage(
     tmp_path, autojump_clock, fault
@@ -51,6 +52,7 @@ async def test_tracker_lets_go_of_its_first_pinset_during_an_outage(
         assert first() is None
 
 
+@pytest.mark.slow
 async def test_pin_of_a_new_history_that_is_removed_during_an_outage_is_released(
     tmp_path, autojump_clock
 ) -> None:

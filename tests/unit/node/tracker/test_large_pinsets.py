@@ -46,6 +46,7 @@ def _listings(peer) -> int:
 # -- queues
 
 
+@pytest.mark.slow
 async def test_backlog_stays_on_disk_and_delays_no_new_pin(tmp_path, autojump_clock) -> None:
     old = [pin(n) for n in range(300)]
     async with running(tmp_path, *old) as peer:
@@ -61,6 +62,7 @@ async def test_backlog_stays_on_disk_and_delays_no_new_pin(tmp_path, autojump_cl
         assert [] == list(tmp_path.glob("*scratch*"))
 
 
+@pytest.mark.slow
 async def test_failed_pins_stay_on_disk_until_they_are_recovered(tmp_path, autojump_clock) -> None:
     pins = [pin(n) for n in range(20)]
     async with running(tmp_path, *pins) as peer:
@@ -92,6 +94,7 @@ async def test_failed_pin_that_a_snapshot_removes_is_no_failure(tmp_path, autoju
         assert (0, "") == peer.tracker.failures
 
 
+@pytest.mark.slow
 async def test_moved_pins_that_wait_forever_block_no_other_unpin(tmp_path, autojump_clock) -> None:
     pins = [pin(n) for n in range(30)]
     stuck = [on_other_peer(p).replace(allocations=(b"c",)) for p in pins[:20]]
@@ -107,6 +110,7 @@ async def test_moved_pins_that_wait_forever_block_no_other_unpin(tmp_path, autoj
         assert _in_memory(peer) <= 6
 
 
+@pytest.mark.slow
 async def test_work_is_found_again_after_the_scratch_disk_was_full(
     tmp_path, autojump_clock
 ) -> None:
@@ -127,6 +131,7 @@ async def test_work_is_found_again_after_the_scratch_disk_was_full(
 # -- unusual statuses
 
 
+@pytest.mark.slow
 async def test_cached_statuses_need_neither_the_daemon_nor_the_pinset(
     tmp_path, autojump_clock, monkeypatch
 ) -> None:
@@ -148,6 +153,7 @@ async def test_cached_statuses_need_neither_the_daemon_nor_the_pinset(
         assert {} == await peer.unusual()
 
 
+@pytest.mark.slow
 async def test_first_comparison_delays_only_statuses_that_depend_on_it(
     tmp_path, autojump_clock
 ) -> None:
@@ -180,6 +186,7 @@ async def test_peer_that_was_never_in_sync_calls_no_missing_pin_usual(
         assert {cid("missing"): TrackerStatus.PIN_QUEUED} == await peer.unusual()
 
 
+@pytest.mark.slow
 async def test_each_pin_of_this_peer_is_unusual_during_an_outage(tmp_path, autojump_clock) -> None:
     async with running(tmp_path, *map(pin, range(9)), on_other_peer(pin("remote"))) as peer:
         await peer.until_idle()
@@ -193,6 +200,7 @@ async def test_each_pin_of_this_peer_is_unusual_during_an_outage(tmp_path, autoj
     assert errors == await peer.unusual(is_fresh=True)
 
 
+@pytest.mark.slow
 async def test_fresh_calls_share_a_listing_that_begins_after_them(tmp_path, autojump_clock) -> None:
     async def expect(lacking) -> None:
         assert lacking == (await peer.unusual(is_fresh=True)).keys()
@@ -211,6 +219,7 @@ async def test_fresh_calls_share_a_listing_that_begins_after_them(tmp_path, auto
         assert 2 == _listings(peer)
 
 
+@pytest.mark.slow
 async def test_listing_stops_when_its_caller_leaves(tmp_path, autojump_clock) -> None:
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_idle()
@@ -271,6 +280,7 @@ async def test_list_of_the_daemon_may_mix_all_forms_of_cids(autojump_clock) -> N
 # -- pins that change while their operation is under way
 
 
+@pytest.mark.slow
 async def test_pin_that_a_snapshot_brings_back_during_its_unpin_is_made_again(
     tmp_path, autojump_clock
 ) -> None:

@@ -60,6 +60,7 @@ async def test_writes_keep_half_their_rate_during_a_scan(
         assert writes * WRITE_S > (trio.current_time() - began) / 2
 
 
+@pytest.mark.slow
 async def test_list_of_a_backlog_reads_no_pin(tmp_path, autojump_clock) -> None:
     pins = [pin(n) for n in range(20)]
     async with running(tmp_path, *pins) as peer:

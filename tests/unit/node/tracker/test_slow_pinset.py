@@ -17,6 +17,7 @@ from tests.support.node.tracker_rig import cid, pin, running
 from tests.unit.node.pinset.slow_disk import CIDS, disk  # noqa: F401
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_pinned", [True, False], ids=["operator's pins", "backlog"])
 async def test_start_reads_no_pin_on_the_event_loop(tmp_path, disk, is_pinned) -> None:
     disk.state.reader._slow_until = math.inf
@@ -31,6 +32,7 @@ async def test_start_reads_no_pin_on_the_event_loop(tmp_path, disk, is_pinned) -
     assert disk.loop_queries == 0
 
 
+@pytest.mark.slow
 async def test_verification_reads_no_pin_on_the_event_loop(tmp_path, disk) -> None:
     disk.state.reader._slow_until = math.inf
     async with running(tmp_path) as peer:

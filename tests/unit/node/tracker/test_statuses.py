@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
 import trio
 
 from node.tracker.interface import TrackerStatus
@@ -26,6 +27,7 @@ async def test_stored_pins_cost_one_question_together(tmp_path, autojump_clock) 
         assert 1 == sum(command.startswith("pin/") for command in peer.ipfs.commands)
 
 
+@pytest.mark.slow
 async def test_statuses_at_once_equal_the_single_ones(tmp_path, autojump_clock) -> None:
     direct = pin("direct", max_depth=0, mode=PinMode.DIRECT)
     stored = ("whole", "lost", "damaged", "weakened")
@@ -49,6 +51,7 @@ async def test_statuses_at_once_equal_the_single_ones(tmp_path, autojump_clock) 
             assert [replace(i, since=0) for i in single] == [replace(i, since=0) for i in found]
 
 
+@pytest.mark.slow
 async def test_tracker_declines_many_statuses_if_its_daemon_fails(tmp_path, autojump_clock) -> None:
     async with running(tmp_path, pin("a"), pin("b")) as peer:
         await peer.until_pinned("a", "b")

@@ -38,6 +38,7 @@ from tests.support.node.tracker_rig import (
 # -- following the pinset
 
 
+@pytest.mark.slow
 async def test_new_pin_is_pinned_on_the_daemon(tmp_path: Path, autojump_clock) -> None:
     async with running(tmp_path) as peer:
         peer.consensus.pin(pin("a"))
@@ -47,6 +48,7 @@ async def test_new_pin_is_pinned_on_the_daemon(tmp_path: Path, autojump_clock) -
         assert TrackerStatus.PINNED is await peer.status("a")
 
 
+@pytest.mark.slow
 async def test_unpinned_content_is_unpinned_on_the_daemon(tmp_path: Path, autojump_clock) -> None:
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_pinned("a")
@@ -69,6 +71,7 @@ async def test_peer_without_an_ipfs_daemon_leaves_all_content_to_others(
         assert {cid("a"): TrackerStatus.REMOTE} == await peer.statuses()
 
 
+@pytest.mark.slow
 async def test_only_allocated_content_is_pinned(tmp_path: Path, autojump_clock) -> None:
     remote = on_other_peer(pin("remote"))
     mine = on_other_peer(pin("mine")).replace(allocations=(OWN.multihash,))
@@ -95,6 +98,7 @@ async def test_content_whose_allocation_moves_is_unpinned(tmp_path: Path, autoju
         assert TrackerStatus.REMOTE is await peer.status("a")
 
 
+@pytest.mark.slow
 async def test_pin_is_cancelled_when_its_allocation_moves(tmp_path: Path, autojump_clock) -> None:
     async with running(tmp_path) as peer:
         peer.ipfs.pin_s = 1000
@@ -109,6 +113,7 @@ async def test_pin_is_cancelled_when_its_allocation_moves(tmp_path: Path, autoju
         assert {} == peer.ipfs.pinned
 
 
+@pytest.mark.slow
 async def test_content_pinned_again_while_it_is_unpinned_stays_pinned(
     tmp_path: Path, autojump_clock
 ) -> None:
@@ -126,6 +131,7 @@ async def test_content_pinned_again_while_it_is_unpinned_stays_pinned(
         assert {cid("a")} == peer.ipfs.pinned.keys()
 
 
+@pytest.mark.slow
 async def test_recursive_pin_never_becomes_direct(tmp_path: Path, autojump_clock) -> None:
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_pinned("a")
@@ -138,6 +144,7 @@ async def test_recursive_pin_never_becomes_direct(tmp_path: Path, autojump_clock
         assert TrackerStatus.PINNED is await peer.status("a")
 
 
+@pytest.mark.slow
 async def test_running_pin_with_a_new_name_goes_on(tmp_path: Path, autojump_clock) -> None:
     async with running(tmp_path) as peer:
         peer.ipfs.pin_s = 100
@@ -150,6 +157,7 @@ async def test_running_pin_with_a_new_name_goes_on(tmp_path: Path, autojump_cloc
         assert 1 == peer.ipfs.commands.count("pin/add")
 
 
+@pytest.mark.slow
 async def test_new_version_is_pinned_from_the_old_one(tmp_path: Path, autojump_clock) -> None:
     async with running(tmp_path, pin("old")) as peer:
         await peer.until_pinned("old")
@@ -170,6 +178,7 @@ async def test_origins_of_a_pin_are_connected(tmp_path: Path, autojump_clock) ->
         assert [[address]] == [r.arguments for r in peer.ipfs.requests("swarm/connect")]
 
 
+@pytest.mark.slow
 async def test_removed_peer_stops_pinning_and_keeps_its_content(
     tmp_path: Path, autojump_clock
 ) -> None:
@@ -186,6 +195,7 @@ async def test_removed_peer_stops_pinning_and_keeps_its_content(
         assert {cid("a")} == peer.ipfs.pinned.keys()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 async def test_daemon_holds_the_pinset_after_random_changes_and_faults(
     tmp_path: Path, autojump_clock, seed: int
@@ -237,6 +247,7 @@ async def test_missing_pins_are_made_at_the_start(tmp_path: Path, autojump_clock
         assert not any(cid("a") in request.cids for request in peer.ipfs.requests("pin/add"))
 
 
+@pytest.mark.slow
 async def test_nothing_is_compared_before_the_peer_is_in_sync(
     tmp_path: Path, autojump_clock
 ) -> None:
@@ -254,6 +265,7 @@ async def test_nothing_is_compared_before_the_peer_is_in_sync(
         assert "pin/rm" not in restarted.ipfs.commands
 
 
+@pytest.mark.slow
 async def test_pins_removed_while_the_peer_was_down_are_unpinned(
     tmp_path: Path, autojump_clock
 ) -> None:
@@ -280,6 +292,7 @@ async def test_pins_of_the_operator_are_never_removed(tmp_path: Path, autojump_c
         assert {cid("a"), cid("b")} == peer.ipfs.pinned.keys()
 
 
+@pytest.mark.slow
 async def test_pinset_is_compared_after_a_snapshot_replaced_it(
     tmp_path: Path, autojump_clock
 ) -> None:
@@ -295,6 +308,7 @@ async def test_pinset_is_compared_after_a_snapshot_replaced_it(
 # -- faults of the daemon
 
 
+@pytest.mark.slow
 async def test_pins_wait_for_a_daemon_that_is_down(tmp_path: Path, autojump_clock) -> None:
     async with running(tmp_path) as peer:
         await peer.until_idle()
@@ -312,6 +326,7 @@ async def test_pins_wait_for_a_daemon_that_is_down(tmp_path: Path, autojump_cloc
         assert "IPFS daemon does not answer" in waiting.error
 
 
+@pytest.mark.slow
 async def test_status_is_an_error_while_the_daemon_is_down(tmp_path: Path, autojump_clock) -> None:
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_pinned("a")
@@ -340,6 +355,7 @@ async def test_daemon_that_hangs_is_reported(tmp_path: Path, autojump_clock) -> 
         assert "did not answer within 10 s" in info.error
 
 
+@pytest.mark.slow
 async def test_running_pin_continues_when_the_daemon_restarts(
     tmp_path: Path, autojump_clock
 ) -> None:
@@ -355,6 +371,7 @@ async def test_running_pin_continues_when_the_daemon_restarts(
         await peer.until_pinned("a")
 
 
+@pytest.mark.slow
 async def test_empty_daemon_in_place_of_the_old_one_gets_all_pins(
     tmp_path: Path, autojump_clock
 ) -> None:
@@ -368,6 +385,7 @@ async def test_empty_daemon_in_place_of_the_old_one_gets_all_pins(
             await peer.until_pinned("a", "b")
 
 
+@pytest.mark.slow
 async def test_full_disk_of_the_daemon_is_reported_and_recovered(
     tmp_path: Path, autojump_clock
 ) -> None:
@@ -385,6 +403,7 @@ async def test_full_disk_of_the_daemon_is_reported_and_recovered(
         assert TrackerStatus.PIN_QUEUED is queued.status
 
 
+@pytest.mark.slow
 async def test_content_that_cannot_be_pinned_is_an_error(tmp_path: Path, autojump_clock) -> None:
     async with running(tmp_path) as peer:
         peer.ipfs.unpinnable.add(cid("a"))
@@ -397,6 +416,7 @@ async def test_content_that_cannot_be_pinned_is_an_error(tmp_path: Path, autojum
         assert (1, failed.error) == peer.tracker.failures
 
 
+@pytest.mark.slow
 async def test_pins_that_finish_during_a_listing_are_not_called_lost(
     tmp_path: Path, autojump_clock
 ) -> None:
@@ -413,6 +433,7 @@ async def test_pins_that_finish_during_a_listing_are_not_called_lost(
         assert [TrackerStatus.PINNING] * 5 == listed
 
 
+@pytest.mark.slow
 async def test_pins_lost_by_the_daemon_are_recovered(tmp_path: Path, autojump_clock) -> None:
     async with running(tmp_path, pin("a"), pin("b")) as peer:
         await peer.until_pinned("a", "b")
@@ -431,6 +452,7 @@ async def test_pins_lost_by_the_daemon_are_recovered(tmp_path: Path, autojump_cl
 # -- content that nobody provides, and many pins
 
 
+@pytest.mark.slow
 async def test_content_that_nobody_provides_does_not_block_new_pins(
     tmp_path: Path, autojump_clock
 ) -> None:
@@ -464,6 +486,7 @@ async def test_content_that_nobody_provides_is_pinned_when_somebody_does(
         assert "no block arrived for 120 s; no connected IPFS peer provides it" == waiting.error
 
 
+@pytest.mark.slow
 async def test_pin_in_progress_reports_its_blocks(tmp_path: Path, autojump_clock) -> None:
     async with running(tmp_path) as peer:
         peer.ipfs.pin_s = 100
@@ -476,6 +499,7 @@ async def test_pin_in_progress_reports_its_blocks(tmp_path: Path, autojump_clock
         assert 50 < info.blocks < 110
 
 
+@pytest.mark.slow
 async def test_concurrent_pins_are_limited(tmp_path: Path, autojump_clock) -> None:
     async with running(tmp_path, config=replace(CONFIG, concurrent_pins=2)) as peer:
         peer.ipfs.pin_s = 10
@@ -498,6 +522,7 @@ async def test_pin_beyond_the_size_of_the_queue_is_an_error(tmp_path: Path, auto
         assert "max_pin_queue_size" in (await peer.tracker.status(cid(2))).error
 
 
+@pytest.mark.slow
 async def test_new_pins_precede_old_ones(tmp_path: Path, autojump_clock) -> None:
     async with running(tmp_path, config=replace(CONFIG, concurrent_pins=1)) as peer:
         peer.ipfs.pin_s = 10
@@ -525,6 +550,7 @@ async def test_hundred_thousand_pins_at_once(tmp_path: Path, autojump_clock) -> 
 # -- the record
 
 
+@pytest.mark.slow
 async def test_damaged_record_is_replaced_and_keeps_pins(
     tmp_path: Path, autojump_clock, caplog
 ) -> None:

@@ -47,6 +47,7 @@ async def test_part_with_another_size_than_stated_fails(dag: MemoryBlocks, state
         await dag.read(dag.file([(dag.put(b"ab"), stated)], b"start"))
 
 
+@pytest.mark.slow
 async def test_sharded_folder_is_listed_and_searched_by_hash(dag: MemoryBlocks) -> None:
     names = [b"\xff%d" % number for number in range(300)]
     root = dag.trie((name, dag.put(name)) for name in names)
@@ -97,6 +98,7 @@ _ENDLESS: dict[str, Callable[[MemoryBlocks], bytes]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reason", _ENDLESS)
 async def test_endless_dag_is_refused_after_few_blocks(dag: MemoryBlocks, reason: str) -> None:
     root = dag.folder([(b"x", _ENDLESS[reason](dag))])
@@ -106,6 +108,7 @@ async def test_endless_dag_is_refused_after_few_blocks(dag: MemoryBlocks, reason
     assert len(dag.fetched) < 3000
 
 
+@pytest.mark.slow
 async def test_many_equal_folders_and_a_terabyte_of_zeros_are_accepted(dag: MemoryBlocks) -> None:
     zeros = dag.doubled(bytes(2**18), 22)
     same = dag.folder((b"%04d" % n, dag.put(b"")) for n in range(1000))
@@ -115,6 +118,7 @@ async def test_many_equal_folders_and_a_terabyte_of_zeros_are_accepted(dag: Memo
     assert bytes(9) == await dag.read(zeros, span=(2**39 - 4, 2**39 + 5))
 
 
+@pytest.mark.slow
 async def test_car_has_each_block_once_and_no_part_of_it_looks_whole(dag: MemoryBlocks) -> None:
     dag.doubled(b"", 50)
     root = dag.put(list_of(*map(Block._make, dag.data.items())).data, 0x129)
@@ -133,6 +137,7 @@ async def test_car_of_an_unknown_codec_fails(dag: MemoryBlocks) -> None:
         await dag.read(dag.folder([(b"eth", dag.put(b"block", 0x90))]), form="car")
 
 
+@pytest.mark.slow
 async def test_endless_file_is_refused_after_few_requests() -> None:
     dag = MemoryBlocks()
     with pytest.raises(BadDag, match="small blocks"):

@@ -41,6 +41,7 @@ def walk(dag, cid, start, stop):
             offset += size
 
 
+@pytest.mark.slow
 async def test_ranges_of_files_with_shared_parts_are_in_depth_first_order(dag) -> None:
     chance = random.Random(1)
     for _ in range(150):
@@ -100,6 +101,7 @@ async def test_export_without_duplicates_forgets_nothing_or_fails(dag, monkeypat
         await cids_in(dag, root, has_duplicates=False)
 
 
+@pytest.mark.slow
 async def test_chain_of_versions_holds_each_shared_link_once(dag, monkeypatch) -> None:
     monkeypatch.setattr(dag_module, "MAX_HELD_BYTES", 20_000)
     files, root = [(b"f%d" % n, dag.put(b"%d" % n)) for n in range(20)], dag.put(b"")

@@ -180,6 +180,7 @@ class Simulation:
             assert 8 == self.queue.queue_length
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 async def test_work_queue_keeps_its_invariants_and_loses_no_key(
     autojump_clock, nursery, seed

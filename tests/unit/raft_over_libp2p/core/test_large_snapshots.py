@@ -117,6 +117,7 @@ def learner_that_installs() -> tuple[Solo, Call]:
     return solo, call
 
 
+@pytest.mark.slow
 def test_the_silence_of_a_learner_counts_from_the_end_of_its_snapshot() -> None:
     solo, call = learner_that_installs()
     solo.respond(call, installed(solo))
@@ -126,6 +127,7 @@ def test_the_silence_of_a_learner_counts_from_the_end_of_its_snapshot() -> None:
     assert "d" not in suffrages(solo)
 
 
+@pytest.mark.slow
 def test_a_silent_learner_is_removed_when_its_snapshot_fails() -> None:
     solo, call = learner_that_installs()
     solo.fail(call)

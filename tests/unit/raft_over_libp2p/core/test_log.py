@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -127,6 +128,7 @@ def test_a_log_behind_a_snapshot_starts_after_it() -> None:
     assert log.has(Index(11))
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(1, 4), max_size=12), st.integers(0, 5), st.integers(0, 14))
 def test_the_hint_is_the_last_index_before_whose_term_is_not_larger(steps, term, before) -> None:
     terms = sorted(steps)
@@ -188,6 +190,7 @@ class Model:
 STEPS = ["append", "append", "truncate", "snapshot", "compact", "reset", "write", "persist"]
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.sampled_from(STEPS), st.integers(0, 5)), max_size=40))
 def test_what_is_called_durable_is_on_the_disk_or_in_a_snapshot(steps) -> None:
     """Rules 8 and 12, for any order of changes, writes and completions."""

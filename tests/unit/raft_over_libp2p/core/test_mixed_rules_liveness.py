@@ -166,6 +166,7 @@ class TestRule17Heartbeats:
         solo.answered("b", heartbeat(1))
         assert solo.status.commit_index == 0
 
+    @pytest.mark.slow
     def test_a_silent_peer_gathers_a_bounded_number(self) -> None:
         solo = Solo("a", "b", "c", "d")
         solo.lead()

@@ -313,6 +313,7 @@ class TestPreVote:
         solo.respond(solo.take_calls(RequestPreVoteRequest)[0], pre_vote(7, granted=False))
         assert solo.term == 7
 
+    @pytest.mark.slow
     def test_a_partitioned_server_does_not_disturb_when_it_returns(self) -> None:
         """Thesis 9.6: a partitioned server would otherwise disrupt the cluster on rejoining."""
         cluster = Cluster(["a", "b", "c"])

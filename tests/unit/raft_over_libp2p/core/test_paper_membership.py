@@ -128,6 +128,7 @@ def test_a_leader_that_removes_itself_does_not_count_itself() -> None:
     assert cluster.commit_index(first) == index - 1
 
 
+@pytest.mark.slow
 def test_a_removed_server_does_not_disrupt_the_cluster() -> None:
     """4.2.3."""
     cluster = Cluster(["a", "b", "c", "d"])

@@ -108,6 +108,7 @@ def test_a_wiped_voter_comes_back_by_snapshot() -> None:
     assert node.applied == cluster.leader().applied
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_all_states_are_the_same_whatever_falls(seed: int) -> None:
     """State machine safety with snapshots, crashes and slow disks."""

@@ -14,6 +14,7 @@ def test_majority_is_more_than_half_of_the_voters(voters: int, needed: int) -> N
     assert majority(voters) == needed
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(0, 9), min_size=1, max_size=9))
 def test_value_is_the_largest_that_more_than_half_of_the_voters_reached(values: list[int]) -> None:
     naive = max(v for v in values if 2 * sum(w >= v for w in values) > len(values))

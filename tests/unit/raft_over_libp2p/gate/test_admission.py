@@ -25,6 +25,7 @@ from raft_over_libp2p.types import LogPosition
 from tests.unit.raft_over_libp2p.gate.clusters import grown, ids, read, wipe
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pre_vote_disabled", [False, True])
 @pytest.mark.parametrize(("founders", "keeps_member_file"), [(1, True), (1, False), (3, False)])
 async def test_wiped_voter_elects_no_server_that_lacks_a_write(
@@ -73,6 +74,7 @@ async def test_wiped_voter_that_caught_up_halfway_does_not_vote_after_a_restart(
             await b.raft.wait_for_leader(timeout_s=20)
 
 
+@pytest.mark.slow
 async def test_voter_with_only_its_key_votes_again_when_it_has_caught_up(autojump_clock) -> None:
     async with grown() as (cluster, a, b, c):
         await wipe(cluster, b, keeps_member_file=False)
@@ -84,6 +86,7 @@ async def test_voter_with_only_its_key_votes_again_when_it_has_caught_up(autojum
         assert 1 == len(ids([b, c]))
 
 
+@pytest.mark.slow
 async def test_leader_that_no_other_voter_confirms_commits_nothing_with_a_wiped_voter(
     autojump_clock,
 ) -> None:
@@ -98,6 +101,7 @@ async def test_leader_that_no_other_voter_confirms_commits_nothing_with_a_wiped_
         assert 0 == b.raft.last_index
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("add", ["join", "add_voter"])
 async def test_server_that_knows_of_its_loss_waits_until_it_is_removed_and_added(
     autojump_clock, add
@@ -121,6 +125,7 @@ async def test_server_that_knows_of_its_loss_waits_until_it_is_removed_and_added
         assert ({}, False) == (c.raft.status().unusable, b.raft.status().has_lost_state)
 
 
+@pytest.mark.slow
 async def test_go_leader_gets_a_lost_server_back_only_after_a_confirmed_removal(
     autojump_clock,
 ) -> None:
@@ -140,6 +145,7 @@ async def test_go_leader_gets_a_lost_server_back_only_after_a_confirmed_removal(
         assert {"first": 1} == b.state_machine.data
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fails_at_once", [False, True])
 async def test_cluster_that_was_bootstrapped_on_one_server_elects(
     autojump_clock, fails_at_once
@@ -159,6 +165,7 @@ async def test_cluster_that_was_bootstrapped_on_one_server_elects(
         assert {"k": 1} == await read(c)
 
 
+@pytest.mark.slow
 async def test_second_voter_that_starts_after_its_addition_elects_the_first(autojump_clock) -> None:
     async with grown(1) as (cluster, a):
         with suppress(OutcomeUnknown):
@@ -168,6 +175,7 @@ async def test_second_voter_that_starts_after_its_addition_elects_the_first(auto
         assert {"first": 1} == await read(await cluster.add_server())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_snapshot", [False, True])
 async def test_second_voter_elects_the_first_beside_a_learner_and_after_restarts(
     autojump_clock, has_snapshot
@@ -187,6 +195,7 @@ async def test_second_voter_elects_the_first_beside_a_learner_and_after_restarts
         assert {"first": 1} == await read(b)
 
 
+@pytest.mark.slow
 async def test_wiped_voter_does_not_elect_a_server_that_missed_the_third_voter(
     autojump_clock, nursery
 ) -> None:
@@ -209,6 +218,7 @@ async def test_wiped_voter_does_not_elect_a_server_that_missed_the_third_voter(
             await a.raft.wait_for_leader(timeout_s=20)
 
 
+@pytest.mark.slow
 async def test_restarts_between_admission_and_the_first_entry_are_no_loss(autojump_clock) -> None:
     async with grown(2) as (cluster, a, _):
         new = await cluster.add_server()
@@ -224,6 +234,7 @@ async def test_restarts_between_admission_and_the_first_entry_are_no_loss(autoju
         assert {"first": 1} == await read(new)
 
 
+@pytest.mark.slow
 async def test_second_voter_that_does_not_trust_the_first_says_so(autojump_clock) -> None:
     async with grown(1, config=RaftConfig(trusted_peers=frozenset())) as (cluster, a):
         with suppress(OutcomeUnknown):
@@ -248,6 +259,7 @@ async def test_two_wiped_founders_elect_nobody_beside_the_third(autojump_clock) 
         assert a.raft.leader() is None
 
 
+@pytest.mark.slow
 async def test_second_admission_after_a_restart_does_not_lower_the_floor(autojump_clock) -> None:
     async with grown() as (cluster, a, b, _):
         await wipe(cluster, b, keeps_member_file=False)

@@ -53,6 +53,7 @@ async def test_odd_founder_gets_no_entry_and_says_why(autojump_clock, is_late, o
         assert {"key": 1} == await read(b)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("go", ["", "ab"])
 async def test_founders_may_name_the_members_in_any_order(autojump_clock, go) -> None:
     async with founders("bca", "acb", "abc", go=go) as (cluster, a, b, c):
@@ -63,6 +64,7 @@ async def test_founders_may_name_the_members_in_any_order(autojump_clock, go) ->
         assert ({"key": 1}, "") == (c.state_machine.data, c.raft.status().obstacle)
 
 
+@pytest.mark.slow
 async def test_odd_founder_refuses_the_first_entry_of_a_go_leader(autojump_clock) -> None:
     async with founders("abc", "abc", "ac", go="ab") as (cluster, a, b, c):
         await start(cluster, a, b)
@@ -74,6 +76,7 @@ async def test_odd_founder_refuses_the_first_entry_of_a_go_leader(autojump_clock
         assert ANOTHER_LIST in status.obstacle
 
 
+@pytest.mark.slow
 async def test_odd_founder_is_not_elected_by_a_go_peer(autojump_clock) -> None:
     async with founders("abc", "abc", "ac", go="ab") as (cluster, a, _, c):
 
@@ -88,6 +91,7 @@ async def test_odd_founder_is_not_elected_by_a_go_peer(autojump_clock) -> None:
         assert f"{a.server_id} names other members" in c.raft.status().obstacle
 
 
+@pytest.mark.slow
 async def test_founder_that_starts_after_a_change_gets_the_members_from_the_log(
     autojump_clock,
 ) -> None:

@@ -35,6 +35,7 @@ async def another_cluster(cluster):
     return other
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("founders", [1, 3])
 async def test_clusters_with_the_same_founders_have_different_ids(autojump_clock, founders) -> None:
     found = []
@@ -46,6 +47,7 @@ async def test_clusters_with_the_same_founders_have_different_ids(autojump_clock
     assert 2 == len(found) == len(set(found) - {""})
 
 
+@pytest.mark.slow
 async def test_existing_cluster_gets_its_id_from_its_next_leader_and_a_late_member_follows(
     autojump_clock,
 ) -> None:
@@ -63,6 +65,7 @@ async def test_existing_cluster_gets_its_id_from_its_next_leader_and_a_late_memb
         assert [32] == [len(each) for each in ids([a, b, c])]
 
 
+@pytest.mark.slow
 async def test_ids_of_two_leaders_of_one_cluster_become_one(autojump_clock) -> None:
     async with grown() as (cluster, *servers):
         await downgrade(cluster)
@@ -74,6 +77,7 @@ async def test_ids_of_two_leaders_of_one_cluster_become_one(autojump_clock) -> N
         assert {"a" * 32} == ids(servers)
 
 
+@pytest.mark.slow
 async def test_id_is_not_settled_while_a_member_may_have_another(autojump_clock) -> None:
     async with grown() as (cluster, a, b, _):
         await downgrade(cluster)
@@ -85,6 +89,7 @@ async def test_id_is_not_settled_while_a_member_may_have_another(autojump_clock)
         assert not any(server.stores.cluster.record.is_settled for server in (a, b))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("add", ["join", "add_voter", "add_nonvoter"])
 async def test_server_of_another_cluster_is_not_added(autojump_clock, add) -> None:
     async with grown(1) as (cluster, a):
@@ -96,6 +101,7 @@ async def test_server_of_another_cluster_is_not_added(autojump_clock, add) -> No
         assert (before, {"first": "other"}) == (a.raft.last_index, await read(other))
 
 
+@pytest.mark.slow
 async def test_learner_that_starts_late_with_another_log_is_removed_again(
     autojump_clock, nursery
 ) -> None:
@@ -114,6 +120,7 @@ async def test_learner_that_starts_late_with_another_log_is_removed_again(
         assert (("n1",), {"first": "other"}) == (a.raft.configuration().ids, await read(other))
 
 
+@pytest.mark.slow
 async def test_member_on_the_folder_of_another_cluster_with_the_same_members_is_refused(
     autojump_clock,
 ) -> None:
@@ -128,6 +135,7 @@ async def test_member_on_the_folder_of_another_cluster_with_the_same_members_is_
         assert {b.server_id: "belongs to another cluster"} == a.raft.status().unusable
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("old_cluster", ["trusted", "untrusted", "unsettled", "go"])
 async def test_sole_founder_with_only_its_key_stops_when_its_old_cluster_calls(
     autojump_clock, old_cluster
@@ -162,6 +170,7 @@ async def test_sole_founder_with_only_its_key_stops_when_its_old_cluster_calls(
             await attempt()
 
 
+@pytest.mark.slow
 async def test_founder_that_several_members_claim_at_once_raises_one_error(autojump_clock) -> None:
     async def slow_disk(work) -> None:
         with trio.CancelScope(shield=True):  # like a thread
@@ -183,6 +192,7 @@ async def test_founder_that_several_members_claim_at_once_raises_one_error(autoj
         await run()
 
 
+@pytest.mark.slow
 async def test_founder_that_was_removed_before_it_got_the_id_joins_again(autojump_clock) -> None:
     async with grown(founders=3) as (cluster, a, b, _):
         await cluster.stop(b)
@@ -196,6 +206,7 @@ async def test_founder_that_was_removed_before_it_got_the_id_joins_again(autojum
         assert ids([a]) == ids([b])
 
 
+@pytest.mark.slow
 async def test_last_founder_of_a_cluster_that_shrank_is_not_told_to_delete_its_folder(
     autojump_clock, caplog
 ) -> None:
@@ -207,6 +218,7 @@ async def test_last_founder_of_a_cluster_that_shrank_is_not_told_to_delete_its_f
         assert "delete" not in caplog.text
 
 
+@pytest.mark.slow
 async def test_leader_that_only_commits_its_own_removal_creates_no_id(autojump_clock) -> None:
     async with grown(2) as (cluster, a, b):
         b.stores.log.failure = DiskFull
@@ -221,6 +233,7 @@ async def test_leader_that_only_commits_its_own_removal_creates_no_id(autojump_c
         assert {""} == ids([a, b])
 
 
+@pytest.mark.slow
 async def test_stranger_cannot_stop_a_founder_by_counting_it_as_a_voter(autojump_clock) -> None:
     async with grown() as (cluster, a, *_):
         other = await another_cluster(cluster)
@@ -234,6 +247,7 @@ async def test_stranger_cannot_stop_a_founder_by_counting_it_as_a_voter(autojump
         assert a.raft.is_leader
 
 
+@pytest.mark.slow
 async def test_recovered_cluster_has_one_new_id_and_refuses_a_lost_server(autojump_clock) -> None:
     async with grown() as (cluster, a, b, c):
         for server in (a, b, c):
@@ -251,6 +265,7 @@ async def test_recovered_cluster_has_one_new_id_and_refuses_a_lost_server(autoju
         assert (1, 2) == (len(ids([a, b])), len(ids([a, b, c])))
 
 
+@pytest.mark.slow
 async def test_restored_backup_is_a_new_cluster_that_the_old_one_does_not_stop(
     autojump_clock,
 ) -> None:
@@ -266,6 +281,7 @@ async def test_restored_backup_is_a_new_cluster_that_the_old_one_does_not_stop(
             await a.raft.join(b.server_id)
 
 
+@pytest.mark.slow
 async def test_stores_of_an_application_without_a_record_are_never_a_mismatch(
     autojump_clock,
 ) -> None:
@@ -279,6 +295,7 @@ async def test_stores_of_an_application_without_a_record_are_never_a_mismatch(
         assert ({"first": 1}, {""}) == (await read(a), ids([b]))
 
 
+@pytest.mark.slow
 async def test_each_recovery_of_a_sole_survivor_has_a_new_id(autojump_clock) -> None:
     async with grown(1) as (cluster, a):
         found = ids([a])

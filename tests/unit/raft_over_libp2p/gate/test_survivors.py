@@ -91,6 +91,7 @@ async def test_survivors_keep_all_writes_in_any_order_of_starts(autojump_clock, 
         await assert_all_have(ALL, *survivors)
 
 
+@pytest.mark.slow
 async def test_survivors_name_the_missing_voter_and_can_go_on_without_it(autojump_clock) -> None:
     async with lagging() as (cluster, newest, b, c):
         recover(newest, b, c)
@@ -209,6 +210,7 @@ async def test_non_voter_with_a_later_term_takes_the_state_of_the_voters_for_goo
         assert "missed" not in non_voter.state_machine.data
 
 
+@pytest.mark.slow
 async def test_sole_survivor_that_had_not_caught_up_leads(autojump_clock) -> None:
     async with grown(2) as (cluster, _, b):
         await stop_all(cluster)
@@ -219,6 +221,7 @@ async def test_sole_survivor_that_had_not_caught_up_leads(autojump_clock) -> Non
         await assert_all_have(EARLY, b)
 
 
+@pytest.mark.slow
 async def test_survivors_without_greetings_wait_and_elect_the_newest_log(autojump_clock) -> None:
     async with lagging() as (cluster, newest, b, c):
         transport_of = cluster.network.transport
@@ -239,6 +242,7 @@ async def test_survivors_without_greetings_wait_and_elect_the_newest_log(autojum
         assert [ALL] * 3 == [await read(server) for server in (newest, b, c)]
 
 
+@pytest.mark.slow
 async def test_recovery_whose_snapshot_fails_leaves_the_term(autojump_clock) -> None:
     class Failing(DecodingFSM):
         def snapshot(self):

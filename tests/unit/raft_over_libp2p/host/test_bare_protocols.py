@@ -106,12 +106,14 @@ async def test_bare_protocol_proposed_second_is_served_by_py_libp2p() -> None:
         assert service.kinds == ["NetStream"]
 
 
+@pytest.mark.slow
 async def test_other_protocols_are_served_by_py_libp2p() -> None:
     async with served() as (one, two, service):
         assert await echoed(one, two) == b"echo"
         assert service.kinds == []
 
 
+@pytest.mark.slow
 async def test_a_bare_handler_that_raises_ends_its_stream_only() -> None:
     """Upstream fault 1."""
     async with served() as (one, two, _):
@@ -125,6 +127,7 @@ async def test_a_bare_handler_that_raises_ends_its_stream_only() -> None:
         assert await read_all(stream) == AGREED + b"PING"
 
 
+@pytest.mark.slow
 async def test_removed_bare_protocol_is_refused() -> None:
     async with served() as (one, two, _):
         two.host.remove_stream_handler(OURS)
@@ -138,6 +141,7 @@ async def test_removed_bare_protocol_is_refused() -> None:
         assert answer == MULTISTREAM_HEADER + b"\x03na\n"
 
 
+@pytest.mark.slow
 async def test_stream_without_a_proposal_does_not_disturb_others() -> None:
     async with served() as (one, two, _):
         for first_bytes in (b"", AGREED[:5]):

@@ -62,6 +62,7 @@ async def test_a_silent_address_does_not_keep_a_good_one_waiting(silent: Multiad
         assert one.dialler.is_connected(other.host.get_id())
 
 
+@pytest.mark.slow
 async def test_several_dials_of_one_peer_make_one_connection() -> None:
     two = Identity.generate()
     async with open_swarm(Identity.generate()) as one, open_swarm(two, None, [LOOPBACK]) as other:
@@ -72,6 +73,7 @@ async def test_several_dials_of_one_peer_make_one_connection() -> None:
         assert len(one.host.get_network().get_connections(other.host.get_id())) == 1
 
 
+@pytest.mark.slow
 async def test_a_peer_that_restarts_is_reached_at_once() -> None:
     """Upstream fault 16: for 100 ms py-libp2p takes the dead connection for a live one."""
     two = Identity.generate()

@@ -62,6 +62,7 @@ async def test_failure_is_explained(autojump_clock, name: str, reason: str) -> N
         await resolve(name, A, zone)
 
 
+@pytest.mark.slow
 async def test_look_ups_and_addresses_are_limited() -> None:
     names = [f"n{number}" for number in range(100)]
     records = {
@@ -109,6 +110,7 @@ async def test_each_dial_gets_the_present_records(is_cluster_name: bool) -> None
             assert one.dialler.is_connected(two.host.get_id())
 
 
+@pytest.mark.slow
 async def test_check_of_a_name_fails_if_another_peer_answers_there() -> None:
     listen = [Multiaddr("/ip4/127.0.0.1/tcp/0")]
     async with (

@@ -40,6 +40,7 @@ async def test_two_hosts_with_the_same_secret_communicate() -> None:
         assert await echoed(two, one) == b"echo"
 
 
+@pytest.mark.slow
 async def test_identify_tells_the_protocols_and_ping_answers() -> None:
     async with swarm_pair() as (one, two):
         two.host.set_stream_handler(ECHO, echo)
@@ -55,6 +56,7 @@ def _protocols(one: PeerSwarm, two: PeerSwarm) -> list[str]:
     return store.get_protocols(two.host.get_id()) if two.host.get_id() in store.peer_ids() else []
 
 
+@pytest.mark.slow
 async def test_a_handler_that_raises_ends_its_stream_and_not_the_host() -> None:
     """Upstream fault 1: on the stock host it cancels every task of the swarm."""
 
@@ -74,6 +76,7 @@ async def test_a_handler_that_raises_ends_its_stream_and_not_the_host() -> None:
         assert await echoed(one, two) == b"echo"
 
 
+@pytest.mark.slow
 async def test_a_malformed_protocol_name_does_not_end_the_host() -> None:
     """Upstream fault 1, from afar: py-libp2p's own negotiation raises on a name that is not UTF-8."""
     async with swarm_pair() as (one, two):
@@ -125,6 +128,7 @@ async def test_a_wrong_secret_is_a_clear_error_at_once(theirs: ClusterSecret | N
 OLD, NEW = ClusterSecret(bytes(32)), ClusterSecret(bytes([1]) * 32)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("theirs", "their_previous"), [(OLD, None), (NEW, None), (NEW, OLD)], ids=["old", "new", "both"]
 )

@@ -62,6 +62,7 @@ async def read_exactly(conn: ISecureConn, size: int) -> bytes:
     return bytes(received)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("dialler", "listener"), OURS_AND_STOCK)
 async def test_any_size_passes_both_ways_and_to_the_stock_layer(
     dialler: Security, listener: Security

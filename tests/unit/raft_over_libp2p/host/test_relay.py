@@ -158,6 +158,7 @@ async def test_more_than_every_window_passes_through_a_relay(of_hub, of_one, of_
         assert {tuple(sorted((name(one), name(two))))} == hub.relay.pairs()
 
 
+@pytest.mark.slow
 async def test_ends_without_a_common_secret_are_told_so():
     async with open_world() as world:
         hub = await world.add(NEW, OLD, is_public=True)
@@ -167,6 +168,7 @@ async def test_ends_without_a_common_secret_are_told_so():
             await one.connect(two.peer_id)
 
 
+@pytest.mark.slow
 async def test_member_that_is_no_relay_carries_and_names_no_circuit():
     async with open_world() as world:
         hub = await world.add(is_public=True, is_relay=False)
@@ -177,6 +179,7 @@ async def test_member_that_is_no_relay_carries_and_names_no_circuit():
         assert [] == hub.circuit_addresses(two.peer_id)
 
 
+@pytest.mark.slow
 async def test_strangers_reach_members_but_not_each_other():
     async with open_world() as world:
         hub = await world.add(is_public=True)
@@ -188,6 +191,7 @@ async def test_strangers_reach_members_but_not_each_other():
         assert (await hop(member, hub, member))[0] == Status.PERMISSION_DENIED
 
 
+@pytest.mark.slow
 async def test_circuit_of_a_stranger_lasts_only_if_it_joins(monkeypatch):
     async with open_world() as world:
         hub, member = await world.add(is_public=True), await world.add()
@@ -202,6 +206,7 @@ async def test_circuit_of_a_stranger_lasts_only_if_it_joins(monkeypatch):
         assert {tuple(sorted((name(joiner), name(member))))} == hub.relay.pairs()
 
 
+@pytest.mark.slow
 async def test_removed_relay_ends_its_circuits_and_another_takes_over():
     async with open_world() as world:
         hubs = [await world.add(is_public=True) for _ in range(2)]
@@ -214,6 +219,7 @@ async def test_removed_relay_ends_its_circuits_and_another_takes_over():
         assert {name(hub) for hub in hubs} & world.members == {one.circuits.relays()[name(two)]}
 
 
+@pytest.mark.slow
 async def test_silent_relay_does_not_keep_a_working_one_waiting(monkeypatch):
     monkeypatch.setattr(limits, "RELAY_STAGGER_S", 0.05)
     async with open_world() as world:
@@ -226,6 +232,7 @@ async def test_silent_relay_does_not_keep_a_working_one_waiting(monkeypatch):
         assert {name(two): name(working)} == one.circuits.relays()
 
 
+@pytest.mark.slow
 async def test_circuits_are_limited_and_strangers_take_no_place_of_members(monkeypatch):
     monkeypatch.setattr(limits, "MAX_CIRCUITS", 1)
     monkeypatch.setattr(limits, "MAX_STRANGER_CIRCUITS", 1)
@@ -284,6 +291,7 @@ async def test_busy_circuit_on_a_stalled_link_leaves_the_queue_free_for_heartbea
         assert heartbeats.write_nowait(b"beat")
 
 
+@pytest.mark.slow
 async def test_direct_connection_replaces_the_circuit():
     async with open_world() as world:
         hub, one, two = await world.add(is_public=True), await world.add(), await world.add()
@@ -313,6 +321,7 @@ async def test_new_streams_are_direct_while_a_paused_call_finishes_on_the_circui
         await until(lambda: not hub.relay.pairs())
 
 
+@pytest.mark.slow
 async def test_altered_handshake_fails_the_dial_and_not_the_host(monkeypatch):
     write = CircuitEnd.write
 
@@ -330,6 +339,7 @@ async def test_altered_handshake_fails_the_dial_and_not_the_host(monkeypatch):
         assert b"alive" == await echoed(await open_echo(one, hub), b"alive")
 
 
+@pytest.mark.slow
 async def test_no_circuit_runs_inside_a_circuit():
     async with open_world() as world:
         hub, one, two = await world.add(is_public=True), await world.add(), await world.add()
@@ -339,6 +349,7 @@ async def test_no_circuit_runs_inside_a_circuit():
         assert [] == two.circuit_addresses(one.peer_id)
 
 
+@pytest.mark.slow
 async def test_circuit_with_a_limit_is_refused_by_both_ends():
     async def answer_like_go(stream):
         await receive(stream, HopMessage)
@@ -359,6 +370,7 @@ async def test_circuit_with_a_limit_is_refused_by_both_ends():
             await one.connect(two.peer_id)
 
 
+@pytest.mark.slow
 async def test_no_circuit_is_made_if_the_target_connects_itself():
     async with open_world() as world:
         hub, one, two = await world.add(is_public=True), await world.add(), await world.add()

@@ -61,6 +61,7 @@ async def test_both_sides_warn_once_of_a_wrong_secret_and_name_the_remedy(
     assert "the same secret (cluster.secret in service.json, or CLUSTER_SECRET)" in dialled
 
 
+@pytest.mark.slow
 async def test_change_of_the_secret_causes_no_warning(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:

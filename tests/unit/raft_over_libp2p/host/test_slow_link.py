@@ -185,6 +185,7 @@ async def test_relay_buffers_little_for_an_unpaced_sender_while_the_link_is_slow
     assert max(times) < 1.2 * (limits.CIRCUIT_WINDOW_BYTES + limits.INITIAL_WINDOW_BYTES) / SLOW
 
 
+@pytest.mark.slow
 async def test_window_of_a_circuit_follows_its_speed(autojump_clock):
     async with open_network() as network, trio.open_nursery() as nursery:
         sender, receiver = await open_pair(network.connect(Link(100 * FAST)))
@@ -201,6 +202,7 @@ async def test_window_of_a_circuit_follows_its_speed(autojump_clock):
             assert window_bytes == receiver.window_bytes
 
 
+@pytest.mark.slow
 async def test_enlarged_window_saves_a_long_answer_one_round_trip(autojump_clock):
     link = Link(100 * FAST, delay_s=0.05)
     async with open_network() as network:

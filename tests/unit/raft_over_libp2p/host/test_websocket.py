@@ -53,6 +53,7 @@ async def assert_echoes(one: PeerSwarm, other: PeerSwarm) -> None:
     assert sent == received
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("ours", "our_previous", "theirs", "their_previous"),
     [(None, None, None, None), (NEW, None, NEW, None), (NEW, OLD, OLD, None), (OLD, None, NEW, OLD)],
@@ -127,6 +128,7 @@ async def tls_proxy(folder: Path, name: str, to_port: int) -> AsyncIterator[Prox
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("address", "name"),
     [

@@ -265,6 +265,7 @@ async def test_streams_that_nobody_accepts_are_reset() -> None:
             await streams[-1].read()
 
 
+@pytest.mark.slow
 async def test_streams_opened_too_fast_are_reset_and_later_ones_are_not(
     autojump_clock: MockClock,
 ) -> None:

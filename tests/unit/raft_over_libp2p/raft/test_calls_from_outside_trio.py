@@ -71,6 +71,7 @@ def in_another_trio_run(call: Callable[[], Any]) -> None:
     trio.run(call)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("elsewhere", [under_asyncio, in_another_trio_run])
 async def test_calls_from_outside_the_servers_trio_run_are_refused_and_change_nothing(
     elsewhere: Callable[[Callable[[], Any]], None], autojump_clock: trio.testing.MockClock

@@ -84,6 +84,7 @@ async def test_read_under_a_go_leader_is_unsupported(autojump_clock) -> None:
             await follower.raft.read(list)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_read", [True, False])
 async def test_silent_leader_that_rejects_the_protocol_is_not_taken_for_a_go_peer(
     autojump_clock, is_read: bool
@@ -96,6 +97,7 @@ async def test_silent_leader_that_rejects_the_protocol_is_not_taken_for_a_go_pee
         await (follower.raft.read(list) if is_read else follower.raft.propose(b"a"))
 
 
+@pytest.mark.slow
 async def test_both_sides_say_that_a_new_server_does_not_trust_its_leader(autojump_clock) -> None:
     config = RaftConfig(trusted_peers=frozenset())
     async with memory_cluster(1, state_machine=Counters, config=config) as cluster:
@@ -107,6 +109,7 @@ async def test_both_sides_say_that_a_new_server_does_not_trust_its_leader(autoju
             await new.raft.propose(Add("a", 1), timeout_s=1)
 
 
+@pytest.mark.slow
 async def test_each_caller_of_a_forwarded_batch_gets_its_own_result(autojump_clock) -> None:
     async def propose(data: bytes) -> None:
         assert data == follower.fsm.applied[await follower.raft.propose(data)]
@@ -132,6 +135,7 @@ async def test_operation_that_a_lost_leader_did_not_commit_goes_to_the_next_one(
         assert [b"a", b"b", b"c"] == await follower.raft.read(lambda: sorted(follower.fsm.applied))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_leader", [True, False])
 async def test_operation_that_the_next_leader_commits_is_not_sent_again(
     autojump_clock, is_leader: bool
@@ -188,6 +192,7 @@ async def test_operation_that_was_lost_on_the_way_is_sent_to_the_same_leader_aga
         assert ([b"a"], True) == (follower.fsm.applied, leader.raft.is_leader)
 
 
+@pytest.mark.slow
 async def test_refusal_after_a_lost_response_does_not_count_as_not_done(
     autojump_clock,
     monkeypatch: pytest.MonkeyPatch,
@@ -203,6 +208,7 @@ async def test_refusal_after_a_lost_response_does_not_count_as_not_done(
             await follower.raft.propose(b"a", timeout_s=1)
 
 
+@pytest.mark.slow
 async def test_operation_for_a_stopped_leader_is_not_done_without_a_quorum(autojump_clock) -> None:
     async with three() as (cluster, _, follower):
         for node in cluster.followers(follower):
@@ -258,6 +264,7 @@ async def test_operation_that_the_leader_cannot_decode_fails_alone(autojump_cloc
         assert [b"1", b"2"] == sorted(follower.fsm.applied)
 
 
+@pytest.mark.slow
 async def test_size_limit_of_a_proposal_leaves_room_for_the_request_id(autojump_clock) -> None:
     largest = bytes(limits.MAX_ENTRY_DATA_BYTES - REQUEST_ID_BYTES)
     async with three() as (_, _, follower):

@@ -32,6 +32,7 @@ async def test_rule_9_a_leader_whose_disk_is_full_leaves_its_term_at_once(autoju
         assert not leader.raft.is_leader
 
 
+@pytest.mark.slow
 async def test_rule_9_a_cluster_goes_on_when_its_leader_has_no_room(autojump_clock) -> None:
     async with running() as cluster:
         old = await cluster.leader()
@@ -48,6 +49,7 @@ async def test_rule_9_a_cluster_goes_on_when_its_leader_has_no_room(autojump_clo
         assert [b"small"] == new.fsm.applied
 
 
+@pytest.mark.slow
 async def test_rule_9_a_server_takes_part_again_when_its_disk_has_room(autojump_clock) -> None:
     async with running() as cluster:
         old = await cluster.leader()
@@ -90,6 +92,7 @@ async def test_rule_9_a_server_waits_for_space_where_its_log_cannot_be_begun_beh
         await wait_until_equal([behind], leader.fsm.applied)
 
 
+@pytest.mark.slow
 async def test_rule_9_a_disk_that_stays_full_causes_no_elections(autojump_clock) -> None:
     async with running(size=1) as cluster:
         node = await cluster.leader()

@@ -18,6 +18,7 @@ def test_trusted_peers_become_a_set_of_texts(trusted) -> None:
     assert frozenset({TEXT}) == RaftConfig(trusted_peers=trusted).trusted_peers
 
 
+@pytest.mark.slow
 async def test_member_is_found_by_its_libp2p_id(autojump_clock) -> None:
     async with grown(1) as (cluster, leader):
         other = await cluster.add_server(TEXT)
@@ -29,6 +30,7 @@ async def test_member_is_found_by_its_libp2p_id(autojump_clock) -> None:
         assert TEXT == await leader.raft.leadership_transfer(PEER)
 
 
+@pytest.mark.slow
 async def test_multiaddr_is_refused_as_the_id_of_a_new_voter(autojump_clock) -> None:
     async with grown(1) as (_, leader):
         with pytest.raises(LocalProtocolError, match="give it without an address"):

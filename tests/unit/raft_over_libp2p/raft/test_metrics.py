@@ -135,6 +135,7 @@ def test_memory_for_timed_batches_is_bounded() -> None:
     )  # fmt: skip
 
 
+@pytest.mark.slow
 async def test_metrics_count_the_operations_of_a_cluster(autojump_clock) -> None:
     async with running(config=replace(RaftConfig(), trailing_logs=0)) as cluster:
         leader = await cluster.leader()

@@ -48,6 +48,7 @@ async def test_an_observation_ends_with_its_server(autojump_clock) -> None:
             assert [] == [seen async for seen in observer]
 
 
+@pytest.mark.slow
 async def test_a_leader_tells_of_a_peer_that_falls_silent_and_is_heard_again(
     autojump_clock,
 ) -> None:
@@ -68,6 +69,7 @@ async def test_a_leader_tells_of_a_peer_that_falls_silent_and_is_heard_again(
     assert HeartbeatResumed(silent) == resumed
 
 
+@pytest.mark.slow
 async def test_every_server_tells_of_a_peer_that_is_removed_and_one_that_is_added(
     autojump_clock,
 ) -> None:
@@ -84,6 +86,7 @@ async def test_every_server_tells_of_a_peer_that_is_removed_and_one_that_is_adde
     assert (leaving.server_id, False) == (added.peer.id, added.removed)
 
 
+@pytest.mark.slow
 async def test_leader_changes_begin_with_how_it_is_and_go_on_to_the_newest(
     autojump_clock,
 ) -> None:
@@ -104,6 +107,7 @@ async def test_leader_changes_begin_with_how_it_is_and_go_on_to_the_newest(
     assert target.raft.current_term == changed.term
 
 
+@pytest.mark.slow
 async def test_state_changes_show_a_second_reign_by_its_term(autojump_clock) -> None:
     async with running() as cluster:
         old = await cluster.leader()
@@ -173,6 +177,7 @@ async def test_a_server_that_was_shut_down_is_silent_and_the_others_go_on(
                 await others[0].raft.changed()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_leader", [True, False])
 async def test_with_shutdown_on_remove_a_removed_server_shuts_down(
     is_leader: bool, autojump_clock
@@ -190,6 +195,7 @@ async def test_with_shutdown_on_remove_a_removed_server_shuts_down(
             await leaving.raft.changed()
 
 
+@pytest.mark.slow
 async def test_without_shutdown_on_remove_a_removed_server_goes_on_answering(
     autojump_clock,
 ) -> None:

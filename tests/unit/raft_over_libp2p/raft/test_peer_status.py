@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 import trio
 
 from raft_over_libp2p.core.status import ProgressMode
@@ -19,6 +20,7 @@ def test_the_age_is_that_of_the_first_entry_a_peer_lacks() -> None:
     assert [600, 600, 100, 0] == [growth.bytes_after(Index(n)) for n in (0, 4, 5, 6)]
 
 
+@pytest.mark.slow
 def test_long_leadership_needs_few_samples_for_accurate_ages() -> None:
     growth = LogGrowth()
     for n in range(1, 100_001):
@@ -50,6 +52,7 @@ def test_log_growth_restarts_with_each_leadership() -> None:
     assert (1.0, 100) == (growth.age_s(Index(2), 21.0), growth.bytes_after(Index(2)))
 
 
+@pytest.mark.slow
 def test_peer_with_the_whole_log_has_no_lag() -> None:
     growth = LogGrowth()
     for n in range(1, 100_001):
@@ -58,6 +61,7 @@ def test_peer_with_the_whole_log_has_no_lag() -> None:
     assert growth.age_s(Index(100_000), 100_000.0) == 0
 
 
+@pytest.mark.slow
 async def test_leader_reports_the_lag_of_a_peer(autojump_clock) -> None:
     async with running() as cluster:
         leader = await cluster.leader()
@@ -91,6 +95,7 @@ async def test_leader_reports_the_lag_of_a_peer(autojump_clock) -> None:
         )
 
 
+@pytest.mark.slow
 async def test_last_failure_of_a_peer_is_kept_after_it_recovers(autojump_clock) -> None:
     async with running() as cluster:
         leader = await cluster.leader()

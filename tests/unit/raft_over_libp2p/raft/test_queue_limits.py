@@ -16,6 +16,7 @@ from raft_over_libp2p.types import LogType
 from tests.unit.raft_over_libp2p.raft.steps import record, three
 
 
+@pytest.mark.slow
 async def test_abandoned_forwards_behind_a_patient_one_are_not_sent_again(autojump_clock) -> None:
     async with three() as (cluster, leader, follower):
         cluster.network.cut(follower.server_id, leader.server_id)
@@ -31,6 +32,7 @@ async def test_abandoned_forwards_behind_a_patient_one_are_not_sent_again(autoju
         assert [b"patient", b"last"] == follower.fsm.applied
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", ["MAX_PROPOSALS_QUEUED", "MAX_PROPOSAL_BYTES_QUEUED"])
 async def test_abandoned_forwards_in_the_batch_of_a_patient_one_count_towards_the_limit(
     autojump_clock, monkeypatch, limit: str

@@ -36,6 +36,7 @@ async def test_three_servers_elect_a_leader_that_all_of_them_know(autojump_clock
         assert {leader.server_id} == {node.raft.leader() for node in cluster.nodes.values()}
 
 
+@pytest.mark.slow
 async def test_an_applied_operation_gives_its_result_and_reaches_every_server(
     autojump_clock,
 ) -> None:
@@ -48,6 +49,7 @@ async def test_an_applied_operation_gives_its_result_and_reaches_every_server(
         await wait_until_equal([*cluster.nodes.values()], [b"a", b"b", b"c"])
 
 
+@pytest.mark.slow
 async def test_operations_proposed_together_keep_their_order_and_results(autojump_clock) -> None:
     async with running() as cluster:
         leader = await cluster.leader()
@@ -59,6 +61,7 @@ async def test_operations_proposed_together_keep_their_order_and_results(autojum
         assert data == leader.fsm.applied
 
 
+@pytest.mark.slow
 async def test_concurrent_callers_each_get_the_result_of_their_own_operation(
     autojump_clock,
 ) -> None:
@@ -76,6 +79,7 @@ async def test_concurrent_callers_each_get_the_result_of_their_own_operation(
         assert {data: place for place, data in enumerate(leader.fsm.applied)} == results
 
 
+@pytest.mark.slow
 async def test_a_follower_refuses_an_operation_and_names_the_leader(autojump_clock) -> None:
     async with running() as cluster:
         leader = await cluster.leader()
@@ -87,6 +91,7 @@ async def test_a_follower_refuses_an_operation_and_names_the_leader(autojump_clo
         assert leader.server_id == caught.value.leader
 
 
+@pytest.mark.slow
 async def test_a_leader_cut_off_answers_unknown_within_the_deadline(autojump_clock) -> None:
     async with running() as cluster:
         leader = await cluster.leader()
@@ -99,6 +104,7 @@ async def test_a_leader_cut_off_answers_unknown_within_the_deadline(autojump_clo
         assert trio.current_time() - started <= 5
 
 
+@pytest.mark.slow
 async def test_the_others_elect_a_new_leader_when_the_leader_is_cut_off(autojump_clock) -> None:
     async with running() as cluster:
         old = await cluster.leader()
@@ -113,6 +119,7 @@ async def test_the_others_elect_a_new_leader_when_the_leader_is_cut_off(autojump
         assert 0 == await new.raft.apply(b"a", timeout_s=5)
 
 
+@pytest.mark.slow
 async def test_a_deposed_leader_catches_up_and_drops_what_was_never_agreed_on(
     autojump_clock,
 ) -> None:
@@ -163,6 +170,7 @@ async def test_a_restarted_server_applies_its_log_again(autojump_clock) -> None:
         await wait_until_equal([node], [b"a", b"b"])
 
 
+@pytest.mark.slow
 async def test_a_read_on_the_leader_waits_for_what_was_acknowledged_before(autojump_clock) -> None:
     async with running() as cluster:
         leader = await cluster.leader()
@@ -172,6 +180,7 @@ async def test_a_read_on_the_leader_waits_for_what_was_acknowledged_before(autoj
         assert last <= await leader.raft.read_index(timeout_s=5)
 
 
+@pytest.mark.slow
 async def test_a_read_on_a_follower_waits_for_what_was_acknowledged_before(autojump_clock) -> None:
     async with running() as cluster:
         leader = await cluster.leader()
@@ -263,6 +272,7 @@ async def test_an_operation_over_the_size_limit_is_refused_and_its_neighbours_ar
         assert {0, 1, "refused"} == set(outcomes)
 
 
+@pytest.mark.slow
 async def test_more_operations_than_the_limit_are_refused_at_once(autojump_clock) -> None:
     async with running() as cluster:
         leader = await cluster.leader()
@@ -286,6 +296,7 @@ async def test_more_bytes_than_the_limit_are_refused_at_once(autojump_clock) -> 
         assert [] == leader.fsm.applied
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("waiting", "message"),
     [
@@ -328,6 +339,7 @@ async def test_a_call_without_time_left_is_refused(autojump_clock) -> None:
         assert [] == leader.fsm.applied
 
 
+@pytest.mark.slow
 async def test_a_cancelled_caller_does_not_undo_its_operation(autojump_clock) -> None:
     async with running() as cluster:
         leader = await cluster.leader()
@@ -374,6 +386,7 @@ async def test_a_server_that_belongs_to_no_cluster_says_so_when_it_finds_no_lead
             await raft.wait_for_leader(timeout_s=5)
 
 
+@pytest.mark.slow
 async def test_a_removed_server_says_so_when_it_finds_no_leader(autojump_clock) -> None:
     async with running() as cluster:
         leader = await cluster.leader()
@@ -492,6 +505,7 @@ async def test_a_server_with_an_empty_folder_catches_up_by_snapshot(autojump_clo
             assert third.raft.status().core.snapshot_index > 0
 
 
+@pytest.mark.slow
 async def test_a_follower_restarted_after_an_install_has_the_state_again(autojump_clock) -> None:
     cluster = Cluster(3, RaftConfig(trailing_logs=0))
     first, second, third = cluster.nodes.values()
@@ -564,6 +578,7 @@ async def test_a_leader_whose_own_disk_holds_its_removal_last_is_told_that_it_is
     assert [leader.raft.status().core.configuration_index] == removed_at
 
 
+@pytest.mark.slow
 async def test_a_write_that_a_majority_holds_is_done_though_its_leader_was_overtaken(
     autojump_clock, monkeypatch
 ) -> None:
@@ -587,6 +602,7 @@ async def test_a_write_that_a_majority_holds_is_done_though_its_leader_was_overt
     assert [0] == results
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_named", [True, False])
 async def test_a_transfer_names_the_server_that_won_the_election(
     autojump_clock, *, is_named: bool
@@ -652,6 +668,7 @@ async def test_a_change_with_a_stale_prev_index_is_refused(autojump_clock) -> No
             )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("timeout_s", "error"), [(60, ChangeConflict), (5, OutcomeUnknown)], ids=["removed", "waiting"]
 )
@@ -665,6 +682,7 @@ async def test_joining_a_server_that_is_not_reached_tells_why(
             await leader.raft.join(IDS[1], timeout_s=timeout_s)
 
 
+@pytest.mark.slow
 async def test_a_demoted_voter_stays_a_member_and_gets_the_log(autojump_clock) -> None:
     async with running() as cluster:
         leader = await cluster.leader()

@@ -204,6 +204,7 @@ def test_a_crash_at_any_step_leaves_the_old_or_the_new_server() -> None:
     assert images > 50
 
 
+@pytest.mark.slow
 async def test_what_is_left_of_five_goes_on_with_all_that_one_of_them_had(
     autojump_clock: trio.testing.MockClock,
 ) -> None:

@@ -51,6 +51,7 @@ async def test_a_heartbeat_timeout_below_the_leaders_lease_is_refused(autojump_c
             raft.reload_config(replace(raft.reloadable_config(), heartbeat_timeout_s=0.4))
 
 
+@pytest.mark.slow
 async def test_followers_that_go_by_shorter_times_notice_a_dead_leader_sooner(
     autojump_clock,
 ) -> None:
@@ -75,6 +76,7 @@ async def test_followers_that_go_by_shorter_times_notice_a_dead_leader_sooner(
                 await others[0].raft.changed()
 
 
+@pytest.mark.slow
 async def test_a_cluster_keeps_its_leader_when_its_times_get_shorter(autojump_clock) -> None:
     slow = RaftConfig(heartbeat_timeout_s=60.0, election_timeout_s=60.0)
     async with running(config=slow) as cluster:

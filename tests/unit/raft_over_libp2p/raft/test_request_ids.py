@@ -84,6 +84,7 @@ async def restarting(config: RaftConfig | None = None) -> AsyncIterator[Restarti
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_a_new_operation_is_applied_and_gives_its_result(autojump_clock) -> None:
     async with running() as cluster:
         raft = (await cluster.leader()).raft
@@ -111,6 +112,7 @@ async def test_a_repeated_operation_is_not_applied_again_and_gives_the_same_resu
         )
 
 
+@pytest.mark.slow
 async def test_calls_side_by_side_with_one_id_append_one_entry(autojump_clock) -> None:
     async with running() as cluster:
         leader = await cluster.leader()
@@ -175,6 +177,7 @@ async def test_the_outcome_of_what_was_never_sent_is_not_done(autojump_clock) ->
         assert RequestOutcome(RequestState.NOT_DONE) == outcome
 
 
+@pytest.mark.slow
 async def test_the_outcome_of_what_is_applied_names_its_entry(autojump_clock) -> None:
     async with running() as cluster:
         raft = (await cluster.leader()).raft
@@ -186,6 +189,7 @@ async def test_the_outcome_of_what_is_applied_names_its_entry(autojump_clock) ->
         )
 
 
+@pytest.mark.slow
 async def test_a_leader_that_dies_between_commit_and_answer_leaves_it_done(autojump_clock) -> None:
     async with restarting() as world:
         leader = await world.leader()
@@ -201,6 +205,7 @@ async def test_a_leader_that_dies_between_commit_and_answer_leaves_it_done(autoj
         assert (False, [b"a"]) == (again.is_new, second.fsm.applied)
 
 
+@pytest.mark.slow
 async def test_an_entry_that_gave_way_may_be_applied_by_a_retry(autojump_clock) -> None:
     async with restarting() as world:
         leader = await world.leader()
@@ -222,6 +227,7 @@ async def test_an_entry_that_gave_way_may_be_applied_by_a_retry(autojump_clock) 
         assert once.index == leader.raft._driver.requests.find(request)
 
 
+@pytest.mark.slow
 async def test_a_server_that_restarts_knows_the_ids_in_its_log(autojump_clock) -> None:
     async with restarting() as world:
         leader = await world.leader()
@@ -236,6 +242,7 @@ async def test_a_server_that_restarts_knows_the_ids_in_its_log(autojump_clock) -
         assert (False, first.index) == (again.is_new, again.index)
 
 
+@pytest.mark.slow
 async def test_compaction_makes_an_old_id_undecidable_and_nothing_is_applied(
     autojump_clock,
 ) -> None:
@@ -255,6 +262,7 @@ async def test_compaction_makes_an_old_id_undecidable_and_nothing_is_applied(
         assert applied == leader.fsm.applied
 
 
+@pytest.mark.slow
 async def test_a_server_that_installed_a_snapshot_cannot_tell_of_what_it_covers(
     autojump_clock,
 ) -> None:
@@ -291,6 +299,7 @@ async def behind(world: Restarting) -> Node:
     return late
 
 
+@pytest.mark.slow
 async def test_a_request_id_made_on_a_follower_that_lags_is_good_at_the_leader(
     autojump_clock,
 ) -> None:
@@ -303,6 +312,7 @@ async def test_a_request_id_made_on_a_follower_that_lags_is_good_at_the_leader(
         assert once.is_new
 
 
+@pytest.mark.slow
 async def test_a_request_id_made_before_a_leader_changes_is_good_at_the_next(
     autojump_clock,
 ) -> None:
@@ -318,6 +328,7 @@ async def test_a_request_id_made_before_a_leader_changes_is_good_at_the_next(
         assert once.is_new
 
 
+@pytest.mark.slow
 async def test_a_server_without_a_leader_makes_no_request_id(autojump_clock) -> None:
     async with running() as cluster:
         follower = cluster.followers(await cluster.leader())[0]

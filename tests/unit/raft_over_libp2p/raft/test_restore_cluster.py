@@ -74,6 +74,7 @@ def test_full_disk_leaves_a_server_without_state() -> None:
     assert not has_existing_state(stores)
 
 
+@pytest.mark.slow
 def test_crash_at_any_step_of_a_restore_leaves_no_state_or_all_of_it() -> None:
     fs = new_disk()
     stores = open_folder(fs)

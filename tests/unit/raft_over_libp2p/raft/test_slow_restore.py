@@ -110,6 +110,7 @@ async def restoring(
                 decoding.may_end.set()
 
 
+@pytest.mark.slow
 async def test_a_new_leader_that_compacts_its_log_sends_no_snapshot(
     autojump_clock, monkeypatch
 ) -> None:
@@ -129,6 +130,7 @@ async def test_a_new_leader_that_compacts_its_log_sends_no_snapshot(
         assert (decoding.count, late.raft.status().incoming_snapshot) == (1, None)
 
 
+@pytest.mark.slow
 async def test_the_decoding_is_repeated_after_a_full_disk(autojump_clock, monkeypatch) -> None:
     async with restoring(autojump_clock, monkeypatch) as (_, _, late, decoding):
         decoding.errors = [DiskFull("no space")] * 2
@@ -137,6 +139,7 @@ async def test_the_decoding_is_repeated_after_a_full_disk(autojump_clock, monkey
         assert decoding.count == 3
 
 
+@pytest.mark.slow
 async def test_a_server_without_space_for_the_state_raises_one_alarm_and_waits(
     autojump_clock, monkeypatch
 ) -> None:
@@ -157,6 +160,7 @@ async def test_a_server_without_space_for_the_state_raises_one_alarm_and_waits(
         await wait_until_equal([late], [b"first"])
 
 
+@pytest.mark.slow
 async def test_a_disputed_state_is_not_in_sync_while_it_is_replaced(
     autojump_clock, monkeypatch
 ) -> None:
@@ -228,6 +232,7 @@ async def test_a_repeated_decoding_does_not_replace_a_newer_snapshot(
         assert (late.fsm.applied, late.raft.applied_index) == ([b"newer"], 30)
 
 
+@pytest.mark.slow
 async def test_a_server_stops_with_a_remedy_if_its_adopted_snapshot_is_malformed(
     autojump_clock, monkeypatch
 ) -> None:
@@ -247,6 +252,7 @@ async def until_reported(leader: Node, late: Node, *, is_loading: bool) -> None:
     )
 
 
+@pytest.mark.slow
 async def test_a_loading_voter_gets_no_leadership_and_makes_no_new_majority(
     autojump_clock, monkeypatch
 ) -> None:
@@ -276,6 +282,7 @@ async def test_a_loading_voter_gets_no_leadership_and_makes_no_new_majority(
         assert await raft.leadership_transfer() == late.server_id
 
 
+@pytest.mark.slow
 async def test_a_loading_member_is_demoted_at_once_and_is_promoted_only_afterwards(
     autojump_clock, monkeypatch
 ) -> None:

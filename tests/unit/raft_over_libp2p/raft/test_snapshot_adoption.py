@@ -72,6 +72,7 @@ async def test_a_server_stops_if_a_snapshot_cannot_get_its_name(autojump_clock) 
             await trio.sleep(1)
 
 
+@pytest.mark.slow
 async def test_a_leader_lists_no_snapshots_to_address_one(autojump_clock, monkeypatch) -> None:
     """A listing reads files, and the event loop would wait for them."""
     async with running() as cluster:

@@ -81,6 +81,7 @@ def test_lazy_snapshot_of_a_class_attribute_has_no_later_change() -> None:
     assert b"0" == b"".join(chunks)
 
 
+@pytest.mark.slow
 def test_shallow_copy_of_a_large_state_has_no_later_change() -> None:
     machine = type("Live", (Parts,), {"snapshot": LIVE["shallow copy"]})()
     machine.nested |= {str(n): [b""] for n in range(20_000)}

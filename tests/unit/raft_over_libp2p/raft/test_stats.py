@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 import trio
 
 from raft_over_libp2p.core.membership import PlacedConfiguration
@@ -24,6 +25,7 @@ async def test_stats_have_hashicorps_keys(autojump_clock) -> None:
         assert set((await cluster.leader()).raft.stats()) == GO_KEYS
 
 
+@pytest.mark.slow
 async def test_a_leaders_stats_have_hashicorps_values(autojump_clock) -> None:
     async with running() as cluster:
         leader = await cluster.leader()
@@ -63,6 +65,7 @@ async def test_last_contact_is_never_without_a_leader(autojump_clock) -> None:
         assert ("never", None) == (raft.stats()["last_contact"], raft.last_contact())
 
 
+@pytest.mark.slow
 async def test_last_contact_of_a_follower_is_a_duration(autojump_clock) -> None:
     async with running() as cluster:
         leader = await cluster.leader()

@@ -35,6 +35,7 @@ def lead_like_go(cluster, leader) -> None:
     transport.send = lambda outputs: send(list(map(uncapped, outputs)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_led_by_go", [False, True])
 async def test_server_is_not_in_sync_halfway_through_catching_up(
     autojump_clock, is_led_by_go
@@ -57,6 +58,7 @@ async def test_server_is_not_in_sync_halfway_through_catching_up(
         assert (102, True) == (late.raft.applied_index, late.raft.is_in_sync)
 
 
+@pytest.mark.slow
 async def test_server_that_is_cut_off_is_not_in_sync(autojump_clock) -> None:
     async with memory_cluster(3, state_machine=Counters) as cluster:
         follower = cluster.others(await cluster.leader())[0]
@@ -108,6 +110,7 @@ def resume(cluster, follower) -> None:
     del cluster.network.running(follower.server_id).request_arrives
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("in_flight", [0, 2])
 async def test_server_is_not_in_sync_while_a_go_leader_sends_only_heartbeats(
     autojump_clock, in_flight

@@ -76,6 +76,7 @@ def watch(nursery: trio.Nursery, rafts: list[Raft]) -> list[object]:
     return seen
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_in_ci(6, range(36)))
 async def test_healthy_cluster_keeps_its_leader_with_random_timeouts(autojump_clock, seed) -> None:
     rng = Random(seed)
@@ -131,6 +132,7 @@ async def test_idle_cluster_keeps_its_term(autojump_clock, timeout_s, lease_s, d
         assert (True, term) == (raft.is_leader, raft.current_term)
 
 
+@pytest.mark.slow
 async def test_leader_with_raised_timeouts_keeps_followers_with_the_defaults(
     autojump_clock,
 ) -> None:

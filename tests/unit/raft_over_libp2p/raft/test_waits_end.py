@@ -54,6 +54,7 @@ async def test_call_ends_when_a_full_disk_drops_the_core(autojump_clock, method:
             await getattr(raft, method)()
 
 
+@pytest.mark.slow
 async def test_dropped_core_takes_no_calls_while_no_new_one_can_start(
     autojump_clock, monkeypatch
 ) -> None:
@@ -113,6 +114,7 @@ async def test_call_ends_at_any_step_of_a_snapshot_install(autojump_clock, metho
         assert [] == [name for name in names if name.endswith(".tmp")]
 
 
+@pytest.mark.slow
 async def test_proposal_ends_when_a_snapshot_replaces_its_entry(autojump_clock) -> None:
     outcomes: list[object] = []
     async with running() as cluster, trio.open_nursery() as nursery:

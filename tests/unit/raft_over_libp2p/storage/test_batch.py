@@ -21,6 +21,7 @@ from tests.support.raft.entries import entries, entry
 SEED = 7
 
 
+@pytest.mark.slow
 @given(st.integers(1, 2**63), st.lists(st.binary(max_size=50), max_size=5))
 def test_encoded_batch_can_be_parsed(first: int, payloads: list[bytes]) -> None:
     made = [entry(first + place, 3, data or b"-") for place, data in enumerate(payloads)]

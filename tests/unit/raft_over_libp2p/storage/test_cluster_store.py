@@ -35,6 +35,7 @@ async def run(path, server_id="a", **options) -> tuple[str, int]:
             return raft.status().cluster_id, await raft.propose(Add("runs"))
 
 
+@pytest.mark.slow
 async def test_cluster_keeps_its_id_and_writes_a_missing_member_file_again(
     autojump_clock, tmp_path
 ) -> None:
@@ -47,6 +48,7 @@ async def test_cluster_keeps_its_id_and_writes_a_missing_member_file_again(
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damage", [None, b"", b"\xff\xfe{"])
 async def test_former_member_founds_only_after_its_member_file_is_deleted(
     autojump_clock, tmp_path, damage
@@ -71,6 +73,7 @@ async def test_member_file_of_another_key_does_not_count(autojump_clock, tmp_pat
     assert 1 == (await run(tmp_path / "raft", "b"))[1]
 
 
+@pytest.mark.slow
 async def test_folder_of_another_cluster_than_the_member_file_names_is_refused(
     autojump_clock, tmp_path
 ) -> None:
@@ -89,6 +92,7 @@ async def test_server_runs_and_warns_if_it_cannot_write_the_member_file(
     assert 1 == caplog.text.count("harder to detect")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("data", [b"", b'{"cluster_id": "\\u001b"}', b'{"floor": 1}'])
 async def test_damaged_record_is_refused(autojump_clock, tmp_path, data) -> None:
     await run(tmp_path / "raft")
@@ -108,6 +112,7 @@ def test_folder_that_lost_a_part_is_refused(tmp_path, lost) -> None:
         DataFolder.open(tmp_path / "raft", "a")
 
 
+@pytest.mark.slow
 async def test_joined_peer_is_converted_for_go_only_when_it_has_caught_up(
     autojump_clock, tmp_path
 ) -> None:

@@ -152,6 +152,7 @@ def test_crash_during_bootstrap_leaves_a_new_or_a_bootstrapped_folder() -> None:
     assert seen == {False, True}
 
 
+@pytest.mark.slow
 def test_crash_during_a_reset_leaves_the_old_or_an_empty_log() -> None:
     """This reset starts a new segment, and then removes the old ones."""
     fs = FakeFileSystem()
@@ -327,6 +328,7 @@ def test_start_without_a_sync_of_the_log_is_caught(monkeypatch: pytest.MonkeyPat
         assert_survives_a_failed_sync()
 
 
+@pytest.mark.slow
 def test_a_batch_without_its_trailer_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     """If the trailer is zeros, a batch whose write failed on a full disk can look complete."""
     monkeypatch.setattr(batch, "_TRAILER", bytes(4))

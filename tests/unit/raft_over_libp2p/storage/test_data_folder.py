@@ -85,6 +85,7 @@ def test_bootstrapping_twice_is_refused_and_changes_nothing(disk: Disk) -> None:
         assert folder.log.last_index() == 1
 
 
+@pytest.mark.slow
 def test_another_peers_folder_is_refused_by_name_and_left_as_it_is(tmp_path: Path) -> None:
     DataFolder.open(tmp_path / "raft", ME).close()
     before = tree(tmp_path)
@@ -150,6 +151,7 @@ def test_a_folder_open_to_others_is_refused(tmp_path: Path, mode: int) -> None:
         DataFolder.open(tmp_path / "raft", ME)
 
 
+@pytest.mark.slow
 def test_opening_takes_the_rights_of_the_group_off_but_follows_no_link(tmp_path: Path) -> None:
     data, outside = tmp_path / "raft", tmp_path / "outside"
     DataFolder.open(data, ME).close()
@@ -189,6 +191,7 @@ def test_a_second_opening_in_one_process_is_refused_and_the_first_stays_locked(
     assert locked.returncode == 1
 
 
+@pytest.mark.slow
 def test_a_second_owner_in_another_process_is_refused_until_the_first_ends(tmp_path: Path) -> None:
     path = str(tmp_path / "raft")
     with subprocess.Popen(
@@ -204,6 +207,7 @@ def test_a_second_owner_in_another_process_is_refused_until_the_first_ends(tmp_p
     DataFolder.open(path, ME, segment_bytes=4096).close()
 
 
+@pytest.mark.slow
 def test_folders_side_by_side_are_open_in_several_processes_at_once(tmp_path: Path) -> None:
     with subprocess.Popen(
         [sys.executable, "-c", HOLDER, str(tmp_path / "a"), ME],

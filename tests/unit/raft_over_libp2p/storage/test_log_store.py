@@ -525,6 +525,7 @@ class TestFaults:
             open_log(self.disk)
 
 
+@pytest.mark.slow
 def test_log_can_be_read_during_a_write(disk: Disk, log: SegmentedLog) -> None:
     log.write(None, entries(1, 50, size=50))
     failures: list[object] = []

@@ -246,6 +246,7 @@ class TestWithASnapshot:
             put(disk, "raft/snapshots/1-3-1000/meta.json", b"{")
             assert not folder.is_fresh
 
+    @pytest.mark.slow
     def test_folder_retains_the_configured_number_of_snapshots(self, disk: Disk) -> None:
         path = f"{disk.root}/raft"
         with DataFolder.open(path, ME, fs=disk.fs, snapshots_retained=2) as folder:

@@ -70,6 +70,7 @@ uints = st.integers(0, 2**64 - 1)
 names = st.text(st.characters(exclude_categories=["Cs"]), max_size=20)
 
 
+@pytest.mark.slow
 @given(
     index=uints, term=uints, configuration_index=uints, size=uints,
     checksum=st.binary(min_size=8, max_size=8),

@@ -162,6 +162,7 @@ class TestSnapshotStoreContract:
         with pytest.raises(LocalProtocolError, match="cannot retain 0 snapshots"):
             open_store(disk, retain=0)
 
+    @pytest.mark.slow
     @given(chunks=st.lists(st.binary(max_size=300), max_size=6), max_bytes=st.integers(1, 400))
     def test_chunk_sizes_do_not_affect_the_snapshot(
         self, chunks: list[bytes], max_bytes: int

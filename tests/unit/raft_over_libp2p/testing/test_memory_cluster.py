@@ -23,6 +23,7 @@ def cluster_of(size: int, **options: object):
     return memory_cluster(size, state_machine=Counters, codec=AddCodec(), **options)
 
 
+@pytest.mark.slow
 async def test_a_cluster_elects_a_leader_and_agrees(autojump_clock) -> None:
     async with cluster_of(3) as cluster:
         leader = await cluster.leader()
@@ -30,6 +31,7 @@ async def test_a_cluster_elects_a_leader_and_agrees(autojump_clock) -> None:
         assert 1 == await leader.raft.apply(ONE, timeout_s=5)
 
 
+@pytest.mark.slow
 async def test_all_servers_catch_up_with_what_was_applied_anywhere(autojump_clock) -> None:
     async with cluster_of(3) as cluster:
         leader = await cluster.leader()
@@ -40,6 +42,7 @@ async def test_all_servers_catch_up_with_what_was_applied_anywhere(autojump_cloc
         assert [{"a": 1}] * 3 == [s.state_machine.counts for s in cluster.servers.values()]
 
 
+@pytest.mark.slow
 async def test_stopped_leader_is_replaced_and_catches_up_after_its_restart(autojump_clock) -> None:
     async with cluster_of(3) as cluster:
         old = await cluster.leader()
@@ -54,6 +57,7 @@ async def test_stopped_leader_is_replaced_and_catches_up_after_its_restart(autoj
         assert {"a": 2} == old.state_machine.counts
 
 
+@pytest.mark.slow
 async def test_single_server_keeps_its_operations_after_a_restart(autojump_clock) -> None:
     async with cluster_of(1) as cluster:
         server = await cluster.leader()
@@ -77,6 +81,7 @@ async def test_a_restarted_server_starts_from_its_snapshot(autojump_clock) -> No
         assert {"a": 1} == server.state_machine.counts
 
 
+@pytest.mark.slow
 async def test_a_partition_leaves_the_minority_without_a_majority(autojump_clock) -> None:
     async with cluster_of(5) as cluster:
         old = await cluster.leader()
@@ -91,6 +96,7 @@ async def test_a_partition_leaves_the_minority_without_a_majority(autojump_clock
         assert 1 == await new.raft.apply(ONE, timeout_s=5)
 
 
+@pytest.mark.slow
 async def test_a_healed_cluster_agrees_again(autojump_clock) -> None:
     async with cluster_of(3) as cluster:
         old = await cluster.leader()
@@ -104,6 +110,7 @@ async def test_a_healed_cluster_agrees_again(autojump_clock) -> None:
         assert {"a": 1} == old.state_machine.counts
 
 
+@pytest.mark.slow
 async def test_a_server_that_is_added_learns_and_votes(autojump_clock) -> None:
     async with cluster_of(3) as cluster:
         leader = await cluster.leader()
@@ -117,6 +124,7 @@ async def test_a_server_that_is_added_learns_and_votes(autojump_clock) -> None:
         assert leader.raft.configuration().is_voter(added.server_id)
 
 
+@pytest.mark.slow
 async def test_a_condition_that_never_holds_ends_in_time(autojump_clock) -> None:
     async with cluster_of(1) as cluster:
         with pytest.raises(trio.TooSlowError):
@@ -191,6 +199,7 @@ async def history(cluster: MemoryCluster[Add, Counters]) -> list[object]:
     return seen
 
 
+@pytest.mark.slow
 async def test_a_seed_makes_the_same_elections_each_time(autojump_clock) -> None:
     seen = []
     for _ in range(3):
@@ -210,6 +219,7 @@ async def test_another_seed_makes_other_elections(autojump_clock) -> None:
     assert any(other != seen[0] for other in seen)
 
 
+@pytest.mark.slow
 async def test_catch_up_waits_for_operations_that_only_the_stopped_leader_had_applied(
     autojump_clock,
 ) -> None:

@@ -79,6 +79,7 @@ def test_contract_check_finds_external_input_that_has_no_effect_in_the_test(
     found(Reading, f"apply called {name} at .*test_state_machine_contract.py")
 
 
+@pytest.mark.slow
 def test_contract_check_ignores_a_clock_that_a_garbage_collection_reads() -> None:
     class Allocating(Counters):
         def apply(self, op: Add, now_s: float) -> int:

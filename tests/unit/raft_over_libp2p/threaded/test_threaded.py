@@ -35,6 +35,7 @@ def serve(kind, folder: Path, machine: Counters | None = None):
     )
 
 
+@pytest.mark.slow
 def test_threads_propose_at_the_same_time_and_the_state_survives_a_restart(tmp_path: Path) -> None:
     with serve(BlockingRaft, tmp_path) as raft, ThreadPoolExecutor(8) as pool:
         assert list(range(1, 51)) == sorted(pool.map(raft.propose, [Add("n")] * 50))
@@ -64,6 +65,7 @@ class Failing(Counters):
         raise KeyError(op.name)
 
 
+@pytest.mark.slow
 def test_failure_of_the_server_reaches_callers_and_the_end_of_the_block(tmp_path: Path) -> None:
     errors = []
 

@@ -39,6 +39,7 @@ def snapshot(world: World, size_bytes: int, version: int = 1) -> InstallSnapshot
     )
 
 
+@pytest.mark.slow
 async def test_many_calls_on_one_stream_are_answered_in_their_order() -> None:
     async with raw_world() as world:
         requests = [append(world.as_server(), n) for n in range(1, 6)]
@@ -54,6 +55,7 @@ async def test_many_calls_on_one_stream_are_answered_in_their_order() -> None:
         assert await rest_of(stream) == expected
 
 
+@pytest.mark.slow
 async def test_one_call_a_stream_is_answered_and_the_stream_ends_when_the_caller_ends_it() -> None:
     """Go does this: it opens a stream, writes a request, reads the response, and closes the stream."""
     async with raw_world() as world:
@@ -61,6 +63,7 @@ async def test_one_call_a_stream_is_answered_and_the_stream_ends_when_the_caller
             assert await world.is_well()
 
 
+@pytest.mark.slow
 async def test_a_request_that_comes_byte_by_byte_is_understood() -> None:
     async with raw_world() as world:
         stream = await world.open_stream()
@@ -71,6 +74,7 @@ async def test_a_request_that_comes_byte_by_byte_is_understood() -> None:
         assert received.request == vote(world.as_server())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("case", "refused"),
     [
@@ -111,6 +115,7 @@ async def test_malformed_request_closes_only_its_stream(case: str, refused: dict
         assert received.request == vote(world.as_server())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "forged",
     [
@@ -133,6 +138,7 @@ async def test_a_request_in_another_peers_name_ends_its_stream(
         assert await world.is_well()
 
 
+@pytest.mark.slow
 async def test_idle_stream_does_not_affect_others() -> None:
     async with raw_world() as world:
         for _ in range(limits.MAX_INBOUND_STREAMS_PER_MEMBER - 1):
@@ -151,6 +157,7 @@ async def test_stream_with_an_incomplete_message_times_out(monkeypatch: pytest.M
         assert await world.is_well()
 
 
+@pytest.mark.slow
 async def test_idle_stream_of_a_nonmember_is_closed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -173,6 +180,7 @@ async def test_idle_stream_of_a_member_stays_open(monkeypatch: pytest.MonkeyPatc
         assert await world.server.inbox.next(RequestReceived)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_member", [True, False])
 async def test_streams_beyond_a_peers_limit_are_refused(is_member: bool) -> None:
     async with raw_world() as world:
@@ -197,6 +205,7 @@ async def test_streams_beyond_a_peers_limit_are_refused(is_member: bool) -> None
         assert await world.is_well()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_member", [True, False])
 async def test_streams_opened_too_fast_are_refused_though_few_are_open(is_member: bool) -> None:
     async with raw_world() as world:
@@ -231,6 +240,7 @@ async def test_streams_beyond_the_limit_for_all_peers_are_refused(
         assert world.transport.refused == {"UnauthorisedPeer": 1}
 
 
+@pytest.mark.slow
 async def test_incomplete_messages_of_all_peers_share_a_memory_limit(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -271,6 +281,7 @@ async def _try_to_open(world: World) -> bytes:
     return await rest_of(stream)
 
 
+@pytest.mark.slow
 async def test_older_protocol_version_gets_the_response_of_go() -> None:
     async with raw_world() as world:
         request = world.encoded(vote(world.as_server())).replace(
@@ -304,6 +315,7 @@ async def test_stream_is_usable_after_a_discarded_snapshot(
         assert [r.request for r in received] == [request, heartbeat(world.as_server())]
 
 
+@pytest.mark.slow
 async def test_truncated_snapshot_is_not_delivered() -> None:
     async with raw_world() as world:
         stream = await world.open_stream(world.encoded(snapshot(world, 1000)) + b"half")
@@ -322,6 +334,7 @@ async def test_snapshot_of_an_invalid_size_closes_its_stream(size_bytes: int) ->
         assert await world.is_well()
 
 
+@pytest.mark.slow
 async def test_snapshot_of_an_unknown_version_gets_the_response_of_go() -> None:
     async with raw_world() as world:
         stream = await world.open_stream(world.encoded(snapshot(world, 4, version=7)) + b"1234")
@@ -335,6 +348,7 @@ async def test_snapshot_of_an_unknown_version_gets_the_response_of_go() -> None:
         assert await world.is_well()
 
 
+@pytest.mark.slow
 async def test_pending_requests_per_stream_are_limited() -> None:
     async with raw_world() as world:
         count = 3 * limits.MAX_PENDING_REPLIES_PER_STREAM
@@ -353,6 +367,7 @@ async def test_pending_requests_per_stream_are_limited() -> None:
         assert not stream.is_closed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bad", ["unknown type", "forged", "truncated"])
 async def test_requests_before_a_malformed_one_get_responses(bad: str) -> None:
     """A Go peer also responds to them, because it reads the malformed request later."""

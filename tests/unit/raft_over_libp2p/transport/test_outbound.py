@@ -164,6 +164,7 @@ async def test_a_call_to_a_peer_known_to_speak_raft_waits_for_no_negotiation() -
             await arrived.wait()
 
 
+@pytest.mark.slow
 async def test_a_peer_that_refuses_a_stream_it_was_known_to_serve_fails_the_call() -> None:
     async with pair(PATIENT) as (a, b):
         a.transport.set_members([a.id, b.id])
@@ -259,6 +260,7 @@ async def test_a_member_with_another_secret_is_shown_with_the_reason() -> None:
             assert "same cluster secret" in failed.reason
 
 
+@pytest.mark.slow
 async def test_a_member_that_comes_back_is_connected_to_again() -> None:
     identity = Identity.generate()
     async with open_swarm(Identity.generate(), None, [LOOPBACK]) as one:

@@ -13,6 +13,7 @@ from raft_over_libp2p.wire.read_index import PROTOCOL_ID
 from tests.unit.raft_over_libp2p.transport.raw_peer import raw_world, rest_of
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("data", "refused"),
     [

@@ -67,6 +67,7 @@ async def appended(peer: Server) -> AppendEntriesRequest:
     return received.request
 
 
+@pytest.mark.slow
 async def test_a_peer_that_is_not_ready_gets_entries_without_the_commit_index() -> None:
     async with a_leader_and_a_peer(Program()) as (leader, peer, _):
         sent = committed(leader, 1)
@@ -80,6 +81,7 @@ async def test_a_peer_that_is_not_ready_gets_entries_without_the_commit_index() 
         assert PeerConnected(peer.id) == await leader.inbox.next(PeerConnected)
 
 
+@pytest.mark.slow
 async def test_a_peer_that_is_not_ready_gets_heartbeats() -> None:
     async with a_leader_and_a_peer(Program()) as (leader, peer, _):
         leader.call(1, peer, heartbeat(leader))
@@ -87,6 +89,7 @@ async def test_a_peer_that_is_not_ready_gets_heartbeats() -> None:
         assert heartbeat(leader) == await appended(peer)
 
 
+@pytest.mark.slow
 async def test_a_peer_gets_the_commit_index_once_it_is_ready() -> None:
     program = Program()
     async with a_leader_and_a_peer(program) as (leader, peer, _):

@@ -67,6 +67,7 @@ async def test_a_snapshot_that_comes_byte_by_byte_is_spooled_as_it_comes() -> No
         assert request(world, 40) == received.request
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["close", "reset"])
 async def test_a_snapshot_that_ends_early_is_dropped_and_not_delivered(end: str) -> None:
     async with raw_world() as world:
@@ -79,6 +80,7 @@ async def test_a_snapshot_that_ends_early_is_dropped_and_not_delivered(end: str)
         assert await nothing_was_delivered(world)
 
 
+@pytest.mark.slow
 async def test_snapshot_of_a_broken_connection_is_discarded() -> None:
     async with raw_world() as world:
         stream = await world.open_stream(world.encoded(request(world, 1000)) + b"half")
@@ -88,6 +90,7 @@ async def test_snapshot_of_a_broken_connection_is_discarded() -> None:
         await spools_are_cancelled(world.server)
 
 
+@pytest.mark.slow
 async def test_a_snapshot_that_comes_too_slowly_is_dropped(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -99,6 +102,7 @@ async def test_a_snapshot_that_comes_too_slowly_is_dropped(
         await spools_are_cancelled(world.server)
 
 
+@pytest.mark.slow
 async def test_bytes_beyond_a_snapshots_size_are_a_request_and_a_bad_one_ends_the_stream() -> None:
     async with raw_world() as world:
         stream = await world.open_stream(world.encoded(request(world, 4)) + b"1234" + b"\xc1")
@@ -123,6 +127,7 @@ async def test_a_snapshot_of_an_impossible_size_is_not_spooled(size_bytes: int, 
         assert world.transport.refused == {error: 1}
 
 
+@pytest.mark.slow
 async def test_the_second_snapshot_on_one_stream_waits_for_the_reply_to_the_first() -> None:
     async with raw_world() as world:
         one = world.encoded(request(world, 4)) + b"1234"
@@ -137,6 +142,7 @@ async def test_the_second_snapshot_on_one_stream_waits_for_the_reply_to_the_firs
         await stream.reset()
 
 
+@pytest.mark.slow
 async def test_a_second_snapshot_of_a_peer_takes_the_place_of_one_that_hangs() -> None:
     async with raw_world() as world:
         hanging = await world.open_stream(world.encoded(request(world, 1000)) + b"half")
@@ -171,6 +177,7 @@ async def test_a_full_spool_stops_the_reading_without_blaming_the_sender(
     assert (starts, spool.data, body.surplus) == ([1800], b"halfrest", b"!")
 
 
+@pytest.mark.slow
 async def test_a_snapshot_that_cannot_be_stored_is_answered_before_its_end() -> None:
     async with raw_world() as world:
         stream = await world.open_stream(world.encoded(request(world, 12)) + b"half")
@@ -190,6 +197,7 @@ async def test_a_snapshot_that_cannot_be_stored_is_answered_before_its_end() -> 
         assert b"last" not in spool.data
 
 
+@pytest.mark.slow
 async def test_an_unknown_leader_may_wait_long_for_the_installation(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -130,6 +130,7 @@ def test_an_attack_ends_in_its_error_at_once_and_in_little_memory(
     assert peak < 4 * len(data) + 8 * MIB
 
 
+@pytest.mark.slow
 def test_a_frame_is_refused_when_its_announced_bytes_pass_80_mib() -> None:
     reader = RequestReader()
     entry = b"\x81\xa4Data" + pack_raw(bytes(MIB))
@@ -226,6 +227,7 @@ SAMPLE = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("data", SAMPLE, ids=lambda data: f"type {data[0]}, {len(data)} bytes")
 def test_a_message_cut_anywhere_is_incomplete_and_then_complete(data: bytes) -> None:
     for end in range(len(data)):
@@ -236,6 +238,7 @@ def test_a_message_cut_anywhere_is_incomplete_and_then_complete(data: bytes) -> 
         assert 1 == len(reader.feed(data[end:]))
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=200), st.integers(0, 4))
 def test_any_bytes_give_a_documented_error_or_none(data: bytes, rpc_type: int) -> None:
     reader = RequestReader()
@@ -245,6 +248,7 @@ def test_any_bytes_give_a_documented_error_or_none(data: bytes, rpc_type: int) -
         assert reader.failure is not None
 
 
+@pytest.mark.slow
 @given(st.data())
 def test_any_one_changed_byte_gives_a_documented_error_or_none(data: Any) -> None:
     message = bytearray(data.draw(st.sampled_from(SAMPLE)))
@@ -269,6 +273,7 @@ def test_any_one_changed_byte_gives_a_documented_error_or_none(data: Any) -> Non
         assert results[0][:1] == results[1][:1]
 
 
+@pytest.mark.slow
 def test_a_large_frame_byte_by_byte_costs_time_in_proportion_to_its_size() -> None:
     def seconds(entries: int) -> float:
         request = AppendEntriesRequest(

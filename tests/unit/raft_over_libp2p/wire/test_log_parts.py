@@ -36,6 +36,7 @@ def test_encoded_time_has_zone_offset_0_like_a_go_leader_in_utc() -> None:
     assert "010000000edd774dbf075bcd150000" == go_time(1709528767_123456789).hex()
 
 
+@pytest.mark.slow
 @given(st.integers(-(10**20), 10**20))
 def test_time_is_decoded_to_the_nanosecond(instant: int) -> None:
     assert instant == unix_ns(go_time(instant))

@@ -157,6 +157,7 @@ def test_request_survives_encoding(request: Request) -> None:
     assert DecodedRequest(RPCHeader(3, US, US), request, len(data)) == decode(data)
 
 
+@pytest.mark.slow
 @given(requests)
 def test_a_general_msgpack_library_reads_our_requests_as_maps_in_go_order(request: Request) -> None:
     data = encode_request(request, US)
@@ -167,6 +168,7 @@ def test_a_general_msgpack_library_reads_our_requests_as_maps_in_go_order(reques
     assert US.encode() == fields[b"Addr"] == fields[b"ID"]
 
 
+@pytest.mark.slow
 @given(answers)
 def test_response_survives_encoding(exchange: tuple[Request, Response]) -> None:
     request, response = exchange

@@ -58,6 +58,7 @@ def outcomes(decode: Decode, data: bytes) -> Iterator[object]:
                 yield type(error)
 
 
+@pytest.mark.slow
 def test_patterns_agree_with_the_reader_on_damaged_messages(
     decode: Decode, data: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -80,6 +80,7 @@ async def counting(*, go_members: int = 0) -> AsyncIterator[Cluster]:
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("holders", "factor", "statuses", "condition"),
     [
@@ -113,6 +114,7 @@ async def test_pin_is_counted_by_what_its_holders_report(
         assert {condition: 1} == await cluster.count()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("status", "copies"), [("pinned", 2), ("cluster_error", 1), ("pin_error", 1), ("pinning", 1)]
 )
@@ -132,6 +134,7 @@ async def test_certain_copies_are_those_of_the_worst_pin_that_is_not_new(
         assert copies == (await cluster.counters[0].count()).certain_copies
 
 
+@pytest.mark.slow
 async def test_recent_pin_is_new_until_its_holder_fails(autojump_clock) -> None:
     async with counting() as cluster:
         await cluster.pin("b", 1, timestamp=NOW_NS)
@@ -142,6 +145,7 @@ async def test_recent_pin_is_new_until_its_holder_fails(autojump_clock) -> None:
         assert {"none": 1} == await cluster.count()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("missed", ["moved", "added"])
 async def test_silence_of_a_member_that_lags_is_not_taken_for_a_copy(
     autojump_clock, missed: str
@@ -158,6 +162,7 @@ async def test_silence_of_a_member_that_lags_is_not_taken_for_a_copy(
     assert {str(PEERS[1]): "it has not applied the latest pins"} == counts.unknown_members
 
 
+@pytest.mark.slow
 async def test_lost_pin_that_moves_during_a_count_is_not_complete(autojump_clock) -> None:
     async with counting() as cluster, trio.open_nursery() as nursery:
         await cluster.pin("b", 1)
@@ -185,6 +190,7 @@ async def test_missing_copies_of_several_batches_are_all_counted(
         assert {"none": 5, "too_few": 5} == await cluster.count()
 
 
+@pytest.mark.slow
 async def test_later_count_reads_only_the_pins_that_changed(autojump_clock, monkeypatch) -> None:
     async with counting() as cluster:
         for name in "12345":
@@ -301,6 +307,7 @@ def test_malformed_counts_are_refused(text: bytes) -> None:
         COPY_COUNTS.reply.decode(encode_bytes(text))
 
 
+@pytest.mark.slow
 async def test_pin_that_a_go_member_finishes_during_its_listing_is_complete(autojump_clock) -> None:
     async def status_all(_wanted: TrackerStatus) -> AsyncIterator[PinInfo]:
         yield PinInfo(
@@ -317,6 +324,7 @@ async def test_pin_that_a_go_member_finishes_during_its_listing_is_complete(auto
         assert {"complete": 1} == await cluster.count()
 
 
+@pytest.mark.slow
 async def test_direct_pins_of_a_go_member_are_not_counted_as_lost(
     autojump_clock, monkeypatch
 ) -> None:
@@ -331,6 +339,7 @@ async def test_direct_pins_of_a_go_member_are_not_counted_as_lost(
         assert {"complete": 2} == await cluster.count()
 
 
+@pytest.mark.slow
 async def test_denylisted_cid_of_a_go_member_is_one_missing_copy(autojump_clock) -> None:
     async with counting() as cluster:
         for name in ("allowed", "denied"):
@@ -349,6 +358,7 @@ async def test_denylisted_cid_of_a_go_member_is_one_missing_copy(autojump_clock)
         assert {"complete": 1, "too_few": 1} == await cluster.count()
 
 
+@pytest.mark.slow
 async def test_holders_on_one_ipfs_daemon_are_one_copy(autojump_clock) -> None:
     async with counting() as cluster:
         for holders, factor in (("ab", 2), ("bc", 2), ("", -1)):
@@ -358,6 +368,7 @@ async def test_holders_on_one_ipfs_daemon_are_one_copy(autojump_clock) -> None:
         assert {"complete": 2, "too_few": 1} == await cluster.count()
 
 
+@pytest.mark.slow
 async def test_building_the_indexes_is_a_failure_only_if_it_has_stopped(
     autojump_clock, monkeypatch
 ) -> None:

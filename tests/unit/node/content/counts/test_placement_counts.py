@@ -34,6 +34,7 @@ def _write(consensus: Consensus, rng: Random) -> None:
         consensus.changes().add(None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("seed", "most_placements"), [(1, 1000), (2, 12), (3, 2)])
 async def test_counts_follow_random_writes(
     autojump_clock, monkeypatch, seed: int, most_placements: int

@@ -113,6 +113,7 @@ def short_pins(number: int) -> list[Shortage]:
     return [Shortage(cid, 1, is_short=True, is_unhealable=False) for cid in cids]
 
 
+@pytest.mark.slow
 async def test_length_counts_each_pin_once_until_its_batch_is_done(autojump_clock) -> None:
     repair_queue = with_pins()
     await count(repair_queue, 3 * AFTER_S, short_pins(BACKGROUND_BATCH_PINS + 2))
@@ -122,6 +123,7 @@ async def test_length_counts_each_pin_once_until_its_batch_is_done(autojump_cloc
     assert ([BACKGROUND_BATCH_PINS + 2, 2], 0) == (lengths, repair_queue.length())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cure", ["disk", "pins", "other counter"])
 @pytest.mark.parametrize("pins", [400, 1000], ids=["queue", "timers"])
 async def test_repair_keeps_failing_while_a_table_cannot_move_to_disk(

@@ -63,6 +63,7 @@ async def test_write_is_refused(tmp_path: Path, api: str, request_line: str, bod
     assert ([], []) == (member.consensus.committed, member.consensus.unpinned)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_follower", [False, True])
 async def test_follower_expires_moves_and_replaces_nothing(
     autojump_clock, is_follower: bool

@@ -233,6 +233,7 @@ async def test_each_expired_metric_raises_one_alert(autojump_clock, world: World
     assert 0 <= newest.triggered - newest.metric.expires <= 15 * NANOSECONDS_PER_S
 
 
+@pytest.mark.slow
 async def test_number_of_alerts_is_bounded(autojump_clock, world: World) -> None:
     for _ in range(limits.MAX_ALERTS // 100 + 1):
         for number in range(100):

@@ -251,6 +251,7 @@ async def test_drain_warns_instead_of_waiting_for_very_long_metrics(autojump_clo
     assert (True, True) == (progress.is_done, "did not confirm" in progress.warning)
 
 
+@pytest.mark.slow
 async def test_long_verification_in_a_drain_delays_no_later_batch(autojump_clock: object) -> None:
     cids = [raw_sha256_cid(b"%d" % number) for number in range(2 * BATCH_PINS)]
     member = member_with(*(pin_on(OWN, cid=cid) for cid in cids))

@@ -73,6 +73,7 @@ async def test_full_holder_counts_when_a_silent_one_is_replaced(autojump_clock) 
     assert {cid: (THIRD_ID, OWN_ID)} == holders(member)
 
 
+@pytest.mark.slow
 async def test_pins_of_two_silent_members_are_moved(autojump_clock) -> None:
     member = Member()
     member.consensus.members = [OWN, OTHER, THIRD, FOURTH, FIFTH]
@@ -90,6 +91,7 @@ async def test_pins_of_two_silent_members_are_moved(autojump_clock) -> None:
     assert dict.fromkeys(cids, (OWN_ID,)) == holders(member)
 
 
+@pytest.mark.slow
 async def test_pins_are_moved_although_most_members_are_silent_non_voters(autojump_clock) -> None:
     member = Member()
     member.consensus.non_voters = member.monitor.silent = {OTHER, THIRD}
@@ -100,6 +102,7 @@ async def test_pins_are_moved_although_most_members_are_silent_non_voters(autoju
     assert {CIDS[0]: (OWN_ID,)} == holders(member)
 
 
+@pytest.mark.slow
 async def test_voter_without_metrics_does_not_keep_pins_on_a_dead_member(autojump_clock) -> None:
     member = Member()
     member.monitor.silent = {OTHER, THIRD}
@@ -111,6 +114,7 @@ async def test_voter_without_metrics_does_not_keep_pins_on_a_dead_member(autojum
     assert {CIDS[0]: (OWN_ID,)} == holders(member)
 
 
+@pytest.mark.slow
 async def test_member_that_hears_nobody_moves_no_pins(autojump_clock) -> None:
     member = Member()
 
@@ -121,6 +125,7 @@ async def test_member_that_hears_nobody_moves_no_pins(autojump_clock) -> None:
     assert not member.consensus.committed
 
 
+@pytest.mark.slow
 async def test_pins_are_moved_when_there_is_a_leader_again(autojump_clock) -> None:
     member = Member()
     [cid, *_] = nearest_to(OWN_ID)
@@ -136,6 +141,7 @@ async def test_pins_are_moved_when_there_is_a_leader_again(autojump_clock) -> No
     assert {cid: (OWN_ID,)} == holders(member)
 
 
+@pytest.mark.slow
 async def test_pins_are_moved_again_after_an_unknown_outcome(autojump_clock, monkeypatch) -> None:
     member = Member()
     [cid, *_] = nearest_to(OWN_ID)
@@ -154,6 +160,7 @@ async def test_pins_are_moved_again_after_an_unknown_outcome(autojump_clock, mon
     assert {cid: (OWN_ID,)} == holders(member)
 
 
+@pytest.mark.slow
 async def test_pins_stay_when_their_holder_returns_meanwhile(autojump_clock, monkeypatch) -> None:
     monkeypatch.setattr("node.limits.BACKGROUND_BATCH_PINS", 4)
     member = Member()
@@ -193,6 +200,7 @@ async def test_all_pins_of_a_member_are_moved_before_its_removal(autojump_clock)
     assert dict.fromkeys(CIDS[1::2], (OWN_ID,)) == holders(member)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("commit_s", "pause_s"), [(0.02, 0.02), (0.25, 0.1)])
 async def test_moving_many_pins_leaves_pauses_for_other_writes(
     autojump_clock, commit_s: float, pause_s: float
@@ -209,6 +217,7 @@ async def test_moving_many_pins_leaves_pauses_for_other_writes(
     assert 5 * (commit_s + pause_s) == pytest.approx(trio.current_time() - start)
 
 
+@pytest.mark.slow
 async def test_pins_expire_while_those_of_a_lost_member_are_moved(
     autojump_clock, monkeypatch
 ) -> None:
@@ -226,6 +235,7 @@ async def test_pins_expire_while_those_of_a_lost_member_are_moved(
     assert 0 < len(holders(member)) < len(ours)
 
 
+@pytest.mark.slow
 async def test_healthy_pinset_is_read_only_once(autojump_clock, monkeypatch) -> None:
     member = Member()
     pins = [held_by(OTHER_ID, cid, expire_at=DAY_S * NANOSECONDS_PER_S) for cid in CIDS]

@@ -57,6 +57,7 @@ async def rebalance(member: Member, **options: bool) -> Progress:
 # -- placement
 
 
+@pytest.mark.slow
 async def test_drain_fills_the_other_members_evenly(autojump_clock) -> None:
     member = sized(pins_on(THIRD, count=400), {OWN: 2600, OTHER: 2400})
     await drain(member)
@@ -69,6 +70,7 @@ async def test_pins_of_unknown_size_are_shared_out_in_proportion(autojump_clock)
     assert {OWN: 30, OTHER: 20} == staying(member)
 
 
+@pytest.mark.slow
 async def test_no_round_of_a_drain_takes_a_member_above_its_limit(autojump_clock) -> None:
     """The copies are still on their way, so the free space of the members has not changed."""
     member = sized(pins_on(THIRD, count=300), {OWN: 1005, OTHER: 500}, lacking=(OWN, OTHER))
@@ -80,6 +82,7 @@ async def test_no_round_of_a_drain_takes_a_member_above_its_limit(autojump_clock
         assert (150, 1500) == (progress.reasons[NO_ROOM].count, progress.missing_bytes)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("used_bytes", [12, 100])
 async def test_pins_that_share_their_blocks_are_drained_by_one_command(
     autojump_clock, used_bytes: int
@@ -104,6 +107,7 @@ async def test_drain_without_room_ends(autojump_clock) -> None:
     assert (0, 26, 260) == (progress.waiting, progress.stuck, progress.missing_bytes)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_dry_run", [False, True])
 async def test_repair_tells_the_room_that_is_missing(autojump_clock, is_dry_run: bool) -> None:
     member = sized(pins_on(THIRD, count=200, least=2), {OWN: 1000, OTHER: 500})
@@ -141,6 +145,7 @@ async def test_full_members_keep_their_pins_but_get_no_others(autojump_clock) ->
 EQUAL = dict.fromkeys((OWN, OTHER, THIRD), 10**6)
 
 
+@pytest.mark.slow
 async def test_rebalance_does_what_its_dry_run_says_and_then_rests(autojump_clock) -> None:
     member = sized(pins_on(OTHER, THIRD, count=302), EQUAL)
     planned = await rebalance(member, is_dry_run=True)
@@ -158,6 +163,7 @@ async def test_rebalance_does_what_its_dry_run_says_and_then_rests(autojump_cloc
     assert 0 == (await rebalance(member)).changed
 
 
+@pytest.mark.slow
 async def test_rebalance_that_lacks_room_is_not_done_while_it_moves_pins(autojump_clock) -> None:
     """The garbage of the new holder includes the blocks of the first pins that it gets."""
     member, rounds = sized(pins_on(OTHER, THIRD, count=30), dict.fromkeys(EQUAL, 400)), []
@@ -190,6 +196,7 @@ async def test_few_moves_are_on_their_way_and_a_later_round_continues(
     assert 182 == staying(member)[OWN]
 
 
+@pytest.mark.slow
 async def test_interrupted_rebalance_lets_the_next_one_begin(autojump_clock) -> None:
     member = sized(pins_on(OTHER, THIRD, count=3 * BATCH_PINS), EQUAL)
     command = member.content().rebalance

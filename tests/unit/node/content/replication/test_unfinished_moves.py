@@ -23,6 +23,7 @@ from tests.unit.node.content.upkeep_rig import (
 )
 
 
+@pytest.mark.slow
 async def test_move_from_before_the_start_ends_when_the_new_holder_has_the_content(
     autojump_clock,
 ) -> None:
@@ -38,6 +39,7 @@ async def test_move_from_before_the_start_ends_when_the_new_holder_has_the_conte
     assert {CIDS[0]: (OTHER_ID,)} == holders(member)
 
 
+@pytest.mark.slow
 async def test_stuck_moves_do_not_hold_up_those_that_are_not_watched(
     autojump_clock, monkeypatch
 ) -> None:
@@ -136,6 +138,7 @@ async def test_nothing_is_handed_over_to_a_copy_that_is_not_whole(autojump_clock
     assert ({moved: (OTHER_ID,)}, [old]) == (holders(member), member.consensus.unpinned)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("watched", [0, 10])
 async def test_long_verification_runs_once_and_delays_no_other_move(
     autojump_clock, monkeypatch, watched: int
@@ -165,6 +168,7 @@ async def test_verification_from_before_a_move_does_not_count(autojump_clock) ->
     assert [OTHER, OTHER] == [peer for peer, _, _ in member.verifications]
 
 
+@pytest.mark.slow
 async def test_replaced_pin_that_a_user_adds_again_stays(autojump_clock) -> None:
     old, new = CIDS[:2]
     member = Member(lacking={(OTHER, new)})

@@ -137,6 +137,7 @@ async def test_expiry_is_compared_only_with_python_peers() -> None:
     assert "expire_at" not in go.fields
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compare", [compare_with_python_peer, compare_with_go_peer])
 async def test_differences_of_many_pages_are_all_listed(compare) -> None:
     pins = [PIN.replace(cid=raw_sha256_cid(b"%d" % number)) for number in range(700)]

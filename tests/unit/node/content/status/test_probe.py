@@ -22,6 +22,7 @@ from tests.support.node.survey_rig import pin_of, surveying
 from tests.unit.node.pinset.slow_disk import CIDS, disk  # noqa: F401
 
 
+@pytest.mark.slow
 async def test_count_asks_each_member_once_although_pins_change(
     autojump_clock, tmp_path: Path
 ) -> None:
@@ -40,6 +41,7 @@ async def test_count_asks_each_member_once_although_pins_change(
         assert [["fresh"]] * 3 == [tracker.questions for tracker in cluster.trackers]
 
 
+@pytest.mark.slow
 async def test_probed_member_is_not_proven(autojump_clock, tmp_path: Path) -> None:
     async with surveying(tmp_path, earlier=[2]) as cluster:
         await cluster.add(pin_of(1))
@@ -51,6 +53,7 @@ async def test_probed_member_is_not_proven(autojump_clock, tmp_path: Path) -> No
         assert [(True, False)] * 3 == [(each.is_probed, each.is_proven) for each in members]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fields", [{"applied_index": 0}, {"lineage": Lineage("other", 0, "")}])
 async def test_member_with_another_log_counts_only_if_it_knows_its_pin(
     autojump_clock, tmp_path: Path, monkeypatch, fields: dict
@@ -69,6 +72,7 @@ async def test_member_with_another_log_counts_only_if_it_knows_its_pin(
         assert ["it has not applied the latest pins"] == list(counts.unknown_members.values())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_in_opening", [True, False])
 async def test_outage_is_unknown_although_another_member_shares_the_daemon(
     autojump_clock, tmp_path: Path, is_in_opening: bool
@@ -88,6 +92,7 @@ async def test_outage_is_unknown_although_another_member_shares_the_daemon(
         assert [str(cluster.peers[1])] == list(counts.unknown_members)
 
 
+@pytest.mark.slow
 async def test_member_that_lags_still_answers_from_memory(
     autojump_clock, tmp_path: Path, monkeypatch
 ) -> None:

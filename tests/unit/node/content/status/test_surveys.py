@@ -130,6 +130,7 @@ async def test_busy_member_is_not_counted_as_failed(tmp_path: Path, autojump_clo
         assert {} == await _table(cluster, cluster.parts[0].status.status_all(FAILED))
 
 
+@pytest.mark.slow
 async def test_queued_pin_is_an_error_only_while_the_ipfs_daemon_is_down(
     tmp_path: Path, autojump_clock
 ) -> None:
@@ -175,6 +176,7 @@ async def test_member_that_lags_names_its_pins_itself(tmp_path: Path, autojump_c
     assert {"pin 1": "pinned pinned pinned", "pin 2": "pinned pinned -"} == found
 
 
+@pytest.mark.slow
 async def test_peer_that_lags_claims_no_pin_that_the_others_have_removed(
     tmp_path: Path, autojump_clock
 ) -> None:
@@ -189,6 +191,7 @@ async def test_peer_that_lags_claims_no_pin_that_the_others_have_removed(
         )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("most_ops", [4096, 0])
 async def test_pin_that_is_added_during_the_survey_is_asked_about(
     tmp_path: Path, autojump_clock, monkeypatch: pytest.MonkeyPatch, most_ops: int
@@ -250,6 +253,7 @@ async def test_index_of_another_history_proves_nothing(tmp_path: Path, autojump_
     assert set(cluster.peers[:2]) == {each.peer for each in survey.members if each.is_proven}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("replies", "reason"),
     [
@@ -273,6 +277,7 @@ async def test_malformed_list_is_a_failure_of_its_member(
     assert reason in info.peers[cluster.peers[2]].error
 
 
+@pytest.mark.slow
 async def test_members_stop_when_the_survey_is_cancelled(tmp_path: Path, autojump_clock) -> None:
     async with surveying(tmp_path) as cluster:
         for tracker in cluster.trackers:
@@ -337,6 +342,7 @@ async def test_pinned_is_never_false_while_pins_change_and_members_lag(
     assert claims > 10
 
 
+@pytest.mark.slow
 async def test_member_that_fails_several_questions_at_once_is_one_failure(
     tmp_path: Path, autojump_clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -378,6 +384,7 @@ def test_table_is_not_used_after_a_full_disk() -> None:
         tables.read("SELECT * FROM rows")
 
 
+@pytest.mark.slow
 async def test_list_of_statuses_that_breaks_off_ends_with_a_line_that_is_no_json(
     tmp_path: Path, autojump_clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -76,6 +76,7 @@ class FarHolder(MemoryBlocks):
             return b"".join([chunk async for chunk in chunks])
 
 
+@pytest.mark.slow
 async def test_tree_takes_one_round_trip_for_each_level(autojump_clock) -> None:
     holder = FarHolder()
     folders = [holder.numbered([holder.photo(2, 9) for _ in range(4)]) for _ in range(20)]
@@ -106,6 +107,7 @@ async def test_equal_parts_of_a_file_are_fetched_once(autojump_clock) -> None:
     assert (2, {1}) == (trio.current_time(), set(holder.sent.values()))
 
 
+@pytest.mark.slow
 async def test_endless_folder_behind_much_content_is_refused_before_its_first_entry(
     autojump_clock, monkeypatch
 ) -> None:

@@ -57,11 +57,13 @@ async def simulate(seed: int) -> bool:
     return all(results) and world.verified.keys() <= set(failing)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_in_ci(8, range(25)))
 async def test_reads_succeed_while_one_holder_is_whole(seed, autojump_clock) -> None:
     assert await simulate(seed)
 
 
+@pytest.mark.slow
 async def test_simulation_notices_reader_that_checks_no_hash(monkeypatch, autojump_clock) -> None:
     monkeypatch.setattr(hashes, "is_intact", lambda _cid, _data: True)
     assert not all([await simulate(seed) for seed in range(4)])
@@ -84,6 +86,7 @@ async def test_lost_block_fails_the_read_and_is_reported_for_finished_copies(
     assert not world.searched
 
 
+@pytest.mark.slow
 async def test_read_repair_fails_only_while_reads_report_the_copy(autojump_clock) -> None:
     world = World()
     world.finding, world.copies[OTHERS[0]] = Finding.NOT_CHECKED, {}
@@ -99,6 +102,7 @@ async def test_read_repair_fails_only_while_reads_report_the_copy(autojump_clock
         assert (False, 0) == (task.is_failing, task.queue_length)
 
 
+@pytest.mark.slow
 async def test_only_go_holders_let_the_own_daemon_fetch(autojump_clock) -> None:
     world = World()
     world.faults = dict.fromkeys(OTHERS[:3], "go")
@@ -128,6 +132,7 @@ def cbor_list(cids: list[bytes]) -> tuple[bytes, bytes]:
     return b"\x01\x71" + raw_sha256_cid(data)[2:], data
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster_dag", ["direct", "indirect", "lost"])
 async def test_sharded_file_is_read_from_the_holders_of_its_shards(
     cluster_dag, autojump_clock
@@ -176,6 +181,7 @@ async def test_only_roots_in_the_pinset_are_read(autojump_clock) -> None:
             await read(held)
 
 
+@pytest.mark.slow
 async def test_stalled_readers_do_not_stop_another_read(autojump_clock) -> None:
     world = World()
     large = {raw_sha256_cid(data): data for data in (bytes([n]) * 2**20 for n in range(4))}

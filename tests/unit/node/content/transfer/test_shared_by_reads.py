@@ -48,6 +48,7 @@ async def read(held, root, names=(), form="raw", selection=ONE_BLOCK) -> bytes |
         return BadDag
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_in_ci(1, range(50)))
 async def test_block_is_served_only_while_a_pin_covers_it(seed, autojump_clock) -> None:
     dag, chance = MemoryBlocks(), random.Random(seed)
@@ -102,6 +103,7 @@ async def test_link_is_served_until_its_last_root_is_removed(autojump_clock) -> 
         assert b"" == await read(held, parse_cid("bafkqaaa"))
 
 
+@pytest.mark.slow
 async def test_car_of_a_sharded_folder_serves_the_links_of_all_its_blocks(autojump_clock) -> None:
     dag = MemoryBlocks()
     files = {name: dag.put(name) for name in (b"%d" % number for number in range(60))}
@@ -195,6 +197,7 @@ async def test_only_a_read_that_grows_waits_for_a_stalled_one(autojump_clock) ->
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("form", "entries"), [("tar", 7000), ("car", 7000), ("car", 15_000)])
 async def test_stalled_reads_delay_only_an_unusual_folder_and_cut_nobody_off(
     autojump_clock, form, entries

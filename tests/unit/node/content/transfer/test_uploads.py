@@ -259,6 +259,7 @@ async def test_upload_without_reports_does_not_succeed_by_timeout(
         await store(cluster, factor)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fault", [{"collections": 3}, {"stuck_until_s": 240}, {"resets": 3}, {"is_connected": True}]
 )
@@ -271,6 +272,7 @@ async def test_holder_that_lacks_blocks_gets_them_again(
     assert {OTHER} == cluster.copies()
 
 
+@pytest.mark.slow
 async def test_slow_transfer_of_large_content_succeeds_in_batches(
     cluster: Cluster, autojump_clock: object
 ) -> None:
@@ -318,6 +320,7 @@ async def test_small_content_of_several_batches_is_read_once(
     assert upload_content.BATCH_BLOCKS == cluster.largest_batch
 
 
+@pytest.mark.slow
 async def test_holder_gets_two_batches_at_once(cluster: Cluster, autojump_clock: object) -> None:
     cluster.block_count = 6 * upload_content.BATCH_BLOCKS
     cluster.holders[OTHER].block_s = 1 / upload_content.BATCH_BLOCKS
@@ -327,6 +330,7 @@ async def test_holder_gets_two_batches_at_once(cluster: Cluster, autojump_clock:
     assert ({OTHER}, pytest.approx(3, abs=0.1)) == (cluster.copies(), trio.current_time())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_connected", [True, False])
 async def test_slow_holder_that_is_not_needed_gets_the_blocks(
     cluster: Cluster, autojump_clock: object, *, is_connected: bool
@@ -382,6 +386,7 @@ async def test_upload_follows_its_pin_to_another_holder(
 # -- damaged copies
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("finding", [Finding.WHOLE, Finding.HEALED, Finding.UNSUPPORTED])
 async def test_upload_waits_for_a_long_verification_of_a_holder_that_had_the_pin(
     cluster: Cluster, autojump_clock: object, finding: Finding
@@ -394,6 +399,7 @@ async def test_upload_waits_for_a_long_verification_of_a_holder_that_had_the_pin
     assert [PIN_TRACKER_VERIFY, PIN_TRACKER_STATUSES] == holder.calls[-2:]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("finding", [Finding.DAMAGED, Finding.NOT_CHECKED])
 @pytest.mark.parametrize("holder", [OWN, OTHER], ids=["own", "other"])
 async def test_holder_that_had_the_pin_does_not_count_without_a_verification(
@@ -453,6 +459,7 @@ async def test_altered_block_of_the_uploader_is_removed_so_that_a_second_upload_
     assert [OWN] == await store(cluster, 1, OWN, **flags)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [[1, OTHER], [2, OTHER, THIRD], [-1]])
 async def test_altered_block_that_is_found_while_sending_is_removed_before_any_commit(
     cluster: Cluster, autojump_clock: object, options: list
@@ -489,6 +496,7 @@ async def test_uploader_heals_its_own_damaged_pin_first(
     assert OWN in await store(cluster, is_local=True)
 
 
+@pytest.mark.slow
 async def test_repeated_large_upload_heals_the_uploader_before_it_sends(
     cluster: Cluster, autojump_clock: object
 ) -> None:

@@ -42,6 +42,7 @@ async def test_responsible_member_removes_expired_pins(autojump_clock) -> None:
     assert set(ours) == set(member.consensus.unpinned)
 
 
+@pytest.mark.slow
 async def test_nearest_live_member_removes_expired_pins_of_a_dead_one(autojump_clock) -> None:
     member = Member()
     [cid, *_] = nearest_to(OTHER_ID, OWN_ID)
@@ -53,6 +54,7 @@ async def test_nearest_live_member_removes_expired_pins_of_a_dead_one(autojump_c
     assert [cid] == member.consensus.unpinned
 
 
+@pytest.mark.slow
 async def test_next_member_removes_pins_that_the_responsible_one_leaves(autojump_clock) -> None:
     member = Member()
     [second, *_], [third, *_] = nearest_to(OTHER_ID, OWN_ID), nearest_to(THIRD_ID, OTHER_ID)
@@ -66,6 +68,7 @@ async def test_next_member_removes_pins_that_the_responsible_one_leaves(autojump
         assert [second, third] == member.consensus.unpinned
 
 
+@pytest.mark.slow
 async def test_pin_stays_if_this_peer_has_not_applied_its_new_expiry_yet(autojump_clock) -> None:
     member = Member()
     [cid, *_] = nearest_to(OWN_ID)
@@ -77,6 +80,7 @@ async def test_pin_stays_if_this_peer_has_not_applied_its_new_expiry_yet(autojum
     assert not member.consensus.unpinned
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wrong", [OWN, OTHER])
 async def test_clock_that_is_ahead_expires_no_pin_early(autojump_clock, wrong) -> None:
     member = Member(clock_offsets_s={wrong: 2 * DAY_S})
@@ -89,6 +93,7 @@ async def test_clock_that_is_ahead_expires_no_pin_early(autojump_clock, wrong) -
     assert [expired] == member.consensus.unpinned
 
 
+@pytest.mark.slow
 async def test_peer_that_lags_does_not_take_its_own_clock_for_the_majority(autojump_clock) -> None:
     member = Member(clock_offsets_s={OWN: 2 * DAY_S})
     member.consensus.early_voters = [OWN]
@@ -99,6 +104,7 @@ async def test_peer_that_lags_does_not_take_its_own_clock_for_the_majority(autoj
     assert not member.consensus.unpinned
 
 
+@pytest.mark.slow
 async def test_nothing_expires_without_a_majority_for_the_time(autojump_clock) -> None:
     member = Member(clock_offsets_s={OTHER: DAY_S})
     member.monitor.silent = {THIRD}
@@ -109,6 +115,7 @@ async def test_nothing_expires_without_a_majority_for_the_time(autojump_clock) -
     assert not member.consensus.unpinned
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("expire_at", [1 * NANOSECONDS_PER_S, None], ids=["expiry", "move"])
 async def test_expiry_does_not_undo_a_write_that_overtakes_it(autojump_clock, expire_at) -> None:
     member = Member()

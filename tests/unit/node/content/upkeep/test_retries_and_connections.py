@@ -24,6 +24,7 @@ from tests.unit.node.content.upkeep_rig import (
 )
 
 
+@pytest.mark.slow
 async def test_failed_pins_are_retried_regularly_also_after_an_error(autojump_clock) -> None:
     member = Member()
     member.tracker.report(TrackerStatus.PIN_ERROR, CIDS[0])
@@ -80,6 +81,7 @@ async def test_ipfs_daemons_of_members_are_connected_and_reconnected(autojump_cl
     assert [daemons[OTHER].addresses] == member.ipfs.dialled[2:]
 
 
+@pytest.mark.slow
 async def test_ipfs_daemon_with_a_new_address_is_connected_at_once(autojump_clock) -> None:
     member = Member()
     member.directory.ipfs = {OTHER: _ipfs(FOURTH)}
@@ -94,6 +96,7 @@ async def test_ipfs_daemon_with_a_new_address_is_connected_at_once(autojump_cloc
     assert len(member.ipfs.dialled) < 10
 
 
+@pytest.mark.slow
 async def test_restarted_managed_kubo_is_connected_at_once(autojump_clock) -> None:
     member = Member()
     member.directory.ipfs = {OTHER: _ipfs(FOURTH)}
@@ -109,6 +112,7 @@ async def test_restarted_managed_kubo_is_connected_at_once(autojump_clock) -> No
     assert [_ipfs(FOURTH).addresses] == member.ipfs.dialled
 
 
+@pytest.mark.slow
 async def test_ipfs_daemons_are_connected_when_the_own_one_is_back(autojump_clock) -> None:
     member = Member()
     member.directory.ipfs = {OTHER: _ipfs(FOURTH)}
@@ -122,6 +126,7 @@ async def test_ipfs_daemons_are_connected_when_the_own_one_is_back(autojump_cloc
     assert [_ipfs(FOURTH).addresses] == member.ipfs.dialled
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("error", "has_daemon", "fails"),
     [

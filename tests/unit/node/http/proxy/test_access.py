@@ -135,6 +135,7 @@ async def test_daemon_gets_a_path_without_doubled_slashes_but_with_its_last(rig:
     assert rig.received[0].startswith(b"GET /debug/pprof/ HTTP")
 
 
+@pytest.mark.slow
 def test_path_for_the_daemon_is_no_command_of_the_cluster_however_a_server_cleans_it() -> None:
     noise = ["/", "//", "/./", "/x/../", "%2F", "%2f", "/%2e/", "%252F", "\\", ";", "/", "/", "/"]
     draw, outcomes = random.Random(22), set()

@@ -123,6 +123,7 @@ def test_go_gets_no_proxy_that_is_more_open_or_has_another_daemon(
     assert (section != for_go) == bool(notes)
 
 
+@pytest.mark.slow
 def test_init_writes_the_section_only_on_request(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

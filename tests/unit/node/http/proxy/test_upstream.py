@@ -156,6 +156,7 @@ async def test_long_call_shows_its_head_at_once_and_ends_when_the_client_leaves(
             await closed.wait()
 
 
+@pytest.mark.slow
 async def test_both_directions_stream_at_once_and_hold_little(
     rig: Rig, autojump_clock: MockClock
 ) -> None:

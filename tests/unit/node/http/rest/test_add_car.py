@@ -88,6 +88,7 @@ async def test_root_is_pinned_and_described(peer: Peer, piece_bytes: int) -> Non
     assert ([ROOT], {OTHER}) == (peer.pinned, peer.cluster.copies())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [2, 150])
 async def test_all_blocks_of_a_partial_dag_reach_the_holder_without_a_pin(
     peer: Peer, monkeypatch: pytest.MonkeyPatch, count: int
@@ -150,6 +151,7 @@ async def test_garbage_collection_is_not_blamed_on_the_client(peer: Peer, query:
     assert "garbage collection" in error["message"]
 
 
+@pytest.mark.slow
 async def test_loss_of_a_late_block_fails_a_large_upload_without_pin(peer: Peer) -> None:
     blocks = [block(b"%d" % number) for number in range(70)]
     peer.after_import(lambda: peer.kubo.blocks.pop(blocks[-1].cid, None))

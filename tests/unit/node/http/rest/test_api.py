@@ -245,6 +245,7 @@ async def test_list_can_be_filtered_by_pin_type(tmp_path: Path) -> None:
     assert "'mine'" in wrong.json()["message"]
 
 
+@pytest.mark.slow
 async def test_a_long_list_streams_every_pin_in_order(tmp_path: Path) -> None:
     cids = sorted(b"\x12\x20" + i.to_bytes(32, "big") for i in range(1000))
     consensus = FakeConsensus(PinState(Pin.of(cid) for cid in cids))

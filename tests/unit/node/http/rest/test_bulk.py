@@ -47,6 +47,7 @@ async def _results(
     return [json.loads(line) for line in answer.text.splitlines()]
 
 
+@pytest.mark.slow
 async def test_each_line_is_pinned_and_answered_in_order(tmp_path: Path) -> None:
     consensus = Consensus()
     cids = [cid_text(b"\x12\x20" + i.to_bytes(32, "big")) for i in range(1000)]

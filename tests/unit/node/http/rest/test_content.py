@@ -60,6 +60,7 @@ class _Site(MemoryBlocks):
             nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_ranges_and_conditions_follow_rfc_9110(tmp_path: Path) -> None:
     site, path, whole = _Site(tmp_path), ".a%0A%22%FF", b"0123456789"
     etag = f'"{cid_text(site.put(whole))}"'
@@ -84,6 +85,7 @@ async def test_ranges_and_conditions_follow_rfc_9110(tmp_path: Path) -> None:
     assert head.headers["content-disposition"].startswith('attachment; filename="a___";')
 
 
+@pytest.mark.slow
 async def test_query_and_accept_are_obeyed_or_refused(tmp_path: Path) -> None:
     car, plain = f"{_CAR}; version=1; order=dfs", "application/octet-stream"
     async with _Site(tmp_path).client() as client:
@@ -111,6 +113,7 @@ async def test_query_and_accept_are_obeyed_or_refused(tmp_path: Path) -> None:
             assert expected == got, (query, accept)
 
 
+@pytest.mark.slow
 async def test_each_selection_has_its_blocks_and_its_etag(tmp_path: Path) -> None:
     site, etags = _Site(tmp_path), ['"other"']
     async with site.client() as client:
@@ -133,6 +136,7 @@ async def test_each_selection_has_its_blocks_and_its_etag(tmp_path: Path) -> Non
             assert 304 == (await client.get(same, headers={"if-none-match": etags[-1]})).status_code
 
 
+@pytest.mark.slow
 async def test_raw_block_of_any_codec_has_ranges(tmp_path: Path) -> None:
     site = _Site(tmp_path)
     site.root = site.put(b"unknown", 0x90)
@@ -145,6 +149,7 @@ async def test_raw_block_of_any_codec_has_ranges(tmp_path: Path) -> None:
         assert 412 == absent.status_code
 
 
+@pytest.mark.slow
 async def test_advice_for_content_that_is_no_file_leads_to_its_dag(
     run, tmp_path, monkeypatch
 ) -> None:
@@ -158,6 +163,7 @@ async def test_advice_for_content_that_is_no_file_leads_to_its_dag(
     assert [(record, b"\xa0")] == CarReader().feed((tmp_path / "record.car").read_bytes())
 
 
+@pytest.mark.slow
 async def test_client_repeats_a_read_that_got_no_memory(tmp_path: Path) -> None:
     site = _Site(tmp_path)
 
@@ -173,6 +179,7 @@ async def test_client_repeats_a_read_that_got_no_memory(tmp_path: Path) -> None:
         assert _DATA == await reader.read(cid_text(site.big))
 
 
+@pytest.mark.slow
 async def test_every_answer_has_the_security_headers(tmp_path: Path) -> None:
     site = _Site(tmp_path)
     del site.data[site.parts[0]]
@@ -185,6 +192,7 @@ async def test_every_answer_has_the_security_headers(tmp_path: Path) -> None:
             assert answer.headers["content-security-policy"] == "sandbox"
 
 
+@pytest.mark.slow
 async def test_read_that_fails_after_its_last_byte_stays_incomplete(tmp_path: Path) -> None:
     site = _Site(tmp_path)
     site.root = site.file([(site.big, len(_DATA)), (site.put(b"more"), 0)])
@@ -193,6 +201,7 @@ async def test_read_that_fails_after_its_last_byte_stays_incomplete(tmp_path: Pa
             await client.get("")
 
 
+@pytest.mark.slow
 async def test_failed_read_resets_a_connection_of_http_1_0(tmp_path: Path) -> None:
     site = _Site(tmp_path)
     del site.data[site.parts[-1]]
@@ -204,6 +213,7 @@ async def test_failed_read_resets_a_connection_of_http_1_0(tmp_path: Path) -> No
                 _ = [piece async for piece in stream]
 
 
+@pytest.mark.slow
 async def test_client_that_resumes_an_endless_file_gets_the_refusal(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -217,6 +227,7 @@ async def test_client_that_resumes_an_endless_file_gets_the_refusal(
         assert (await client.get("", headers={"range": "bytes=0-9"})).content == bytes(10)
 
 
+@pytest.mark.slow
 async def test_download_of_a_folder_takes_each_block_below_it_once(tmp_path: Path) -> None:
     site = _Site(tmp_path)
     async with (
@@ -227,6 +238,7 @@ async def test_download_of_a_folder_takes_each_block_below_it_once(tmp_path: Pat
     assert sorted([site.root, *site.data]) == sorted(site.fetched)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["", "lost block", "unsafe name", "too large"])
 async def test_tree_without_a_length_is_saved_only_if_it_is_whole(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: str
@@ -250,6 +262,7 @@ async def test_tree_without_a_length_is_saved_only_if_it_is_whole(
     assert fault or (_DATA, b"end") == tuple((target / n).read_bytes() for n in ("big", "last/end"))
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("curl"), reason="needs curl")
 async def test_curl_resumes_a_broken_download(tmp_path: Path) -> None:
     site, target = _Site(tmp_path), tmp_path / "big"
@@ -295,6 +308,7 @@ async def test_waiting_read_displaces_only_a_stalled_one(
     assert sorted(outcomes) == [("refused", 0), last]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("block_bytes", [10_000, 4_000_000])
 @pytest.mark.parametrize("buffer_bytes", [1, 1_000_000])
 @pytest.mark.parametrize("bytes_per_s", [16 * 1024, 4 * 1024])
@@ -327,6 +341,7 @@ async def test_reader_of_16_kib_a_second_is_never_cut_off(
     assert (bytes_per_s == 16 * 1024) == (sum(sent) == 8_000_000)
 
 
+@pytest.mark.slow
 async def test_path_with_too_many_cids_has_no_header_of_roots(tmp_path: Path) -> None:
     site = _Site(tmp_path)
     for _ in range(150):

@@ -48,6 +48,7 @@ async def test_a_peer_with_unfinished_indexes_refuses_searches_and_says_so(
     assert not (await client.get("/raft/status")).json()["search_error"]
 
 
+@pytest.mark.slow
 async def test_each_condition_finds_its_pins_on_pages_of_any_size(
     client: httpx.AsyncClient,
 ) -> None:

@@ -16,6 +16,7 @@ from tests.unit.node.content.replication.rounds_rig import Cordon
 from tests.unit.node.http.rest.one_peer import OneReachablePeer
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "request_line",
     [

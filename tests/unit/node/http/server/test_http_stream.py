@@ -44,6 +44,7 @@ async def _opened(app: ASGIApp, folder: Path) -> AsyncIterator[tuple[HTTPStream,
         stop.set()
 
 
+@pytest.mark.slow
 async def test_large_bodies_pass_both_ways_and_the_stream_ends_after_the_response(
     tmp_path: Path,
 ) -> None:

@@ -36,6 +36,7 @@ async def _serve(nursery: trio.Nursery, consensus: FakeConsensus, folder: Path) 
     return url
 
 
+@pytest.mark.slow
 async def test_many_requests_go_over_one_connection(tmp_path: Path) -> None:
     consensus = FakeConsensus()
     async with trio.open_nursery() as nursery:
@@ -49,6 +50,7 @@ async def test_many_requests_go_over_one_connection(tmp_path: Path) -> None:
     assert len(streams) == 1
 
 
+@pytest.mark.slow
 async def test_a_header_over_the_limit_is_refused(tmp_path: Path) -> None:
     async with trio.open_nursery() as nursery:
         url = await _serve(nursery, FakeConsensus(), tmp_path)
@@ -59,6 +61,7 @@ async def test_a_header_over_the_limit_is_refused(tmp_path: Path) -> None:
     assert answer.status_code == 431
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_broken_off", [False, True])
 async def test_size_of_a_chunked_body_is_limited(tmp_path: Path, *, is_broken_off: bool) -> None:
     async with trio.open_nursery() as nursery:
@@ -80,6 +83,7 @@ async def test_size_of_a_chunked_body_is_limited(tmp_path: Path, *, is_broken_of
     assert after.status_code == 200
 
 
+@pytest.mark.slow
 async def test_unexpected_body_does_not_stop_the_server(tmp_path: Path) -> None:
     async with trio.open_nursery() as nursery:
         url = await _serve(nursery, FakeConsensus(), tmp_path)
@@ -91,6 +95,7 @@ async def test_unexpected_body_does_not_stop_the_server(tmp_path: Path) -> None:
     assert (200, 200) == (first.status_code, second.status_code)
 
 
+@pytest.mark.slow
 async def test_client_that_stops_reading_does_not_delay_the_shutdown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -153,6 +158,7 @@ async def test_new_connection_replaces_the_one_that_was_idle_longest(
         await second.aclose()
 
 
+@pytest.mark.slow
 async def test_a_request_is_refused_while_all_connections_wait_for_the_application(
     tmp_path: Path,
 ) -> None:
@@ -170,6 +176,7 @@ async def test_a_request_is_refused_while_all_connections_wait_for_the_applicati
     assert "not-done" == answer.json()["outcome"]
 
 
+@pytest.mark.slow
 async def test_stalled_uploads_do_not_block_other_clients(tmp_path: Path) -> None:
     async def app(scope: Scope, receive: Receive, send: Send) -> None:
         async for _ in BodyStream(Request(scope, receive)):
@@ -263,6 +270,7 @@ async def test_stopping_server_cancels_slow_requests(tmp_path: Path) -> None:
         await stream.aclose()
 
 
+@pytest.mark.slow
 async def test_an_application_that_fails_does_not_stop_the_server(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -283,6 +291,7 @@ async def test_an_application_that_fails_does_not_stop_the_server(
 # -- HTTPS
 
 
+@pytest.mark.slow
 async def test_the_api_speaks_https_with_the_operators_certificate(tmp_path: Path) -> None:
     cert_file, key_file = self_signed(tmp_path)
     config = api_config(

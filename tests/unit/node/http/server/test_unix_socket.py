@@ -158,6 +158,7 @@ def failing_to_connect() -> Iterator[None]:
         gc.collect()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_tls", [False, True])
 def test_client_fails_over_from_one_socket_to_another(path: Path, *, has_tls: bool) -> None:
     cert, key = self_signed(path.parent) if has_tls else (None, None)
@@ -182,6 +183,7 @@ async def test_async_client_reaches_a_socket(path: Path) -> None:
     assert 1 == len(consensus.pins)
 
 
+@pytest.mark.slow
 def test_commands_find_the_socket_in_service_json(run: Run, path: Path) -> None:
     with serving(FakeConsensus(), path.parent, listen_multiaddrs=(f"/unix{path}",)):
         service = ServiceJSON.default(path.parent / "service.json")

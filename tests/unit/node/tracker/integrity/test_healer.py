@@ -27,6 +27,7 @@ from tests.support.node.healing_rig import (
 from tests.support.node.tracker_rig import pin
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", DAMAGES)
 @pytest.mark.parametrize("block", [ROOT, LEAVES[3]], ids=["root", "leaf"])
 async def test_damaged_block_is_healed_under_the_pin_of_the_operator(
@@ -41,6 +42,7 @@ async def test_damaged_block_is_healed_under_the_pin_of_the_operator(
     assert (BLOCKS, {ROOT: own}) == (kubo.blocks, kubo.pins)
 
 
+@pytest.mark.slow
 async def test_copy_without_any_block_is_healed_with_two_verifications(
     tmp_path, autojump_clock
 ) -> None:
@@ -53,6 +55,7 @@ async def test_copy_without_any_block_is_healed_with_two_verifications(
     assert (BLOCKS, 2) == (kubo.blocks, daemon.find_fault.call_count)
 
 
+@pytest.mark.slow
 async def test_blocks_come_from_copies_with_other_damage_and_never_from_a_liar(
     tmp_path, autojump_clock
 ) -> None:
@@ -74,6 +77,7 @@ async def test_blocks_come_from_copies_with_other_damage_and_never_from_a_liar(
     assert (BLOCKS, 1) == (kubo.blocks, sum(r.flag("drop") for r in kubo.requests("repo/verify")))
 
 
+@pytest.mark.slow
 async def test_one_run_heals_altered_blocks_of_pins_that_were_not_verified(
     tmp_path, autojump_clock
 ) -> None:
@@ -106,6 +110,7 @@ async def test_block_that_no_member_has_is_named_and_healed_when_it_appears(
         assert [] == peer.tracker.damage.without_source(5)
 
 
+@pytest.mark.slow
 async def test_silent_holder_may_have_the_block(tmp_path, autojump_clock) -> None:
     kubo = Kubo(0)
     pins = [PIN.replace(replication_factor_min=-1, replication_factor_max=-1)]
@@ -115,6 +120,7 @@ async def test_silent_holder_may_have_the_block(tmp_path, autojump_clock) -> Non
         assert (await peer.verify()).reason.startswith(f"{DAMAGED}: ")
 
 
+@pytest.mark.slow
 async def test_go_holder_provides_missing_blocks_but_no_altered_ones(
     tmp_path, autojump_clock
 ) -> None:
@@ -129,6 +135,7 @@ async def test_go_holder_provides_missing_blocks_but_no_altered_ones(
     assert "repo/verify" not in kubo.commands
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("obstacle", ["old Kubo", "read error", "full disk"])
 async def test_copy_that_cannot_be_healed_in_place_says_so_and_loses_nothing(
     tmp_path, autojump_clock, obstacle
@@ -147,6 +154,7 @@ async def test_copy_that_cannot_be_healed_in_place_says_so_and_loses_nothing(
         await peer.until(TrackerStatus.PINNED)
 
 
+@pytest.mark.slow
 async def test_pin_asks_for_another_holder_while_a_large_repository_is_read(
     tmp_path, autojump_clock
 ) -> None:
@@ -163,6 +171,7 @@ def _file(number: int) -> dict[bytes, bytes]:
     return split(b"".join(b"%4d%4d" % (number, part) for part in range(12)))[1]
 
 
+@pytest.mark.slow
 async def test_dry_run_heals_only_at_the_next_retry(tmp_path, autojump_clock) -> None:
     kubo = Kubo(0)
     async with holder(tmp_path, daemon_of(kubo), daemon_of(Kubo(1))) as peer:
@@ -210,6 +219,7 @@ async def test_pin_that_fails_over_a_torn_block_is_healed(
     assert BLOCKS == kubo.blocks
 
 
+@pytest.mark.slow
 async def test_copy_that_was_given_up_damaged_is_verified_when_it_is_pinned_again(
     tmp_path, autojump_clock
 ) -> None:
@@ -224,6 +234,7 @@ async def test_copy_that_was_given_up_damaged_is_verified_when_it_is_pinned_agai
         assert BLOCKS == kubo.blocks
 
 
+@pytest.mark.slow
 async def test_recover_verifies_a_lost_pin_when_it_is_made_again(tmp_path, autojump_clock) -> None:
     kubo = Kubo(0)
     async with holder(tmp_path, daemon_of(kubo), daemon_of(Kubo(1))) as peer:
@@ -255,6 +266,7 @@ async def test_updated_pin_is_reported_only_after_it_is_verified(
     assert "pin/update" in kubo.commands
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("obstacle", "failing"), [("full disk", ["healing"]), ("no source", [])])
 async def test_healing_is_failing_only_while_it_raises(
     tmp_path, autojump_clock, obstacle, failing
@@ -273,6 +285,7 @@ async def test_healing_is_failing_only_while_it_raises(
         assert not any(task.is_failing or task.queue_length for task in peer.tracker.tasks)
 
 
+@pytest.mark.slow
 async def test_repository_is_read_ever_less_often_for_a_block_that_stays_altered(
     tmp_path, autojump_clock
 ) -> None:
@@ -286,6 +299,7 @@ async def test_repository_is_read_ever_less_often_for_a_block_that_stays_altered
     assert 3 <= sum(r.flag("drop") for r in kubo.requests("repo/verify")) <= 7
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cure", ["upgrade", "unpin"])
 async def test_replacement_is_failing_while_a_block_stays_altered(
     tmp_path, autojump_clock, cure
@@ -305,6 +319,7 @@ async def test_replacement_is_failing_while_a_block_stays_altered(
         assert not any(task.consecutive_failures for task in peer.tracker.tasks)
 
 
+@pytest.mark.slow
 async def test_review_reads_the_marks_of_dead_pins_by_the_page(tmp_path, autojump_clock) -> None:
     pins = [pin(number) for number in range(200)]
     async with holder(tmp_path, daemon_of(Kubo(0)), pins=pins):

@@ -175,6 +175,7 @@ async def test_scrub_that_is_off_verifies_and_notes_nothing(tmp_path, autojump_c
         assert [] == machine.record.read("SELECT * FROM scrub_stored")
 
 
+@pytest.mark.slow
 async def test_default_scrub_leaves_an_idle_peer_and_its_new_pins_alone(
     tmp_path, autojump_clock
 ) -> None:
@@ -197,6 +198,7 @@ async def test_scrub_rests_nineteen_times_as_long_as_a_huge_dag_took(
     assert [0, 600, 600] == [round(machine.times_of(each)[0]) for each in (first, *others)]
 
 
+@pytest.mark.slow
 async def test_short_interval_shortens_the_rests(tmp_path, autojump_clock) -> None:
     pins = old_pins(10)
     machine = Machine(tmp_path, PinState(pins), read_s=dict.fromkeys(map(cid, range(10)), 2))
@@ -223,6 +225,7 @@ async def test_scrub_finishes_its_rounds_under_frequent_restarts(tmp_path, autoj
         assert scrub.progress.oldest_check_age_s >= 200
 
 
+@pytest.mark.slow
 async def test_shorter_interval_applies_at_once_and_a_longer_one_keeps_the_age(
     tmp_path, autojump_clock
 ) -> None:
@@ -237,6 +240,7 @@ async def test_shorter_interval_applies_at_once_and_a_longer_one_keeps_the_age(
     assert set(map(cid, range(20))) == set(machine.read_since(0))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("jump_s", [-1e8, -50, 1e8])
 @pytest.mark.parametrize("is_running", [True, False])
 async def test_jump_of_the_wall_clock_neither_stops_the_scrub_nor_lowers_the_age(
@@ -264,6 +268,7 @@ async def test_jump_of_the_wall_clock_neither_stops_the_scrub_nor_lowers_the_age
 # -- pins that cannot be checked
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["fails", "hangs"])
 async def test_unchecked_pin_keeps_its_age_and_does_not_stop_the_scrub(
     tmp_path, autojump_clock, fault
@@ -314,6 +319,7 @@ async def test_pin_that_is_being_stored_is_checked_afterwards(tmp_path, autojump
         assert scrub.progress.oldest_check_age_s is not None
 
 
+@pytest.mark.slow
 async def test_scrub_goes_on_after_the_disk_was_full(tmp_path, autojump_clock, monkeypatch) -> None:
     async def refuse(*_, **__) -> None:
         raise DiskFull("no space")
@@ -328,6 +334,7 @@ async def test_scrub_goes_on_after_the_disk_was_full(tmp_path, autojump_clock, m
         assert scrub.progress.oldest_check_age_s <= 10
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["cannot check", "no space"])
 async def test_scrub_that_cannot_check_or_save_is_failing(
     tmp_path, autojump_clock, monkeypatch, fault
@@ -352,6 +359,7 @@ async def test_scrub_that_cannot_check_or_save_is_failing(
         assert not task.is_failing
 
 
+@pytest.mark.slow
 async def test_other_pins_do_not_hide_a_pin_that_cannot_be_checked(
     tmp_path, autojump_clock, caplog
 ) -> None:
@@ -365,6 +373,7 @@ async def test_other_pins_do_not_hide_a_pin_that_cannot_be_checked(
         assert not scrub.tasks[0].is_failing
 
 
+@pytest.mark.slow
 async def test_store_that_turns_out_unable_to_verify_fails_no_task(
     tmp_path, autojump_clock
 ) -> None:
@@ -378,6 +387,7 @@ async def test_store_that_turns_out_unable_to_verify_fails_no_task(
 # -- what was stored just before a stop
 
 
+@pytest.mark.slow
 async def test_stop_of_the_daemon_makes_suspects_of_all_that_was_stored_lately(
     tmp_path, autojump_clock
 ) -> None:
@@ -408,6 +418,7 @@ async def test_stop_of_the_daemon_makes_suspects_of_all_that_was_stored_lately(
     assert of_operator in read
 
 
+@pytest.mark.slow
 async def test_tracker_finds_a_block_that_a_stop_of_its_daemon_tore(
     tmp_path, autojump_clock
 ) -> None:
@@ -426,6 +437,7 @@ async def test_tracker_finds_a_block_that_a_stop_of_its_daemon_tore(
         assert 1 == peer.tracker.damage.damaged_count
 
 
+@pytest.mark.slow
 async def test_suspects_come_before_an_overdue_round(tmp_path, autojump_clock) -> None:
     machine = await settled(tmp_path)
     async with machine.running(720 * HOUR_S):
@@ -457,6 +469,7 @@ async def test_power_failure_that_undoes_the_entry_of_a_pin_leaves_it_a_suspect(
     assert {cid(5), cid(20)} == set(machine.read_since(0))
 
 
+@pytest.mark.slow
 async def test_result_from_before_a_stop_does_not_clear_a_suspect(tmp_path, autojump_clock) -> None:
     machine = await settled(tmp_path)
     last = max(map(cid, range(20)))  # The walk gets there only after the test.
@@ -471,6 +484,7 @@ async def test_result_from_before_a_stop_does_not_clear_a_suspect(tmp_path, auto
     assert 2 == len(machine.times_of(last))
 
 
+@pytest.mark.slow
 async def test_only_a_pin_that_is_fetched_again_syncs_the_record(tmp_path, autojump_clock) -> None:
     machine, statements = await settled(tmp_path), []
     async with machine.running(720 * HOUR_S):

@@ -44,6 +44,7 @@ async def assert_damaged_everywhere(peer: Peer, name: object) -> None:
     assert (1, info.error) == peer.tracker.failures
 
 
+@pytest.mark.slow
 async def test_damage_is_an_error_until_the_copy_verifies_whole(tmp_path, autojump_clock) -> None:
     async with running(tmp_path, pin("a"), pin("b")) as peer:
         assert isinstance(peer.tracker, Verifies)
@@ -75,6 +76,7 @@ async def test_damaged_pin_of_the_operator_is_no_copy(tmp_path, autojump_clock) 
         await assert_damaged_everywhere(peer, "a")
 
 
+@pytest.mark.slow
 async def test_damage_goes_when_the_copy_is_given_up(tmp_path, autojump_clock) -> None:
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_pinned("a")
@@ -103,6 +105,7 @@ async def test_pin_that_is_removed_during_its_verification_is_not_damaged(
         assert 0 == peer.tracker.damage.damaged_count
 
 
+@pytest.mark.slow
 async def test_callers_share_a_verification_only_if_it_is_young_enough(
     tmp_path, autojump_clock
 ) -> None:
@@ -119,6 +122,7 @@ async def test_callers_share_a_verification_only_if_it_is_young_enough(
         assert 3 == reads(peer)
 
 
+@pytest.mark.slow
 async def test_stop_of_the_daemon_voids_results_and_is_no_damage(tmp_path, autojump_clock) -> None:
     async with running(tmp_path, pin("a"), pin("b")) as peer:
         await peer.until_pinned("a", "b")
@@ -147,6 +151,7 @@ async def test_large_copies_delay_no_small_one(tmp_path, autojump_clock) -> None
         assert {Finding.WHOLE} == {verification.finding for verification in found.values()}
 
 
+@pytest.mark.slow
 async def test_batch_gets_a_result_for_each_of_its_pins(tmp_path, autojump_clock) -> None:
     async with running(tmp_path, *map(pin, "abcd")) as peer:
         await peer.until_pinned(*"abcd")
@@ -160,6 +165,7 @@ async def test_batch_gets_a_result_for_each_of_its_pins(tmp_path, autojump_clock
             assert expected == "".join(found[each].finding.name[0] for each in cids)
 
 
+@pytest.mark.slow
 async def test_direct_pin_is_verified_by_its_root_alone(tmp_path, autojump_clock) -> None:
     async with running(tmp_path, pin("a", max_depth=0, mode=PinMode.DIRECT)) as peer:
         await peer.until_pinned("a")
@@ -195,6 +201,7 @@ async def test_root_that_had_a_direct_pin_is_not_new(tmp_path, autojump_clock) -
         assert not peer.tracker.has_made(cid("a"))
 
 
+@pytest.mark.slow
 async def test_nobody_waits_for_a_daemon_that_hangs(tmp_path, autojump_clock) -> None:
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_pinned("a")
@@ -210,6 +217,7 @@ async def test_nobody_waits_for_a_peer_that_was_never_in_sync(tmp_path, autojump
         assert Finding.NOT_CHECKED == await finding(peer, "a", wait_s=1)
 
 
+@pytest.mark.slow
 async def test_suspect_copy_counts_if_its_store_turns_out_unable_to_verify(
     tmp_path, autojump_clock
 ) -> None:

@@ -42,6 +42,7 @@ async def _leftovers(peer) -> set[bytes]:
 # -- histories
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("before", "after", "leftovers"),
     [
@@ -86,6 +87,7 @@ async def test_pin_that_a_backup_calls_expired_becomes_a_leftover(
         assert leftovers == ipfs.pinned.keys() == await _leftovers(peer)
 
 
+@pytest.mark.slow
 async def test_record_of_the_last_release_names_no_history(tmp_path, autojump_clock) -> None:
     with closing(sqlite3.connect(tmp_path / "pinned")) as database, database:
         database.execute("CREATE TABLE pinned (cid BLOB PRIMARY KEY) WITHOUT ROWID")
@@ -103,6 +105,7 @@ async def test_record_of_the_last_release_names_no_history(tmp_path, autojump_cl
         assert "pin leftovers" in (await peer.tracker.status(A)).error
 
 
+@pytest.mark.slow
 async def test_lost_record_is_restored_from_the_names_of_the_pins(tmp_path, autojump_clock) -> None:
     ipfs = await _daemon_with(tmp_path, pin("a"), pin("b"))
     (tmp_path / "pinned").unlink()
@@ -132,6 +135,7 @@ async def test_leftover_is_removed_on_request_unless_it_was_adopted(
         assert set() == await _leftovers(peer)
 
 
+@pytest.mark.slow
 async def test_removal_waits_until_the_peer_is_in_sync(tmp_path, autojump_clock) -> None:
     async with running(tmp_path, pin("a"), pin("b")) as peer:
         await peer.until_idle()
@@ -180,6 +184,7 @@ async def test_archive_keeps_removed_pins_also_after_the_setting_is_gone(
 # -- moves
 
 
+@pytest.mark.slow
 async def test_copy_stays_until_enough_holders_have_it_also_after_a_restart(
     tmp_path, autojump_clock
 ) -> None:
@@ -218,6 +223,7 @@ async def test_remote_pin_shows_no_attempt_while_its_copy_is_removed(
         assert (TrackerStatus.REMOTE, 0, "") == (info.status, info.attempts, info.error)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "status"), [("pin", TrackerStatus.PIN_QUEUED), ("unpin", TrackerStatus.UNPINNING)]
 )
@@ -233,6 +239,7 @@ async def test_pin_is_remote_only_while_it_is_allocated_to_others(
         assert status is await peer.status("a")
 
 
+@pytest.mark.slow
 async def test_stored_pin_is_pinned_while_all_workers_are_busy(tmp_path, autojump_clock) -> None:
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_idle()
@@ -249,6 +256,7 @@ async def test_stored_pin_is_pinned_while_all_workers_are_busy(tmp_path, autojum
         assert {B: TrackerStatus.PIN_QUEUED} == await peer.statuses(TrackerStatus.PIN_QUEUED)
 
 
+@pytest.mark.slow
 async def test_pin_that_finishes_during_a_status_request_is_not_called_lost(
     tmp_path, autojump_clock, monkeypatch
 ) -> None:
@@ -289,6 +297,7 @@ async def test_copy_that_is_removed_during_a_status_request_is_not_called_pinned
         assert TrackerStatus.PIN_QUEUED is await peer.status("a")
 
 
+@pytest.mark.slow
 async def test_unpin_loses_its_error_when_the_peer_is_in_sync_again(
     tmp_path, autojump_clock
 ) -> None:
@@ -335,6 +344,7 @@ async def test_confirmation_is_void_if_the_pin_came_back_meanwhile(
         assert {A} == peer.ipfs.pinned.keys()
 
 
+@pytest.mark.slow
 async def test_old_confirmation_is_no_evidence(tmp_path, autojump_clock) -> None:
     others = [pin(n) for n in range(limits.CONCURRENT_UNPINS)]
     async with running(tmp_path, pin("a"), *others) as peer:
@@ -363,6 +373,7 @@ async def test_direct_pin_elsewhere_is_no_copy_of_a_recursive_one(tmp_path, auto
 # -- the operator's pins
 
 
+@pytest.mark.slow
 async def test_content_that_the_operator_adds_for_a_waiting_pin_stays_theirs(
     tmp_path, autojump_clock
 ) -> None:
@@ -390,6 +401,7 @@ async def test_pin_that_inherited_the_name_is_not_taken_at_a_restart(
         assert set() == await _leftovers(peer)
 
 
+@pytest.mark.slow
 async def test_peer_that_is_not_in_sync_does_not_announce_an_unpin(
     tmp_path, autojump_clock
 ) -> None:
@@ -443,6 +455,7 @@ async def test_daemon_that_just_stopped_is_not_called_free_of_a_pin(
 # -- uploads
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("error", "is_kept"), [(NoLeader, False), (OutcomeUnknown, True)])
 async def test_pin_of_a_failed_upload_stays_while_its_commit_may_arrive(
     tmp_path, autojump_clock, error, is_kept
@@ -461,6 +474,7 @@ async def test_pin_of_a_failed_upload_stays_while_its_commit_may_arrive(
         assert {} == peer.ipfs.pinned
 
 
+@pytest.mark.slow
 async def test_pin_of_an_interrupted_upload_is_removed_late(tmp_path, autojump_clock) -> None:
     async with running(tmp_path) as peer:
         with trio.move_on_after(5):
@@ -475,6 +489,7 @@ async def test_pin_of_an_interrupted_upload_is_removed_late(tmp_path, autojump_c
         assert {} == peer.ipfs.pinned
 
 
+@pytest.mark.slow
 async def test_failed_upload_does_not_remove_a_leftover(tmp_path, autojump_clock) -> None:
     async with running(tmp_path, ipfs=await _daemon_with(tmp_path, pin("a")), history=NEW) as peer:
         async with peer.tracker.owned_pins.keep(A):
@@ -487,6 +502,7 @@ async def test_failed_upload_does_not_remove_a_leftover(tmp_path, autojump_clock
 # -- content that nobody provides
 
 
+@pytest.mark.slow
 async def test_pin_whose_first_block_is_late_counts_as_one_attempt(
     tmp_path, autojump_clock
 ) -> None:

@@ -183,6 +183,7 @@ SILENT = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_keeper")
 @pytest.mark.parametrize("change", SILENT.values(), ids=SILENT)
 async def test_damage_that_leaves_valid_pages_is_cured(tmp_path, autojump_clock, change) -> None:
@@ -241,6 +242,7 @@ def limit_pages(patch: pytest.MonkeyPatch, pages: int) -> None:
     patch.setattr(sqlite3, "connect", limited)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_foreseen", [True, False])
 async def test_mirrors_wait_for_a_start_with_room(tmp_path, monkeypatch, is_foreseen) -> None:
     path, mirror = tmp_path / "record", "SELECT 1 FROM sqlite_master WHERE name = 'pins_mirror'"

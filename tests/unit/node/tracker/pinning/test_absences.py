@@ -81,6 +81,7 @@ async def test_users_move_stays_unless_the_peer_was_absent_for_long(
     assert (absent_s > BRIEF_S) == await peer.may_take_back()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("awake_s", [0, 5, SETTLE_S + 5])
 async def test_repair_is_undone_only_shortly_after_the_machine_slept(
     autojump_clock: object, peer: Peer, awake_s: float
@@ -104,6 +105,7 @@ async def test_copy_is_no_longer_ceded_when_the_peer_is_to_keep_it(
     assert await peer.may_take_back()
 
 
+@pytest.mark.slow
 async def test_copy_that_came_back_during_a_restart_is_no_longer_ceded(autojump_clock, tmp_path):
     async with running(tmp_path, pin("back"), pin("away")) as peer:
         await peer.until_pinned("back", "away")

@@ -26,6 +26,7 @@ async def test_full_disk_does_not_make_all_waiting_pins_pull_again_and_again(
         assert ["root-searches"] == [task.name for task in peer.tracker.tasks if task.is_failing]
 
 
+@pytest.mark.slow
 async def test_pull_is_not_retried_for_a_pin_that_has_failed(tmp_path, autojump_clock) -> None:
     kubo = Kubo(0, {})
     kubo.max_bytes = 0

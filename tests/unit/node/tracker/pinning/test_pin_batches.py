@@ -18,6 +18,7 @@ def _added(peer) -> list[list[str]]:
     return [request.arguments for request in peer.ipfs.requests("pin/add")]
 
 
+@pytest.mark.slow
 async def test_pins_share_calls_and_are_removed_like_others(tmp_path, autojump_clock) -> None:
     async with running(tmp_path) as peer:
         await peer.until_idle()
@@ -32,6 +33,7 @@ async def test_pins_share_calls_and_are_removed_like_others(tmp_path, autojump_c
         await peer.until(lambda: not peer.ipfs.pinned)
 
 
+@pytest.mark.slow
 async def test_pins_that_arrive_one_by_one_are_gathered(tmp_path, autojump_clock) -> None:
     async with running(tmp_path) as peer:
         await peer.until_idle()
@@ -45,6 +47,7 @@ async def test_pins_that_arrive_one_by_one_are_gathered(tmp_path, autojump_clock
         assert [1, 9] == [len(cids) for cids in _added(peer)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("listed_per_question", [0, 100], ids=["questions", "whole list"])
 async def test_batch_spares_what_the_operator_pinned_after_the_last_list(
     tmp_path, autojump_clock, monkeypatch, listed_per_question
@@ -64,6 +67,7 @@ async def test_batch_spares_what_the_operator_pinned_after_the_last_list(
         assert 8 == max(map(len, _added(peer)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_one_lost", [False, True])
 async def test_one_question_confirms_stored_pins_that_were_written_again(
     tmp_path, autojump_clock, monkeypatch, is_one_lost
@@ -102,6 +106,7 @@ async def test_missing_content_in_a_batch_stops_no_other_pin(
         assert 1 == sum(pin(0).cid_text in cids for cids in _added(peer))
 
 
+@pytest.mark.slow
 async def test_only_the_cids_in_the_answer_count_as_pinned(tmp_path, autojump_clock) -> None:
     async with running(tmp_path) as peer:
         await peer.until_idle()
@@ -118,6 +123,7 @@ async def test_only_the_cids_in_the_answer_count_as_pinned(tmp_path, autojump_cl
         assert {p.cid for p in PINS} == peer.ipfs.pinned.keys()
 
 
+@pytest.mark.slow
 async def test_pin_that_is_removed_during_its_batch_does_not_stay(tmp_path, autojump_clock) -> None:
     async with running(tmp_path) as peer:
         await peer.until_idle()
@@ -133,6 +139,7 @@ async def test_pin_that_is_removed_during_its_batch_does_not_stay(tmp_path, auto
         assert {p.cid for p in PINS} - {cid(5)} == peer.ipfs.pinned.keys()
 
 
+@pytest.mark.slow
 async def test_daemon_without_names_gets_no_batches(tmp_path, autojump_clock) -> None:
     async with running(tmp_path, *PINS) as peer:
         peer.ipfs.version = "0.30.0"
@@ -141,6 +148,7 @@ async def test_daemon_without_names_gets_no_batches(tmp_path, autojump_clock) ->
         assert [1] * 10 == [len(cids) for cids in _added(peer)]
 
 
+@pytest.mark.slow
 async def test_no_pin_waits_for_others_while_somebody_polls_a_status(
     tmp_path, autojump_clock
 ) -> None:
@@ -154,6 +162,7 @@ async def test_no_pin_waits_for_others_while_somebody_polls_a_status(
             assert TrackerStatus.PINNED is (await peer.tracker.status(each.cid)).status
 
 
+@pytest.mark.slow
 async def test_batches_get_smaller_on_a_slow_daemon(tmp_path, autojump_clock) -> None:
     async with running(tmp_path) as peer:
         await peer.until_idle()
@@ -170,6 +179,7 @@ async def test_batches_get_smaller_on_a_slow_daemon(tmp_path, autojump_clock) ->
         assert [64, 32, 16] == [len(cids) for cids in _added(peer)]
 
 
+@pytest.mark.slow
 async def test_proxy_that_answers_one_request_of_many_is_no_outage(
     tmp_path, autojump_clock, monkeypatch
 ) -> None:

@@ -25,6 +25,7 @@ async def retry(peer: Peer) -> None:
     assert len([info async for info in peer.tracker.retry_failed()]) == len(PINS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cause", ["interval", "comparison"])
 async def test_pins_that_wait_for_a_retry_show_their_error(tmp_path, autojump_clock, cause) -> None:
     async with running(tmp_path, *PINS) as peer:
@@ -41,6 +42,7 @@ async def test_pins_that_wait_for_a_retry_show_their_error(tmp_path, autojump_cl
         assert (len(peer.ipfs.pinned), peer.tracker.failures) == (len(PINS), (0, ""))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["recover", "recover all"])
 async def test_recover_drops_the_error_and_delays_no_new_pin(
     tmp_path, autojump_clock, command
@@ -62,6 +64,7 @@ async def test_recover_drops_the_error_and_delays_no_new_pin(
         assert await peer.status("new") is TrackerStatus.PINNING
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_queued", [True, False])
 async def test_error_ends_when_the_daemon_lists_the_pin(
     tmp_path, autojump_clock, is_queued
@@ -79,6 +82,7 @@ async def test_error_ends_when_the_daemon_lists_the_pin(
         assert (await peer.tracker.status(held)).status is TrackerStatus.PINNED
 
 
+@pytest.mark.slow
 async def test_error_of_a_full_disk_ends_when_a_batch_retries_the_pin(
     tmp_path, autojump_clock
 ) -> None:

@@ -21,6 +21,7 @@ def _sizes(peer, command: str) -> list[int]:
     return [len(request.cids) for request in peer.ipfs.requests(command) if request.cids]
 
 
+@pytest.mark.slow
 async def test_unpins_share_one_question_and_one_call(tmp_path, autojump_clock) -> None:
     async with running(tmp_path, *PINS) as peer:
         await peer.until_idle()
@@ -34,6 +35,7 @@ async def test_unpins_share_one_question_and_one_call(tmp_path, autojump_clock) 
         assert not any(peer.tracker.owned_pins.is_recorded(p.cid) for p in PINS)
 
 
+@pytest.mark.slow
 async def test_batch_of_unpins_spares_the_pins_of_the_operator(tmp_path, autojump_clock) -> None:
     direct = pin("direct", max_depth=0)
     async with running(tmp_path, *PINS, direct) as peer:
@@ -48,6 +50,7 @@ async def test_batch_of_unpins_spares_the_pins_of_the_operator(tmp_path, autojum
         assert [8] == _sizes(peer, "pin/rm")
 
 
+@pytest.mark.slow
 async def test_error_in_a_batch_of_unpins_concerns_only_its_own_pin(
     tmp_path, autojump_clock
 ) -> None:
@@ -69,6 +72,7 @@ async def test_error_in_a_batch_of_unpins_concerns_only_its_own_pin(
         assert TrackerStatus.UNPIN_ERROR is (await peer.tracker.status(cid(5))).status
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["pin/ls", "pin/rm"])
 async def test_pin_that_returns_during_a_batch_of_unpins_is_stored(
     tmp_path, autojump_clock, command
@@ -89,6 +93,7 @@ async def test_pin_that_returns_during_a_batch_of_unpins_is_stored(
         assert [9 if command == "pin/ls" else 10] == _sizes(peer, "pin/rm")
 
 
+@pytest.mark.slow
 async def test_cid_that_another_task_works_on_delays_no_other_unpin(
     tmp_path, autojump_clock
 ) -> None:
@@ -104,6 +109,7 @@ async def test_cid_that_another_task_works_on_delays_no_other_unpin(
         assert not peer.ipfs.pinned
 
 
+@pytest.mark.slow
 async def test_batches_of_unpins_get_smaller_on_a_slow_daemon(tmp_path, autojump_clock) -> None:
     pins = [pin(n) for n in range(112)]
     async with running(tmp_path, *pins) as peer:

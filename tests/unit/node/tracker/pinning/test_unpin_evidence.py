@@ -31,6 +31,7 @@ async def test_later_move_and_restart_each_need_a_new_verification(
         assert {} == peer.ipfs.pinned
 
 
+@pytest.mark.slow
 async def test_verification_survives_a_status_that_became_too_old(tmp_path, autojump_clock) -> None:
     others = [pin(number) for number in range(limits.CONCURRENT_UNPINS)]
     async with running(tmp_path, pin("a"), *others) as peer:
@@ -48,6 +49,7 @@ async def test_verification_survives_a_status_that_became_too_old(tmp_path, auto
         )
 
 
+@pytest.mark.slow
 async def test_unpin_that_waits_on_disk_keeps_the_start_of_its_move(
     tmp_path, autojump_clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -63,6 +65,7 @@ async def test_unpin_that_waits_on_disk_keeps_the_start_of_its_move(
         assert {moved_at} == set(peer.holders.began)
 
 
+@pytest.mark.slow
 async def test_temporary_pin_of_an_upload_waits_for_a_verification(
     tmp_path, autojump_clock
 ) -> None:
@@ -81,6 +84,7 @@ async def test_temporary_pin_of_an_upload_waits_for_a_verification(
         assert {} == peer.ipfs.pinned
 
 
+@pytest.mark.slow
 async def test_unconfirmed_pins_that_do_not_fit_in_memory_slow_down(
     tmp_path, autojump_clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:

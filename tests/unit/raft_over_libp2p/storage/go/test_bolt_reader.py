@@ -391,6 +391,7 @@ def why_refused(data: bytes) -> str:
     return ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", ["made", *(path.parent.name + path.name for path in GO_STORES[:4])]
 )
@@ -405,6 +406,7 @@ def test_damage_anywhere_is_read_over_or_refused_and_never_anything_else(name: s
     assert [] == [why for why in refused if PATH not in why]
 
 
+@pytest.mark.slow
 def test_a_torn_page_of_the_tree_is_refused() -> None:
     """The second half of the page contains zeros, because it was never written."""
     items, data = three_levels()

@@ -24,6 +24,7 @@ def read(fs: FakeFileSystem, name: bytes) -> dict[bytes, bytes]:
         return dict(bucket.items())
 
 
+@pytest.mark.slow
 @given(
     st.dictionaries(st.binary(min_size=1, max_size=40), st.binary(max_size=3000), max_size=60),
     st.dictionaries(st.binary(min_size=1, max_size=8), st.binary(max_size=20), max_size=400),

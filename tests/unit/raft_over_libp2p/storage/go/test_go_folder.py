@@ -469,6 +469,7 @@ class TestTheCheck:
         with pytest.raises(CorruptLog, match="the key 73686f7274 of an entry has 5 bytes, not 8"):
             state_of(fs)
 
+    @pytest.mark.slow
     def test_import_writes_large_entries_in_several_batches(self, fs: FakeFileSystem) -> None:
         large = entries(2, 9, size=1 << 20)
         make_store(fs, f"{GO}/raft.db", [LOG[0], *large], term=1)
@@ -499,6 +500,7 @@ class TestGivingBack:
             assert [LOG[9], *entries(11, 30, term=7)] == list(store.entries(Index(1)))
         assert ["1-9-1700000000000"] == fs.listdir(f"{BACK}/snapshots")
 
+    @pytest.mark.slow
     def test_export_includes_entries_before_the_snapshot(self, fs: FakeFileSystem) -> None:
         with DataFolder.open(OURS, ME, fs=fs, lock_path="/lock") as ours:
             ours.stable.save(HardState(Term(3)))
