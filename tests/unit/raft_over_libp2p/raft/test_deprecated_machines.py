@@ -53,7 +53,7 @@ async def test_batch_machine_restarts_from_its_snapshot(autojump_clock, make) ->
             async with single(make(), fs) as raft:
                 assert expected == await raft.apply_many([1, 2])
                 await raft.snapshot()
-        assert warned[0].filename.endswith("test_state_machine.py")
+        assert warned[0].filename.endswith("sums.py")
 
 
 def test_snapshot_of_a_batch_machine_has_only_its_own_bytes() -> None:
