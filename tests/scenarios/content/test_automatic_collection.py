@@ -29,6 +29,7 @@ from tests.simulation.content.cluster import Cluster
 from tests.simulation.content.machine import Machine
 from tests.simulation.content.stage import File, lone_block, options_for, pin, scenario
 from tests.simulation.content.uploading import ADD, before_commands, body_of
+from tests.support.long_cases import first_in_ci
 
 WITHIN_S = 90
 _NEVER_S = 100
@@ -110,7 +111,7 @@ def spy(owner: type, name: str):
 # -- when it runs
 
 
-@pytest.mark.parametrize("follower_mode", [False, True])
+@pytest.mark.parametrize("follower_mode", first_in_ci(1, [False, True]))
 @scenario(**_CALM)
 async def test_space_of_a_removed_pin_returns_once(cluster: Cluster, follower_mode: bool) -> None:
     other, member = cluster.machines
@@ -172,6 +173,7 @@ async def test_unpin_before_a_restart_counts_and_the_start_delays_it(cluster: Cl
     assert watch.collections[-1] >= crashed_at + QUIET_S
 
 
+@pytest.mark.long
 @scenario(**_CALM)
 async def test_failed_upload_counts_unless_the_last_collection_freed_little(cluster: Cluster):
     other, member = cluster.machines
@@ -401,6 +403,7 @@ async def test_member_without_a_leader_fails_visibly_and_collects_later(cluster:
     assert (1, False) == (len(watch.collections), task_of(member).is_failing)
 
 
+@pytest.mark.long
 @scenario(**_CALM)
 async def test_collection_that_kubo_aborts_is_repeated_ever_more_rarely(cluster: Cluster):
     _, member = cluster.machines
@@ -455,6 +458,7 @@ async def test_upload_through_a_full_member_waits_for_its_collection(
     assert (True, False) == (kept.is_on(member), gone.is_on(member))
 
 
+@pytest.mark.long
 @scenario(**_CALM)
 async def test_long_overlapping_uploads_delay_the_collection_only_for_a_while(cluster: Cluster):
     _, member = cluster.machines
@@ -621,6 +625,7 @@ async def test_pin_that_is_made_while_the_collection_waits_keeps_its_blocks(clus
     assert file.is_on(member)
 
 
+@pytest.mark.long
 @scenario(**_CALM)
 async def test_steady_removals_do_not_have_all_copies_read_again_and_again(cluster: Cluster):
     _, member = cluster.machines
@@ -635,6 +640,7 @@ async def test_steady_removals_do_not_have_all_copies_read_again_and_again(clust
     assert reads + 1 == member.kubo.reads[leaf]
 
 
+@pytest.mark.long
 @scenario(**_CALM)
 async def test_collections_that_follow_no_unpin_become_rare(cluster: Cluster) -> None:
     _, member = cluster.machines
@@ -650,6 +656,7 @@ async def test_collections_that_follow_no_unpin_become_rare(cluster: Cluster) ->
     ]
 
 
+@pytest.mark.long
 @scenario(**_CALM)
 async def test_small_uploads_cause_a_collection_only_when_they_add_up(
     cluster: Cluster,
@@ -733,6 +740,7 @@ async def test_full_member_advises_to_wait_only_for_a_collection_that_comes(clus
     assert "not pinned; wait for the automatic collection" in await problems()
 
 
+@pytest.mark.long
 @scenario(**_CALM)
 async def test_status_says_that_a_stream_of_slow_pins_holds_it_back(cluster: Cluster) -> None:
     other, member = cluster.machines

@@ -18,6 +18,7 @@ from tests.simulation.model.tampering import (
     vote_twice,
 )
 from tests.simulation.model.traces import judge, lines_of
+from tests.support.long_cases import first_in_ci
 from tests.support.raft.counting import Add, AddCodec, Counters
 from tests.support.raft.trace_lines import Line
 from tests.support.raft.traced_machine import TraceRecord, traced_servers
@@ -77,12 +78,15 @@ def test_the_run_had_all_that_is_to_be_judged() -> None:
 
 @pytest.mark.parametrize(
     ("tamper", "refused"),
-    [
-        (commit_too_early, ("commit", None)),
-        (vote_twice, ("says", "vote")),
-        (acknowledge_before_it_is_durable, ("says", "ack")),
-        (forget_the_last_entries, ("start", None)),
-    ],
+    first_in_ci(
+        1,
+        [
+            (commit_too_early, ("commit", None)),
+            (vote_twice, ("says", "vote")),
+            (acknowledge_before_it_is_durable, ("says", "ack")),
+            (forget_the_last_entries, ("start", None)),
+        ],
+    ),
 )
 def test_a_trace_that_was_tampered_with_is_refused_at_that_line(
     tamper: Callable[[list[Line]], list[Line]], refused: tuple[str, str | None]
