@@ -14,7 +14,7 @@ from tests.support.processes.launcher import PYTHON_PEER
 
 @dataclass(frozen=True, slots=True)
 class Contender:
-    """A program that runs one peer: a test peer of ``tests/system/interop``, or a ``library_peer``."""
+    """A program that runs one peer: a test peer of ``tests/support/processes``, or a ``library_peer``."""
 
     name: str
     command: Callable[[], Sequence[str]]

@@ -247,7 +247,7 @@ class CopySizes:
         )
 
     async def _store(self, sizes: Mapping[bytes, Size]) -> None:
-        """Record ``sizes``. After a failure they stay in memory, so that no copy is read again."""
+        """Record ``sizes``. If the record fails, they stay in memory, so that no copy is read again."""
         try:
             unpinned = await self._unpinned_among(list(sizes))
             await self._record.store({c: size for c, size in sizes.items() if c not in unpinned})
@@ -256,7 +256,10 @@ class CopySizes:
             raise
 
     async def _unpinned_among(self, cids: Sequence[bytes]) -> set[bytes]:
-        """Return the recorded ``cids`` that the daemon has not pinned. A finished pin needs no question."""
+        """Return the recorded ``cids`` that the daemon has not pinned. A finished pin needs no question.
+
+        If the question fails, its CIDs count as unpinned. They stay without a size, like unreadable copies.
+        """
         unfinished = self._operations.among(cids)
         doubtful = self._owned_pins.histories.record.copies_among(
             [cid for cid in cids if cid in unfinished or not self._share.wanted(cid)]

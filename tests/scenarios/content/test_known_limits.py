@@ -161,6 +161,13 @@ async def _upload(asked: Machine, file: File) -> None:
         await users.upload(file.cid)
 
 
+async def _upload_with_lost_response(asked: Machine, file: File) -> None:
+    await _upload(asked, file)
+    name = asked.cluster.pinset.state.get(file.cid).name
+    asked.cluster.known_limits.unanswered_uploads[name] = asked
+    await trio.sleep(1)
+
+
 async def _upload_until_commit(asked: Machine, file: File) -> None:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_upload, asked, file)
@@ -211,6 +218,7 @@ async def test_old_folders_make_a_leftover_of_a_recorded_commit(cluster: Cluster
     ("write", "wait_s"),
     [
         (_upload, UPLOAD_IN_DOUBT_S + 1),
+        (_upload_with_lost_response, UPLOAD_IN_DOUBT_S + 1),
         (_upload_until_commit, 30),
         (_pin_for_others, 1),
     ],

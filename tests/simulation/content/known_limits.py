@@ -78,7 +78,8 @@ class KnownLimits:
         for machine in self._cluster.machines:
             process = machine.last_process
             applied_at = min((at for at, each in process.applied if each > index), default=math.inf)
-            has_applied = applied_at + _RECORD_S < min(now, process.stopped_at)
+            if applied_at + _RECORD_S < min(now, process.stopped_at):
+                continue  # This member has had the time to record a lost entry.
             for cid, copy in machine.kubo.pins.items():
                 if not (pin := state.get(cid)):
                     continue
@@ -87,7 +88,7 @@ class KnownLimits:
                 )
                 if self.unanswered_uploads.get(pin.name) is machine:
                     self._unnoticed[copy] = now + UPLOAD_IN_DOUBT_S
-                elif is_kept_for_holders and not has_applied:
+                elif is_kept_for_holders:
                     self._unnoticed[copy] = now
 
     def explains_orphan(self, cid: bytes, copy: KuboPin) -> bool:

@@ -16,7 +16,7 @@ from tests.simulation.core.violation import Violation
 
 
 @scenario()
-async def test_a_recovered_pin_may_lack_its_error_for_one_timeout(cluster: Cluster) -> None:
+async def test_recovered_pin_without_its_error_is_a_violation(cluster: Cluster) -> None:
     file, holder, timeout_s = File("dead"), cluster.machines[1], cluster.config.ipfs.pin_timeout_s
     await pin(holder, file.cid, holder)
     await trio.sleep(2 * timeout_s)

@@ -157,7 +157,6 @@ async def test_running_pin_with_a_new_name_goes_on(tmp_path: Path, autojump_cloc
         assert 1 == peer.ipfs.commands.count("pin/add")
 
 
-@pytest.mark.slow
 async def test_new_version_is_pinned_from_the_old_one(tmp_path: Path, autojump_clock) -> None:
     async with running(tmp_path, pin("old")) as peer:
         await peer.until_pinned("old")

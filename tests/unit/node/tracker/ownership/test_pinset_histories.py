@@ -8,6 +8,7 @@ import pytest
 
 from node.tracker.ownership.pin_record import PinRecord
 from pinstate.pin import NANOSECONDS_PER_S, PinMode
+from raft_over_libp2p.errors import ProposalRefused
 from tests.support.kubo.model import KuboPin
 from tests.support.node.tracker_rig import HISTORY, OTHER, OWN, pin, running
 from tests.unit.node.tracker.steps import (
@@ -60,6 +61,19 @@ async def test_pin_stays_if_a_running_peer_gets_the_pinset_of_a_new_history(
         peer.consensus.unpin(pin("a"))
         await settle()
 
+        assert A in peer.ipfs.pins
+
+
+async def test_no_leftover_is_removed_before_a_new_history_is_compared(
+    tmp_path, autojump_clock
+) -> None:
+    async with running(tmp_path, pin("a")) as peer:
+        await peer.until_idle()
+        peer.consensus.known_history = NEW_HISTORY
+        peer.consensus.unpin(pin("a"))
+
+        with pytest.raises(ProposalRefused):
+            await remove_leftover(peer)
         assert A in peer.ipfs.pins
 
 

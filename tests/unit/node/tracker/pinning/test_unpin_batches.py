@@ -21,7 +21,6 @@ def _sizes(peer, command: str) -> list[int]:
     return [len(request.cids) for request in peer.ipfs.requests(command) if request.cids]
 
 
-@pytest.mark.slow
 async def test_unpins_share_one_question_and_one_call(tmp_path, autojump_clock) -> None:
     async with running(tmp_path, *PINS) as peer:
         await peer.until_idle()
@@ -35,7 +34,6 @@ async def test_unpins_share_one_question_and_one_call(tmp_path, autojump_clock) 
         assert not any(peer.tracker.owned_pins.is_recorded(p.cid) for p in PINS)
 
 
-@pytest.mark.slow
 async def test_batch_of_unpins_spares_the_pins_of_the_operator(tmp_path, autojump_clock) -> None:
     direct = pin("direct", max_depth=0)
     async with running(tmp_path, *PINS, direct) as peer:
@@ -50,7 +48,6 @@ async def test_batch_of_unpins_spares_the_pins_of_the_operator(tmp_path, autojum
         assert [8] == _sizes(peer, "pin/rm")
 
 
-@pytest.mark.slow
 async def test_error_in_a_batch_of_unpins_concerns_only_its_own_pin(
     tmp_path, autojump_clock
 ) -> None:

@@ -65,7 +65,6 @@ async def test_unpin_that_waits_on_disk_keeps_the_start_of_its_move(
         assert {moved_at} == set(peer.holders.began)
 
 
-@pytest.mark.slow
 async def test_temporary_pin_of_an_upload_waits_for_a_verification(
     tmp_path, autojump_clock
 ) -> None:
