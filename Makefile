@@ -122,7 +122,7 @@ interop: $(VENV)/.dev
 # Clusters of IPFS Cluster's daemons and ours, each with an IPFS daemon; the last line counts the cases.
 # Needs root and go.
 interop-cluster: $(VENV)/.dev
-	@$(BIN)/python -m tests.system.interop_cluster -n 2 --dist loadfile -m "not (alone or long)" $(ARGS)
+	@$(BIN)/python -m tests.system.interop_cluster -n 3 --dist loadfile -m "not (alone or long)" $(ARGS)
 
 # Clusters of real peers under faults, judged by porcupine. Needs root, network namespaces and go.
 MINUTES ?= 10

@@ -478,7 +478,7 @@ async def test_long_overlapping_uploads_delay_the_collection_only_for_a_while(cl
         assert 1 == len(watch.collections)
 
 
-@pytest.mark.parametrize("collection_s", [20, 120])
+@pytest.mark.parametrize("collection_s", first_in_ci(1, [20, 120]))
 @scenario(size=3, **_CALM)
 async def test_uploads_wait_for_a_holder_that_collects(cluster: Cluster, collection_s: int):
     taker, _, holder = cluster.machines

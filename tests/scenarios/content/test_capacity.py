@@ -10,6 +10,7 @@ from tests.simulation.content.cluster import Cluster
 from tests.simulation.content.machine import Machine
 from tests.simulation.content.rebalances import rebalance
 from tests.simulation.content.stage import File, pin, scenario
+from tests.support.long_cases import first_in_ci
 
 _METRICS_S = 35
 """How long a change of one member's ``StorageMax`` takes to reach all other members."""
@@ -47,7 +48,7 @@ async def test_usage_counts_the_copies_of_a_go_holder_as_unsized(cluster: Cluste
     assert 4 == usage["total"]["unsized_pins"]
 
 
-@pytest.mark.parametrize("dead_copies", [1, 2])
+@pytest.mark.parametrize("dead_copies", first_in_ci(1, [1, 2]))
 @scenario(size=3, has_go_holder=True, repair_after_s=0)
 async def test_second_run_moves_nothing_beside_a_dead_pin_of_go(cluster: Cluster, dead_copies: int):
     first, _, go = cluster.machines

@@ -12,6 +12,7 @@ from node.errors import IPFSUnavailable, NodeError
 from node.kubo import supervisor
 from node.kubo.supervisor import FIRST_START_S, SILENCE_S, STABLE_S, ManagedKubo
 from tests.support.kubo.stand_in import config_of
+from tests.support.long_cases import first_in_ci
 from tests.support.waiting import eventually
 
 FAULTS = ("exit", "exit", "exit", "crash", "crash", "never ready", "hang", "full disk")
@@ -59,7 +60,7 @@ def _without_io(monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", first_in_ci(3, range(8)))
 async def test_kubo_is_restarted_only_for_a_cause_and_with_growing_pauses(
     tmp_path, monkeypatch, autojump_clock, seed
 ):

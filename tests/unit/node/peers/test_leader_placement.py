@@ -213,7 +213,7 @@ async def test_transfers_slow_down_if_each_new_leader_loses_a_member(autojump_cl
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", first_in_ci(3, range(12)))
+@pytest.mark.parametrize("seed", first_in_ci(1, range(12)))
 async def test_transfers_end_at_a_leader_that_no_voter_surpasses(autojump_clock, seed):
     rng = random.Random(seed)
     async with a_cluster(5) as cluster:

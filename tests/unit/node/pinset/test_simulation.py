@@ -239,7 +239,7 @@ class Run:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", first_in_ci(4, range(12)))
+@pytest.mark.parametrize("seed", first_in_ci(1, range(12)))
 async def test_each_pinset_equals_the_log(seed, tmp_path, monkeypatch, autojump_clock) -> None:
     await Run(seed, tmp_path, monkeypatch).run()
 

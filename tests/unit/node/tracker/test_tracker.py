@@ -536,6 +536,7 @@ async def test_new_pins_precede_old_ones(tmp_path: Path, autojump_clock) -> None
         assert 2 == len(peer.ipfs.pinned)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 async def test_hundred_thousand_pins_at_once(tmp_path: Path, autojump_clock) -> None:

@@ -27,6 +27,7 @@ from raft_over_libp2p.host.host import open_swarm
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.transport.priority import Priority
 from raft_over_libp2p.transport.streams import HostAdapter, PeerUnreachable, StreamBroken
+from tests.support.long_cases import first_in_ci
 from tests.support.waiting import eventually
 
 LOOPBACK = Multiaddr("/ip4/127.0.0.1/tcp/0")
@@ -402,7 +403,7 @@ async def connect_all(ends, hubs):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", first_in_ci(1, range(4)))
 async def test_random_losses_change_no_byte_and_leave_no_circuit_behind(seed):
     """The seed chooses the losses and the transfers. The sockets are real, so their timing varies."""
     dice = random.Random(seed)

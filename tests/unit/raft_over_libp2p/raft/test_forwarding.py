@@ -295,7 +295,7 @@ async def test_leader_appends_only_batches_of_members_for_its_own_term(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", first_in_ci(2, range(6)))
+@pytest.mark.parametrize("seed", first_in_ci(1, range(6)))
 async def test_outcomes_of_proposals_are_true_under_random_faults(
     autojump_clock, seed: int
 ) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -22,7 +23,7 @@ _IMAGES = 1_600
 
 
 @pytest.mark.timeout(180)
-@pytest.mark.parametrize("part", first_in_ci(2, range(_PARTS)))
+@pytest.mark.parametrize("part", first_in_ci(1, range(_PARTS)))
 def test_no_crash_of_a_random_workload_loses_or_invents_anything(part: int) -> None:
     checked = run_until(_IMAGES, range(part * 1000, part * 1000 + 1000))
 
@@ -62,15 +63,25 @@ def _disagreeing_log_kept(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(recovery, "_follows", lambda *_: True)
 
 
-@pytest.mark.parametrize(
-    "fault",
-    [
-        _term_and_vote_in_two_writes,
-        _names_in_a_snapshot_not_synced,
-        _new_segments_not_synced,
-        _disagreeing_log_kept,
-    ],
-)
+FAULTS = [
+    _term_and_vote_in_two_writes,
+    _names_in_a_snapshot_not_synced,
+    _new_segments_not_synced,
+    _disagreeing_log_kept,
+]
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_seeded_fault_still_applies(fault, monkeypatch: pytest.MonkeyPatch) -> None:
+    patcher = Mock(wraps=monkeypatch)
+
+    fault(patcher)  # It raises AttributeError if the function that it replaces is gone.
+
+    patcher.setattr.assert_called()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", FAULTS)
 def test_a_seeded_fault_shows_in_a_few_workloads(
     fault: Callable[[pytest.MonkeyPatch], Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:

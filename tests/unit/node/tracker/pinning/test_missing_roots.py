@@ -14,6 +14,7 @@ from node.tracker import limits as tracker_limits
 from node.tracker.interface import ANY_ERROR
 from tests.support.kubo.blocks import split
 from tests.support.kubo.stocked import PEER_IDS
+from tests.support.long_cases import first_in_ci
 from tests.support.node.healing_rig import Kubo, daemon_of, holder
 from tests.support.node.tracker_rig import cid, pin, running
 from tests.support.waiting import eventually
@@ -134,7 +135,9 @@ async def test_each_dead_pin_gets_its_turn_at_the_network(tmp_path, autojump_clo
         await stored_within(70, kubo, found)
 
 
-@pytest.mark.parametrize(("count", "pause_s", "within_s"), [(32, 0, 25), (60, 0.3, 40)])
+@pytest.mark.parametrize(
+    ("count", "pause_s", "within_s"), first_in_ci(1, [(32, 0, 25), (60, 0.3, 40)])
+)
 async def test_new_pins_with_slow_providers_do_not_wait_for_old_dead_ones(
     tmp_path, autojump_clock, count, pause_s, within_s
 ) -> None:
