@@ -26,8 +26,8 @@ async def _replace_holder(cluster: Cluster) -> list[File]:
     for file in files:
         holder.kubo.add_blocks(file.blocks)
         await pin(holder, file.cid, holder, lost)
-    await operator._remove(new)
-    await operator._remove(lost)
+    await operator.remove(new)
+    await operator.remove(lost)
     lost.crash(math.inf)
     cluster.copies.destroy(lost)
     cluster.machines.remove(lost)
@@ -38,7 +38,7 @@ async def _replace_holder(cluster: Cluster) -> list[File]:
 async def _join_until_ready(cluster: Cluster, new: Machine) -> None:
     with trio.fail_after(3 * _STALL_S):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(Administrator(cluster)._add, new)
+            nursery.start_soon(Administrator(cluster).add, new)
             while not (await new.request("GET /health/ready?content=true")).is_success:  # noqa: ASYNC110
                 await trio.sleep(1)
 
