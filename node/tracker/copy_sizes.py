@@ -247,7 +247,7 @@ class CopySizes:
         )
 
     async def _store(self, sizes: Mapping[bytes, Size]) -> None:
-        """Record ``sizes``. If the record fails, they stay in memory, so that no copy is read again."""
+        """Save ``sizes``. If the write fails, keep them in memory, so that no copy is read again."""
         try:
             unpinned = await self._unpinned_among(list(sizes))
             await self._record.store({c: size for c, size in sizes.items() if c not in unpinned})

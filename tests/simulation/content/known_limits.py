@@ -42,7 +42,7 @@ class KnownLimits:
         """The copies whose members cannot notice the old folders, and from when each may go."""
 
     def note_members(self) -> None:
-        """Look at the leader's configuration. That of a member which lags explains no loss."""
+        """Note the members as the leader sees them. A follower's stale view must not excuse a loss."""
         now, machines = trio.current_time(), self._cluster.machines
         for leader in machines:
             if leader.backend and (raft := leader.backend.consensus.raft).is_leader:

@@ -1,4 +1,4 @@
-"""The real or simulated disk of one test."""
+"""Gives a storage test its own directory, on the real file system or on a simulated one."""
 
 from __future__ import annotations
 
