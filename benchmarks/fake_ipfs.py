@@ -92,8 +92,16 @@ class _StandIn(KuboModel):
 
 
 async def _serve(kubo: KuboModel, server: socket.socket) -> None:
+    """Serve ``kubo`` until the parent process ends.
+
+    This process may have inherited the socket to the fork server. That server kills the daemons of a
+    killed benchmark only after all processes have closed the socket.
+    """
     listener = trio.SocketListener(trio.socket.from_stdlib_socket(server))
-    await trio.serve_listeners(partial(serve, kubo), [listener])
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(trio.serve_listeners, partial(serve, kubo), [listener])
+        await trio.lowlevel.wait_readable(multiprocessing.parent_process().sentinel)
+        nursery.cancel_scope.cancel()
 
 
 def count_reads(multiaddr: str) -> int:
