@@ -41,7 +41,8 @@ def _built_kubo(version: str, *flags: str) -> Path:
 
 def _quick_tests(version: str) -> int:
     python = _from_conda_forge("python", version, "python")
-    variables = [f"PYTHON={python}", f"VENV=.venv/python-{version}", "ARGS=-q"]
+    # Without an empty ARGS, pytest would get the ARGS of ``make test-versions``.
+    variables = [f"PYTHON={python}", f"VENV=.venv/python-{version}", "ARGS="]
     return subprocess.call(["make", "--no-print-directory", "test", *variables], cwd=PROJECT)
 
 
