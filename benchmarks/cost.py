@@ -30,7 +30,7 @@ def _checked_out(revision: str, folder: Path) -> Contender:
     folder.mkdir()
     archive = subprocess.check_output(["git", "archive", revision], cwd=PROJECT)  # noqa: S607
     subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)  # noqa: S607
-    [package] = folder.glob("tests/**/python_peer")  # Its place depends on the revision.
+    [package] = folder.glob("tests/**/python_peer")  # The package has moved since 0.5.
     peer = [sys.executable, "-m", ".".join(package.relative_to(folder).parts)]
     return Contender(revision[:12], lambda: ["env", "-C", str(folder), *peer])
 

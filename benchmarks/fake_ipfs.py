@@ -1,4 +1,4 @@
-"""The model of Kubo as a stand-in. Without any IPFS daemon, Go peers never become ready."""
+"""Serves the model of Kubo to benchmarks, because a Go peer without an IPFS daemon never becomes ready."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _PREPARED = KuboPin("recursive")
 
 
 class _Pins(dict[bytes, KuboPin]):
-    """The pins that were made since the start. Only a lookup finds the prepared ones."""
+    """Stores the pins that were made since the start. Only ``get`` also finds the prepared pins."""
 
     def __init__(self, prepared: PreparedPinset | None) -> None:
         self._prepared = prepared or ()
@@ -33,7 +33,7 @@ class _Pins(dict[bytes, KuboPin]):
 
 
 class _StandIn(KuboModel):
-    """Keeps neither blocks nor prepared pins in memory, so it starts at once with millions of them."""
+    """A model that keeps no blocks or prepared pins in memory, so millions of them do not delay its start."""
 
     def __init__(
         self,

@@ -20,7 +20,7 @@ def until(
     every_s: float = 0.05,
     explain: Callable[[], object] = str,
 ) -> Any:
-    """Call ``find`` until its result ``holds``, and return that result. This blocks the thread.
+    """Call ``find`` until ``holds`` accepts its result, and return that result. This blocks the thread.
 
     After ``within_s``, the test fails with the last result and with what ``explain`` returns.
     """
@@ -40,7 +40,7 @@ async def eventually(
     every_s: float = 0.05,
     explain: Callable[[], object] = str,
 ) -> Any:
-    """Like :func:`until`, on trio's clock. ``find`` may be async, and the limit also cancels it."""
+    """Wait as :func:`until` does, on trio's clock. An async ``find`` is cancelled after ``within_s``."""
     found = None
     with trio.move_on_after(within_s):
         while True:

@@ -1,4 +1,4 @@
-"""Breaks each condition in some places, and prints which quick test notices."""
+"""Breaks each condition in the given files or functions, and prints which quick test then fails."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.project.mutation import places
 from tests.project.mutation.probes import Probes
 from tests.project.mutation.trials import Trials
 
-# Trials has its own timeouts. Those of pytest would take its signal, and need a thread.
+# pytest's timeouts are off. One would take SIGALRM from ``Trials``, and a fork would lose the other's thread.
 _OPTIONS = ("-qq", "--tb=native", "--assert=plain", "-otimeout=0", "-ofaulthandler_timeout=0")
 
 

@@ -1,4 +1,7 @@
-"""Puts a probe around each condition and each bare call, when their module is imported."""
+"""Puts a probe around each condition and each call statement, when their module is imported.
+
+A probe records the values of its condition. It can also force a value, or skip its call.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,7 @@ class Fault(NamedTuple):
 
 
 class Probes:
-    """The faults of some places, and an import hook for ``sys.meta_path`` that can switch one on."""
+    """An import hook that puts probes into the given places. An entry in ``forced`` turns a fault on."""
 
     def __init__(self, places: Iterable[str]) -> None:
         """Raise ``LookupError`` if a place names no function."""

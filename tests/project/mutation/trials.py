@@ -21,7 +21,7 @@ _NOT_QUICK = {"slow", "go", "root", "tlc", "ipfs_cluster", "long"}
 _HANG_FACTOR, _HANG_S = 3, 0.25
 """A test hangs if it needs this many times its usual processor time, plus these seconds."""
 _DEADLOCK_S = 10
-"""The limit for one test on the wall clock. A deadlock uses no processor time."""
+"""The limit for one test on the wall clock, because a deadlock never reaches the limit of processor time."""
 
 
 class Trials:
@@ -44,7 +44,7 @@ class Trials:
         for test in session.items:
             if _NOT_QUICK.isdisjoint(marker.name for marker in test.iter_markers()):
                 self._learn(test)
-        gc.freeze()  # A collection in a forked process would copy all pages.
+        gc.freeze()  # Otherwise a fork's garbage collector would copy each page that it scans.
         counts = Counter[str]()
         for fault in self._probes.faults:
             verdict, detail = self._earlier.get(fault.name, ("", ""))

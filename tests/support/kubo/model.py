@@ -88,7 +88,7 @@ class KuboModel(Blockstore):
         self.id = str(Identity(bytes([100 + number]) * 32).peer_id)
         self.addresses: list[str] = []
         self.version = ""
-        """The version in the answer to ``id``. By default it follows ``has_drop``."""
+        """The version in the answer to ``id``. Empty means 0.42.0, or 0.38.0 without ``has_drop``."""
         self.overhead_bytes = 0
         """The part of the repository's size that is not in blocks."""
         self.delay_s = delay_s
@@ -346,7 +346,7 @@ class KuboModel(Blockstore):
 
     @property
     def pinned(self) -> Mapping[bytes, PinMode]:
-        """The mode of each of ``pins``. Another thread may read it."""
+        """The mode of each pin. The result is a copy, so another thread may read it."""
         return MappingProxyType({c: PinMode[p.type.upper()] for c, p in self.pins.copy().items()})
 
     @property

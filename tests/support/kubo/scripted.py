@@ -51,6 +51,7 @@ class ScriptedKubo(KuboModel):
 
         Each request that ``only`` accepts waits for ``delay_s``. Then it fails with ``error``, or gets
         the answers of ``instead`` or of the model. ``instead`` may call :meth:`answer`.
+        With ``outlives_client``, the command runs to its end even if its client leaves.
         """
         usual = partial(self.answer, command)
 

@@ -24,7 +24,7 @@ _HEAD = (
     b"Transfer-Encoding: chunked\r\n\r\n"
 )
 _BUFFER_BYTES = 4096
-"""Go's HTTP server has a buffer of this size, too."""
+"""A command waits while it has more unsent output than this, as in Go's HTTP server."""
 
 
 def socket_streams() -> tuple[trio.SocketStream, trio.SocketStream]:
@@ -81,7 +81,7 @@ async def serve(kubo: KuboModel, stream: trio.SocketStream) -> None:
 
 
 class _Connection:
-    """The output of a command is sent whenever the command waits. So most responses need one write."""
+    """Buffers the output of a command until the command waits, so most responses need one write."""
 
     def __init__(self, kubo: KuboModel, stream: trio.SocketStream) -> None:
         self._kubo, self._stream = kubo, stream
@@ -119,7 +119,7 @@ class _Connection:
                 self._kubo.end(command, panic.cid)
 
     async def _respond(self, command: str, request: Request) -> None:
-        """An error after the first answer is a trailer."""
+        """Run ``command``, and send its answers. An error after the first answer goes into a trailer."""
         unsent, trailer = _HEAD % b"200 OK", b""
         try:
             async with aclosing(self._kubo.run(command, request)) as answers:

@@ -23,7 +23,7 @@ _ROOM_BYTES = 10_000_000_000
 MALFORMED = "pin: protobuf: (PBNode) invalid wireType, expected 2, got 7"
 """The error of a pin in ``unpinnable``."""
 _BLOCKS: dict[bytes, bytes] = {}
-"""Inverts the hash in :func:`cid`. An entry never changes."""
+"""The block of each CID that :func:`cid` has returned. An entry never changes, so tests can share it."""
 
 
 def cid(name: object) -> bytes:
@@ -34,7 +34,7 @@ def cid(name: object) -> bytes:
 
 
 class StockedKubo(ScriptedKubo):
-    """Each block stands for the root of a DAG. The fields describe that content, and may change."""
+    """A model in which one block stands for a whole DAG. A test sets the fields to give a DAG a fault."""
 
     def __init__(self, number: int = 0) -> None:
         super().__init__(number)
@@ -44,11 +44,11 @@ class StockedKubo(ScriptedKubo):
         self.missing: set[bytes] = set()
         """Roots that this daemon lacks, and nobody provides."""
         self.torn: set[bytes] = set()
-        """Roots with a wrong hash."""
+        """Roots whose stored bytes do not match their hash."""
         self.incomplete: set[bytes] = set()
-        """Roots below which a pin waits for a block."""
+        """Roots of DAGs that lack a block. A pin waits until its root leaves this set."""
         self.unpinnable: set[bytes] = set()
-        """Roots below which a pin meets a malformed block."""
+        """Roots of DAGs with a malformed block. A pin of one fails with ``MALFORMED``."""
         self.pin_s = 0.0
         """How long a pin fetches blocks. While this is set, an offline pin fails."""
         self.pinning: list[bytes] = []
@@ -56,7 +56,7 @@ class StockedKubo(ScriptedKubo):
 
     @property
     def is_full(self) -> bool:
-        """Whether the disk refuses new blocks. Each pin needs one."""
+        """Whether the disk refuses new blocks. Each pin writes a block, so all pins then fail."""
         return not self.max_bytes
 
     @is_full.setter

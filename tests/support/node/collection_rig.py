@@ -74,12 +74,12 @@ class _Directory(cluster_fakes.Directory):
 class Tracker(survey_rig.Tracker, IPFSTracker):
     """Reports each of its pins as stored, until a test reports something else.
 
-    Only a member with an ``IPFSTracker`` collects by itself. No code of that class runs here.
+    This class inherits from ``IPFSTracker`` only because automatic collection requires that type.
     """
 
     errors: dict[bytes, str] = field(default_factory=dict)
     damage_found_at: dict[bytes, float] = field(default_factory=dict)
-    """When a verification of a CID ends with damage. The status shows the damage only after that."""
+    """The time from which a verification finds each CID damaged. Only that finding changes the status."""
     has_ipfs: bool = True
     sizes = SimpleNamespace(totals=None)
     owned_pins = SimpleNamespace(has_ever_unpinned=trio.lowlevel.checkpoint)
@@ -190,7 +190,7 @@ class Cluster:
         self.start_soon(act)
 
     def hold(self, context, duration_s: float) -> None:
-        """Stay in ``context``, such as an upload, in the background."""
+        """Keep ``context``, such as an upload, open for ``duration_s`` in a background task."""
 
         async def stay() -> None:
             async with context:
@@ -203,7 +203,10 @@ class Cluster:
 async def collecting(
     *, go: Collection[PeerID] = (), watermark: float = 0
 ) -> AsyncIterator[Cluster]:
-    """The members ``go`` serve only the methods of Go. With a ``watermark``, ``OWN`` collects by itself."""
+    """Yield a cluster of three members. Those in ``go`` serve only the RPC methods of a Go peer.
+
+    With a ``watermark``, the member ``OWN`` collects its garbage automatically.
+    """
     async with trio.open_nursery() as nursery:
         cluster = Cluster(MemorySwarm(nursery), go, watermark)
         nursery.start_soon(run_all, cluster.own.content.collector.tasks)

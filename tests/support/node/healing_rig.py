@@ -45,7 +45,7 @@ class Kubo(ScriptedKubo):
 
 @dataclass
 class Members:
-    """The other members. One without a method is a Go peer."""
+    """The members that the holder asks for blocks. A member whose method is None stands for a Go peer."""
 
     methods: dict[PeerID, Method | None] = field(default_factory=dict)
     are_down: bool = False

@@ -1,4 +1,4 @@
-"""Origins and holders that test what Go can list."""
+"""Unusual origins and a false holder, to test which pins a Go peer can still list."""
 
 from __future__ import annotations
 

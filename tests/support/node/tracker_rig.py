@@ -148,7 +148,7 @@ class Peer:
     tracker: IPFSTracker
     holders: FakeHolders
     nursery: trio.Nursery | None = None
-    """Its tasks end with the tracker."""
+    """A nursery whose tasks are cancelled when the tracker stops."""
     has_ended: trio.Event = field(default_factory=trio.Event)
     """Set when the tracker has ended by itself."""
 

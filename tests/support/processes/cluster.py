@@ -22,10 +22,10 @@ ADDRESS: Final = "10.77.0.1"
 """Members listen here. Go's DHT ignores 127.0.0.1, so Go peers would not find each other there."""
 
 PATIENCE_S: Final = 60
-"""For a busy machine. Nothing takes so long otherwise."""
+"""The limit of each wait for a cluster. Only a busy machine needs this long."""
 
 _PAUSE_S: Final = 0.03
-"""Between two pins of a client: without one a starting Go daemon never reaches the log's end."""
+"""The pause between two pins of a client. Without it, a starting Go daemon never reaches the log's end."""
 _LOG_END_CHARS: Final = 3000
 _NEEDED_METRICS: Final = ("ping", "freespace", "tag:group")
 """A peer gets no allocations from members that lack one of these."""
@@ -41,7 +41,7 @@ TIMERS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """Members, sorted by peer ID."""
+    """The daemons of one cluster. They are sorted by peer ID, unless the test chose their keys."""
 
     members: list[Daemon] = field(default_factory=list)
 
@@ -134,9 +134,10 @@ def open_cluster(
     environment: Mapping[str, str] | None = None,
     keys: tuple[Identity, ...] = (),
 ) -> Iterator[Cluster]:
-    """Run a cluster such as "python go go". With ``founders``, the other peers are not members.
+    """Run a cluster such as "python go go".
 
-    If the founders are mixed, ``leader`` must name the language that leads.
+    If ``founders`` is given, only that many peers start, and the others are not members yet.
+    If both Go and Python peers start, ``leader`` must name the language that leads.
     """
     names = languages.split()
     with ExitStack() as running:

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 _GO_COMMAND_S: Final = 60
 _PAUSE_S: Final = 0.03
-"""Between two pins of a writer: without one a starting Go daemon never reaches the log's end."""
+"""The pause between two pins of a writer. Without it, a starting Go daemon never reaches the log's end."""
 
 
 @dataclass(eq=False)
@@ -53,11 +53,11 @@ class Daemon:
     """Where the pinning service API listens on 127.0.0.1."""
     environment: dict[str, str] = field(default_factory=dict)
     kubo: Kubo | None = None
-    """Its IPFS daemon, if it is a member of a ``Cluster``."""
+    """The peer's IPFS daemon. ``made_cluster`` sets it."""
     namespace: Namespace | None = None
-    """Its network. The default is that of the thread that starts it."""
+    """The peer's network namespace. None means that of the thread that calls :meth:`start`."""
     may_fork: bool = True
-    """Set it to False to measure memory or time: a fork shares its modules with other processes."""
+    """Whether the peer may start as a fork. A fork shares memory and skips imports, so it distorts measurements."""
     process: Process | None = field(default=None, repr=False)
     started_ns: int = 0
     """When :meth:`start` was last called, since 1970."""
@@ -206,7 +206,7 @@ class Daemon:
 
 
 def start_together(*daemons: Daemon, leader: str = "") -> None:
-    """Start ``daemons``. If they are mixed, return when one of the language ``leader`` leads."""
+    """Start ``daemons``. If there are Go and Python peers, wait until the language ``leader`` leads."""
     go = [daemon for daemon in daemons if daemon.is_go]
     python = [daemon for daemon in daemons if not daemon.is_go]
     if not (go and python):

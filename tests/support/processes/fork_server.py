@@ -52,7 +52,7 @@ class _Server:
         self._selector.register(requests, selectors.EVENT_READ)
 
     def serve(self) -> str:
-        """Return only in a child, with the module that the child must run."""
+        """Fork for each request. The call returns only in a child, with the module that it must run."""
         while True:
             for key, _ in self._selector.select():
                 if key.fd in self._children:
@@ -101,7 +101,7 @@ class _Server:
             raise RuntimeError(f"a fork would lose threads: {threading.enumerate()}")
         self._loaded.add(module)
         self._generators += [each for each in gc.get_objects() if type(each) is random.Random]
-        gc.freeze()  # A collection in a child would copy each page that it scans.
+        gc.freeze()  # Otherwise a child's garbage collector would copy each page that it scans.
         gc.enable()
 
     def _reap(self, pidfd: int) -> None:
@@ -113,7 +113,7 @@ class _Server:
             replies.send(b"%d" % code)
 
     def _end(self) -> None:
-        # Linux forgets the parent-death signal of a child that changes its user.
+        # Kill each child, because Linux clears the parent-death signal of one that changes its user.
         for pidfd in list(self._children):
             signal.pidfd_send_signal(pidfd, signal.SIGKILL)
             self._reap(pidfd)
@@ -145,7 +145,7 @@ def _take_place(fds: Sequence[int], cwd: str) -> None:
 
 
 def _renew_interpreter(arguments: list[str], environment: Mapping[str, str]) -> None:
-    """Replace what Python has read at its start. Only the seed of ``hash`` stays that of the server."""
+    """Give this child its own arguments, environment and streams. The seed of ``hash`` cannot change."""
     signal.signal(signal.SIGINT, signal.default_int_handler)
     sys.argv = arguments
     os.environ.clear()
@@ -159,7 +159,10 @@ def _renew_interpreter(arguments: list[str], environment: Mapping[str, str]) -> 
 
 
 def _exit_early(codes: Sequence[int]) -> None:
-    """End before Python frees its modules. That would copy their pages, and cost more than most commands."""
+    """End this child before Python frees its modules, if ``codes`` has an exit code.
+
+    Freeing the modules would copy their shared pages, which takes longer than most commands.
+    """
     for code in codes:
         for stream in (sys.stdout, sys.stderr):
             if not stream.closed:
@@ -171,9 +174,8 @@ def _main() -> None:
     # After Ctrl-C, the tests still need this server to stop their daemons.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     codes: list[int] = []
-    atexit.register(
-        _exit_early, codes
-    )  # It runs after the child's threads and other exit handlers.
+    # Python runs this handler last, so the child's threads and other exit handlers still finish.
+    atexit.register(_exit_early, codes)
     module = _Server(socket.socket(fileno=int(sys.argv[1]))).serve()
     try:
         runpy.run_module(module, run_name="__main__", alter_sys=True)

@@ -114,9 +114,8 @@ def build_go_program(
     flags = ["-buildvcs=false", "-trimpath", *_NO_DEBUG_INFO, f"-modfile={module_file}", *flags]
     name = folder.name if package == "." else package.rpartition("/")[2]
     binary = _CACHE / _content_hash(go, folder, module_file, [*flags, package]) / name
-    if (
-        binary.exists()
-    ):  # It is complete, and another program's build may hold the lock for minutes.
+    # An existing binary is complete, so skip the lock. Another build may hold it for minutes.
+    if binary.exists():
         return binary
     _CACHE.mkdir(parents=True, exist_ok=True)
     with (_CACHE / "lock").open("w") as lock:

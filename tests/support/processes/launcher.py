@@ -1,8 +1,8 @@
-"""Starts all daemons, test peers and Kubos of the tests. None of them outlives this process.
+"""Starts daemons, test peers and Kubos. On Linux, they are killed when the test process ends.
 
 A command that begins with :data:`RAFT_NODE` or :data:`PYTHON_PEER` is forked from a process that has done
-the imports. It gets a real start with ``may_fork=False``, behind another program such as ``strace``, and with
-a variable such as ``LD_PRELOAD`` or ``PYTHONPATH``. On other systems than Linux, each command is a plain
+the imports. Such a command gets a new interpreter if ``may_fork`` is false, or if its environment changes a
+variable such as ``LD_PRELOAD`` or ``PYTHONPATH``. On systems other than Linux, each command is a plain
 subprocess.
 """
 
@@ -153,7 +153,7 @@ def _server() -> socket.socket:
             pass_fds=[theirs.fileno()],
         )
     atexit.register(server.wait)
-    atexit.register(requests.close)  # Python runs the last of these first.
+    atexit.register(requests.close)  # This handler runs before the wait, and ends the server.
     return requests
 
 

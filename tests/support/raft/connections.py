@@ -53,4 +53,4 @@ UPGRADE = (
     b"GET / HTTP/1.1\r\nHost: a.test\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
     b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n"
 )
-"""Without the empty line at its end."""
+"""The request that opens a WebSocket. It lacks the final empty line, so a test can add headers."""
