@@ -127,6 +127,8 @@ async def open_cluster(
     plan: Plan,
     size: int = 3,
     namespaces: Sequence[Namespace] = (),
+    *,
+    may_fork: bool = False,
     **timeouts: str,
 ) -> AsyncIterator[RaftCluster]:
     """Run a new cluster on loopback, or in ``namespaces``. Check its states when the block ends."""
@@ -138,7 +140,9 @@ async def open_cluster(
         async with open_peers() as make:
             peers = []
             for name, port, home in zip_longest(names, free_ports(size), namespaces):
-                peer = make(name, command, folder / name, options, namespace=home, may_fork=False)
+                peer = make(
+                    name, command, folder / name, options, namespace=home, may_fork=may_fork
+                )
                 peer.addresses = [f"/ip4/{home.address if home else '127.0.0.1'}/tcp/{port}"]
                 peers.append(peer)
             await _start(peers)

@@ -25,7 +25,8 @@ def _measure(plan: Plan, results: Results) -> None:
 
 
 async def _run_round(contender: Contender, plan: Plan, results: Results) -> None:
-    async with open_cluster(contender, plan) as cluster:
+    # Without a fork, its imports would keep the Python follower down for longer than the Go follower.
+    async with open_cluster(contender, plan, may_fork=True) as cluster:
         leader, follower = await cluster.leader(), await cluster.follower()
         await follower.kill()
         killed_at = trio.current_time()
