@@ -7,7 +7,6 @@ from libp2p.connection_types import ConnectionType
 from libp2p.crypto.ed25519 import create_new_key_pair
 from libp2p.io.abc import ReadWriteCloser
 from libp2p.io.exceptions import ConnectionClosedError
-from libp2p.network.connection.raw_connection import RawConnection
 from libp2p.peer.id import ID
 from libp2p.security.base_session import BaseSession
 from multiaddr import Multiaddr
@@ -55,11 +54,6 @@ class Pipe(ReadWriteCloser):
 def pipe_pair() -> tuple[Pipe, Pipe]:
     one, two = memory_stream_pair()
     return Pipe(one), Pipe(two)
-
-
-def raw_pair() -> tuple[RawConnection, RawConnection]:
-    one, two = pipe_pair()
-    return RawConnection(one, initiator=True), RawConnection(two, initiator=False)
 
 
 class PlainSession(BaseSession):

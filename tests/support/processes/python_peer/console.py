@@ -16,7 +16,6 @@ from raft_over_libp2p.host.errors import DialFailed
 Command: TypeAlias = Callable[..., Awaitable[object]]
 """Takes the fields of a request as keyword arguments, and returns the result."""
 
-_READ_BYTES: Final = 64 * 1024
 _STDIN: Final = 0
 _STDOUT: Final = 1
 
