@@ -110,11 +110,9 @@ def _compare(client: ClusterClient, kubo: Kubo, url: str, folder: Path, seed: in
 def test_random_trees_are_read_back_equal_to_ipfs_get(tmp_path: Path) -> None:
     with open_cluster(tmp_path, "python") as cluster:
         [member] = cluster.members
-        member.stop()  # A running peer would report Kubo as down for a moment after its restart.
         member.kubo.stop()
         member.kubo.run("config", "Addresses.Gateway", "/ip4/127.0.0.1/tcp/0")
         member.kubo.start()
-        member.start()
         cluster.wait_until((member.kubo.folder / "gateway").exists, "Kubo's gateway listens")
         cluster.wait_until_ready()
         with ClusterClient(member.url) as client:
