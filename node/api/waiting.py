@@ -24,6 +24,9 @@ PART_TYPES: Final = "clusterdag-pin,shard-pin"
 """The filter of ``GET /allocations`` for the parts of sharded files."""
 _APPLIED_S: Final = 0.5
 """Within this time, all members have usually applied a change of the pinset."""
+_FAILING_S: Final = limits.IPFS_CHECK_INTERVAL_S + 1
+"""A member's error ends a wait only after this time. A member whose IPFS daemon has just restarted
+reports the outage until its next check."""
 _EXPLAIN_S: Final = 5.0
 """How long a removal waits before it names the members that it waits for."""
 _UNPIN_STALL_S: Final = 600.0
@@ -58,7 +61,7 @@ class Waiter:
     ) -> PinStatus:
         """Wait until ``limit`` holders store the content, by default the pin's ``minimum``.
 
-        Every limit below 1 means all holders. The wait fails as soon as too many holders have failed.
+        Every limit below 1 means all holders. The wait fails if too many holders keep failing.
         """
         least = 1 if limit else max(1, minimum or 0)
         limit = limit or minimum
@@ -82,7 +85,7 @@ class Waiter:
             alive = sum(state not in hopeless for state in states)
             # A Go member says "unexpectedly_unpinned" for a moment after it has applied the pin.
             failed_at = math.inf if alive >= needed else min(failed_at, self.now())
-            if self.now() - failed_at > _APPLIED_S or self.now() >= deadline:
+            if self.now() - failed_at > _FAILING_S or self.now() >= deadline:
                 raise ClusterError(f"{progress}. See `raft-node pin status {cid}`")
             show(progress)
             pause_s = await self.pause(pause_s, deadline)
@@ -181,7 +184,7 @@ def _for_everywhere(status: PinStatus) -> PinStatus:
 
 def _may_still_unpin(peer: PeerStatus, waited_s: float) -> bool:
     if peer.error or peer.status in FAILED:
-        return waited_s <= _APPLIED_S
+        return waited_s <= _FAILING_S
     return peer.status in {"unpin_queued", "unpinning"} or waited_s <= LAG_S
 
 

@@ -75,6 +75,30 @@ def test_pin_add_waits_for_a_go_member_that_applies_the_pin_late(
     assert (0, []) == (ran.code, statuses)
 
 
+@pytest.mark.parametrize(
+    ("command", "stale", "final"),
+    [
+        ("add", "pin_error", "pinned"),
+        ("add", "cluster_error", "pinned"),
+        ("rm", "unpin_queued", "unpinned"),
+        ("rm", "unpinned", "unpinned"),
+    ],
+)
+def test_wait_succeeds_if_the_member_has_not_noticed_yet_that_kubo_is_back(
+    run: Run, daemon: FakeDaemon, monkeypatch, command: str, stale: str, final: str
+) -> None:
+    pauses: list[float] = []
+    clock = SimpleNamespace(monotonic=lambda: sum(pauses), sleep=pauses.append)
+    monkeypatch.setattr("node.cli.waiting.time", clock)
+    down, back = _status(stale, "no IPFS daemon answers"), _status(final)
+    daemon.answers[f"POST /pins/{CID_V0}"] = ndjson({"cid": CID_V0, "replication_factor_min": 1})
+    daemon.answers[STATUS] = lambda _: back if sum(pauses) > limits.IPFS_CHECK_INTERVAL_S else down
+
+    ran = run("--host", daemon.url, "pin", command, CID_V0, "--wait")
+
+    assert 0 == ran.code, ran.err
+
+
 def test_pin_rm_waits_for_a_member_that_lags(run: Run, daemon: FakeDaemon) -> None:
     statuses = ["pinned"] * 4 + ["unpinning", "unpinned"]
     daemon.answers[STATUS] = lambda _: _status(statuses.pop(0))
