@@ -24,8 +24,6 @@ from tests.simulation.founders.recovery import reports_conflict
 from tests.simulation.founders.seeds import HEALING_S, Writes, becomes_whole, describe, simulate
 from tests.support.releases import extract_release, python_of
 
-pytestmark = pytest.mark.slow
-
 ENTRIES = tuple(map(dns_name, (1, 2, 3)))
 
 

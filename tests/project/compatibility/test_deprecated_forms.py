@@ -266,7 +266,6 @@ def test_keep_libp2p_off_stderr_adds_one_handler(monkeypatch: pytest.MonkeyPatch
     assert [logging.NullHandler] == [type(handler) for handler in logger.handlers]
 
 
-@pytest.mark.slow
 def test_hidden_command_recover_replaces_the_members(run: Run, tmp_path: Path) -> None:
     peer = Peer(run, tmp_path)
 
@@ -307,7 +306,6 @@ def test_newest_returns_the_last_snapshot_or_none(run: Run, tmp_path: Path) -> N
         assert MemoryStores("n1").snapshots.newest() is None
 
 
-@pytest.mark.slow
 async def test_open_on_needs_neither_config_nor_addresses(tmp_path: Path) -> None:
     peer = Identity.generate().peer_id
     transport = MemoryNetwork().transport(str(peer))

@@ -24,7 +24,6 @@ def test_interface_of_a_release_is_kept(release: str) -> None:
     assert [] == broken(_released(release))
 
 
-@pytest.mark.slow
 def test_check_reports_each_seeded_removal(monkeypatch: pytest.MonkeyPatch) -> None:
     lines = _released()
     assert [] == broken(lines)  # Imports everything before parts of it are removed.

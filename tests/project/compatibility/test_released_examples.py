@@ -33,8 +33,6 @@ from tests.support.rattler_stand_in import write_stand_in
 from tests.support.releases import RELEASES, extract_fixture, extract_release
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.slow
-
 UNTIL_0_3 = RELEASES[:3]
 """Releases 0.4 and 0.5 changed only the archive, the demo, and the programs on three pages."""
 CHANGED_PAGES = ("forwarding", "leases", "members", "recovering", "upgrading", "watches")

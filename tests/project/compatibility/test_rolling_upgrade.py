@@ -20,8 +20,6 @@ from tests.support.processes.daemons import Daemon, made_peers
 from tests.support.releases import RELEASES, VERSIONS, extract_release, program_of, python_of
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.slow
-
 
 @contextmanager
 def _writing_through_restarts(daemons: Sequence[Daemon]) -> Iterator[list[set[str]]]:

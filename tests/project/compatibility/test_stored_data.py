@@ -58,8 +58,6 @@ from tests.support.processes.kubo import Kubo
 from tests.support.releases import RELEASES, extract_fixture, extract_release, python_of
 from tests.support.waiting import eventually, until
 
-pytestmark = pytest.mark.slow
-
 SOON = RaftConfig(heartbeat_timeout_s=0.05, election_timeout_s=0.05, leader_lease_timeout_s=0.05)
 
 

@@ -22,7 +22,6 @@ KV = PROJECT / "examples/kv.py"
 KV_PYSYNCOBJ = Path(__file__).with_name("kv_pysyncobj.py")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", sorted(set(PAGES) - {"api", "asyncio", "client", "cluster-peer", "testing", "tutorial"})
 )
@@ -32,14 +31,12 @@ def test_program_of_a_page_prints_what_the_page_shows(name: str, tmp_path: Path)
     assert blocks(PAGES[name], "text") == [printed]
 
 
-@pytest.mark.slow
 def test_tests_on_the_page_about_testing_pass(tmp_path: Path) -> None:
     save("testing", tmp_path / "test_jobs.py")
 
     assert "3 passed" in run("pytest", "-W", "error::UserWarning", cwd=tmp_path)
 
 
-@pytest.mark.slow
 def test_fastapi_application_of_the_documentation_runs_on_uvicorn(tmp_path: Path) -> None:
     save("asyncio", tmp_path / "app.py")
     with (
@@ -59,7 +56,6 @@ def ask(server: subprocess.Popen[str], line: str) -> str:
     return server.stdout.readline().strip()
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(120)
 def test_store_of_the_tutorial_survives_the_loss_of_its_leader(tmp_path: Path) -> None:
     save("tutorial", tmp_path / "kv.py")
@@ -96,7 +92,6 @@ def test_store_of_the_tutorial_has_at_most_40_lines_and_no_more_than_with_pysync
     assert ours.count("\n") <= min(40, theirs.count("\n"))
 
 
-@pytest.mark.slow
 def test_store_with_pysyncobj_is_a_working_program(tmp_path: Path) -> None:
     port = str(free_ports(1)[0])
 
@@ -105,7 +100,6 @@ def test_store_with_pysyncobj_is_a_working_program(tmp_path: Path) -> None:
     )
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize(
     "checker",
@@ -125,7 +119,6 @@ def test_checker_infers_operations_and_results_and_accepts_every_page(
     run(checker, inferred, *files, cwd=PROJECT)
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(240)
 def test_documentation_builds_without_broken_links(tmp_path: Path) -> None:
     run("sphinx-build", "--quiet", "--fail-on-warning", "-c", "docs", ".", tmp_path, cwd=PROJECT)

@@ -6,12 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 from tests.support.paths import PROJECT
 from tests.support.processes.daemons import made_peers
-
-pytestmark = pytest.mark.slow
 
 
 def run(*command: str) -> str:

@@ -26,7 +26,7 @@ from tests.support.documents import blocks
 from tests.support.paths import PROJECT
 from tests.support.processes.daemons import Daemon, free_ports
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.timeout(300)
 
 _GUIDE: Final = PROJECT / "docs/install.md"
 _LOCK: Final = "requirements/run.lock"

@@ -11,8 +11,6 @@ import pytest
 
 from tests.support.paths import PROJECT
 
-pytestmark = pytest.mark.slow
-
 
 def _draft(project: Path) -> subprocess.CompletedProcess[str]:
     command = [sys.executable, "-m", "towncrier", "build", "--draft", "--version", "9"]

@@ -116,7 +116,6 @@ def test_process_1_ends_at_a_sigterm_before_the_daemon_has_its_handler(
 # -- the folder of an earlier compose file
 
 
-@pytest.mark.slow
 def test_takeover_that_was_killed_after_any_command_is_completed(tmp_path: Path) -> None:
     for fatal in itertools.count(1):
         container = _container(tmp_path / str(fatal), _OLD_PEER)

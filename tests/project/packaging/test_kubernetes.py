@@ -42,7 +42,6 @@ def test_services_and_the_budget_select_the_pods() -> None:
     assert [SET["template"]["metadata"]["labels"]] * 4 == selectors
 
 
-@pytest.mark.slow
 def test_variables_and_probes_of_the_pod_are_in_the_manual() -> None:
     pages = ("reference/settings.md", "access.md")
     settings = "".join((PROJECT / "docs" / page).read_text() for page in pages)

@@ -202,7 +202,6 @@ def test_unknown_name_raises_attribute_error(package: str) -> None:
         _ = importlib.import_module(package).Nope
 
 
-@pytest.mark.slow
 def test_raft_over_libp2p_can_be_imported_beside_a_foreign_module_named_keys(
     tmp_path: Path,
 ) -> None:
@@ -221,7 +220,6 @@ def test_raft_over_libp2p_can_be_imported_beside_a_foreign_module_named_keys(
 WITHOUT_EXTRA = "import sys; sys.modules.update(dict.fromkeys(['click', 'rich']))\n"
 
 
-@pytest.mark.slow
 def test_libraries_need_no_package_of_the_extra_daemon() -> None:
     imports = "".join(f"from {package} import *\n" for package in PUBLIC)
     program = f"{WITHOUT_EXTRA}{imports}import raft_over_libp2p.raft.serving"

@@ -17,7 +17,7 @@ from tests.support.paths import PROJECT
 
 ROOMS = ("keys", "node", "pinstate", "raft_over_libp2p")
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.timeout(120)
 
 
 def _build(source: Path, out: Path) -> Path:

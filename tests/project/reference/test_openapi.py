@@ -23,7 +23,6 @@ from tests.support.paths import PROJECT
 _read = cache(OpenAPI.read)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("path", [REST, PINNING], ids=lambda path: path.name)
 def test_file_is_valid_openapi_for_this_version(path: Path) -> None:
     document = _read(path).document

@@ -34,7 +34,6 @@ def test_generated_page_is_up_to_date(name: str) -> None:
     assert PAGES[name]() == _page(name), f"{name} is out of date; run `make reference`"
 
 
-@pytest.mark.slow
 def test_generator_writes_the_same_pages_in_another_environment(tmp_path: Path) -> None:
     shutil.copytree(REFERENCE.parents[1] / "docgen", tmp_path / "docgen")
     copy = tmp_path / "docs" / "reference"

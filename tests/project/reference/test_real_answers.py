@@ -35,7 +35,7 @@ from tests.support.kubo.server import on_loopback
 from tests.support.kubo.stocked import PEER_IDS, StockedKubo
 from tests.support.processes.daemons import PATIENCE_S, Daemon, made_peers
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.timeout(120)
 
 A, B, C, D, LOST, BROKEN = (cid_text(stocked.cid(bytes([n]))) for n in range(6))
 STRANGER: Final = Identity(bytes(32)).peer_id

@@ -55,7 +55,6 @@ async def test_unpin_removes_only_the_copies_that_were_adopted(cluster: Cluster)
     assert {named.cid} == other.kubo.pins.keys()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("has_store", [False, True])
 def test_only_copy_stays_until_the_holder_has_it(has_store: bool) -> None:
     @scenario(has_store=has_store)

@@ -57,7 +57,6 @@ async def test_content_that_does_not_arrive_holds_up_no_other_pin(
     assert "no block arrived" in repr(await holder.request(status))
 
 
-@pytest.mark.slow
 def test_pins_of_a_failed_batch_are_made_alone() -> None:
     fault_scripts.pins_of_a_failed_batch_are_made_alone()
 

@@ -20,7 +20,6 @@ _UNREPORTED = ("restart of Kubo", "restart of the peer", "pin again")
     ("way", "is_operators"),
     [(way, True) for way in _REPORTED] + [(way, False) for way in _UNREPORTED],
 )
-@pytest.mark.slow
 def test_lost_pins_with_altered_blocks_are_healed(way: str, is_operators: bool) -> None:
     fault_scripts.lost_pins_with_altered_blocks_are_healed(way=way, is_operators=is_operators)
 

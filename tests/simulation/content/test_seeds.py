@@ -22,7 +22,6 @@ from tests.support.paths import PROJECT
 _SHORT = {"size": 3, "faults_s": 25, "requests": REQUESTS, "request_pause_s": 1}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("has_go_holder", [False, True])
 def test_short_run_keeps_all_content(has_go_holder: bool) -> None:
     faults = ("partition_kubos", "fill_kubo", "shift_clock")
@@ -33,7 +32,6 @@ def test_short_run_keeps_all_content(has_go_holder: bool) -> None:
     assert journal.events["stores"]
 
 
-@pytest.mark.slow
 def test_short_run_with_a_store_keeps_all_content() -> None:
     faults = ("partition_kubos", "crash_at_next_pin", "stop_kubo")
     journal = run_seed(0, **_SHORT, has_store=True, faults=faults, procedures=())
@@ -42,7 +40,6 @@ def test_short_run_with_a_store_keeps_all_content() -> None:
     assert journal.events["stores"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("has_store", [False, True])
 def test_short_run_with_adoptions_and_kills_keeps_all_content(has_store: bool) -> None:
     fixed = _SHORT | {"requests": ("adopt", "adopt", "adopt", "remove", "move"), "files": 40}
@@ -54,7 +51,6 @@ def test_short_run_with_adoptions_and_kills_keeps_all_content(has_store: bool) -
     assert journal.events["crashes"]
 
 
-@pytest.mark.slow
 def test_short_run_with_car_uploads_keeps_all_content() -> None:
     fixed = _SHORT | {"requests": ("upload_car", "upload_car", "remove"), "faults_s": 25}
     journal = run_seed(0, **fixed, faults=("partition_kubos", "stop_kubo"), procedures=())
@@ -64,7 +60,6 @@ def test_short_run_with_car_uploads_keeps_all_content() -> None:
     assert journal.events["partial upload succeeds"]
 
 
-@pytest.mark.slow
 def test_short_run_with_damaged_blocks_heals_and_repairs() -> None:
     fixed = _SHORT | {"requests": ("upload", "upload", "upload", "move", *HEALING_REQUESTS)}
     healing = {"scrub_interval_s": 10, "repair_after_s": 10, "last_outage": "member"}
@@ -75,7 +70,6 @@ def test_short_run_with_damaged_blocks_heals_and_repairs() -> None:
     assert journal.events["has a damaged block"]
 
 
-@pytest.mark.slow
 def test_calm_phase_rebalances_and_frees_space() -> None:
     fixed = _SHORT | {"faults_s": 0, "faults": (), "procedures": (), "kubo_s": 0.002}
     calm = {"has_go_holder": False, "loses_member": False, "manners": ("alone",)}
@@ -86,7 +80,6 @@ def test_calm_phase_rebalances_and_frees_space() -> None:
     assert journal.events["frees space by itself"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_in_ci(1, range(3)))
 def test_overtaken_pin_keeps_the_holders_of_an_upload(seed: int) -> None:
     fixed = _SHORT | {"requests": ("overtake",), "faults_s": 140, "files": 40, "kubo_s": 0.002}
@@ -116,7 +109,6 @@ def test_seeds_pass_and_reach_every_kind_of_event() -> None:
     assert set() == missing
 
 
-@pytest.mark.slow
 def test_seed_gives_the_same_content_run_in_another_process() -> None:
     seed = 16  # A short run that has tiny limits, damaged blocks, groups and difficult content.
     with subprocess.Popen(

@@ -7,8 +7,6 @@ import sys
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
-import pytest
-
 from tests.simulation.core.diagram import Diagram
 from tests.simulation.core.local_reads import LocalReads
 from tests.simulation.core.seeds import run_seed
@@ -74,7 +72,6 @@ def test_an_arrow_goes_from_the_call_to_its_arrival_and_a_lost_one_ends_short() 
     assert 2 == len(list(svg.iter(f"{_SVG}path")))
 
 
-@pytest.mark.slow
 def test_the_command_that_replays_a_seed_draws_it(tmp_path: Path) -> None:
     path = tmp_path / "seed.svg"
     command = [sys.executable, "-m", "tests.simulation.core", "--seed", "3", "--steps", "300"]

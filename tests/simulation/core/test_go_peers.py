@@ -56,7 +56,6 @@ def _run_mixed() -> tuple[list[Violation], Counter[str]]:
     return found, marks
 
 
-@pytest.mark.slow
 def test_clusters_of_both_languages_break_no_rule_and_recover() -> None:
     found, marks = _run_mixed()
 
@@ -74,7 +73,6 @@ def test_clusters_of_both_languages_break_no_rule_and_recover() -> None:
     assert marks["Go's own fault"] <= len(_SEEDS) // 5
 
 
-@pytest.mark.slow
 def test_a_leader_that_caps_no_commit_index_is_found() -> None:
     """Mixed-cluster rule 1: the check of a Go follower detects the fault."""
     (fault,) = (f for f in FAULTS if f.name == "the sent commit index is not capped")
@@ -84,7 +82,6 @@ def test_a_leader_that_caps_no_commit_index_is_found() -> None:
     assert found >= {"sent commit is covered"}
 
 
-@pytest.mark.slow
 def test_a_leader_that_heals_no_stale_tail_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """Mixed-cluster rule 15: the Go peer rejects every AppendEntries."""
     monkeypatch.setattr(Replication, "require_snapshot_beyond", lambda peer, _: peer.back_off(""))
@@ -94,7 +91,6 @@ def test_a_leader_that_heals_no_stale_tail_is_found(monkeypatch: pytest.MonkeyPa
     assert {o.violation.checker for o in outcomes if o.violation is not None} == {"recovery"}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "seeds", first_in_ci(1, [[293, 409], *(range(n, n + 15) for n in range(700, 760, 15))])
 )

@@ -57,7 +57,6 @@ def histories(draw: st.DrawFn) -> tuple[dict[bytes, Operation], list[Operation]]
     return writes, reads
 
 
-@pytest.mark.slow
 @settings(max_examples=600)
 @given(histories())
 def test_it_says_what_trying_every_order_says(
@@ -89,7 +88,6 @@ def test_it_says_what_is_wrong(
     assert [True] == [any(part in found for part in why.split("|"))]
 
 
-@pytest.mark.slow
 def test_a_world_whose_servers_read_their_own_state_has_no_order(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

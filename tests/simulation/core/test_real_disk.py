@@ -48,7 +48,6 @@ def test_what_was_synced_is_found_after_any_crash() -> None:
     assert {(_VOTE, (1, 2, 2))} == found
 
 
-@pytest.mark.slow
 def test_a_crash_leaves_nothing_of_a_write_or_its_hard_state_or_all_of_it() -> None:
     found = set()
     for seed in range(100):

@@ -11,8 +11,6 @@ from tests.simulation.core.faults import Fault, fault_of
 from tests.simulation.core.seeds import Outcome, run_seed
 from tests.simulation.core.world import World
 
-pytestmark = pytest.mark.slow
-
 SEEDS = (40, 41, 43, 58, 137)
 """Quick seeds with several such snapshots. In the last one, the disk is full during a decoding."""
 FAULTS = (

@@ -20,7 +20,6 @@ _FIRSTS = range(0, 1000, _CHUNK)
 """Fixed seeds, so that a new failure is caused by the commit. ``make simulate HOURS=n`` runs new seeds."""
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("first", first_in_ci(2, _FIRSTS))
 def test_no_seed_breaks_a_rule(first: int) -> None:
     total = run_seeds(range(first, first + _CHUNK))
@@ -30,7 +29,6 @@ def test_no_seed_breaks_a_rule(first: int) -> None:
     assert total.steps + STEPS * total.marks["Go's own fault"] >= _CHUNK * STEPS
 
 
-@pytest.mark.slow
 def test_a_few_seeds_reach_what_seldom_happens() -> None:
     """A mark that no seed sets stands for a fault that was never tested."""
     marks: Counter[str] = Counter()
@@ -53,7 +51,6 @@ def test_a_cover_has_each_mark_several_times_where_it_can() -> None:
     assert (7 in cover, TIMES) == (True, len(cover))
 
 
-@pytest.mark.slow
 def test_several_processes_run_each_seed_once_and_bring_violations_home() -> None:
     ended = dict(run_many([Task(seed, 50) for seed in range(6)], jobs=2))
 
@@ -80,7 +77,6 @@ def test_one_fresh_seed_in_ten_is_long() -> None:
     assert lengths == ([STEPS] * 9 + [100_000]) * 2
 
 
-@pytest.mark.slow
 def test_a_seed_tells_the_same_story_whatever_the_hash_seed() -> None:
     stories = []
     for hash_seed in ("1", "2"):

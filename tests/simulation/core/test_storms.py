@@ -27,7 +27,6 @@ def _world_at_its_end(seed: int, kinds: frozenset[str]) -> World:
     return world
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", [kind for kind in STORMS if kind not in {RESTORE, STRANGER}])
 def test_each_kind_happens_where_it_is_asked_for_and_alone(kind: str) -> None:
     marks = run_seed(1, profile=_forced(frozenset({kind}))).marks
@@ -57,7 +56,6 @@ def test_stranger_does_not_claim_to_lead_a_paused_server_in_its_term() -> None:
     assert max(claim.term for claim in claims) < paused.hard_state.term
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_in_ci(1, range(3)))
 def test_nothing_stays_broken_when_the_faults_end(seed: int) -> None:
     world = _world_at_its_end(seed, frozenset(STORMS))
@@ -116,7 +114,6 @@ def test_a_server_that_believes_a_second_leader_of_its_term_is_caught() -> None:
     assert violation.checker in SECOND_LEADER.caught_by
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_in_ci(6, _STORMY[:20]))
 def test_no_seed_with_every_kind_breaks_a_rule(seed: int) -> None:
     profile = _forced(frozenset(STORMS), voters=3 + seed % 3)

@@ -10,7 +10,7 @@ from tests.simulation.core.faults import Fault
 from tests.simulation.founders.faults import FAULTS, search
 from tests.simulation.founders.seeds import run_seed, try_seed
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.timeout(300)
 
 
 def test_seeds_pass_and_reach_every_kind_of_fault() -> None:

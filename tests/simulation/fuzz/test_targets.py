@@ -20,7 +20,6 @@ _EXAMPLES = 80
 _UNHURRIED = (HealthCheck.too_slow, HealthCheck.data_too_large, HealthCheck.filter_too_much)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", TARGETS)
 def test_a_decoder_takes_or_refuses_whatever_it_is_given(name: str) -> None:
     target = TARGETS[name]
@@ -74,7 +73,6 @@ def test_what_takes_too_long_is_a_finding(monkeypatch: pytest.MonkeyPatch) -> No
         run_one(Target("seeded", run, lambda: [b""], ()), b"")
 
 
-@pytest.mark.slow
 def test_a_fault_that_one_changed_byte_shows_is_found() -> None:
     """There are enough examples to find a typical fault of a decoder."""
 

@@ -5,7 +5,7 @@ import pytest
 from tests.simulation.model.bounds import BOUNDS, FAULTS, Bound, check
 from tests.support.long_cases import first_in_ci
 
-pytestmark = [pytest.mark.tlc, pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.tlc, pytest.mark.timeout(600)]
 
 _CHEAP = sorted((bound for bound in BOUNDS if bound.is_cheap), key=lambda bound: bound.states)
 _WORKERS = 1

@@ -23,7 +23,7 @@ from tests.support.raft.counting import Add, AddCodec, Counters
 from tests.support.raft.trace_lines import Line
 from tests.support.raft.traced_machine import TraceRecord, traced_servers
 
-pytestmark = [pytest.mark.tlc, pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.tlc, pytest.mark.timeout(300)]
 
 _SERVERS = ("n1", "n2", "n3")
 

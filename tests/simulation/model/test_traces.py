@@ -17,7 +17,7 @@ from tests.simulation.model.traces import judge, lines_of
 from tests.support.long_cases import first_in_ci
 from tests.support.raft.traced_machine import TraceRecord
 
-pytestmark = [pytest.mark.tlc, pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.tlc, pytest.mark.timeout(300)]
 
 
 @pytest.mark.parametrize(

@@ -41,13 +41,11 @@ _RICH_SEEDS = (4, 47, 67, 89, 112)
 """Together they reached all events when they were chosen."""
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_whole_servers_pass_all_checks(seed: int) -> None:
     assert "" == try_seed(seed)
 
 
-@pytest.mark.slow
 def test_servers_with_non_voters_pass_all_checks() -> None:
     events: Counter[str] = Counter()
     for seed in range(1_000_000, 1_000_005):
@@ -58,7 +56,6 @@ def test_servers_with_non_voters_pass_all_checks() -> None:
     assert {"add_nonvoter done", "demote_voter done"} <= set(events)
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(400)
 def test_few_seeds_reach_every_kind_of_fault() -> None:
     missing = set(_EVENTS)
@@ -84,7 +81,6 @@ def test_more_seeds_pass_and_reach_every_kind_of_fault() -> None:
     assert set() == _EVENTS - set(events)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_in_ci(1, [1, 2, 3]))
 def test_seed_gives_the_same_run_in_another_process(seed: int) -> None:
     replay = subprocess.run(

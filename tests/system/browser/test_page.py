@@ -23,7 +23,6 @@ from tests.system.browser.fake_peer import (
 
 pytestmark = [
     pytest.mark.browser,
-    pytest.mark.slow,
     pytest.mark.skipif(BINARY is None, reason="needs chromium"),
 ]
 

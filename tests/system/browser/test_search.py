@@ -18,7 +18,6 @@ from tests.system.browser.fake_peer import serving
 
 pytestmark = [
     pytest.mark.browser,
-    pytest.mark.slow,
     pytest.mark.skipif(BINARY is None, reason="needs chromium"),
 ]
 

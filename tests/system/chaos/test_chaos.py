@@ -15,7 +15,7 @@ from tests.support.processes.go_build import build_go_peer
 from tests.support.processes.namespaces import missing_for_namespaces
 from tests.system.chaos.checking import build_checker
 
-pytestmark = [pytest.mark.go, pytest.mark.root, pytest.mark.slow, pytest.mark.usefixtures("_built")]
+pytestmark = [pytest.mark.go, pytest.mark.root, pytest.mark.usefixtures("_built")]
 
 _MOST_S = 1000
 """Two minutes on an idle machine, and the time that `run.py` allows for elections and recovery."""

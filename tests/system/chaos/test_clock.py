@@ -17,7 +17,6 @@ _DAY_S = 86_400
 _PROGRAM = "import sys, time\nfor _ in sys.stdin: print(time.time(), time.monotonic(), flush=True)"
 
 
-@pytest.mark.slow
 def test_a_wall_clock_jumps_while_a_process_runs_and_its_monotonic_clock_stays(
     tmp_path: Path,
 ) -> None:

@@ -67,7 +67,6 @@ def test_a_seed_gives_the_same_overlapping_calls_each_time() -> None:
 
 
 @pytest.mark.go
-@pytest.mark.slow
 def test_a_sound_server_is_found_sound(checker: Path, tmp_path: Path) -> None:
     history, server = _recorded("none", 1)
 
@@ -79,7 +78,6 @@ def test_a_sound_server_is_found_sound(checker: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.go
-@pytest.mark.slow
 @pytest.mark.parametrize("lie", ["stale read", "forgotten write", "refusal of what was done"])
 def test_a_server_that_lies_now_and_then_is_found_out_and_drawn(
     checker: Path, tmp_path: Path, lie: Lie
@@ -100,7 +98,6 @@ def _drawings(folder: Path) -> set[str]:
 
 
 @pytest.mark.go
-@pytest.mark.slow
 def test_one_stale_read_among_many_is_found(checker: Path, tmp_path: Path) -> None:
     history, server = _recorded("none", 3)
     place, stale = _stale_read(history)

@@ -18,7 +18,7 @@ from tests.support.waiting import until
 from tests.system.chaos.network import Network, open_network
 from tests.system.chaos.router import Condition
 
-pytestmark = [pytest.mark.root, pytest.mark.slow]
+pytestmark = pytest.mark.root
 
 _ADDRESSES = ("10.77.0.1", "10.77.0.2")
 _PATIENCE_S = 60.0

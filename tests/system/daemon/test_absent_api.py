@@ -17,8 +17,6 @@ from node.swarm.stream_host import SwarmStreams
 from raft_over_libp2p.transport.streams import NotServed
 from tests.support.processes.daemons import PATIENCE_S, made_peers
 
-pytestmark = pytest.mark.slow
-
 
 async def test_daemon_without_api_sections_serves_no_http_over_tcp_or_libp2p(
     tmp_path: Path,

@@ -7,15 +7,11 @@ import signal
 import socket
 from pathlib import Path
 
-import pytest
-
 from node.config import Folder
 from node.maintenance.folder_setup import NewPeer, create_folder
 from tests.support.node.fakes import CID_V0, CID_V1
 from tests.support.processes.daemons import PATIENCE_S, Daemon, made_peers, pins_of, writing
 from tests.support.waiting import until
-
-pytestmark = pytest.mark.slow
 
 
 def _refusal(daemon: Daemon) -> tuple[int, str]:

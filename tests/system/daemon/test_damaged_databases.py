@@ -14,7 +14,7 @@ from tests.support.kubo.server import on_loopback
 from tests.support.kubo.stocked import StockedKubo
 from tests.support.processes.daemons import Daemon, made_peers
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.timeout(180)
 
 KEPT, REMOVED, NEW = range(3)
 

@@ -16,7 +16,7 @@ import pytest
 from tests.support.processes.daemons import Daemon, made_peers, pins_of
 from tests.system.daemon.steps import pin_large
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.timeout(180)
 
 WITHOUT_CHECK_AT_START = """
 from node.pinset import limits

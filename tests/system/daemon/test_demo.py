@@ -16,7 +16,7 @@ from tests.support.processes.go_build import build_ipfs, go_command
 from tests.support.rattler_stand_in import copy_demo, write_stand_in
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(180, func_only=True)]
+pytestmark = pytest.mark.timeout(180, func_only=True)
 
 
 @pytest.fixture

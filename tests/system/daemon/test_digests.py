@@ -23,7 +23,7 @@ from tests.support.processes.go_build import build_ipfs, go_command
 from tests.support.processes.kubo import Kubo
 from tests.support.releases import extract_release, python_of
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300, func_only=True)]
+pytestmark = pytest.mark.timeout(300, func_only=True)
 
 KILLED_WHILE_READING = """
 import os

@@ -24,7 +24,6 @@ from tests.support.processes.launcher import RAFT_NODE
 from tests.support.waiting import until
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.timeout(180),
     pytest.mark.skipif(shutil.which("strace") is None, reason="needs strace (a Debian package)"),
 ]

@@ -23,7 +23,7 @@ from tests.support.processes.namespaces import Namespace, missing_for_namespaces
 from tests.support.waiting import until
 from tests.system.chaos.network import open_network
 
-pytestmark = [pytest.mark.go, pytest.mark.root, pytest.mark.slow, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.go, pytest.mark.root, pytest.mark.timeout(180)]
 
 _README = PROJECT / "README.md"
 _PATIENCE_S = 60.0

@@ -13,7 +13,6 @@ from tests.support.processes.daemons import Daemon, made_peers
 from tests.system.daemon.steps import pin_large
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.root,
     pytest.mark.timeout(240),
     pytest.mark.skipif(os.geteuid() != 0, reason="mounts a small file system"),

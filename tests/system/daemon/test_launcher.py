@@ -19,7 +19,6 @@ from tests.support.processes.namespaces import missing_for_namespaces, open_name
 from tests.support.waiting import until
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.skipif(sys.platform != "linux", reason="forks on Linux"),
 ]
 

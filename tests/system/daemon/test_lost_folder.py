@@ -12,7 +12,7 @@ from tests.support.node.fakes import CID_V0
 from tests.support.processes.daemons import Daemon, made_peers, pins_of
 from tests.system.daemon.steps import lose
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.timeout(180)
 
 
 def start_with_a_pin(daemons: list[Daemon], *, joins: bool) -> None:

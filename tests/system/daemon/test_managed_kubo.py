@@ -25,7 +25,7 @@ from tests.support.processes.kubo import Kubo
 from tests.support.processes.namespaces import missing_for_namespaces
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.go, pytest.mark.slow, pytest.mark.timeout(240, func_only=True)]
+pytestmark = [pytest.mark.go, pytest.mark.timeout(240, func_only=True)]
 
 _MANUAL = PROJECT / "docs/managed-kubo.md"
 

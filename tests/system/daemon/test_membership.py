@@ -26,7 +26,7 @@ from tests.support.node.world import pin
 from tests.support.processes.daemons import Daemon, free_ports, made_peers
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.timeout(120)
 
 
 def _pin(daemon: Daemon, cid: str) -> int:

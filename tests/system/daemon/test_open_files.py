@@ -6,13 +6,9 @@ import socket
 from contextlib import ExitStack
 from pathlib import Path
 
-import pytest
-
 from tests.support.node.fakes import CID_V0
 from tests.support.processes.daemons import Daemon, made_peers
 from tests.support.waiting import until
-
-pytestmark = pytest.mark.slow
 
 _CONNECTIONS = 800
 _SNAPSHOT_FILES = 8

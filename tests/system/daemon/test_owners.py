@@ -20,7 +20,7 @@ from tests.support.node.folder_owners import (
 )
 from tests.support.processes.daemons import made_peers, pins_of
 
-pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.timeout(240), needs_root]
+pytestmark = [pytest.mark.root, pytest.mark.timeout(240), needs_root]
 
 GROUP = 2000
 CID = cid_text(raw_sha256_cid(b"kept"))

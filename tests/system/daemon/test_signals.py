@@ -17,8 +17,6 @@ import pytest
 from node.config import ServiceJSON
 from tests.support.processes.daemons import Daemon, made_peers
 
-pytestmark = pytest.mark.slow
-
 
 def _set_log_level(daemon: Daemon, level: str) -> None:
     service = ServiceJSON.read(daemon.folder / "service.json")

@@ -14,7 +14,6 @@ from benchmarks.prepared_pinset import PreparedPinset
 from tests.support.processes.daemons import Daemon, made_peers, writing
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.timeout(180),
     pytest.mark.skipif(shutil.which("strace") is None, reason="needs strace (a Debian package)"),
 ]

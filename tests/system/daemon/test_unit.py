@@ -42,7 +42,6 @@ def test_restarts_by_hand_cannot_reach_a_start_limit() -> None:
     assert "0" == _UNIT["Unit"]["StartLimitIntervalSec"]
 
 
-@pytest.mark.slow
 def test_traceback_of_a_crash_reaches_the_journal_as_critical(tmp_path: Path) -> None:
     crash = (
         "import sys, types; from node.cli.main import main;"
@@ -57,7 +56,6 @@ def test_traceback_of_a_crash_reaches_the_journal_as_critical(tmp_path: Path) ->
 
 
 @_ON_LINUX
-@pytest.mark.slow
 def test_reload_returns_its_result_and_damaged_data_fails_the_unit(
     tmp_path: Path, systemd: socket.socket
 ) -> None:
@@ -94,7 +92,6 @@ def test_reload_returns_its_result_and_damaged_data_fails_the_unit(
 
 
 @_ON_LINUX
-@pytest.mark.slow
 @pytest.mark.root
 @pytest.mark.skipif(os.geteuid() != 0, reason="makes a network namespace")
 def test_daemon_starts_with_its_latest_settings_when_its_address_appears(

@@ -11,8 +11,6 @@ from tests.simulation.core.rule_faults import STRANGER_LEADS
 from tests.support.node.socket_world import hostile_world
 from tests.system.hostile.attacks import ATTACKS, leadership_claimed_by_nonmembers
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize(
     "kind",

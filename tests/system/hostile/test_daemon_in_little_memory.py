@@ -7,7 +7,6 @@ import socket
 from contextlib import ExitStack
 from pathlib import Path
 
-import pytest
 import trio
 from multiaddr import Multiaddr
 
@@ -69,7 +68,6 @@ async def _shout_at_the_swarm(daemon: Daemon, secret: ClusterSecret) -> None:
                         await trio.sleep(0.02)
 
 
-@pytest.mark.slow
 def test_a_daemon_in_little_memory_outlives_who_shouts_at_it(tmp_path: Path) -> None:
     secret = ClusterSecret.generate()
     with made_peers(tmp_path, secrets=(secret.reveal_hex(),)) as [daemon], ExitStack() as held:

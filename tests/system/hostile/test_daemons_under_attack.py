@@ -40,7 +40,6 @@ from tests.system.hostile.attacks import (
 from tests.system.hostile.cgroup import MemoryGroup, can_limit_memory, limited_memory
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.alone,
     pytest.mark.timeout(240),
     pytest.mark.skipif(not can_limit_memory(), reason="needs root and memory control groups"),

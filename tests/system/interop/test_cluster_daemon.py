@@ -19,7 +19,7 @@ from tests.support.processes.daemons import PATIENCE_S, Daemon, made_peers, pins
 from tests.support.waiting import until
 from tests.system.interop.go_daemons import STARTED, run_by_go
 
-pytestmark = [pytest.mark.go, pytest.mark.slow]
+pytestmark = pytest.mark.go
 
 _RESTARTS: Final = 50 if os.environ.get("INTEROP_FULL") else 5
 

@@ -394,7 +394,6 @@ async def test_offline_pin_waits_for_blocks_below_the_root(kubo: API, data: byte
         assert {"Pins": [cid_text(root)]} == [answer async for answer in answers][-1]
 
 
-@pytest.mark.slow
 async def test_client_ends_an_offline_pin_that_waits_for_blocks(kubo: API, data: bytes) -> None:
     root, blocks = split(data)
     await kubo.daemon.put_blocks([(root, blocks[root])])
@@ -755,7 +754,6 @@ async def test_fetch_heals_a_missing_block_but_no_altered_one(
     assert file.blocks[other] != await near.daemon.get_block(other)
 
 
-@pytest.mark.slow
 async def test_fetch_refuses_altered_bytes(pair: tuple[API, API], file: File) -> None:
     near, far = pair
     near.damage(file.leaf, "altered")
@@ -787,7 +785,6 @@ async def test_garbage_collection_ends_at_a_bad_root(kubo: API, file: File, kind
     assert await kubo.daemon.has_blocks([file.leaf])
 
 
-@pytest.mark.slow
 async def test_restart_closes_connections_and_forgets_the_cache(
     pair: tuple[API, API], daemons: list[Any], file: File
 ) -> None:
@@ -889,7 +886,6 @@ async def test_deep_dag_is_fetched_kept_and_walked(pair: tuple[API, API], data: 
     assert car(root, *map(Block._make, reversed(blocks.items()))) == await near.export(root)
 
 
-@pytest.mark.slow
 async def test_export_of_a_long_hash_ends_the_daemon(
     kubo: API, daemons: list[Any], data: bytes
 ) -> None:
@@ -912,7 +908,6 @@ async def test_export_of_a_long_hash_ends_the_daemon(
 # -- the lock of collections
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("command", ["repo/gc", "block/rm"])
 async def test_abandoned_collection_blocks_pins_until_the_running_pin_ends(
     kubo: API, file: File, data: bytes, command: str

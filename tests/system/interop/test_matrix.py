@@ -24,7 +24,7 @@ from tests.system.interop.cluster import (
 )
 from tests.system.interop.matrix.mixed_cluster import MixedCluster, other_than
 
-pytestmark = [pytest.mark.go, pytest.mark.slow, pytest.mark.timeout(120, func_only=True)]
+pytestmark = [pytest.mark.go, pytest.mark.timeout(120, func_only=True)]
 
 _LANGUAGES: Final[tuple[Language, Language]] = ("go", "python")
 _MANY: Final = [b"entry %d" % number for number in range(200)]

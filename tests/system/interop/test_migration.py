@@ -37,7 +37,7 @@ from tests.support.processes.peer_process import (
 from tests.system.interop.bolt_program import Generation, build_bolt, check_file, run_bolt
 from tests.system.interop.cluster import Language, agree, await_applied, led_by_one_of
 
-pytestmark = [pytest.mark.go, pytest.mark.slow]
+pytestmark = pytest.mark.go
 
 _NAMES: Final = ("go1", "go2", "go3")
 _OPTIONS: Final = PeerOptions(

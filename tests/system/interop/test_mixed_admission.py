@@ -17,7 +17,7 @@ from tests.system.daemon.steps import lose
 from tests.system.interop.cluster import Launch, agree, assert_one_log, await_applied, start_blank
 from tests.system.interop.go_daemons import STARTED, run_by_go
 
-pytestmark = [pytest.mark.go, pytest.mark.slow, pytest.mark.timeout(180, func_only=True)]
+pytestmark = [pytest.mark.go, pytest.mark.timeout(180, func_only=True)]
 
 _BACKLOG: Final = 500
 

@@ -36,7 +36,7 @@ from tests.system.interop.cluster import (
     voters,
 )
 
-pytestmark = [pytest.mark.go, pytest.mark.slow]
+pytestmark = pytest.mark.go
 
 _OPTIONS: Final = PeerOptions(mode="cluster", secret="5a" * 32)
 _KEPT: Final = "bafkreidgvpkjawlxz6sffxzwgooowe5yt7i6wsyg236mfoks77nywkptdq"

@@ -11,7 +11,7 @@ from pinstate.cid import cid_text, raw_sha256_cid
 from tests.support.processes.peer_process import PeerOptions
 from tests.system.interop.cluster import Launch, language_of, led_by, start_cluster
 
-pytestmark = [pytest.mark.go, pytest.mark.slow]
+pytestmark = pytest.mark.go
 
 # The commit index arrives less often than heartbeats, which must not count as news.
 _OPTIONS: Final = PeerOptions(mode="cluster", secret="5a" * 32, commit_timeout="200ms")

@@ -28,7 +28,7 @@ from tests.system.interop.cluster import (
     voters,
 )
 
-pytestmark = [pytest.mark.go, pytest.mark.slow]
+pytestmark = pytest.mark.go
 
 _OPTIONS: Final = PeerOptions(secret="5a" * 32)
 _TWO_ELECTIONS_S: Final = 1.6

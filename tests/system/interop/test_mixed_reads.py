@@ -9,7 +9,7 @@ import pytest
 from tests.support.processes.peer_process import PeerError, PeerOptions
 from tests.system.interop.cluster import Launch, language_of, led_by, start_cluster
 
-pytestmark = [pytest.mark.go, pytest.mark.slow]
+pytestmark = pytest.mark.go
 
 _OPTIONS: Final = PeerOptions(secret="5a" * 32)
 

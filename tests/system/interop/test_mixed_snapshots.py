@@ -28,7 +28,7 @@ from tests.system.interop.cluster import (
     voters,
 )
 
-pytestmark = [pytest.mark.go, pytest.mark.slow]
+pytestmark = pytest.mark.go
 
 _OPTIONS: Final = PeerOptions(secret="5a" * 32, trailing_logs=0)
 _MANY: Final = [b"entry %d" % number + bytes(30_000) for number in range(40)]

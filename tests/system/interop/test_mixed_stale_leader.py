@@ -21,7 +21,7 @@ from tests.system.interop.cluster import (
     start_cluster,
 )
 
-pytestmark = [pytest.mark.go, pytest.mark.slow]
+pytestmark = pytest.mark.go
 
 _OPTIONS: Final = PeerOptions(secret="5a" * 32)
 _MANY: Final = [b"entry %d" % number for number in range(300)]

@@ -29,7 +29,7 @@ from tests.system.interop.cluster import (
     start_cluster,
 )
 
-pytestmark = [pytest.mark.go, pytest.mark.tlc, pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.go, pytest.mark.tlc, pytest.mark.timeout(300)]
 
 _OPTIONS: Final = PeerOptions(secret="5a" * 32)
 _LEADERS: Final[tuple[Language, ...]] = ("python", "go", "python")

@@ -18,7 +18,7 @@ from tests.system.interop.cluster import (
     start_cluster,
 )
 
-pytestmark = [pytest.mark.go, pytest.mark.slow]
+pytestmark = pytest.mark.go
 
 _OPTIONS: Final = PeerOptions(secret="5a" * 32)
 

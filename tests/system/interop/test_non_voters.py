@@ -9,7 +9,7 @@ import pytest
 from tests.support.processes.daemons import made_peers, start_together
 from tests.system.interop.go_daemons import STARTED, pin_until_go_has_it, run_by_go
 
-pytestmark = [pytest.mark.go, pytest.mark.slow]
+pytestmark = pytest.mark.go
 
 
 def test_non_voter_works_beside_a_go_member_and_under_a_go_leader(

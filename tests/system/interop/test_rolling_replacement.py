@@ -14,7 +14,7 @@ from tests.system.interop.cluster import Language, await_members, language_of, v
 from tests.system.interop.matrix.mixed_cluster import MixedCluster, other_than
 from tests.system.interop.matrix.writer import Writer
 
-pytestmark = [pytest.mark.go, pytest.mark.slow, pytest.mark.timeout(120, func_only=True)]
+pytestmark = [pytest.mark.go, pytest.mark.timeout(120, func_only=True)]
 
 _ATTEMPTS: Final = 20
 _WRITES_BETWEEN: Final = 5

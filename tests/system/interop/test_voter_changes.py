@@ -10,7 +10,7 @@ from tests.support.long_cases import first_in_ci
 from tests.support.processes.daemons import made_peers
 from tests.system.interop.go_daemons import STARTED, pin_until_go_has_it, run_by_go
 
-pytestmark = [pytest.mark.go, pytest.mark.slow]
+pytestmark = pytest.mark.go
 
 
 @pytest.mark.parametrize("leading", first_in_ci(1, ["go", "python"]))

@@ -23,8 +23,6 @@ from tests.support.node.cluster_fakes import OTHER, THIRD
 from tests.support.node.fakes import api_config, client_of, fake_backend
 from tests.support.node.upload_fakes import Cluster
 
-pytestmark = pytest.mark.usefixtures("autojump_clock")
-
 TEXT = b"a file of three blocks"
 ROOT, _BLOCKS = split(TEXT)
 BLOCKS = [Block(*item) for item in _BLOCKS.items()]
