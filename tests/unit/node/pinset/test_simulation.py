@@ -254,12 +254,19 @@ FAULTS = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("fault", FAULTS.values(), ids=FAULTS)
+def test_seeded_fault_still_applies(fault) -> None:
+    module, name, old, _ = fault
+
+    assert old in inspect.getsource(getattr(module, name))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", FAULTS.values(), ids=FAULTS)
 async def test_simulation_catches_a_seeded_fault_in_the_digest(
     fault, tmp_path, monkeypatch, autojump_clock
 ) -> None:
     module, name, old, new = fault
     source, faulty = inspect.getsource(getattr(module, name)), {}
-    assert old in source
     exec(source.replace(old, new), vars(module), faulty)  # noqa: S102 - the project's own code
     monkeypatch.setattr(module, name, faulty[name])
 

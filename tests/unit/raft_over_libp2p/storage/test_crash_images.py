@@ -8,6 +8,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Sequence
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -305,6 +306,16 @@ FAULTS = (
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("fault", dict(FAULTS))
+def test_seeded_fault_still_applies(fault, monkeypatch: pytest.MonkeyPatch) -> None:
+    patcher = Mock(wraps=monkeypatch)
+
+    fault(CrashWorld(), patcher)  # It raises AttributeError if what it replaces is gone.
+
+    patcher.setattr.assert_called()
+
+
+@pytest.mark.long
 @pytest.mark.parametrize(("fault", "workload"), FAULTS, ids=lambda each: each.__name__)
 def test_seeded_fault_in_log_or_vote_is_caught(
     monkeypatch: pytest.MonkeyPatch, fault: Any, workload: Any

@@ -7,6 +7,7 @@ that the checks work.
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -282,6 +283,16 @@ FAULTS = (
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("fault", dict(FAULTS))
+def test_seeded_fault_still_applies(fault, monkeypatch: pytest.MonkeyPatch) -> None:
+    patcher = Mock(wraps=monkeypatch)
+
+    fault(SnapshotWorld(), patcher)  # It raises AttributeError if what it replaces is gone.
+
+    patcher.setattr.assert_called()
+
+
+@pytest.mark.long
 @pytest.mark.parametrize(("fault", "workload"), FAULTS, ids=lambda each: each.__name__)
 def test_seeded_fault_in_the_snapshot_store_is_caught(
     monkeypatch: pytest.MonkeyPatch, fault: Any, workload: Any
