@@ -188,6 +188,6 @@ def test_a_snapshot_that_cannot_be_synced_costs_nothing_that_was_acknowledged(
 ) -> None:
     with made_peers(tmp_path) as [daemon]:
         told = _run_into(daemon, "error=EIO:when=1", call="fsync", path="raft/snapshots")
-        assert _DISK_FAILED == daemon.stop() if _leads(daemon) else daemon.wait(), daemon.said()
+        assert _DISK_FAILED == (daemon.stop() if _leads(daemon) else daemon.wait()), daemon.said()
 
         assert told.done <= _pins_after_a_restart(daemon)
