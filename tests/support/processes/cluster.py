@@ -73,7 +73,13 @@ class Cluster:
             described = {peer["id"]: peer["peername"] for peer in member.get("/peers")}
             return described == names and all(has_from_all(member, name) for name in metrics)
 
+        def is_starting(member: Daemon) -> bool:
+            return "is READY" not in member.said().rpartition(" listening on:")[2]
+
         self.wait_until(lambda: all(map(knows_all, members)), "all members know all others")
+        # A Go daemon that joins sends metrics before it is ready. SIGTERM can deadlock it until then.
+        joining = [m for m in members if m.is_go and "--bootstrap" in m.arguments]
+        self.wait_until(lambda: not any(map(is_starting, joining)), "the Go members are ready")
 
     def wait_until_settled(self, *, missing: str = "") -> None:
         """Wait until all members have the same pinset, and no work left but to find ``missing``."""
