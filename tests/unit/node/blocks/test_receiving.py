@@ -1,4 +1,4 @@
-"""A Go member keeps no copy of an upload, so a garbage collection must wait for its pin."""
+"""A Go member keeps no copy of an upload, so the receiver keeps the blocks until the upload is pinned."""
 
 from __future__ import annotations
 

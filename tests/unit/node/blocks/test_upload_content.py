@@ -1,4 +1,4 @@
-"""A failed upload removes altered blocks, and no others."""
+"""A failed upload removes only those blocks from Kubo whose data does not match their hash."""
 
 from __future__ import annotations
 

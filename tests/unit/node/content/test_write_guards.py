@@ -1,4 +1,7 @@
-"""A write to the pinset undoes no write that this peer has not seen, and keeps the new content."""
+"""A peer that writes to the pinset does not undo the writes that it has not applied yet.
+
+The peer also keeps its copy of newly pinned content for the holders.
+"""
 
 from __future__ import annotations
 
@@ -10,6 +13,7 @@ import trio
 
 from node.content.cluster_pins import PinConflict
 from node.content.placement.follower_mode import FollowerMode
+from node.content.placement.replaced_pins import successor_of
 from pinstate.cid import raw_sha256_cid
 from pinstate.origins import parse_origin
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
@@ -90,6 +94,18 @@ async def test_new_version_gets_the_latest_factors_of_the_old_one(autojump_clock
     pins = lagging([pin_on(OWN)], [pin_on(OWN, OTHER)]).pins()
 
     assert 2 == (await pins.replace(CID, NEW, timeout_s=5)).replication_factor_min
+
+
+@pytest.mark.parametrize("write", ["pin", "replace"])
+async def test_pin_that_succeeds_itself_neither_expires_nor_counts_as_replaced(
+    autojump_clock, write
+) -> None:
+    pins = member_with(pin_on(OWN).replace(expire_at=99 * NANOSECONDS_PER_S)).pins()
+    change = pins.pin if write == "pin" else partial(pins.replace, CID)
+
+    await change(pin_on(OWN).replace(pin_update=CID), timeout_s=5)
+
+    assert (None, None) == (pins.find(CID).expire_at, successor_of(pins.find(CID)))
 
 
 async def test_pin_keeps_the_holder_of_a_write_that_overtakes_it(autojump_clock, nursery) -> None:

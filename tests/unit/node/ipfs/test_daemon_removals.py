@@ -1,4 +1,4 @@
-"""The commands that remove blocks or pins from Kubo remove no more than they must."""
+"""``IPFSDaemon`` removes altered blocks from Kubo without losing good blocks or running pins."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ import trio
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from tests.support.kubo.model import KuboModel, KuboPin
+from tests.support.kubo.scripted import ScriptedKubo
 from tests.support.node.collection_rig import FILE, FILE_BLOCKS, LEAVES, daemon_of
 
 FIRST, SECOND, _ = LEAVES
@@ -23,7 +24,7 @@ def kubo() -> KuboModel:
 
 
 async def stuck_pin(kubo: KuboModel, nursery, *, is_batch: bool = False) -> IPFSDaemon:
-    """Start a pin of ``FILE`` that waits for a leaf."""
+    """Start a pin of ``FILE`` that waits for a missing block. Return the client that runs the pin."""
     ipfs = daemon_of(kubo)
     kubo.damage(SECOND, "missing")
     batch, single = (
@@ -166,3 +167,11 @@ async def test_pin_gets_the_name_that_tells_it_from_an_operators_pin(autojump_cl
     await daemon_of(kubo).pin(FILE, max_depth=-1, name="cluster")
 
     assert "cluster" == kubo.pins[FILE].name
+
+
+async def test_block_that_kubo_refuses_to_look_up_does_not_count_as_absent(autojump_clock) -> None:
+    """A member collects garbage if the blocks that unfinished pins need are absent from its Kubo."""
+    kubo = ScriptedKubo(blocks={FIRST: LEAVES[FIRST]})
+    kubo.script("refs", error="blocked", only=lambda request: FIRST in request.cids)
+
+    assert {SECOND} == await daemon_of(kubo).absent_among([FIRST, SECOND])

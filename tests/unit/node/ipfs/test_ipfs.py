@@ -1,4 +1,4 @@
-"""The client of the IPFS daemon, against the model and against Kubo."""
+"""Tests the client of the IPFS daemon against the model of Kubo, and against real Kubo."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The gate keeps a removal of blocks apart from pins, uploads, pushes and the unpins of moved copies."""
+"""``PinGate`` delays pins, uploads, pushes and unpins of moved copies while blocks are removed."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ EXCLUSIVE = [
     (uploads_held, PinGate.receiving),
     (unpin_of_moved_copy, PinGate.copies_kept),
 ]
-"""Pairs of which the second must not begin while the first runs."""
+"""Pairs of operations. The second operation must not begin while the first one runs."""
 
 
 @pytest.fixture
@@ -149,7 +149,7 @@ async def test_gate_tells_when_the_unpin_of_a_moved_copy_ended(
 
 
 async def start_pin(nursery, gate: PinGate, duration_s: float) -> list[tuple[bool, float]]:
-    """Return a list that gets the result of one attempt, and the time of its end."""
+    """Start a pin through ``gate``. The returned list later gets the attempt's result and end time."""
     results = []
 
     async def pin() -> None:

@@ -1,4 +1,4 @@
-"""Content in a store is no copy if an unpin overlaps the question about it."""
+"""A store's answer that it has some content does not count if an unpin of that content ran meanwhile."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.unit.node.tracker.steps import (
 
 
 class LateStore(AsyncContentStore):
-    """Each call takes two seconds. An answer describes the start of its call."""
+    """A store whose calls take two seconds. Each answer shows the content from when the call began."""
 
     def __init__(self) -> None:
         self.cids = {cid_text(A)}
@@ -83,7 +83,8 @@ async def test_answer_of_a_store_that_overlaps_an_unpin_shows_no_copy(
     async with connected(LateStore()) as connector, trio.open_nursery() as nursery:
         assert await is_copy(connector)
         nursery.start_soon(unpin)
-        nursery.start_soon(connector.held, B)  # The end of another question changes nothing.
+        # The connector must still remember the unpin of A when this query about B has ended.
+        nursery.start_soon(connector.held, B)
         await trio.sleep(1)
 
         assert not await is_copy(connector)
@@ -109,7 +110,7 @@ async def test_pin_and_unpin_that_begin_together_do_not_overlap_in_a_store(autoj
 
 
 async def test_store_whose_verification_hangs_is_asked_again(autojump_clock) -> None:
-    """The suspect copies of a store that cannot verify would count without a check."""
+    """A timeout must not mark the store as unable to verify. Its copies would then count unchecked."""
     store = LateStore()
     store.list = trio.sleep_forever
     async with connected(store) as connector:

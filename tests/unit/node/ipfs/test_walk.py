@@ -25,7 +25,7 @@ ROOT = block(0x70, encode_node(Node([Link(b"", leaf.cid, 0) for leaf in LEAVES],
 
 
 class Proxy(KuboClient):
-    """Passes on at most seven requests at once. Each answer of ``refs`` is cut to nothing."""
+    """A proxy in front of Kubo that forwards at most seven requests at once. It empties ``refs`` answers."""
 
     def __init__(self, *blocks: Block) -> None:
         super().__init__(kubo := ScriptedKubo(blocks=dict(blocks)))

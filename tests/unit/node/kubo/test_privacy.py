@@ -1,4 +1,4 @@
-"""A private Kubo gets no secret of the peer, and is told to contact only members."""
+"""A private Kubo contacts only the members' Kubos. No managed Kubo inherits the cluster's secret."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A stopped peer for the command that restores a snapshot."""
+"""A stopped peer on which tests run ``raft-node snapshot restore``."""
 
 from __future__ import annotations
 

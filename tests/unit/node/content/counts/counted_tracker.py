@@ -1,4 +1,4 @@
-"""A tracker whose statuses a test sets, for the counts of copies."""
+"""A fake tracker for the tests that count copies. Each test sets the statuses that the tracker reports."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Only the present time of a majority of the voters lets a pin expire."""
+"""A pin expires only when the clocks of a majority of the voters agree that its time has passed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The automatic repair gives a queued pin other holders only if a good copy is known."""
+"""The automatic repair changes the holders of a pin only if some holder has a good copy."""
 
 from __future__ import annotations
 

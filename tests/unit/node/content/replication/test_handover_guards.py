@@ -1,4 +1,4 @@
-"""A holder leaves, or a replaced pin goes, only on evidence about the present state."""
+"""Dropping a holder, or removing a replaced pin, needs fresh evidence that the new copies are stored."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from node.content.replication.drain_verification import DrainVerification, Store
 from node.pinset.holders import stays_holder
 from node.tracker.verification import Finding
 from pinstate.cid import cid_text, raw_sha256_cid
-from pinstate.pin import Pin
+from pinstate.pin import NANOSECONDS_PER_S, Pin
 from pinstate.state import PinState
 from tests.support.node.cluster_fakes import OTHER, OWN, THIRD, Member
 from tests.unit.node.content.replication.rounds_rig import (
@@ -120,6 +120,23 @@ async def test_move_that_this_peer_did_not_watch_needs_a_new_verification(
     assert [False, True] == [began >= 9 for _, _, began in member.verifications]
 
 
+async def test_verification_for_a_finished_move_does_not_count_for_the_next_move(
+    autojump_clock, monkeypatch
+) -> None:
+    monkeypatch.setattr("node.content.replication.unfinished_moves.MAX_WATCHED_MOVES", 1)
+    monkeypatch.setattr("tests.unit.node.content.upkeep_rig.SYNC_S", 5)
+    member = Member(lacking={(OTHER, NEW)})
+
+    async with upkeep(member, MOVING):
+        await trio.sleep(19)
+        # The stuck move of NEW fills the list of watched moves.
+        await member.consensus.log_pin(MOVING.replace(cid=NEW))
+        await member.consensus.log_pin(MOVING)
+        await trio.sleep(11)
+
+    assert [False, True] == [began >= 19 for _, _, began in member.verifications]
+
+
 async def test_repair_keeps_a_removed_holder_that_no_member_can_replace(autojump_clock) -> None:
     member = member_with(pin_on(FOURTH))
     member.monitor.space.clear()
@@ -151,8 +168,24 @@ async def test_drain_counts_a_verified_copy_only_while_its_holder_reports_it(
     await checks.collect([on_own])
     assert [on_other] == checks.unverified([on_own, on_other])
 
-    await checks.collect([on_other])  # The two members might share one Kubo.
+    # A new result replaces the earlier one, because the two holders might share one Kubo.
+    await checks.collect([on_other])
     assert [on_own] == checks.unverified([on_own, on_other])
+
+
+async def test_drain_counts_a_verified_copy_only_for_the_same_version_of_the_pin(
+    autojump_clock,
+) -> None:
+    first, second = (
+        Stored(pin_on(OWN).replace(timestamp=s * NANOSECONDS_PER_S), frozenset([OWN.multihash]), 1)
+        for s in (1, 2)
+    )
+    member = member_with(first.pin)
+    checks = DrainVerification(member.content().holders, member.trackers(), None, began=0)
+
+    await checks.collect([first])
+
+    assert [second] == checks.unverified([first, second])
 
 
 async def test_new_drain_forgets_what_an_unfinished_drain_has_verified(autojump_clock) -> None:

@@ -234,6 +234,13 @@ async def test_no_copy_moves_while_the_other_holder_lacks_its_own(autojump_clock
     assert 30 == staying(member)[THIRD]
 
 
+async def test_rebalance_does_not_write_a_pin_that_no_holder_stores(autojump_clock) -> None:
+    """A Go member that is no holder may have the only copy. It would unpin that copy at the write."""
+    member = sized(pins_on(OTHER, count=12), EQUAL, lacking=(OTHER,))
+    progress = await rebalance(member)
+    assert ([], {LACKS_COPY}) == (member.consensus.committed, progress.reasons.keys())
+
+
 async def test_pins_of_unknown_size_stay(autojump_clock) -> None:
     member = member_with(*pins_on(OTHER, THIRD, count=30))
     progress = await rebalance(member)

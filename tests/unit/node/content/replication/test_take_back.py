@@ -1,4 +1,4 @@
-"""A returning member displaces a holder only if its own copy can take that place."""
+"""A returning member takes a pin back from another holder only if the returning member's copy is good."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ USUAL = {
 
 
 async def decide(**changes: object) -> tuple[list[PeerID], bool]:
-    """Return the holders after the decision of ``OWN``, and whether it still keeps its copy."""
+    """Let ``OWN`` decide about ``MOVED``. Return the holders, and whether ``OWN`` keeps its copy."""
     facts, member = SimpleNamespace(**USUAL | changes), member_with(MOVED)
 
     async def has_missed_drain(_members: object) -> bool:
@@ -93,6 +93,7 @@ async def test_returning_member_that_cannot_hold_a_pin_displaces_no_holder(
     [
         {"damage": DAMAGED},
         {"groups": {}},
+        {"groups": {OWN: "west"}},
         {"is_repair_on": False},
         {"is_stale": True},
         {"unknown_members": [str(OWN)]},

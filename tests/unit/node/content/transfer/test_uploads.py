@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -10,16 +12,19 @@ import trio
 from keys.peer_id import PeerID
 from node.blocks import sending, upload_content
 from node.content.members.member_trackers import MemberTrackers
+from node.content.transfer import confirmation
 from node.content.transfer.delivery import TooFewCopies
 from node.errors import IPFSError
+from node.rpc.errors import CallNotSent
 from node.rpc.methods import (
     PIN_TRACKER_STATUS,
     PIN_TRACKER_STATUSES,
     PIN_TRACKER_VERIFY,
 )
+from node.tracker.interface import PinInfo
 from node.tracker.verification import Finding
 from pinstate.cid import raw_sha256_cid
-from pinstate.pin import Pin
+from pinstate.pin import Pin, PinMode
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NoLeader, OutcomeUnknown
 from tests.support.node.cluster_fakes import OTHER, OWN, THIRD
@@ -381,6 +386,114 @@ async def test_upload_follows_its_pin_to_another_holder(
         nursery.start_soon(move)
         assert [THIRD] == await store(cluster, 1)
     assert THIRD in cluster.copies()
+
+
+# -- the evidence for success, after which a user may delete the original
+
+
+@pytest.fixture
+def impatient(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    """A cluster whose uploads give a holder up after 0.1 s. Its three blocks count as large content."""
+    monkeypatch.setattr(upload_content, "BATCH_BLOCKS", 2)
+    monkeypatch.setattr(confirmation, "REPORT_WAITS_S", (0.1,))
+    monkeypatch.setattr(confirmation, "MAX_VERIFY_S", 0.1)
+    return cluster
+
+
+@pytest.mark.parametrize("holder", [OWN, OTHER], ids=["own", "other"])
+@pytest.mark.parametrize(
+    "finding", [Finding.DAMAGED, Finding.NOT_CHECKED, Finding.PENDING], ids=lambda f: f.name
+)
+async def test_unverified_old_copy_confirms_no_upload(
+    impatient: Cluster, autojump_clock: object, holder: PeerID, finding: Finding
+) -> None:
+    impatient.own = impatient.holders[OTHER] = Holder(had_pin=True, finding=finding)
+
+    with pytest.raises(OutcomeUnknown, match="did not verify"):
+        await store(impatient, 1, holder)
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        {"is_down": True},
+        {"is_queued": True},
+        {"had_pin": True, "verify": AsyncMock(side_effect=CallNotSent("cannot connect"))},
+    ],
+    ids="-".join,
+)
+async def test_upload_needs_the_last_of_its_holders_after_the_commit(
+    impatient: Cluster, autojump_clock: object, fault: dict
+) -> None:
+    after_commit(impatient, lambda: vars(impatient.holders[THIRD]).update(fault))
+
+    with pytest.raises(OutcomeUnknown, match="2 of 3 needed holders"):
+        await store(impatient, 3)
+
+
+@pytest.mark.parametrize("change", ["copy is lost", "pin is removed", "pin is direct", "pin moves"])
+async def test_upload_notices_a_change_while_its_holder_verifies(
+    impatient: Cluster, autojump_clock: object, nursery: trio.Nursery, change: str
+) -> None:
+    pin = pin_of(1, OTHER)
+    holder = impatient.holders[OTHER] = Holder(had_pin=True, verified_at_s=0.05, earlier=pin)
+    impatient.holders[THIRD].is_queued = True
+    pinsets = {
+        "copy is lost": [pin],
+        "pin is removed": [],
+        "pin is direct": [pin.replace(mode=PinMode.DIRECT, max_depth=0)],
+        "pin moves": [pin_of(1, THIRD)],
+    }
+
+    async def change_soon() -> None:
+        await trio.sleep(0.02)
+        holder.is_queued = change == "copy is lost"
+        impatient.consensus.pins = PinState(pinsets[change])
+
+    nursery.start_soon(change_soon)
+    with pytest.raises(OutcomeUnknown):
+        await store(impatient, 1, OTHER)
+
+
+async def test_direct_pin_that_overtakes_an_upload_does_not_confirm_it(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    direct = PinState([pin_of(1, OWN).replace(mode=PinMode.DIRECT, max_depth=0)])
+    after_commit(cluster, lambda: vars(cluster.consensus).update(pins=direct))
+
+    with pytest.raises(OutcomeUnknown, match="removed meanwhile"):
+        await store(cluster, 1, OWN)
+
+
+async def test_holders_that_report_the_same_kubo_confirm_only_one_copy(
+    impatient: Cluster, autojump_clock: object, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(
+        "tests.support.node.upload_fakes.PinInfo", partial(PinInfo, ipfs_id=str(OWN))
+    )
+
+    with pytest.raises(OutcomeUnknown, match="shares the IPFS daemon"):
+        await store(impatient, 2)
+
+
+async def test_upload_pins_all_its_blocks_although_the_options_are_direct(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    direct = pin_of(1).replace(mode=PinMode.DIRECT, max_depth=0)
+
+    await cluster.content().uploads.store([ROOT], direct, timeout_s=10)
+
+    assert -1 == cluster.consensus.pins.get(ROOT).max_depth
+
+
+async def test_upload_that_keeps_the_stored_options_keeps_the_number_of_copies(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    cluster.consensus.pins = PinState([pin_of(2, OTHER, THIRD)])
+
+    await cluster.content().uploads.store([ROOT], pin_of(1), amend=lambda _, old: old, timeout_s=10)
+
+    assert 2 == cluster.consensus.pins.get(ROOT).replication_factor_min
 
 
 # -- damaged copies

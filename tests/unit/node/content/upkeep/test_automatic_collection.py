@@ -1,4 +1,4 @@
-"""A member that collects by itself deletes no block that a pin, an upload or a move may need."""
+"""An automatic garbage collection deletes no block that a pin, an upload or a move may need."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.support.node.cluster_fakes import OTHER, OWN, THIRD, Member
 from tests.support.node.collection_rig import FILE, FILE_BLOCKS, Cluster, Tracker, collecting
 
 DONE_S = QUIET_S + 30
-"""By this time a member has collected, unless something holds it back."""
+"""A garbage collection that is due has run after this many seconds, unless a guard delays it."""
 BLOCK = raw_sha256_cid(b"block")
 
 
@@ -32,7 +32,7 @@ def unpin(cluster: Cluster, *, is_moved: bool = False) -> None:
 
 @asynccontextmanager
 async def due_collection(*, watermark: float = 90, **options) -> AsyncIterator[Cluster]:
-    """Yield a cluster in which ``OWN`` is at its limit, and has removed a pin."""
+    """Yield a cluster in which ``OWN`` is due to collect: its Kubo is full, and it has removed a pin."""
     async with collecting(watermark=watermark, **options) as cluster:
         cluster.own.kubo.limit_bytes = cluster.own.kubo.size_bytes
         unpin(cluster)
@@ -149,7 +149,7 @@ def test_only_a_release_since_0_4_is_trusted_to_keep_its_uploads(version, keeps)
     assert keeps == directory.keeps_uploads(OTHER)
 
 
-# -- one attempt
+# -- a single attempt to collect garbage
 
 
 async def attempt(cluster: Cluster) -> bool:

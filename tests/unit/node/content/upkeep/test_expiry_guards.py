@@ -1,4 +1,4 @@
-"""The expiry removes nothing that a user has written again, or that only one clock finds expired."""
+"""The expiry task keeps a pin that a user has renewed, and a pin that has expired by only one clock."""
 
 from __future__ import annotations
 

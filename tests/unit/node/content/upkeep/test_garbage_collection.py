@@ -81,7 +81,8 @@ async def test_only_the_whole_holder_collects_while_another_copy_is_damaged(auto
     async with collecting() as cluster:
         cluster.pin(FILE, OWN, OTHER)
         cluster.own.store_file()
-        cluster.own.kubo.damage(FILE, "empty")  # Kubo's collector would delete all leaves.
+        # An empty root has no links, so a garbage collection would delete all leaves.
+        cluster.own.kubo.damage(FILE, "empty")
         cluster.own.tracker.report(FILE, TrackerStatus.PIN_ERROR, DAMAGED)
 
         assert {OTHER} == await cluster.collect()
@@ -127,6 +128,15 @@ async def test_copy_of_an_earlier_direct_pin_allows_no_collection(autojump_clock
     async with collecting() as cluster:
         cluster.pin(FILE, OTHER, max_depth=0, timestamp=10**9)
         cluster.pin(FILE, OTHER, lagging=[OTHER])
+
+        assert set() == await cluster.collect()
+
+
+async def test_former_holder_that_has_not_applied_a_move_is_no_copy(autojump_clock) -> None:
+    async with collecting(go=[OTHER]) as cluster:
+        cluster.pin(FILE, OTHER)
+        cluster.pin(FILE, OWN, lagging=[OTHER])
+        cluster.own.tracker.report(FILE, TrackerStatus.PIN_ERROR)
 
         assert set() == await cluster.collect()
 
@@ -227,6 +237,17 @@ async def test_member_that_cannot_tell_its_pins_does_not_collect(autojump_clock,
             cluster.after(0.2, tracker.report, FILE, status)
 
         assert {OWN, THIRD} == await cluster.collect()
+
+
+async def test_holder_whose_status_fails_without_a_message_does_not_collect(autojump_clock) -> None:
+    async with collecting() as cluster:
+        cluster.pin(FILE, OWN, OTHER)
+        cluster.own.kubo.add_blocks(FILE_BLOCKS)
+        cluster.own.tracker.report(FILE, TrackerStatus.PINNING)
+        failing = AsyncMock(side_effect=IPFSError(""))
+        cluster.after(0.2, setattr, cluster.own.tracker, "status", failing)
+
+        assert {OTHER, THIRD} == await cluster.collect()
 
 
 async def test_no_member_collects_if_too_many_pins_have_no_copy(

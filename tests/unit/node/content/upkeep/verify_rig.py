@@ -1,4 +1,4 @@
-"""A member with pins on chosen holders, for the rounds of upkeep."""
+"""Builds a fake member and its pins, for the tests of verification and garbage collection."""
 
 from __future__ import annotations
 
