@@ -1,4 +1,4 @@
-"""What users and other members do to the tracker of ``tracker_rig``."""
+"""Test steps that act on a tracker from ``tracker_rig``, as users and other members would."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from tests.support.waiting import eventually
 A, B = cid("a"), cid("b")
 NEW_HISTORY = History(log_id="new log", cluster_id="new cluster", opened_index=5)
 OLD_KUBO = "0.30.0"
-"""This release does not tell the names of pins."""
+"""A version of Kubo that does not report the names of pins."""
 
 
 async def settle() -> None:
-    """Wait for longer than a pin or an unpin takes, with its first retry."""
+    """Give the tracker enough time to finish a pin or an unpin, including one retry."""
     await trio.sleep(3)
 
 
@@ -47,7 +47,7 @@ async def until_command(kubo, command: str) -> None:
 
 
 def answer_late(kubo, command: str, delay_s: float) -> None:
-    """Let Kubo run ``command`` at once, so that its answers are old when they arrive."""
+    """Make Kubo run ``command`` at once, but delay the answers by ``delay_s``."""
 
     async def late(request):
         answers = [answer async for answer in kubo.answer(command, request)]
@@ -59,7 +59,7 @@ def answer_late(kubo, command: str, delay_s: float) -> None:
 
 
 async def finding(peer: Peer, root: bytes = A, *, max_age_s: float = 0) -> Finding:
-    """Have a copy verified, as a member does before it gives up its own."""
+    """Ask the tracker to verify its copy of ``root`` without healing, and return the finding."""
     found = await peer.tracker.verify([root], max_age_s=max_age_s, wait_s=20, heals=False)
     return found[root].finding
 

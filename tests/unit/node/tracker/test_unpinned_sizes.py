@@ -1,4 +1,4 @@
-"""A recorded pin has a size only if Kubo has made it."""
+"""The tracker records a size only for content that Kubo has pinned."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ import pytest
 import trio
 
 from tests.support.node.healing_rig import BLOCKS, PIN, ROOT, Kubo, daemon_of, holder
-from tests.support.node.tracker_rig import on_other_peer
+from tests.support.node.tracker_rig import on_other_peer, pin
+from tests.unit.node.tracker.steps import A, B, settle, until_command
 
 SIZE = sum(map(len, BLOCKS.values()))
 
@@ -22,8 +23,31 @@ async def test_told_size_counts_only_for_a_pin_that_was_made(
         if is_moved:
             peer.consensus.pin(on_other_peer(PIN))
 
-        peer.tracker.sizes.note_size(ROOT, SIZE)  # An upload or an earlier copy had all blocks.
+        # An upload can report the size of content that Kubo has not pinned.
+        peer.tracker.sizes.note_size(ROOT, SIZE)
         await trio.sleep(15)
 
         assert peer.tracker.owned_pins.is_recorded(ROOT)
         assert (SIZE if is_made else 0) == peer.tracker.sizes.totals.pinned_bytes
+
+
+@pytest.mark.parametrize(("failure", "size_bytes"), [("error", 0), ("outage", 2)])
+async def test_failed_question_about_a_measured_pin_is_repeated_only_after_an_outage(
+    autojump_clock, tmp_path, failure: str, size_bytes: int
+) -> None:
+    """Before the tracker records the size of a moved copy, it asks whether Kubo has the pin."""
+    kubo, pins = Kubo(0, {A: b"a", B: b"b"}), (pin("a"), pin("b"))
+    kubo.has_drop = False  # Kubo then reports no size for a new pin.
+    async with holder(tmp_path, daemon_of(kubo), pins=()) as peer:
+        await settle()
+        peer.consensus.pin(*pins)
+        await trio.sleep(1)
+        peer.consensus.pin(*map(on_other_peer, pins))
+        kubo.script("pin/ls", delay_s=1, error="too many open files")
+        await until_command(kubo, "pin/ls")
+        kubo.script("pin/ls")
+        if failure == "outage":
+            kubo.restart()
+        await trio.sleep(10)
+
+        assert size_bytes == peer.tracker.sizes.totals.pinned_bytes

@@ -1,4 +1,7 @@
-"""``repo verify --drop`` removes each block that Kubo fails to read, so it runs only when it must."""
+"""The peer runs ``repo verify --drop`` only when it must replace an altered block.
+
+That command also removes each intact block that Kubo fails to read.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ LEAF, *_ = FILE_BLOCKS
 
 @pytest.fixture
 def kubo() -> Kubo:
-    """A daemon with an altered leaf, and with the block ``A``, which no other member has."""
+    """Return a Kubo that pins ``FILE`` with an altered leaf. It also has the unrelated block ``A``."""
     kubo = Kubo(0, FILE_BLOCKS | {A: b"a"})
     kubo.pins[FILE] = KuboPin("recursive")
     kubo.damage(LEAF, "altered")
@@ -33,7 +36,7 @@ def kubo() -> Kubo:
 
 
 async def heal(folder: Path, kubo: Kubo, others_have=FILE_BLOCKS) -> tuple[Finding, bool]:
-    """Return the finding, and whether all copies must be verified again."""
+    """Verify and heal ``FILE``. Return the finding, and whether all copies need a new verification."""
     other = daemon_of(Kubo(1, others_have))
     async with holder(folder, daemon_of(kubo), other, pins=[Pin.of(FILE)]) as peer:
         return (await peer.verify(FILE)).finding, peer.tracker.damage.recheck.is_needed
@@ -70,7 +73,7 @@ async def test_no_block_is_dropped_while_an_intact_one_cannot_be_read(
 async def test_no_block_is_dropped_if_the_altered_one_has_gone_meanwhile(
     tmp_path, autojump_clock, kubo, command
 ) -> None:
-    """``pin/update`` is the command with which the peer waits for an earlier ``block rm``."""
+    """The peer sends ``pin/update`` only to wait until an earlier ``block rm`` has ended."""
 
     def remove_first(request):
         kubo.blocks.pop(LEAF, None)

@@ -1,4 +1,7 @@
-"""Another member gives up its copy if this one is found whole, so that finding must be true."""
+"""A peer reports a copy as stored or whole only if Kubo has pinned it and no damage is known.
+
+Other members rely on these reports when they unpin their own copies.
+"""
 
 from __future__ import annotations
 
@@ -111,12 +114,20 @@ async def test_copy_is_not_new_after_a_snapshot(tmp_path, autojump_clock) -> Non
         assert not peer.tracker.has_made(A)
 
 
-async def test_direct_pin_is_not_reported_as_a_recursive_copy(tmp_path, autojump_clock) -> None:
-    async with running(tmp_path, pin("a")) as peer:
+@pytest.mark.parametrize(
+    ("depth", "left"), [(-1, KuboPin("direct")), (0, None)], ids=["only direct", "direct and lost"]
+)
+async def test_content_that_no_pin_covers_is_reported_as_lost(
+    tmp_path, autojump_clock, depth, left
+) -> None:
+    async with running(tmp_path, pin("a", max_depth=depth)) as peer:
         await peer.until_idle()
-        peer.ipfs.pins[A] = KuboPin("direct")
+        peer.ipfs.set_pin(A, left)
 
-        assert TrackerStatus.UNEXPECTEDLY_UNPINNED is await peer.status("a")
+        lost = TrackerStatus.UNEXPECTEDLY_UNPINNED
+        assert lost is await peer.status("a")
+        assert [lost] == [info.status for info in await peer.tracker.statuses_at_once([A])]
+        assert {A: lost} == await peer.unusual(is_fresh=True)
 
 
 async def test_verification_from_before_a_pin_was_lost_does_not_count(
@@ -132,3 +143,55 @@ async def test_verification_from_before_a_pin_was_lost_does_not_count(
         await trio.sleep(1)
 
         assert Finding.DAMAGED is await finding(peer, max_age_s=60)
+
+
+async def test_verification_that_began_before_a_pin_was_lost_leaves_the_copy_suspect(
+    tmp_path, autojump_clock
+) -> None:
+    async with running(tmp_path, pin("a")) as peer:
+        await peer.until_idle()
+        answer_late(peer.ipfs, "block/get", 0.5)
+        await peer.tracker.verify([A], max_age_s=0, wait_s=0.1)
+        del peer.ipfs.pins[A]
+        peer.ipfs.torn.add(A)
+        peer.ipfs.script("block/get", delay_s=2)
+        peer.consensus.pin(pin("a"))
+        await trio.sleep(1)
+
+        assert TrackerStatus.PINNING is await peer.status("a")
+
+
+async def test_damaged_copy_is_found_in_a_batch_with_a_whole_one(tmp_path, autojump_clock) -> None:
+    async with running(tmp_path, pin("a"), pin("b")) as peer:
+        await peer.until_idle()
+        peer.ipfs.torn.add(A)
+
+        found = await peer.tracker.verify([A, B], max_age_s=0, wait_s=5, heals=False)
+
+        assert (Finding.DAMAGED, Finding.WHOLE) == (found[A].finding, found[B].finding)
+
+
+async def test_restart_of_kubo_voids_a_verification(tmp_path, autojump_clock) -> None:
+    async with running(tmp_path, pin("a")) as peer:
+        await peer.until_idle()
+        assert Finding.WHOLE is await finding(peer)
+        peer.ipfs.stop()
+        peer.ipfs.torn.add(A)
+        await settle()
+        peer.ipfs.start()
+        await settle()
+
+        assert not peer.tracker.has_made(A)
+        assert Finding.DAMAGED is await finding(peer, max_age_s=60)
+
+
+async def test_new_pin_in_a_snapshot_does_not_count_before_it_is_made(
+    tmp_path, autojump_clock
+) -> None:
+    """Members count each pin that ``unusual`` leaves out as stored."""
+    async with running(tmp_path) as peer:
+        await peer.until_idle()
+        peer.ipfs.missing.add(A)
+        install_snapshot(peer, pin("a"))
+
+        assert A in await peer.unusual()

@@ -1,4 +1,4 @@
-"""The cluster takes over only the copy that the operator meant, and only after the commit."""
+"""The cluster adopts an operator's copy only after a pin that covers the copy is committed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""No restart lets a damaged or suspect copy count again."""
+"""A peer does not report a damaged or suspect copy as stored, even after a restart."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ from tests.unit.node.tracker.steps import (
 
 
 @asynccontextmanager
-async def opened(folder: Path) -> AsyncIterator[DamageMarks]:
+async def opened(folder: Path, *, can_verify: bool = True) -> AsyncIterator[DamageMarks]:
     """Yield the marks that a peer would find if it started now."""
     with PinRecord.open(folder / "record", inline=True) as record:
         marks = DamageMarks(lambda: 1)
-        await marks.open(record, can_verify=True)
+        await marks.open(record, can_verify=can_verify)
         yield marks
 
 
@@ -46,6 +46,15 @@ async def test_marks_outlast_a_restart(tmp_path) -> None:
     async with opened(tmp_path) as marks:
         found = marks.among([A, B, given_up, healed])
         assert {A: DAMAGED, B: "", given_up: ""} == {c: mark.error for c, mark in found.items()}
+
+
+async def test_start_with_a_store_that_cannot_verify_keeps_known_damage(tmp_path) -> None:
+    async with opened(tmp_path) as marks:
+        await marks.mark(A, DAMAGED)
+        await marks.suspect([B])
+
+    async with opened(tmp_path, can_verify=False) as marks:
+        assert {A} == marks.among([A, B]).keys()
 
 
 async def test_mark_whose_write_has_failed_holds_and_is_written_later(tmp_path) -> None:
@@ -189,3 +198,19 @@ async def test_old_damage_of_blocks_without_a_pin_leaves_them_suspect(
         await settle()
 
         assert peer.tracker.damage.get(A)
+
+
+async def test_old_marks_of_copies_in_the_pinset_do_not_expire(tmp_path, autojump_clock) -> None:
+    """``A`` is a pin of the operator. ``B`` is a moved copy from an earlier history."""
+    with PinRecord.open(tmp_path / "pinned", inline=True) as record:
+        marks = DamageMarks(lambda: 1)
+        await marks.open(record, can_verify=True)
+        await marks.suspect([A, B])
+        await record.add_found([B])
+
+    async with running(tmp_path, pin("a"), on_other_peer(pin("b"))) as peer:
+        peer.ipfs.pins |= dict.fromkeys([A, B], KuboPin("recursive"))
+        peer.ipfs.script("pin/ls", delay_s=60)
+        await settle()
+
+        assert {A, B} == peer.tracker.damage.among([A, B]).keys()

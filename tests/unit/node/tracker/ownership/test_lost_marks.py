@@ -1,4 +1,4 @@
-"""After a damaged record was replaced, no copy counts before it is verified."""
+"""After a peer replaces a damaged record of pins, it reports only verified copies as stored."""
 
 from __future__ import annotations
 

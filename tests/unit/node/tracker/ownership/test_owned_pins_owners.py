@@ -1,4 +1,4 @@
-"""The tracker removes only its own pins, and a leftover only on request."""
+"""The tracker removes only the pins that it made. It removes a leftover only if the operator asks."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ async def test_direct_pin_that_the_operator_took_over_stays_after_it_became_recu
 
 @alone_or_in_a_batch
 async def test_pin_that_is_written_again_is_not_made_twice(tmp_path, autojump_clock, names) -> None:
-    """Kubo removes the old pin first, so an interrupted second call would lose the pin."""
+    """A second ``pin/add`` first removes the existing pin. An interruption would then lose the pin."""
     async with running(tmp_path, *map(pin, names)) as peer:
         await peer.until_idle()
         made = dict(peer.ipfs.pins)
@@ -96,7 +96,8 @@ async def test_lost_pin_whose_call_had_failed_counts_only_after_a_verification(
         await settle()
         peer.ipfs.script("pin/add")
         peer.consensus.raft.is_in_sync = False
-        peer.consensus.unpin(*map(pin, names))  # Only new pins share a batch.
+        # The tracker retries failed pins one by one. After an unpin, they can share a batch again.
+        peer.consensus.unpin(*map(pin, names))
         await trio.sleep(1)
         peer.ipfs.pins |= dict.fromkeys(map(cid, names), KuboPin("recursive"))
         peer.consensus.pin(*map(pin, names))
@@ -111,7 +112,10 @@ async def test_lost_pin_whose_call_had_failed_counts_only_after_a_verification(
 
 
 async def test_kubo_without_names_gets_one_pin_in_each_call(tmp_path, autojump_clock) -> None:
-    """A batch records pins that it may not make. Only names tell them from the operator's later ones."""
+    """A failed batch leaves entries for pins that were never made.
+
+    Without pin names, the tracker would take the operator's later pin of such a CID for its own.
+    """
     async with running(tmp_path, pin("a"), pin("b")) as peer:
         peer.ipfs.version = OLD_KUBO
         await peer.until_idle()
@@ -140,6 +144,33 @@ async def test_unnamed_pin_that_the_operator_names_after_an_upgrade_of_kubo_stay
         await peer.until_idle()
 
         assert A in peer.ipfs.pins
+
+
+async def test_pin_that_became_recursive_stays_after_the_operator_made_it_again(
+    tmp_path, autojump_clock
+) -> None:
+    async with running(tmp_path, pin("a", max_depth=0)) as peer:
+        await peer.until_idle()
+        peer.consensus.pin(pin("a"))
+        await peer.until(lambda: peer.ipfs.is_recursive(A))
+        peer.ipfs.pins[A] = KuboPin("recursive")
+        peer.consensus.unpin(pin("a"))
+        await settle()
+
+        assert A in peer.ipfs.pins
+
+
+async def test_update_does_not_rename_a_direct_pin_of_the_operator(
+    tmp_path, autojump_clock
+) -> None:
+    """In a new history, the tracker takes over each pin that has the name of this peer."""
+    async with running(tmp_path, pin("b")) as peer:
+        await peer.until_idle()
+        peer.ipfs.pins[A] = KuboPin("direct", "mine")
+        peer.consensus.pin(pin("a", pin_update=B))
+        await peer.until(lambda: peer.ipfs.is_recursive(A))
+
+        assert "mine" == peer.ipfs.names[A]
 
 
 # -- leftovers

@@ -1,4 +1,4 @@
-"""The pin of an upload is its only copy, so it stays while the commit may arrive."""
+"""A peer keeps uploaded content pinned while the cluster may still commit the pin."""
 
 from __future__ import annotations
 
@@ -137,7 +137,7 @@ async def test_upload_during_an_unpin_is_pinned_after_it(
 
 @pytest.mark.parametrize("depth", [-1, 0], ids=["recursive", "direct"])
 async def test_upload_of_pinned_content_is_no_new_copy(tmp_path, autojump_clock, depth) -> None:
-    """A new copy needs no verification, but Kubo has not read the blocks of this one."""
+    """Members do not verify a new copy. Content that was pinned before the upload may be damaged."""
     async with running(tmp_path, pin("a", max_depth=depth)) as peer:
         await peer.until_idle()
         assert peer.tracker.has_made(A)

@@ -1,4 +1,4 @@
-"""A pin that is absent from the pinset of another history was not removed by a user."""
+"""A peer keeps the pins that a new history of the pinset lacks, for example after a restore."""
 
 from __future__ import annotations
 
@@ -45,7 +45,8 @@ async def test_record_tells_a_new_history_from_a_restart(
 
     index = 0
     with PinRecord.open(tmp_path / "record", lambda: index, inline=True) as record:
-        await record.add_found([B])  # A write before the first sync must not hide the old index.
+        # A write before the first sync must keep the applied index of the previous run.
+        await record.add_found([B])
         index = applied_index
 
         assert is_new == await record.enter(after)

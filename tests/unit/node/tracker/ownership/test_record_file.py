@@ -6,6 +6,7 @@ import shutil
 import sqlite3
 from contextlib import asynccontextmanager, closing
 from copy import copy
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -22,6 +23,7 @@ from node.tracker.ownership.pin_record import PinRecord
 from pinstate.cid import cid_text, parse_cid
 from pinstate.pin import PinMode
 from raft_over_libp2p.errors import StorageError
+from raft_over_libp2p.storage.filesystem import RealFileSystem
 from tests.support.kubo.model import KuboPin
 from tests.support.kubo.stocked import StockedKubo, stocked_kubo
 from tests.support.node.sqlite_damage import SEEDS, Damage, damages, shrink_pages
@@ -32,7 +34,7 @@ KEPT = {cid(name) for name in ("whole", "rotten", "leftover", "operator's")}
 
 
 class Store(AsyncContentStore):
-    """Keeps its pins in a ``StockedKubo``, where the tests look for them."""
+    """A content store that keeps its pins in a ``StockedKubo``, so that tests can read them there."""
 
     def __init__(self, fake: StockedKubo) -> None:
         self._fake = fake
@@ -227,6 +229,46 @@ async def test_interrupted_replacement_keeps_the_entries_and_the_doubt(
         await record.end_lost_marks()
     with PinRecord.open(path) as record:
         assert not record.has_lost_marks
+
+
+def test_removal_of_the_old_log_is_synced_before_the_new_record_gets_its_name(
+    tmp_path, monkeypatch
+) -> None:
+    """Otherwise a power failure could leave the old write-ahead log beside the new record."""
+    synced = []
+
+    def note_names(_self, folder: str) -> None:
+        synced.append({file.name for file in Path(folder).iterdir()})
+
+    for name in "record.new", "record-wal":  # A kill during a replacement leaves these files.
+        (tmp_path / name).touch()
+    monkeypatch.setattr(RealFileSystem, "sync_directory", note_names)
+
+    record_file.replace_if_damaged(tmp_path / "record")
+
+    assert {"record.new"} in synced
+
+
+async def test_new_record_is_one_synced_file_before_it_is_closed(tmp_path, monkeypatch) -> None:
+    """SQLite reports no error if it fails to merge a write-ahead log while it closes a file."""
+    levels = []
+
+    class CopiedBeforeClose(sqlite3.Connection):
+        def close(self) -> None:
+            levels.extend(self.execute("PRAGMA synchronous").fetchone())
+            shutil.copy(tmp_path / "record.new", tmp_path / "copy")
+            super().close()
+
+    with PinRecord.open(path := tmp_path / "record", inline=True) as record:
+        await record.add_found([cid("a")])
+    record_file.condemn(path)
+    with monkeypatch.context() as patch:
+        patch.setattr(sqlite3, "connect", partial(sqlite3.connect, factory=CopiedBeforeClose))
+        record_file.replace_if_damaged(path)
+
+    assert [2] == levels, "SQLite reports synchronous = FULL as 2"
+    with PinRecord.open(tmp_path / "copy", inline=True) as record:
+        assert ({cid("a")}, True) == (recorded(record), record.has_lost_marks)
 
 
 def limit_pages(patch: pytest.MonkeyPatch, pages: int) -> None:

@@ -1,4 +1,4 @@
-"""Content that a user pins for other members survives a garbage collection until they have it."""
+"""A peer that is not a holder of a new pin keeps the content pinned until the holders store it."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.unit.node.tracker.steps import (
 
 
 async def keep_for_others(peer: Peer, *pins: Pin) -> None:
-    """Return when the requests for ``pins`` would get their responses."""
+    """Ask the peer to keep ``pins`` for their holders. Return when the peer would answer the user."""
     peer.holders.lacking = {OTHER.multihash}
     temporary = TemporaryPins(peer.consensus, peer.tracker.owned_pins, daemon_of(peer.ipfs))
     peer.nursery.start_soon(run_all, temporary.tasks)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import aclosing
 
+import pytest
 import trio
 
 from tests.support.kubo.model import KuboPin
@@ -14,8 +15,9 @@ from tests.unit.node.tracker.steps import (
 )
 
 
-async def test_pin_that_the_operator_makes_just_after_adding_the_root_stays_theirs(
-    tmp_path, autojump_clock
+@pytest.mark.parametrize("operator_pins", [True, False])
+async def test_late_root_is_pinned_unless_the_operator_has_just_pinned_it(
+    tmp_path, autojump_clock, operator_pins
 ) -> None:
     async def wait_for_root(request):
         await trio.sleep(0.5)
@@ -30,7 +32,23 @@ async def test_pin_that_the_operator_makes_just_after_adding_the_root_stays_thei
         peer.ipfs.script("pin/add", wait_for_root)
         peer.consensus.pin(pin("a"))
         await trio.sleep(1)
-        peer.ipfs.pins[A] = KuboPin("recursive", "mine")
+        if operator_pins:
+            peer.ipfs.pins[A] = KuboPin("recursive", "mine")
+        await settle()
+
+        assert A in peer.ipfs.pins
+        assert operator_pins == (peer.ipfs.names[A] == "mine")
+
+
+async def test_missing_content_that_the_operator_adds_and_pins_stays_theirs(
+    tmp_path, autojump_clock
+) -> None:
+    async with running(tmp_path) as peer:
+        await peer.until_idle()
+        peer.ipfs.missing = {A}
+        peer.consensus.pin(pin("a"))
+        await settle()
+        peer.ipfs.missing, peer.ipfs.pins[A] = set(), KuboPin("recursive", "mine")
         await settle()
 
         assert {A: "mine"} == peer.ipfs.names

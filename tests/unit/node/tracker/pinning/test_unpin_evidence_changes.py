@@ -1,4 +1,4 @@
-"""A copy stays if the evidence for its unpin is missing, or ends before Kubo gets the command."""
+"""A peer unpins a copy only if the evidence for the unpin still holds when it sends ``pin/rm``."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def enter_new_history(peer: Peer) -> None:
 
 
 def return_and_leave(peer: Peer) -> None:
-    """The other member may have given up its copy in reliance on this one."""
+    """Allocate the pin to this peer and away again. The other member drops its copy in between."""
     peer.consensus.pin(HERE, MOVED)
     peer.holders.lacking.add(OTHER.multihash)
 
@@ -99,6 +99,24 @@ async def test_confirmation_of_an_older_allocation_releases_no_copy(
         assert set() == unpinned(peer)
 
 
+@pytest.mark.parametrize("answer_s", [0, 0.75], ids=["confirmed before", "confirmed after"])
+async def test_return_of_a_pin_voids_its_queued_unpin(tmp_path, autojump_clock, answer_s) -> None:
+    others = pin("b"), pin("c")
+    async with running(tmp_path, HERE, *others) as peer:
+        await peer.until_idle()
+        peer.ipfs.script("pin/rm", delay_s=2)
+        peer.consensus.unpin(*others)  # Later unpins queue behind this slow batch.
+        await until_command(peer.ipfs, "pin/rm")
+        peer.holders.answer_s = answer_s
+        for version in MOVED, HERE, MOVED:
+            peer.consensus.pin(version)
+            await trio.sleep(0.5)
+            peer.holders.lacking = {OTHER.multihash}
+        await settle()
+
+        assert A not in unpinned(peer)
+
+
 async def test_confirmation_expires_while_kubo_is_slow(tmp_path, autojump_clock) -> None:
     async with running(tmp_path, HERE) as peer:
         await settle()
@@ -148,7 +166,7 @@ async def test_moved_copy_stays_while_no_holder_can_be_asked(tmp_path, autojump_
 async def test_holders_are_not_asked_before_this_kubo_has_told_its_id(
     tmp_path, autojump_clock
 ) -> None:
-    """Without the ID, a holder that shares this Kubo would count as another copy."""
+    """A peer needs the ID of its Kubo to recognise the holders that share that Kubo."""
     async with running(tmp_path, HERE, ipfs=await earlier_run(tmp_path, HERE)) as peer:
         peer.ipfs.script("id", delay_s=5)
         await trio.sleep(1)
