@@ -125,6 +125,7 @@ async def test_blank_peer_at_an_unlisted_ip_address_replaces_nobody(world: World
     assert {old, pod.peer} < set(a.consensus.peers())
 
 
+@pytest.mark.long
 @in_a_world
 async def test_refused_late_claim_is_a_failing_task_until_it_succeeds(world: World) -> None:
     *_, replaced = await founded(world)

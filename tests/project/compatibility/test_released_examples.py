@@ -122,6 +122,7 @@ def test_released_store_keeps_a_value_over_a_restart(
     assert "b\n" == run(*command, cwd=tmp_path, stdin="get a\n")
 
 
+@pytest.mark.long
 @pytest.mark.timeout(180)
 def test_demo_of_0725d88_ends_with_equal_pinsets(examples: Path, tmp_path: Path) -> None:
     without_ipfs = ("env", "PATH=", f"TMPDIR={tmp_path}", sys.executable)
@@ -156,7 +157,7 @@ def test_demo_of_0_5_heals_a_block_on_a_managed_kubo(examples: Path, tmp_path: P
 @pytest.mark.parametrize(
     ("release", "name"),
     [
-        *(("0725d88", name) for name in (*CHANGED_PAGES, "host")),
+        *first_in_ci(2, (("0725d88", name) for name in ("host", *CHANGED_PAGES))),
         *first_in_ci(1, (("aa3958b", name) for name in ("store", *CHANGED_PAGES))),
         *first_in_ci(1, (("6ca4be5", name) for name in ("bulk", "recovering"))),
         pytest.param("05b86cb", "host", marks=pytest.mark.long),

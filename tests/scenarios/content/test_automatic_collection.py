@@ -111,6 +111,7 @@ def spy(owner: type, name: str):
 # -- when it runs
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("follower_mode", first_in_ci(1, [False, True]))
 @scenario(**_CALM)
 async def test_space_of_a_removed_pin_returns_once(cluster: Cluster, follower_mode: bool) -> None:
@@ -155,6 +156,7 @@ async def test_member_collects_only_above_the_watermark_or_on_a_full_disk(cluste
     assert 2 == len(watch.collections)
 
 
+@pytest.mark.long
 @scenario(**_CALM)
 async def test_unpin_before_a_restart_counts_and_the_start_delays_it(cluster: Cluster) -> None:
     _, member = cluster.machines
@@ -198,6 +200,7 @@ async def test_failed_upload_counts_unless_the_last_collection_freed_little(clus
     await watch.until_collection()
 
 
+@pytest.mark.long
 @scenario(**_CALM)
 async def test_collection_by_command_leaves_none_due(cluster: Cluster) -> None:
     _, member = cluster.machines
@@ -226,6 +229,7 @@ async def test_only_a_member_that_pins_on_kubo_has_the_task(cluster: Cluster) ->
 # -- moved copies
 
 
+@pytest.mark.long
 @scenario(**_CALM)
 async def test_collection_follows_a_move_after_60_to_90_s(cluster: Cluster) -> None:
     target, source = cluster.machines
@@ -240,6 +244,7 @@ async def test_collection_follows_a_move_after_60_to_90_s(cluster: Cluster) -> N
     assert (False, True) == (file.is_on(source), file.is_on(target))
 
 
+@pytest.mark.long
 @scenario(**_CALM)
 async def test_steady_uploads_neither_fail_nor_starve_the_collection(cluster: Cluster) -> None:
     holder, taker = cluster.machines
@@ -314,6 +319,7 @@ async def test_pin_without_a_copy_holds_it_back_until_that_pin_is_removed(cluste
     assert 0 == task_of(member).total_failures
 
 
+@pytest.mark.long
 @scenario(**_CALM)
 async def test_obstacle_ends_when_no_collection_is_due(cluster: Cluster) -> None:
     other, member = cluster.machines
@@ -343,6 +349,7 @@ async def test_collection_finds_own_damage_before_kubo_deletes_the_leaves(cluste
     assert f"{file.text} (a copy is damaged)" in obstacle_of(member)
 
 
+@pytest.mark.long
 @scenario(**_CALM)
 async def test_collection_ends_no_pause_and_has_no_other_member_verify(cluster: Cluster) -> None:
     other, member = cluster.machines
@@ -385,6 +392,7 @@ async def test_member_that_is_down_holds_it_back_only_as_the_last_holder(cluster
     await watch.until_collection()
 
 
+@pytest.mark.long
 @scenario(**_CALM)
 async def test_member_without_a_leader_fails_visibly_and_collects_later(cluster: Cluster):
     other, member = cluster.machines
@@ -573,6 +581,7 @@ async def test_upload_of_a_go_member_without_a_pin_holds_it_back_for_a_while(clu
     assert (False, "") == (aborted.is_on(holder), obstacle_of(holder))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", ["1.1.6", "0.4.0"])
 @scenario(**_CALM)
 async def test_blocks_that_await_no_pin_do_not_delay_it(cluster: Cluster, version: str) -> None:
@@ -591,6 +600,7 @@ async def test_blocks_that_await_no_pin_do_not_delay_it(cluster: Cluster, versio
     await watch.until_collection()
 
 
+@pytest.mark.long
 @scenario(**_CALM)
 async def test_failed_uploads_are_collected_on_the_taker_and_on_the_holder(cluster: Cluster):
     taker, holder = cluster.machines
@@ -702,6 +712,7 @@ async def longest_wait_s(member: Machine, within_s: float) -> float:
     return max(waits_s)
 
 
+@pytest.mark.long
 @scenario(**_CALM)
 async def test_one_long_upload_does_not_stall_the_others(cluster: Cluster) -> None:
     _, member = cluster.machines

@@ -16,6 +16,7 @@ from tests.simulation.content.stage import File, pin, scenario
 from tests.simulation.content.uploading import before_commands, files_of
 from tests.support.kubo.blocks import links_of, split
 from tests.support.kubo.model import KuboPin
+from tests.support.long_cases import first_in_ci
 
 _OWN = KuboPin("recursive", "mine")
 
@@ -33,7 +34,7 @@ async def test_small_files_share_their_calls_and_leave_no_other_pin(cluster: Clu
     assert calls.total() < len(cids)
 
 
-@pytest.mark.parametrize("obstacle", ["missing root", "missing leaf", "large"])
+@pytest.mark.parametrize("obstacle", first_in_ci(1, ["missing root", "missing leaf", "large"]))
 @scenario(kubo_s=0.0002)
 async def test_content_that_does_not_arrive_holds_up_no_other_pin(
     cluster: Cluster, obstacle: str

@@ -22,6 +22,7 @@ from tests.simulation.content.cluster import Cluster
 from tests.simulation.content.machine import Machine
 from tests.simulation.content.stage import File, pin, scenario
 from tests.support.kubo.model import KuboPin
+from tests.support.long_cases import first_in_ci
 from tests.support.waiting import eventually
 
 _SITES = {
@@ -90,7 +91,7 @@ async def survive_outage(cluster: Cluster, way: str, count: int = 1) -> None:
     assert pinned_at == [offsite.pinned_at[file.cid] for file in files]
 
 
-@pytest.mark.parametrize("way", ["partition", "kubo"])
+@pytest.mark.parametrize("way", first_in_ci(1, ["partition", "kubo"]))
 @scenario(**_SITES)
 async def test_returning_member_takes_its_pin_back_for_good(cluster: Cluster, way: str) -> None:
     with patch("node.tracker.pinning.absences.SETTLE_S", 5):  # The start must not count.
@@ -111,6 +112,7 @@ async def test_more_pins_than_fit_in_memory_are_taken_back_after_a_snapshot(
         await survive_outage(cluster, "partition", count=6)
 
 
+@pytest.mark.long
 @scenario(**_SITES | {"size": 5, "groups": "aaabb"})
 async def test_whole_group_takes_its_pins_back_while_the_leader_changes(cluster: Cluster) -> None:
     a, b, _, x, y = cluster.machines
@@ -151,7 +153,7 @@ async def test_member_that_returns_during_the_move_keeps_its_copy(cluster: Clust
         await until(lambda: is_only_on(cluster, file, first, offsite))
 
 
-@pytest.mark.parametrize("obstacle", ["drain", "drain in absence", "lost pin"])
+@pytest.mark.parametrize("obstacle", first_in_ci(1, ["drain", "drain in absence", "lost pin"]))
 @scenario(**_SITES)
 async def test_drained_or_emptied_member_takes_nothing_back(
     cluster: Cluster, obstacle: str
@@ -189,6 +191,7 @@ async def test_nothing_is_taken_back_without_the_automatic_repair(cluster: Clust
     await until(lambda: is_only_on(cluster, file, first, second))
 
 
+@pytest.mark.long
 @scenario(**_SITES | {"repair_after_s": 0, "size": 4, "groups": "aaba"})
 async def test_silent_member_delays_the_release_only_for_a_while(cluster: Cluster) -> None:
     first, second, offsite, silent = cluster.machines
@@ -206,7 +209,7 @@ async def test_silent_member_delays_the_release_only_for_a_while(cluster: Cluste
         await until(lambda: is_only_on(cluster, file, first, second))
 
 
-@pytest.mark.parametrize("is_silent", [False, True])
+@pytest.mark.parametrize("is_silent", first_in_ci(1, [False, True]))
 @scenario(**_SITES | {"repair_after_s": 0, "groups": "aba"})
 async def test_one_member_with_the_automatic_repair_is_enough(
     cluster: Cluster, is_silent: bool
@@ -476,6 +479,7 @@ async def test_moved_operators_pin_waits_for_no_holder(cluster: Cluster) -> None
     witnesses.verified.assert_not_called()
 
 
+@pytest.mark.long
 @scenario(**_SITES)
 async def test_dead_pins_are_not_listed_as_the_operators(cluster: Cluster) -> None:
     first, _, offsite = cluster.machines

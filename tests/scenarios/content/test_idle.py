@@ -53,6 +53,7 @@ async def test_three_idle_members_make_at_most_twice_the_calls_of_go(
     assert calls.total() <= 2 * GO_CALLS_IN_30_S[3], calls
 
 
+@pytest.mark.long
 @scenario(size=9, **_DEFAULTS)
 async def test_nine_idle_members_make_at_most_twice_the_calls_of_go(cluster: Cluster) -> None:
     calls = await _calls_in_30_s(cluster, pins=1, are_connected=False)

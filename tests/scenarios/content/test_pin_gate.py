@@ -82,6 +82,7 @@ async def test_removal_of_an_altered_block_pauses_a_running_pin(cluster: Cluster
     assert await stores_after_connecting(cluster, file)
 
 
+@pytest.mark.long
 @scenario()
 async def test_unasked_removals_that_hang_delay_uploads_only_briefly(cluster: Cluster) -> None:
     holder = cluster.machines[0]

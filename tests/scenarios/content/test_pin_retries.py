@@ -31,6 +31,7 @@ def incomplete_on(holder: Machine, file: File) -> Counter[str]:
     return calls
 
 
+@pytest.mark.long
 @scenario(has_transfers=True, pin_recover_interval_s=100)
 async def test_incomplete_pin_is_read_once_in_each_interval(cluster: Cluster) -> None:
     (other, holder), file = cluster.machines, File("gap")
@@ -101,6 +102,7 @@ async def test_automatic_repair_does_not_restart_a_failed_pin(cluster: Cluster) 
     assert "no block arrived" in (await holder.backend.tracker.status(file.cid)).error
 
 
+@pytest.mark.long
 @scenario(has_transfers=True, has_go_holder=True, pin_recover_interval_s=720)
 async def test_failing_pushes_slow_down(cluster: Cluster) -> None:
     source, go = cluster.machines

@@ -24,6 +24,7 @@ from tests.simulation.content.uploading import (
 )
 from tests.support.kubo.blocks import files_in
 from tests.support.kubo.model import KuboPin
+from tests.support.long_cases import first_in_ci
 
 
 @pytest.mark.parametrize("is_one_request", [True, False])
@@ -100,7 +101,7 @@ async def test_request_that_is_stored_in_part_has_an_unknown_outcome(cluster: Cl
     assert not any(file.text.encode() in reply.body for file in files)
 
 
-@pytest.mark.parametrize("command", ["pin/ls", "pin/add"])
+@pytest.mark.parametrize("command", first_in_ci(1, ["pin/ls", "pin/add"]))
 @scenario()
 async def test_cancelled_upload_fails_no_other_and_leaves_no_pin(
     cluster: Cluster, command: str

@@ -27,6 +27,7 @@ from tests.simulation.content.journal import BLOCKS
 from tests.simulation.content.machine import Machine
 from tests.simulation.content.seams import CURRENT
 from tests.simulation.content.stage import lone_block, pin, scenario
+from tests.support.long_cases import first_in_ci
 from tests.support.paths import PROJECT
 
 _ALL_TASKS = {"repins": True, "has_database": True, "scrub_interval_s": 200, "repair_after_s": 20}
@@ -92,7 +93,9 @@ async def test_status_and_manual_list_each_task_of_a_member_once(cluster: Cluste
         )
 
 
-@pytest.mark.parametrize("broken", [(Reconciler, "plan"), (Moves, "commit")], ids=["plan", "write"])
+@pytest.mark.parametrize(
+    "broken", first_in_ci(1, [(Reconciler, "plan"), (Moves, "commit")]), ids=["plan", "write"]
+)
 @scenario(size=3, repair_after_s=20)
 async def test_failing_repair_is_one_warning_a_problem_and_a_metric_until_it_works(
     cluster: Cluster, broken: tuple[type, str]
@@ -148,6 +151,7 @@ async def _lose_holder_under_failing_allocator(cluster: Cluster, task: str, wait
     return refused
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("is_manual", "wait_s"), [(False, 260), (True, 20)])
 @scenario(size=3, repair_after_s=200, repins=False)
 async def test_failing_allocator_is_a_problem_until_its_pin_is_repaired(
@@ -164,6 +168,7 @@ async def test_failing_allocator_is_a_problem_until_its_pin_is_repaired(
     assert await _task_problems(holder) == []
 
 
+@pytest.mark.long
 @scenario(size=3, repair_after_s=0, repins=True)
 async def test_failing_allocator_is_a_problem_of_repinning(cluster: Cluster) -> None:
     cid = await _lose_holder_under_failing_allocator(cluster, "repinning", 400)
@@ -174,6 +179,7 @@ async def test_failing_allocator_is_a_problem_of_repinning(cluster: Cluster) -> 
     assert await _task_problems(holder) == []
 
 
+@pytest.mark.long
 @scenario(size=3, has_transfers=True, **_ALL_TASKS)
 async def test_election_and_a_minute_without_a_member_or_kubo_raise_nothing(
     cluster: Cluster,
@@ -209,6 +215,7 @@ async def test_kubo_that_stays_down_is_recorded_but_not_repeated_as_a_problem(
 
 
 @pytest.mark.alone
+@pytest.mark.long
 @scenario(size=4, has_store=True, has_go_holder=True, has_transfers=True, **_ALL_TASKS)
 async def test_no_task_fails_beside_a_store_a_go_holder_and_a_member_without_kubo(
     cluster: Cluster,
@@ -247,6 +254,7 @@ def _few_pushes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.content.transfer.block_pushes._MAX_PUSHES", 2)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("_few_pushes")
 @scenario(size=3, has_go_holder=True, has_transfers=True)
 async def test_failing_pushes_to_one_holder_leave_room_for_another(cluster: Cluster) -> None:

@@ -42,6 +42,7 @@ async def test_move_ends_although_its_source_restarts(cluster: Cluster, number: 
     assert (False, True) == (file.cid in old.kubo.pins, has(new, file))
 
 
+@pytest.mark.long
 @scenario(has_transfers=True)
 async def test_many_pins_share_one_stall_beside_a_cid_that_nobody_has(cluster: Cluster) -> None:
     old, new = cluster.machines
@@ -155,6 +156,7 @@ async def test_automatic_repair_replaces_a_lost_holder(cluster: Cluster) -> None
     assert has(new, file)
 
 
+@pytest.mark.long
 @scenario(has_transfers=True, size=3, has_go_holder=True)
 async def test_source_whose_kubo_runs_offline_pushes(cluster: Cluster) -> None:
     old, _, go = cluster.machines
@@ -167,6 +169,7 @@ async def test_source_whose_kubo_runs_offline_pushes(cluster: Cluster) -> None:
     assert has(go, file)
 
 
+@pytest.mark.long
 @scenario(has_transfers=True, size=3, has_go_holder=True)
 async def test_long_push_outlasts_gaps_in_the_holders_description(cluster: Cluster) -> None:
     old, _, go = cluster.machines
@@ -224,6 +227,7 @@ def failing_tasks(machine: Machine) -> dict[str, str]:
     return {task.name: task.last_error for task in tasks if task.is_failing}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("owner", "method", "task"),
     [(IPFSDaemon, "put_blocks", "block-pushes"), (MemberTrackers, "repo_stat", "push-checks")],
@@ -245,6 +249,7 @@ async def test_pushes_show_as_failing_unless_the_holder_is_down(
         assert not failing_tasks(old)
 
 
+@pytest.mark.long
 @scenario(has_transfers=True, size=3, has_go_holder=True)
 async def test_store_that_takes_no_blocks_fails_no_task(cluster: Cluster) -> None:
     old, _, store = cluster.machines
@@ -265,6 +270,7 @@ async def test_store_lists_no_tasks_for_pushes(cluster: Cluster) -> None:
     assert [False, True] == ["block-pushes" in each for each in names]
 
 
+@pytest.mark.long
 @scenario(has_transfers=True, has_go_holder=True)
 async def test_damaged_copy_fails_no_push_task(cluster: Cluster) -> None:
     """The pin's status shows the damage already."""

@@ -109,6 +109,7 @@ def test_seeds_pass_and_reach_every_kind_of_event() -> None:
     assert set() == missing
 
 
+@pytest.mark.long
 def test_seed_gives_the_same_content_run_in_another_process() -> None:
     seed = 16  # A short run that has tiny limits, damaged blocks, groups and difficult content.
     with subprocess.Popen(

@@ -66,6 +66,7 @@ def test_the_faults_named_here_are_all_there() -> None:
     assert sorted(_CAUGHT_BY) == sorted(fault.name for fault in _FAULTS)
 
 
+@pytest.mark.long
 def test_the_seeds_make_every_kind_of_transition() -> None:
     """A kind of transition that no seed makes would leave a rule untested."""
     names: set[str] = set()

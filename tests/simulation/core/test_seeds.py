@@ -20,7 +20,7 @@ _FIRSTS = range(0, 1000, _CHUNK)
 """Fixed seeds, so that a new failure is caused by the commit. ``make simulate HOURS=n`` runs new seeds."""
 
 
-@pytest.mark.parametrize("first", first_in_ci(2, _FIRSTS))
+@pytest.mark.parametrize("first", first_in_ci(1, _FIRSTS))
 def test_no_seed_breaks_a_rule(first: int) -> None:
     total = run_seeds(range(first, first + _CHUNK))
 

@@ -27,6 +27,7 @@ def _world_at_its_end(seed: int, kinds: frozenset[str]) -> World:
     return world
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", [kind for kind in STORMS if kind not in {RESTORE, STRANGER}])
 def test_each_kind_happens_where_it_is_asked_for_and_alone(kind: str) -> None:
     marks = run_seed(1, profile=_forced(frozenset({kind}))).marks

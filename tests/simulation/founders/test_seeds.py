@@ -13,6 +13,12 @@ from tests.simulation.founders.seeds import run_seed, try_seed
 pytestmark = pytest.mark.timeout(300)
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_seed_passes(seed: int) -> None:
+    assert run_seed(seed).violation is None, try_seed(seed)
+
+
+@pytest.mark.long
 def test_seeds_pass_and_reach_every_kind_of_fault() -> None:
     events: Counter[str] = Counter()
     for seed in range(20):

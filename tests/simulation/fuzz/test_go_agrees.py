@@ -22,6 +22,7 @@ from tests.simulation.fuzz.go_differences import (
 from tests.simulation.fuzz.go_program import GoDecoders, running_decoders
 from tests.simulation.fuzz.go_targets import GO_TARGETS
 from tests.simulation.fuzz.mutation import mutated
+from tests.support.long_cases import first_in_ci
 from tests.support.paths import PROJECT
 from tests.support.processes.go_build import go_command
 
@@ -43,11 +44,14 @@ def go() -> Iterator[GoDecoders]:
 
 
 @pytest.mark.parametrize("name", GO_TARGETS)
-def test_what_go_reads_is_read_and_as_the_same_value(go: GoDecoders, name: str) -> None:
+@pytest.mark.parametrize("examples", first_in_ci(1, [50, _EXAMPLES]))
+def test_what_go_reads_is_read_and_as_the_same_value(
+    examples: int, go: GoDecoders, name: str
+) -> None:
     target = GO_TARGETS[name]
 
     @settings(
-        max_examples=_EXAMPLES,
+        max_examples=examples,
         derandomize=True,
         database=None,
         deadline=None,

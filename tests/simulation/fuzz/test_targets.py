@@ -15,17 +15,19 @@ from tests.simulation.fuzz import target as target_module
 from tests.simulation.fuzz.mutation import mutated
 from tests.simulation.fuzz.registry import TARGETS
 from tests.simulation.fuzz.target import Finding, Target, run_one
+from tests.support.long_cases import first_in_ci
 
 _EXAMPLES = 80
 _UNHURRIED = (HealthCheck.too_slow, HealthCheck.data_too_large, HealthCheck.filter_too_much)
 
 
 @pytest.mark.parametrize("name", TARGETS)
-def test_a_decoder_takes_or_refuses_whatever_it_is_given(name: str) -> None:
+@pytest.mark.parametrize("examples", first_in_ci(1, [20, _EXAMPLES]))
+def test_a_decoder_takes_or_refuses_whatever_it_is_given(examples: int, name: str) -> None:
     target = TARGETS[name]
 
     @settings(
-        max_examples=_EXAMPLES,
+        max_examples=examples,
         derandomize=True,
         database=None,
         deadline=None,

@@ -240,6 +240,7 @@ _OF_STRANGERS = (
 _BY_NAME = {attack.__name__: attack for kind in ATTACKS.values() for attack in kind}
 
 
+@pytest.mark.long
 def test_daemons_in_256_mib_outlive_every_attack_and_answer_writes_meanwhile(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -16,6 +16,7 @@ import pytest
 
 from node import AsyncClusterClient, BlockingClusterPeer, ClusterClient, NotDone, Unavailable
 from node.client.connections import PLACES, Queue
+from tests.support.long_cases import first_in_ci
 from tests.support.node.embedded_peers import cid, local
 from tests.unit.node.client.connecting import Connect
 
@@ -73,7 +74,7 @@ def succeeds_in_child(job) -> bool:
     return child.exitcode == 0
 
 
-@pytest.mark.parametrize("backend", ["asyncio", "trio"])
+@pytest.mark.parametrize("backend", first_in_ci(1, ["asyncio", "trio"]))
 def test_thousand_concurrent_calls_get_their_own_answers(echo: Echo, backend: str) -> None:
     answers = {}
 

@@ -26,6 +26,7 @@ from pinstate import Pin
 from pinstate.cid import raw_sha256_cid
 from raft_over_libp2p import LocalProtocolError, Raft, RaftConfig
 from raft_over_libp2p.replicated import Counters
+from tests.support.long_cases import first_in_ci
 from tests.support.paths import PROJECT
 from tests.support.raft.hosts import STOCK_KINDS, address_of, closes_sockets, running_host  # noqa: F401
 
@@ -152,7 +153,7 @@ async def change_members(follower: Consensus, new: Member) -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(150)
-@pytest.mark.parametrize("kind", STOCK_KINDS)
+@pytest.mark.parametrize("kind", first_in_ci(1, STOCK_KINDS))
 async def test_all_calls_a_snapshot_a_kill_and_a_shutdown(kind: str, tmp_path: Path) -> None:
     async def no_founders(_own: Multiaddr) -> None:
         return None

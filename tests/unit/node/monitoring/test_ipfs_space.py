@@ -146,6 +146,7 @@ async def test_error_that_quotes_a_path_is_no_refusal(autojump_clock) -> None:
         assert not space.is_full
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_full_disk_is_noticed_beside_a_thousand_dead_pins(tmp_path, autojump_clock) -> None:
     dead = [pin(f"dead {number}") for number in range(1000)]

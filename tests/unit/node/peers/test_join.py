@@ -29,6 +29,7 @@ from node.work.task import run_all
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.raft.spool import SnapshotProgress
+from tests.support.long_cases import first_in_ci
 from tests.support.node.world import PEERS, Addresses, World, a_world, pin
 from tests.unit.node.peers.join_rig import A, B, C, FakeSwarm, line, serve
 
@@ -234,6 +235,7 @@ async def test_joining_peer_skips_a_member_that_is_down(autojump_clock) -> None:
         assert C in world.peers[A].peers()
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_joining_peer_reports_why_no_member_answers_and_gives_up(
     autojump_clock,
@@ -333,11 +335,14 @@ async def test_peer_with_a_new_address_has_it_logged(autojump_clock) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("error", "calls", "warning"),
-    [
-        (CallNotSent("no stream"), 7, "address-sync keeps failing: no stream"),
-        (RemoteError("[refused] no route", ErrorType(0)), 1, "not logged: [refused] no route"),
-        (RemoteError("rpc: can't find method X", ErrorType.SERVER), 1, "is a Go peer"),
-    ],
+    first_in_ci(
+        1,
+        [
+            (CallNotSent("no stream"), 7, "address-sync keeps failing: no stream"),
+            (RemoteError("[refused] no route", ErrorType(0)), 1, "not logged: [refused] no route"),
+            (RemoteError("rpc: can't find method X", ErrorType.SERVER), 1, "is a Go peer"),
+        ],
+    ),
     ids=["lost", "refused", "go"],
 )
 async def test_announcement_is_repeated_until_the_leader_answers_with_one_warning(

@@ -198,6 +198,7 @@ async def test_an_unfinished_transfer_is_reported_and_tried_again(
         assert cluster.leader == MEMBERS[2]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_transfers_slow_down_if_each_new_leader_loses_a_member(autojump_clock):
     async with a_cluster(3) as cluster:

@@ -28,6 +28,7 @@ from raft_over_libp2p.transport.streams import (
     RaftStream,
     StreamBroken,
 )
+from tests.support.long_cases import first_in_ci
 from tests.support.raft.hosts import (
     OWN_KINDS,
     STOCK_KINDS,
@@ -195,7 +196,7 @@ async def test_damaged_probe_raises_only_dial_failed(probe: str, seed: int) -> N
 @pytest.mark.slow
 @pytest.mark.timeout(150)
 @each_seed
-@pytest.mark.parametrize("kind", [*STOCK_KINDS, "own-secret"])
+@pytest.mark.parametrize("kind", first_in_ci(1, [*STOCK_KINDS, "own-secret"]))
 async def test_cluster_commits_after_each_damage(kind: str, seed: int, tmp_path: Path) -> None:
     rng = Random(f"{kind} {seed}")
     raft = RaftConfig(heartbeat_timeout_s=0.5, election_timeout_s=0.5)
