@@ -9,14 +9,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from pathlib import Path
 
 import msgspec
 
-from node.config import Folder
+from node.config import Folder, NodeConfig
 from node.errors import FolderError
+from node.maintenance.lost_state import had_logged_address
 from node.maintenance.raft_folder import has_files, is_of_go, locked
 from node.maintenance.recover import open_data, read_stopped_peer, replayed
 from node.migration.summary import summarise
+from node.swarm.addresses import Peerstore
 from pinstate.pin import PinType
 from pinstate.pin_json import pin_to_json
 from pinstate.pin_lines import json_lines
@@ -75,11 +78,20 @@ def stored_pins(folder: Folder) -> Iterator[StoredPins]:
             rehearsal = replayed(stores, Configuration.of_voters(own), is_rehearsal=True)
             recovered, pinset = held.enter_context(rehearsal)
             members = recovered.previous
-        elif folder.member_file.exists():  # An empty export could replace a good one.
+        elif proof := _proof_of_membership(config, own):
+            # An empty export could replace a good one.
             raise FolderError(
-                f"{data} has no Raft data, but {folder.member_file} says that this peer was a member "
+                f"{data} has no Raft data, but {proof} says that this peer was a member "
                 "of a cluster. Nothing was exported. If the path or a mount is wrong, correct it."
             )
         else:
             pinset, members = PinState(), Configuration.of_voters(own)
         yield StoredPins(pinset, is_certain=members.voters == (own,))
+
+
+def _proof_of_membership(config: NodeConfig, own: str) -> Path | None:
+    """Return the file that shows that the peer was a member. Release 0.2 wrote no member file."""
+    if config.folder.member_file.exists():
+        return config.folder.member_file
+    peerstore = config.cluster.peerstore
+    return peerstore if had_logged_address(config, own, Peerstore.read(peerstore)) else None

@@ -133,6 +133,16 @@ def test_member_that_lost_its_raft_data_exports_no_empty_pinset(
         pins_of(peer)
 
 
+def test_member_of_0_2_that_lost_its_raft_data_exports_no_empty_pinset(peer: StoppedPeer) -> None:
+    shutil.rmtree(peer.folder.raft)
+    peer.folder.member_file.unlink()
+    peer.folder.ipfs_pins.touch()
+    (peer.folder.path / "peerstore").write_text(f"/ip4/127.0.0.1/tcp/9096/p2p/{peer.id}\n")
+
+    with pytest.raises(FolderError, match="peerstore says that this peer was a member"):
+        pins_of(peer)
+
+
 def test_crdt_migration_keeps_the_latest_pins_and_claims_only_those_held_here(
     run: Run, tmp_path: Path
 ) -> None:
