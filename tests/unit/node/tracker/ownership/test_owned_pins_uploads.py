@@ -161,3 +161,18 @@ async def test_uploads_share_no_call_on_a_kubo_without_names(tmp_path, autojump_
         await upload(peer, OutcomeUnknown, is_batched=True)
 
         assert {A: ""} == peer.ipfs.names, "a batch would have given the pin a name"
+
+
+async def test_uploaded_leftover_awaits_its_commit_after_another_client_pins_and_unpins_it(
+    tmp_path, autojump_clock
+):
+    kubo = await earlier_run(tmp_path, pin("a"))
+    async with running(tmp_path, ipfs=kubo, history=NEW_HISTORY) as peer:
+        await peer.until_idle()
+        peer.nursery.start_soon(upload, peer, OutcomeUnknown, 3)
+        for change in peer.consensus.pin, peer.consensus.unpin:
+            await trio.sleep(1)
+            change(pin("a"))
+        await settle()
+
+    assert A in kubo.pins
