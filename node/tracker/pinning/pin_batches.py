@@ -143,10 +143,10 @@ class PinBatches:
             operation.is_running = True
         self._running_pins += len(operations)
         await look_up(self._share.state, [operation.cid for operation in operations])
-        batch = {}
+        batch, deaths = {}, self._owned_pins.damage.deaths
         for operation in self._release(operations):
-            # Only a worker can tell whether a pin ends the daemon.
-            is_single = is_skipped or operation.daemon_stops
+            # A batch reads each root, and only a worker can tell whether a pin ends the daemon.
+            is_single = is_skipped or operation.daemon_stops or deaths.count(operation.cid)
             if pin := None if is_single else self._share.wanted(operation.cid):
                 operation.pin, operation.is_running = pin, True
                 operation.drop_kept_error()

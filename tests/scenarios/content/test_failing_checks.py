@@ -117,6 +117,26 @@ async def test_stopped_check_gets_one_try_in_each_interval(cluster: Cluster) -> 
     assert "safe" == await verdict(machine)
 
 
+@pytest.mark.parametrize("is_update", [False, True])
+@with_kubo()
+async def test_new_version_of_a_stored_pin_does_not_read_its_fatal_root(
+    cluster: Cluster, is_update: bool
+) -> None:
+    [machine] = cluster.machines
+    files, machine.kubo.restart_s = await stored("abc", machine), 0
+    cluster.damage.cause(machine, files[0].cid, "fatal")
+    await keep_asking(machine, files[:1], times=1)
+
+    if is_update:
+        await pin(machine, files[0].cid, machine, options=f"pin-update={files[1].text}")
+    else:  # The tracker handles the pins of one request as a batch.
+        lines = "\n".join(json.dumps({"cid": file.text}) for file in files)
+        assert (await machine.request("POST /pins?name=new", lines.encode())).is_success
+    await trio.sleep(10)
+
+    assert 2 == len(machine.kubo.ends)
+
+
 @with_kubo()
 async def test_scrub_rests_if_many_pins_kill_kubo(cluster: Cluster) -> None:
     [machine] = cluster.machines
