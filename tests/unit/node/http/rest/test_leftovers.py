@@ -81,7 +81,15 @@ async def test_search_ends_when_the_named_leftovers_are_found(tmp_path: Path) ->
 
 @pytest.mark.parametrize(
     "body",
-    [None, {}, {"cids": []}, {"all": False}, {"cids": [CID_V0, "x"]}, {"cids": [], "all": True}],
+    [
+        None,
+        {},
+        {"cids": []},
+        {"all": False},
+        {"cids": [CID_V0, "x"]},
+        {"cids": [], "all": True},
+        {"cids": [CID_V0], "dry_run": True},
+    ],
 )
 async def test_unclear_request_removes_no_leftover(tmp_path: Path, body: object) -> None:
     owned_pins = OwnedPins()
