@@ -7,7 +7,7 @@ PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 # Many containers set this. The tests start hundreds of processes, and each would compile the project again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run test test-node test-libraries test-all test-long test-versions docs reference check lint format types imports simulate simulate-server simulate-founders simulate-content mutants model crash-images go-peers interop interop-cluster chaos chaos-content fuzz bench bench-embedding install-check deploy-check picture lock clean
+.PHONY: run test test-node test-libraries test-all test-alone test-simulated test-rest test-long test-versions docs reference check lint format types imports simulate simulate-server simulate-founders simulate-content mutants model crash-images go-peers interop interop-cluster chaos chaos-content fuzz bench bench-embedding install-check deploy-check picture lock clean
 
 run: $(VENV)/.run
 	@$(BIN)/python examples/demo $(ARGS)
@@ -32,13 +32,30 @@ test-libraries: $(VENV)/.test
 	@$(QUICK_TESTS) tests/unit --ignore tests/unit/node
 
 # All other tests but those of interop-cluster and test-long: slow ones, Go peers, real daemons, faults, crash images,
-# the model checker. Many of them wait for timers, so two cores need three workers.
-# With four, daemons on a slow machine miss their deadlines.
+# the model checker.
+SLOW_TESTS := $(BIN)/python -m pytest -m "($(NOT_QUICK)) and not (ipfs_cluster or alone or long)"
+# Many tests wait for timers, so two cores need three workers. With four, daemons on a slow machine miss their deadlines.
+WORKERS := -n 3 --dist worksteal
+test-all: $(VENV)/.dev
+ifdef ARGS
+	@$(SLOW_TESTS) $(WORKERS) $(ARGS)
+else
+	@$(MAKE) --no-print-directory test-alone
+	@$(MAKE) --no-print-directory --jobs=2 $(IN_ORDER) test-simulated test-rest
+endif
+
+# The three parts of `make test-all`.
 ALONE := tests/scenarios/content/test_tasks.py tests/system/hostile tests/system/interop_cluster/test_slow_link.py \
   tests/system/interop_cluster/test_replacement.py
-test-all: $(VENV)/.dev
-	@$(if $(ARGS),:,$(BIN)/python -m pytest -m "alone and not long" $(ALONE))
-	@$(BIN)/python -m pytest -n 3 --dist worksteal -m "($(NOT_QUICK)) and not (ipfs_cluster or alone or long)" $(ARGS)
+SIMULATED := tests/scenarios $(addprefix tests/simulation/,content core founders server)
+test-alone: $(VENV)/.dev
+	@$(BIN)/python -m pytest -m "alone and not long" $(ALONE)
+# These tests have a virtual clock, so they can use the moments in which real daemons leave a core idle.
+# Their timeout only detects a hang, and must allow for the low priority.
+test-simulated: $(VENV)/.dev
+	@nice $(SLOW_TESTS) -q --timeout=600 $(SIMULATED)
+test-rest: $(VENV)/.dev
+	@$(SLOW_TESTS) $(WORKERS) $(addprefix --ignore=,$(SIMULATED))
 
 # Further seeds and further combinations of the tests above and of interop-cluster. It runs every night.
 test-long: $(VENV)/.dev

@@ -27,7 +27,6 @@ from tests.simulation.content.journal import BLOCKS
 from tests.simulation.content.machine import Machine
 from tests.simulation.content.seams import CURRENT
 from tests.simulation.content.stage import lone_block, pin, scenario
-from tests.support.long_cases import first_in_ci
 from tests.support.paths import PROJECT
 
 _ALL_TASKS = {"repins": True, "has_database": True, "scrub_interval_s": 200, "repair_after_s": 20}
@@ -94,7 +93,9 @@ async def test_status_and_manual_list_each_task_of_a_member_once(cluster: Cluste
 
 
 @pytest.mark.parametrize(
-    "broken", first_in_ci(1, [(Reconciler, "plan"), (Moves, "commit")]), ids=["plan", "write"]
+    "broken",
+    [(Reconciler, "plan"), pytest.param((Moves, "commit"), marks=pytest.mark.long)],
+    ids=["plan", "write"],
 )
 @scenario(size=3, repair_after_s=20)
 async def test_failing_repair_is_one_warning_a_problem_and_a_metric_until_it_works(
