@@ -7,7 +7,7 @@ PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 # Many containers set this. The tests start hundreds of processes, and each would compile the project again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run test test-node test-libraries test-all test-alone test-simulated test-rest test-long test-versions docs reference check lint format types imports simulate simulate-server simulate-founders simulate-content mutants model crash-images go-peers interop interop-cluster chaos chaos-content fuzz bench bench-embedding install-check deploy-check picture lock clean
+.PHONY: run test test-half-1 test-half-2 test-all test-alone test-simulated test-rest test-long test-versions docs reference check lint format types imports simulate simulate-server simulate-founders simulate-content mutants model crash-images go-peers interop interop-cluster chaos chaos-content fuzz bench bench-embedding install-check deploy-check picture lock clean
 
 run: $(VENV)/.run
 	@$(BIN)/python examples/demo $(ARGS)
@@ -19,17 +19,18 @@ test: $(VENV)/.test
 ifdef ARGS
 	@$(QUICK_TESTS) -o testpaths=tests/unit $(ARGS)
 else
-	@echo "Testing node and the libraries in two processes. Each prints its result when it ends ..."
-	@$(MAKE) --no-print-directory --jobs=2 $(IN_ORDER) test-node test-libraries
+	@echo "Testing in two processes. Each prints its result when it ends ..."
+	@$(MAKE) --no-print-directory --jobs=2 $(IN_ORDER) test-half-1 test-half-2
 endif
 
 # The two halves of `make test`. Workers of xdist would each collect all tests, and report each case to a third process.
 # The make of macOS is too old to keep their output apart.
 IN_ORDER := $(if $(filter output-sync,$(.FEATURES)),--output-sync)
-test-node: $(VENV)/.test
-	@$(QUICK_TESTS) tests/unit/node
-test-libraries: $(VENV)/.test
-	@$(QUICK_TESTS) tests/unit --ignore tests/unit/node
+FIRST_HALF := $(addprefix tests/unit/,keys pinstate raft_over_libp2p node/consensus node/tracker node/rpc)
+test-half-1: $(VENV)/.test
+	@$(QUICK_TESTS) $(FIRST_HALF)
+test-half-2: $(VENV)/.test
+	@$(QUICK_TESTS) tests/unit $(addprefix --ignore=,$(FIRST_HALF))
 
 # All other tests but those of interop-cluster and test-long: slow ones, Go peers, real daemons, faults, crash images,
 # the model checker.

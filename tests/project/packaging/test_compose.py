@@ -136,6 +136,7 @@ def _id_of(peer: Daemon, host: str = "localhost") -> str | None:
         return http.get("/id", headers={"host": f"{host}:9094"}).json().get("id")
 
 
+@pytest.mark.long
 @pytest.mark.timeout(180)
 @pytest.mark.skipif(sys.platform != "linux", reason="the image has Linux's programs")
 def test_the_peers_keep_the_cluster_of_the_released_file_and_answer_to_their_names(

@@ -36,6 +36,7 @@ def start_slowly(daemon: Daemon) -> None:
     daemon.start()
 
 
+@pytest.mark.long
 def test_listings_searches_and_counts_cause_no_election(tmp_path: Path) -> None:
     pinset = PreparedPinset.cached(PINS, tmp_path / "prepared")
     with ExitStack() as stack:

@@ -48,6 +48,7 @@ def _python(folder: Path, program: str, gateway: str = "") -> subprocess.Complet
     )
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("network")
 def test_ipfsspec_and_pandas_read_with_and_without_a_password(tmp_path: Path) -> None:
     [example] = re.findall(r"```python\n(.*?)```", _MANUAL.read_text(), re.DOTALL)

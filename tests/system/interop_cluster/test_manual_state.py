@@ -65,6 +65,7 @@ def store_of(member: Daemon) -> dict[str, bytes]:
     return {file.name: file.read_bytes() for file in (member.folder / "pebble").iterdir()}
 
 
+@pytest.mark.long
 @follows("Converting the cluster", "If the exports differ", "Going back")
 def test_crdt_cluster_becomes_a_raft_cluster_and_goes_back(
     cluster: Cluster, tmp_path: Path

@@ -207,8 +207,9 @@ def assert_survives_a_failed_sync() -> None:
 # -- seeded faults
 
 
-def _ack_before_sync(world: CrashWorld, _: pytest.MonkeyPatch) -> None:
-    world.folder.log._tail.file = _Unsynced(world.folder.log._tail.file)
+def _ack_before_sync(world: CrashWorld, patch: pytest.MonkeyPatch) -> None:
+    tail = world.folder.log._tail
+    patch.setattr(tail, "file", _Unsynced(tail.file))
 
 
 class _Unsynced:

@@ -73,6 +73,7 @@ async def test_stream_of_dead_pins_is_rarely_fetched_unless_a_go_member_may_have
         assert 60 / 2 >= member.commands.count("refs")  # The 60 batches share their searches.
 
 
+@pytest.mark.long
 async def test_idle_work_does_not_grow_with_the_dead_pins(tmp_path, autojump_clock, monkeypatch):
     monkeypatch.setattr(tracker_limits, "PAGE_PINS", 8)
     kubo, member = kubos(2)
@@ -190,6 +191,7 @@ async def test_proxy_that_ends_a_silent_wait_causes_no_outage(tmp_path, autojump
         await stored_within(5, kubo, found)
 
 
+@pytest.mark.long
 async def test_error_admits_that_a_pin_has_had_no_search(tmp_path, autojump_clock) -> None:
     [kubo] = kubos(1)
     async with holder(tmp_path, daemon_of(kubo, 120), pins=DEAD) as peer:
