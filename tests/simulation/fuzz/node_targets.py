@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from urllib.parse import unquote
 
@@ -430,9 +431,13 @@ def _pubsub_streams() -> list[bytes]:
 
 @cache
 def _app() -> Any:
+    async def check_room(_pin: object) -> None:
+        """Accept each upload."""
+
     consensus = FakeConsensus()
     config = api_config(_folder().path, basic_auth=None)
-    return build_app(fake_backend(consensus, config))
+    uploads = SimpleNamespace(check_room=check_room)
+    return build_app(fake_backend(consensus, config, uploads=uploads))
 
 
 @cache

@@ -44,7 +44,8 @@ def test_a_decoder_takes_or_refuses_whatever_it_is_given(examples: int, name: st
 def test_a_target_is_given_something_that_it_takes(name: str) -> None:
     target = TARGETS[name]
 
-    assert any(run_one(target, data) for data in target.seeds())
+    # Each seed runs, because random input may miss a seed that the target cannot handle.
+    assert 0 < sum(run_one(target, data) for data in target.seeds())
 
 
 def _raises(error: Exception) -> Target:

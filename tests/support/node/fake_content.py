@@ -4,12 +4,16 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
+from functools import cached_property
+
+import trio
 
 from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.content.members.go_services import ContentServices
 from node.ipfs.activity import Activity
 from node.ipfs.daemon import RemovedBlock, RepoStat
+from node.ipfs.pin_gate import PinGate
 from node.rpc.peer_description import PeerDescription
 from node.tracker.interface import PinInfo, TrackerStatus
 
@@ -33,6 +37,10 @@ class FakeContent:
     """The filters of ``status_all``."""
     blocks: list[tuple[bytes, bytes]] = field(default_factory=list)
     """The stored blocks, each with its CID."""
+
+    @cached_property
+    def gate(self) -> PinGate:
+        return PinGate(trio.lowlevel.checkpoint, upload_wait_s=1)
 
     def services(self) -> ContentServices:
         return ContentServices(self, self, self)  # type: ignore[arg-type]

@@ -16,7 +16,6 @@ from keys.peer_id import PeerID
 from node.content.upkeep.garbage_collection import GarbageCollection, _Risks, removed_blocks
 from node.errors import IPFSError
 from node.ipfs.daemon import RemovedBlock
-from node.ipfs.pin_gate import PinGate
 from node.ipfs.repo_info import REPO_GC, REPO_GC_UNLESS, REPO_SIZE
 from node.rpc.client import RpcClient
 from node.rpc.errors import CallOutcomeUnknown, RemoteError
@@ -82,7 +81,6 @@ class _CollectionWithoutPins(GarbageCollection):
 
 def _streams(content: FakeContent) -> dict[str, object]:
     consensus = SimpleNamespace(peer_id=PeerID.parse(content.descriptions[0].id))
-    content.gate = PinGate(trio.lowlevel.checkpoint, upload_wait_s=1)
     collection = _CollectionWithoutPins(consensus, content, None, content, None, None)
     return content.services().streams() | collection.streams()
 
