@@ -204,12 +204,13 @@ def test_lost_peer_is_replaced_and_its_pins_are_repaired(cluster: Cluster) -> No
 @follows("Moving a cluster", "Addresses", "After addresses changed")
 @pytest.mark.long
 def test_peer_continues_in_another_folder_at_another_address(
-    cluster: Cluster, tmp_path: Path
+    cluster: Cluster, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     moved, other, _ = cluster.members
     with sole_copies(cluster) as files:
         stop(moved)
-        moved.folder = moved.folder.rename(tmp_path / moved.name)
+        # Later cases use this member, but pytest removes ``tmp_path`` when this case passes.
+        moved.folder = moved.folder.rename(tmp_path_factory.mktemp("moved") / moved.name)
         address = f"/ip4/{ADDRESS}/tcp/{free_ports(1)[0]}"
         moved.multiaddr = f"{address}/p2p/{moved.peer_id}"
         with moved.settings() as service:
