@@ -145,4 +145,8 @@ class StoredSizes:
             timeout_s = limits.OVERVIEW_CALL_S
             return await LARGEST_COPIES.call(self._client, peer, None, timeout_s=timeout_s)
         await trio.lowlevel.checkpoint()
-        return SizesReply(sizes=dict(self._own.largest(_LARGEST_COPIES)) if self._own else {})
+        if not self._own:
+            return SizesReply(sizes={})
+        # A restored pinset may have a direct pin for a copy that was measured as a recursive one.
+        sizes, _ = await self._own.of([cid for cid, _ in self._own.largest(_LARGEST_COPIES)])
+        return SizesReply(sizes=sizes)

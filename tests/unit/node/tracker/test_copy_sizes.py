@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import sqlite3
 from contextlib import aclosing, asynccontextmanager, closing, nullcontext
+from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
 import trio
 import trio.testing
 
+from node.content.members.stored_sizes import StoredSizes
 from node.tracker import copy_sizes
 from node.tracker.ownership.size_record import SizeRecord, SizeTotals
 from pinstate.cid import raw_sha256_cid
@@ -188,6 +190,23 @@ async def test_direct_leftover_has_the_size_of_its_root(autojump_clock, tmp_path
     async with holder(tmp_path, daemon_of(kubo), pins=()) as peer:
         await trio.sleep(60)
         assert len(BLOCKS[ROOT]) == peer.tracker.sizes.totals.pinned_bytes
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mode", [PinMode.RECURSIVE, PinMode.DIRECT])
+async def test_restored_pin_is_among_the_largest_only_with_the_size_of_its_mode(
+    autojump_clock, tmp_path, mode: PinMode
+) -> None:
+    kubo, is_recursive = Kubo(0), mode is PinMode.RECURSIVE
+    async with holder(tmp_path, daemon_of(kubo), pins=[PIN]):
+        await trio.sleep(60)
+    restored = PIN.replace(mode=mode, max_depth=-is_recursive)
+    async with holder(tmp_path, daemon_of(kubo), pins=[restored]) as peer:
+        await trio.sleep(60)
+        with patch.object(peer.consensus, "status", return_value=SimpleNamespace(links={})):
+            largest = await StoredSizes(peer.consensus, None, peer.tracker.sizes).largest()
+
+    assert is_recursive == ((ROOT, SIZE) in largest)
 
 
 async def test_request_does_not_wait_for_the_background(autojump_clock, tmp_path) -> None:
