@@ -223,9 +223,12 @@ class CopySizes:
             raise
 
     async def _search(self) -> None:
-        """Measure the copies without a size in the next page of the record."""
+        """Measure the copies without a size in the next page of the record.
+
+        The size of a direct pin is checked too. That pin may have become recursive just before a stop.
+        """
         table, after = next(iter(self._cursors.items()))
-        page = self._record.page_after(table, after) if self._record.totals().unsized_pins else []
+        page = self._record.page_after(table, after)
         await self._measure([cid for cid, has_size in page if not has_size])
         if page:
             self._cursors[table] = page[-1][0]

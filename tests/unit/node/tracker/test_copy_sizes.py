@@ -209,6 +209,20 @@ async def test_restored_pin_is_among_the_largest_only_with_the_size_of_its_mode(
     assert is_recursive == ((ROOT, SIZE) in largest)
 
 
+@pytest.mark.slow
+async def test_pin_that_became_recursive_just_before_a_stop_is_measured_again(
+    autojump_clock, tmp_path
+) -> None:
+    kubo, direct = Kubo(0), PIN.replace(mode=PinMode.DIRECT, max_depth=0)
+    async with holder(tmp_path, daemon_of(kubo), pins=[direct]) as peer:
+        await trio.sleep(60)
+        peer.consensus.pin(PIN)
+        await trio.sleep(1)
+    async with holder(tmp_path, daemon_of(kubo), pins=[PIN]) as peer:
+        await trio.sleep(60)
+        assert MEASURED == peer.tracker.sizes.totals
+
+
 async def test_request_does_not_wait_for_the_background(autojump_clock, tmp_path) -> None:
     dead = pin("nobody has this")
     async with holder(tmp_path, daemon_of(Kubo(0)), pins=[PIN, dead]) as peer:
