@@ -18,6 +18,8 @@ from tests.support.node.cli_runner import Run
 from tests.support.node.fake_daemon import Answer, FakeDaemon, Request, ndjson
 from tests.support.node.fakes import CID_V0, CID_V1
 
+pytestmark = pytest.mark.slow
+
 ADDED = [{"name": "a", "cid": CID_V1, "size": 4}, {"name": "", "cid": CID_V0, "size": 60}]
 
 
@@ -251,7 +253,6 @@ def test_add_makes_a_valid_name_of_a_long_file_name_that_is_not_utf8(
     assert "a" + "\ufffd" * 84 == daemon.requests[0].query["name"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("content", [b"", b"\r\n\0\xff" * 2**19], ids=["empty", "large"])
 def test_add_reads_standard_input(run: Run, daemon: FakeDaemon, content: bytes) -> None:
     assert 0 == run("--host", daemon.url, "add", "-", stdin=content).code

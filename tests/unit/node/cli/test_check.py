@@ -12,6 +12,8 @@ from tests.support.node.cli_runner import Run
 from tests.support.node.fake_daemon import Answer, FakeDaemon, Request, ndjson
 from tests.support.node.fakes import CID_V0, CID_V1, A, B, C
 
+pytestmark = pytest.mark.slow
+
 ALL = ["name", "expire_at", "metadata", "max_depth", "timestamp"]
 OF_GO = ["name", "metadata", "timestamp"]
 

@@ -36,10 +36,11 @@ from tests.support.node.fakes import (
     fake_overview,
 )
 
+pytestmark = pytest.mark.slow
+
 # -- what is imported, and how fast
 
 
-@pytest.mark.slow
 def test_help_imports_neither_libp2p_nor_trio_and_is_fast() -> None:
     code = (
         "import sys; sys.argv = ['raft-node', '--help']\n"
@@ -56,7 +57,6 @@ def test_help_imports_neither_libp2p_nor_trio_and_is_fast() -> None:
     assert (after.ru_utime + after.ru_stime) - (before.ru_utime + before.ru_stime) <= 0.3
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "command", ["id", "status", "pin ls", "peers ls", "leader transfer", "version", "init"]
 )
@@ -77,7 +77,6 @@ def imports_of(*arguments):
     return set(ran.stdout.splitlines()[-1].split())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("command", ["status", "usage", f"pin add {CID_V0}"])
 def test_short_commands_leave_out_the_large_libraries(command, tmp_path):
     folder = str(tmp_path / "p")
@@ -199,7 +198,6 @@ def test_init_refuses_the_folder_of_an_existing_peer(run: Run, tmp_path: Path) -
     assert before == {file.name: file.read_bytes() for file in (tmp_path / "peer").iterdir()}
 
 
-@pytest.mark.slow
 def test_init_force_replaces_the_configuration_and_keeps_identity_and_secret(
     run: Run, tmp_path: Path
 ) -> None:
@@ -216,7 +214,6 @@ def test_init_force_replaces_the_configuration_and_keeps_identity_and_secret(
     assert A in after["consensus"]["raft"]["init_peerset"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("off", [None, {"http_listen_multiaddress": []}])
 def test_init_force_opens_no_api(run: Run, tmp_path: Path, off: dict | None) -> None:
     run("init")
@@ -231,7 +228,6 @@ def test_init_force_opens_no_api(run: Run, tmp_path: Path, off: dict | None) -> 
     assert "pinsvcapi" not in after or [] == after["pinsvcapi"]["http_listen_multiaddress"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("flags", "is_kept"), [(["--wait"], True), ([], False)])
 def test_init_force_forgets_the_membership_only_to_found_a_cluster(
     run: Run, tmp_path: Path, flags: list[str], is_kept: bool
@@ -275,7 +271,6 @@ def test_init_force_finds_the_log_in_a_configured_data_folder(run: Run, tmp_path
     assert f"{moved} holds the log of a cluster" in run("init", "--force").err
 
 
-@pytest.mark.slow
 def test_init_force_changes_the_member_that_a_new_peer_asks(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -425,7 +420,6 @@ def test_shared_options_work_before_and_after_the_command(run: Run, url: str) ->
     assert before == after
 
 
-@pytest.mark.slow
 def test_commands_use_the_api_address_and_password_of_the_folder(
     run: Run, tmp_path: Path, consensus: FakeConsensus, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -455,7 +449,6 @@ def test_commands_say_that_the_api_of_the_folder_is_off(run: Run, tmp_path: Path
     assert "HTTP API is off: service.json has no api.restapi" in refused.err
 
 
-@pytest.mark.slow
 def test_commands_trust_the_certificate_in_the_folder_for_its_own_api_only(
     run: Run, tmp_path: Path, consensus: FakeConsensus
 ) -> None:

@@ -21,6 +21,8 @@ from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.types import ServerID
 from tests.support.node.cli_runner import Run
 
+pytestmark = pytest.mark.slow
+
 GIVEN, OTHER = Identity(b"\1" * 32), Identity(b"\2" * 32)
 KEY = json.loads(GIVEN.to_json())["private_key"]
 
@@ -158,7 +160,6 @@ def test_init_names_malformed_variables_and_creates_no_file(
     assert [] == list(folder.path.glob("*"))
 
 
-@pytest.mark.slow
 def test_a_variable_does_not_switch_an_api_on_again(
     run: Run, folder: Folder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -192,7 +193,6 @@ def test_init_writes_the_peerstore_that_a_variable_names(
     assert f"{address(OTHER)}\n" == load_config(folder, {}).cluster.peerstore.read_text()
 
 
-@pytest.mark.slow
 def test_init_saves_the_given_identity_but_never_replaces_a_key(
     run: Run, folder: Folder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -267,7 +267,6 @@ def test_a_given_identity_cannot_use_the_log_of_another_peer(
     assert f"belongs to peer {owner}, not to {GIVEN.peer_id}" in ran.err
 
 
-@pytest.mark.slow
 def test_an_empty_secret_means_none_and_is_kept(
     run: Run, folder: Folder, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -15,6 +15,8 @@ from tests.support.node.cli_runner import Ran, Run, serving
 from tests.support.node.fake_daemon import Answer, FakeDaemon, ndjson
 from tests.support.node.fakes import CID_V0, A, B, C, FakeConsensus
 
+pytestmark = pytest.mark.slow
+
 PIN, LIST, ADD = f"pin add --no-status {CID_V0}", "pin add -", "add -"
 COMMANDS = pytest.mark.parametrize("command", [PIN, LIST, ADD])
 FACTORS = pytest.mark.parametrize(

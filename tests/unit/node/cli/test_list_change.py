@@ -16,6 +16,8 @@ from tests.support.node.fake_daemon import Answer, FakeDaemon, ndjson
 from tests.support.node.fakes import FakeConsensus
 from tests.support.node.pin_list_samples import CTL_LINE, SAMPLES, A, B, C
 
+pytestmark = pytest.mark.slow
+
 Command = Callable[..., Ran]
 
 
@@ -41,7 +43,6 @@ def test_list_of_kubo_is_pinned_with_its_modes_and_removed(
     assert {} == stored(consensus)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("flags", [(), ("--json",), ("--limit", "5")])
 def test_own_listing_is_imported(
     pin: Command, run: Run, url: str, consensus: FakeConsensus, flags: tuple[str, ...]

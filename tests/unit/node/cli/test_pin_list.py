@@ -18,6 +18,8 @@ from tests.support.node.fake_daemon import Answer, FakeDaemon, Request, ndjson
 from tests.support.node.fakes import CID_ABSENT, CID_V0, CID_V1, FakeConsensus
 from tests.support.node.watched_pins import traced_peak
 
+pytestmark = pytest.mark.slow
+
 CIDS = [CID_V0, CID_V1, CID_ABSENT]
 NOT_EXPIRED = {"expire_at": "2099-01-01T00:00:00Z"}
 
@@ -61,7 +63,6 @@ def test_import_sends_pins_in_json_and_plain_cids(
     )
 
 
-@pytest.mark.slow
 def test_long_list_is_checked_without_keeping_it(
     run: Run, daemon: FakeDaemon, tmp_path: Path
 ) -> None:

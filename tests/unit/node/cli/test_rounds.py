@@ -17,6 +17,8 @@ from tests.support.node.fake_daemon import Answer, FakeDaemon, ndjson
 from tests.support.node.fakes import CID_V0, C
 from tests.unit.node.cli.round_lines import line_of, shares
 
+pytestmark = pytest.mark.slow
+
 
 def round_with(*, is_complete: bool = True, **counts: object) -> Answer:
     progress = Progress(total=5, is_complete=is_complete, **counts)
