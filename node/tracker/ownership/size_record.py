@@ -68,7 +68,7 @@ class SizeRecord:
         return {cid: Size(*size) for cid, *size in self._record().read(query, *cids)}
 
     def page_after(self, table: str, cid: bytes) -> list[tuple[bytes, bool]]:
-        """Return the next CIDs in one of ``COPY_TABLES``, and whether each has a recursive size."""
+        """Return the next CIDs in one of ``COPY_TABLES``, and whether each one's whole DAG was measured."""
         query = (
             f"SELECT cid, EXISTS (SELECT * FROM sizes WHERE cid = {table}.cid AND is_recursive) "
             f"FROM {table} WHERE cid > ? ORDER BY cid LIMIT ?"

@@ -23,7 +23,8 @@ async def fetch_and_pin(
     if ipfs.is_store:  # A store reports no blocks.
         await owned_pins.pin(pin, progress)
         return True
-    # Looking for a root reads it, and a damaged block can end the daemon. A stored pin needs no look.
+    # ``absent_among`` reads the root block, and a damaged block can crash the daemon.
+    # So a CID that is pinned already skips that call.
     if pin.pin_update and not await ipfs.held(pin.cid) and await ipfs.absent_among([pin.cid]):
         return False  # An update would read the old version in vain, and report no progress.
     started = trio.current_time()

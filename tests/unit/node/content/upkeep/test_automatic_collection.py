@@ -32,7 +32,7 @@ def unpin(cluster: Cluster, *, is_moved: bool = False) -> None:
 
 @asynccontextmanager
 async def due_collection(*, watermark: float = 90, **options) -> AsyncIterator[Cluster]:
-    """Yield a cluster in which ``OWN`` is due to collect: its Kubo is full, and it has removed a pin."""
+    """Yield a cluster whose member ``OWN`` must collect garbage: its Kubo is full after an unpin."""
     async with collecting(watermark=watermark, **options) as cluster:
         cluster.own.kubo.limit_bytes = cluster.own.kubo.size_bytes
         unpin(cluster)

@@ -1,4 +1,4 @@
-"""A peer unpins a copy only if the evidence for the unpin still holds when it sends ``pin/rm``."""
+"""A peer keeps its copy if a queued unpin becomes unsafe before the peer sends it to Kubo."""
 
 from __future__ import annotations
 
