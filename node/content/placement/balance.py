@@ -9,10 +9,13 @@ because that falls only after a garbage collection. Invariants:
 3. No move crowds a group, exceeds a member's room, or goes to a member that a program's allocator refuses.
 4. At least one holder of each pin still reports sizes after a move. Otherwise the next run would not count
    that pin.
+5. If a second run could make a move that lacks room now, that room is reported as missing. A collection frees
+   room, and a copy takes less than its size if its new holder has some of its blocks.
 """
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -43,6 +46,8 @@ class Balance:
 
     def __post_init__(self) -> None:
         self._cramped: set[bytes] = set()
+        self._refused_bytes: dict[bytes, int] = {}
+        """The smallest copy for which each member has lacked room since the last move."""
 
     @cached_property
     def _mean(self) -> float:
@@ -66,13 +71,18 @@ class Balance:
 
     @property
     def missing_bytes(self) -> int:
-        """The room that members lack for their shares, if that has prevented a move."""
-        lacks = (
-            (self._mean - self._fill(each, as_target=True)) * self.limits[each]
-            - self._room.left_bytes(each)
-            for each in self._cramped
-        )
+        """The room that members lack, if that has prevented a move."""
+        lacks = (self._needed_bytes(each) - self._room.left_bytes(each) for each in self._cramped)
         return 0 if self.is_even else round(sum(max(lack, 0) for lack in lacks))
+
+    def _needed_bytes(self, member: bytes) -> float:
+        """Return the room that ``member`` needs for its share, or to take a copy from a fuller member."""
+        fill, limit_bytes = self._fill(member, as_target=True), self.limits[member]
+        to_share_bytes = (self._mean - fill) * limit_bytes
+        copy_bytes = self._refused_bytes.get(member, math.inf)
+        # A copy that no collection makes room for must not let every rebalance fail.
+        may_fit = copy_bytes <= max((1 - fill) * limit_bytes, self._room.free_bytes[member])
+        return max(to_share_bytes, copy_bytes) if may_fit else to_share_bytes
 
     def move(
         self,
@@ -108,12 +118,16 @@ class Balance:
                 self.loads[source] -= size_bytes
                 self.loads[target] += size_bytes
                 self._room.book({target}.difference(old), size_bytes)
+                self._refused_bytes.clear()
                 return [*rest, target]
         return None
 
     def _takes(self, member: bytes, size_bytes: int) -> bool:
         if not self._room.fits(member, size_bytes):
             self._cramped.add(member)
+            self._refused_bytes[member] = min(
+                size_bytes, self._refused_bytes.get(member, size_bytes)
+            )
             return False
         return member in self._candidates.able
 

@@ -116,6 +116,33 @@ def test_member_with_garbage_gets_only_what_fits_and_the_rest_is_missing() -> No
     assert (200, 295) == (cluster.rebalance(), cluster.balance.missing_bytes)
 
 
+def test_room_is_missing_if_the_only_receiver_is_above_its_share_and_has_garbage() -> None:
+    def rank(_pin: Pin, _holders: list[bytes], others: list[bytes]) -> list[bytes]:
+        return [each for each in others if each != C]
+
+    limits = {A: 1000, B: 1000, C: 2000}
+    cluster = Cluster(limits, pins_on(b"a", 10, size=100), free={B: 330}, rank=rank)
+    assert (300, 70) == (cluster.rebalance(), cluster.balance.missing_bytes)
+
+
+def test_no_room_is_missing_for_a_pin_that_exceeds_the_limit_of_an_empty_member() -> None:
+    cluster = Cluster({A: 10_000, B: 100}, pins_on(b"a", 80, size=120), free={B: 100})
+    assert (0, 0) == (cluster.rebalance(), cluster.balance.missing_bytes)
+
+
+@pytest.mark.slow
+def test_run_that_misses_no_room_leaves_nothing_for_a_run_after_a_collection() -> None:
+    for seed in range(300):
+        rng = Random(seed)
+        limits = {member: rng.randint(1500, 4000) for member in (A, B, C, D)}
+        pins = [(rng.randint(20, 300), [A, C][: rng.randint(1, 2)]) for _ in range(10)]
+        cluster = Cluster(limits, pins, groups={member: rng.choice("xy") for member in limits})
+        cluster.free = {member: rng.randint(300, 1000) for member in (B, D)}
+        cluster.rebalance()
+        missing_bytes, cluster.free = cluster.balance.missing_bytes, {}
+        assert missing_bytes or not cluster.rebalance(), seed
+
+
 def test_pins_of_unknown_size_keep_copies_away_but_move_none() -> None:
     pins = pins_on(b"a", 50) + pins_on(b"b", 10)
     assert 0 == Cluster({A: 1000, B: 1000}, pins, hidden={B: 900}).rebalance()
