@@ -118,7 +118,7 @@ class Verifier:
         if (
             result
             and result.began_at >= since
-            and not (result.verification.finding is Finding.WHOLE and self._is_doubted(result))
+            and not (result.verification.finding.is_whole and self._is_doubted(result))
             and now < result.expires_at
             and self._fits(cid, result)
         ):

@@ -105,6 +105,21 @@ async def test_new_damage_voids_older_verifications_of_other_pins(tmp_path, auto
         assert Finding.DAMAGED is await finding(peer, A, max_age_s=60)
 
 
+async def test_new_damage_voids_the_older_result_of_a_healed_pin(tmp_path, autojump_clock) -> None:
+    async with running(tmp_path, pin("a"), pin("b")) as peer:
+        await peer.until_idle()
+        peer.ipfs.torn.add(A)
+        assert Finding.DAMAGED is await finding(peer, A)
+        await trio.sleep(1)
+        peer.ipfs.torn.clear()
+        assert Finding.HEALED is await finding(peer, A)
+        await trio.sleep(11)
+        peer.ipfs.torn |= {A, B}
+
+        assert Finding.DAMAGED is await finding(peer, B)
+        assert Finding.DAMAGED is await finding(peer, A, max_age_s=60)
+
+
 async def test_copy_is_not_new_after_a_snapshot(tmp_path, autojump_clock) -> None:
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_idle()
