@@ -443,10 +443,6 @@ class OwnedPins:
         except (OutcomeUnknown, trio.Cancelled, BaseExceptionGroup):
             if cid not in self._pinset() and self.is_recorded(cid):
                 self._holds.in_doubt_until[cid] = trio.current_time() + limits.UPLOAD_IN_DOUBT_S
-                with trio.CancelScope(shield=True), suppress(StorageError):
-                    # Another client's pin of this CID may have cleared the flag that keeps the content.
-                    if (entry := self._record.get(cid)) and not entry.is_upload:
-                        await self._record.set_upload(cid, is_upload=True)
             raise
         finally:
             self._holds.running -= Counter([cid])

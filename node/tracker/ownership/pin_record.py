@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import shutil
 import sqlite3
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -302,14 +302,26 @@ class PinRecord:
         """Record that :meth:`add_found` has got all such pins."""
         await self.write("UPDATE history SET is_searched = 1", ())
 
-    async def join(self, cids: Sequence[bytes], mode: PinMode, *, is_expired: bool) -> None:
-        """Move the entries of ``cids`` into the current history, because its pinset contains them."""
+    async def join(
+        self,
+        cids: Sequence[bytes],
+        mode: PinMode,
+        *,
+        is_expired: bool,
+        uploading: Container[bytes] = (),
+    ) -> None:
+        """Move the entries of ``cids`` into the current history, because its pinset contains them.
+
+        Those in ``uploading`` count as uploads. The pin in the pinset may be another client's, and its
+        removal must not unpin content whose own commit can still arrive.
+        """
+        uploads = [cid for cid in cids if cid in uploading]
         await self._write_each(
             "UPDATE pins SET history = (SELECT number FROM history), "
-            "mode = ifnull(mode, ?), is_upload = 0, "
+            f"mode = ifnull(mode, ?), is_upload = cid IN ({marks(len(uploads))}), "
             "joined_expired = ? AND (joined_expired OR history < (SELECT number FROM history)) "
             "WHERE cid IN ({cids})",
-            (mode, is_expired),
+            (mode, *uploads, is_expired),
             cids,
         )
 

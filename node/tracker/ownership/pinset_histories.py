@@ -231,7 +231,7 @@ class PinsetHistories:
         for pin in pins:
             groups[self.mode_of(pin), 0 < (pin.expire_at or 0) <= now].append(pin.cid)
         for (mode, is_expired), cids in groups.items():
-            await self.record.join(cids, mode, is_expired=is_expired)
+            await self.record.join(cids, mode, is_expired=is_expired, uploading=self.holds.running)
 
     def _must_join(self, entry: Entry | None) -> bool:
         return entry is not None and (

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from functools import partial
 
 import pytest
@@ -18,6 +19,7 @@ from tests.unit.node.tracker.steps import (
     adopt,
     earlier_run,
     settle,
+    start_upload,
     until_command,
     upload,
 )
@@ -176,3 +178,23 @@ async def test_uploaded_leftover_awaits_its_commit_after_another_client_pins_and
         await settle()
 
     assert A in kubo.pins
+
+
+@pytest.mark.parametrize("max_depth", [-1, 0], ids=["recursive", "direct"])
+async def test_uploaded_leftover_that_another_client_has_unpinned_outlasts_a_kill(
+    tmp_path, autojump_clock, max_depth
+):
+    folder, killed = tmp_path / "running", tmp_path / "killed"
+    folder.mkdir()
+    kubo = await earlier_run(folder, pin("a", max_depth=max_depth))
+    async with running(folder, ipfs=kubo, history=NEW_HISTORY) as peer:
+        await peer.until_idle()
+        start_upload(peer)
+        for change in peer.consensus.pin, peer.consensus.unpin:
+            await trio.sleep(1)
+            change(pin("a"))
+        shutil.copytree(folder, killed)
+    async with running(killed, ipfs=kubo, history=NEW_HISTORY) as peer:
+        await settle()
+
+        assert (True, 0) == (A in kubo.pins, peer.tracker.owned_pins.leftover_count)
