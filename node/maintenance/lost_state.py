@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from pathlib import Path
 
 from node.config import NodeConfig
 from node.errors import FolderError
@@ -43,6 +44,14 @@ def had_logged_address(config: NodeConfig, own: str, stored: Peerstore) -> bool:
     """
     records = (config.folder.ipfs_pins, config.folder.store_pins)
     return own in stored.addresses and any(record.exists() for record in records)
+
+
+def proof_of_membership(config: NodeConfig, own: str) -> Path | None:
+    """Return the file that shows that the peer ``own`` was a member. Release 0.2 wrote no member file."""
+    if config.folder.member_file.exists():
+        return config.folder.member_file
+    peerstore = config.cluster.peerstore
+    return peerstore if had_logged_address(config, own, Peerstore.read(peerstore)) else None
 
 
 def check_for_loss(config: NodeConfig, own: str, stored: Peerstore) -> None:

@@ -9,17 +9,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
-from pathlib import Path
 
 import msgspec
 
-from node.config import Folder, NodeConfig
+from node.config import Folder
 from node.errors import FolderError
-from node.maintenance.lost_state import had_logged_address
+from node.maintenance.lost_state import proof_of_membership
 from node.maintenance.raft_folder import has_files, is_of_go, locked
 from node.maintenance.recover import open_data, read_stopped_peer, replayed
 from node.migration.summary import summarise
-from node.swarm.addresses import Peerstore
 from pinstate.pin import PinType
 from pinstate.pin_json import pin_to_json
 from pinstate.pin_lines import json_lines
@@ -78,7 +76,7 @@ def stored_pins(folder: Folder) -> Iterator[StoredPins]:
             rehearsal = replayed(stores, Configuration.of_voters(own), is_rehearsal=True)
             recovered, pinset = held.enter_context(rehearsal)
             members = recovered.previous
-        elif proof := _proof_of_membership(config, own):
+        elif proof := proof_of_membership(config, own):
             # An empty export could replace a good one.
             raise FolderError(
                 f"{data} has no Raft data, but {proof} says that this peer was a member "
@@ -87,11 +85,3 @@ def stored_pins(folder: Folder) -> Iterator[StoredPins]:
         else:
             pinset, members = PinState(), Configuration.of_voters(own)
         yield StoredPins(pinset, is_certain=members.voters == (own,))
-
-
-def _proof_of_membership(config: NodeConfig, own: str) -> Path | None:
-    """Return the file that shows that the peer was a member. Release 0.2 wrote no member file."""
-    if config.folder.member_file.exists():
-        return config.folder.member_file
-    peerstore = config.cluster.peerstore
-    return peerstore if had_logged_address(config, own, Peerstore.read(peerstore)) else None

@@ -24,7 +24,7 @@ from node.errors import FolderError
 from node.maintenance import raft_folder
 from node.maintenance.export_files import ExportFile
 from node.maintenance.imported_pins import PinTally, collected
-from node.maintenance.lost_state import had_logged_address
+from node.maintenance.lost_state import proof_of_membership
 from node.maintenance.recover import check_no_other_founders, open_data, read_stopped_peer
 from node.migration.from_go import held_cids
 from node.migration.steps import replace_file
@@ -138,7 +138,7 @@ def _had_others(config: NodeConfig, own: ServerID) -> bool:
         return True
     if members:
         return members != (own,)
-    return config.folder.member_file.exists() or had_logged_address(config, own, _peerstore(config))
+    return proof_of_membership(config, own) is not None
 
 
 def _mark_as_member(folder: Folder) -> None:
@@ -148,14 +148,10 @@ def _mark_as_member(folder: Folder) -> None:
 
 def _forget_cluster(config: NodeConfig, own: ServerID) -> None:
     """Remove the evidence of past membership: the member file, and this peer's own entry in the peerstore."""
-    stored = _peerstore(config)
+    stored = Peerstore.read(config.cluster.peerstore)
     try:
         if own in stored.addresses:
             stored.without(own).write(config.cluster.peerstore)
         config.folder.member_file.unlink(missing_ok=True)
     except OSError as error:
         raise FolderError(f"{error}. The Raft data is unchanged.") from error
-
-
-def _peerstore(config: NodeConfig) -> Peerstore:
-    return Peerstore.read(config.cluster.peerstore)
