@@ -5,8 +5,9 @@ The peer also keeps its copy of newly pinned content for the holders.
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from functools import partial
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import trio
@@ -18,7 +19,7 @@ from pinstate.cid import raw_sha256_cid
 from pinstate.origins import parse_origin
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
 from pinstate.state import PinState
-from raft_over_libp2p.errors import ProposalRefused
+from raft_over_libp2p.errors import OutcomeUnknown, ProposalRefused
 from tests.support.node.cluster_fakes import OTHER, OWN, THIRD, Member
 from tests.support.node.upload_fakes import Cluster
 from tests.unit.node.content.replication.rounds_rig import CID, member_with, pin_on
@@ -27,10 +28,16 @@ NEW = pin_on(least=1, cid=raw_sha256_cid(b"new"))
 SHARD = pin_on(OWN).replace(type=PinType.SHARD)
 WRITES = {
     "pin": lambda pins: pins.pin(NEW, timeout_s=5),
+    "adopt": lambda pins: pins.adopt(NEW, own_copy(AsyncMock()), timeout_s=5),
     "ensure": lambda pins: pins.ensure(NEW, timeout_s=5),
     "update": lambda pins: pins.update(CID, NEW, timeout_s=5),
     "replace": lambda pins: pins.replace(CID, NEW, timeout_s=5),
 }
+
+
+def own_copy(hand_over) -> Mock:
+    """Return owned pins that find a copy of any pin, and adopt it by calling ``hand_over``."""
+    return Mock(**{"adopting.return_value": nullcontext(hand_over)})
 
 
 def lagging(known: list[Pin], latest: list[Pin], *, is_in_sync: bool = True) -> Member:
@@ -187,3 +194,28 @@ async def test_new_version_has_its_own_metadata_and_origins_or_else_the_old_ones
     new = await member_with(old).pins().update(CID, wanted, timeout_s=5)
 
     assert options == {"metadata": new.metadata, "origins": new.origins}
+
+
+async def test_adoption_examines_the_copy_for_the_latest_options(autojump_clock) -> None:
+    latest, owned_pins = pin_on(OWN).replace(name="latest"), own_copy(AsyncMock())
+    pins = lagging([], [latest]).pins()
+
+    await pins.adopt(pin_on(OWN), owned_pins, timeout_s=5, amend=lambda new, stored: stored or new)
+
+    assert "latest" == owned_pins.adopting.call_args.args[0].name
+
+
+async def test_adoption_is_not_done_if_the_leader_has_removed_its_pin(autojump_clock) -> None:
+    member = member_with()
+    consensus, commit = member.consensus, member.consensus.log_if_unchanged
+
+    async def commit_before_an_unpin(changes, *, timeout_s):
+        done = await commit(changes, timeout_s=timeout_s)
+        consensus.unseen = PinState()
+        return done
+
+    consensus.log_if_unchanged = commit_before_an_unpin
+    owned_pins = own_copy(AsyncMock(side_effect=lambda: NEW.cid in consensus.pins))
+
+    with pytest.raises(OutcomeUnknown, match="another request has removed the pin"):
+        await member.pins().adopt(NEW, owned_pins, timeout_s=5)
