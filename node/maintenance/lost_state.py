@@ -47,7 +47,10 @@ def had_logged_address(config: NodeConfig, own: str, stored: Peerstore) -> bool:
 
 
 def proof_of_membership(config: NodeConfig, own: str) -> Path | None:
-    """Return the file that shows that the peer ``own`` was a member. Release 0.2 wrote no member file."""
+    """Return the file that shows that the peer ``own`` was a member.
+
+    Release 0.2 wrote no member file, so the peerstore counts too.
+    """
     if config.folder.member_file.exists():
         return config.folder.member_file
     peerstore = config.cluster.peerstore

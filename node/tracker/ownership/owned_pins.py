@@ -264,6 +264,8 @@ class OwnedPins:
             return held.name or ""
         is_named, is_upload = self._ipfs.tells_names, cid in self._holds.running
         stays_leftover = held and entry and not entry.is_current and is_upload
+        if stays_leftover:  # A pending write may make the entry current, and so allow an unpin.
+            await self._record.set_upload(cid, is_upload=True)
         if held and entry and entry.adopted_name is not None:
             if not stays_leftover:
                 await self._record.adopt(cid, mode, entry.adopted_name, is_upload=is_upload)

@@ -312,8 +312,8 @@ class PinRecord:
     ) -> None:
         """Move the entries of ``cids`` into the current history, because its pinset contains them.
 
-        Those in ``uploading`` count as uploads. The pin in the pinset may be another client's, and its
-        removal must not unpin content whose own commit can still arrive.
+        This sets ``is_upload`` for the CIDs in ``uploading``, and clears it for the others. Without the flag,
+        another client's unpin would remove the content while the upload can still commit.
         """
         uploads = [cid for cid in cids if cid in uploading]
         await self._write_each(

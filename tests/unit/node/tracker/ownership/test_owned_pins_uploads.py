@@ -11,7 +11,8 @@ import trio
 from pinstate.pin import PinMode
 from raft_over_libp2p.errors import NoLeader, OutcomeUnknown, ProposalRefused
 from tests.support.kubo.model import KuboPin
-from tests.support.node.tracker_rig import pin, running
+from tests.support.node.tracker_rig import on_other_peer, pin, running
+from tests.support.waiting import eventually
 from tests.unit.node.tracker.steps import (
     NEW_HISTORY,
     OLD_KUBO,
@@ -196,5 +197,30 @@ async def test_uploaded_leftover_that_another_client_has_unpinned_outlasts_a_kil
         shutil.copytree(folder, killed)
     async with running(killed, ipfs=kubo, history=NEW_HISTORY) as peer:
         await settle()
+
+        assert (True, 0) == (A in kubo.pins, peer.tracker.owned_pins.leftover_count)
+
+
+async def test_upload_of_a_direct_leftover_awaits_its_commit_if_it_begins_during_a_slow_write(
+    tmp_path, autojump_clock
+):
+    direct, disk = pin("a", max_depth=0), trio.Lock()
+    kubo = await earlier_run(tmp_path, direct)
+    async with running(tmp_path, ipfs=kubo, history=NEW_HISTORY) as peer:
+        await peer.until_idle()
+        record = peer.tracker.owned_pins.histories.record
+
+        async def write_slowly(writes, write=record.write_all, **options):
+            async with disk:
+                await trio.sleep(0.5)
+                await write(writes, **options)
+
+        record.write_all = write_slowly
+        peer.consensus.pin(on_other_peer(direct))
+        await eventually(disk.locked)
+        peer.nursery.start_soon(upload, peer, OutcomeUnknown, 3)
+        await trio.sleep(2)
+        peer.consensus.unpin(direct)
+        await trio.sleep(8)
 
         assert (True, 0) == (A in kubo.pins, peer.tracker.owned_pins.leftover_count)
