@@ -125,7 +125,7 @@ class UpkeepCalls(Calls):
         arguments are those of :meth:`drain`.
 
         Raises:
-            Unfinished: pins are stuck, a member lacks room for its share, or the wait failed.
+            Unfinished: pins are stuck, lack of room keeps a member from its share, or the wait failed.
             Unavailable: a holder is down, or another rebalance runs.
             Unsupported: only daemons of Go, or of release 0.4 or older, answer.
 

@@ -26,7 +26,7 @@ def rebalance_command(options: Options, *, dry_run: bool, stall_timeout: float |
 
     The space returns with `raft-node ipfs gc`, or by itself with the setting gc_watermark.
 
-    Exit code 1 if pins are stuck, or if a member lacks room for its share. If this command is
+    Exit code 1 if pins are stuck, or if lack of room keeps a member from its share. If this command is
     interrupted, run it again on any member.
     """
     method, stall_s = ("GET", 0.0) if dry_run else ("POST", stall_timeout)

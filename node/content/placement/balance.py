@@ -9,8 +9,8 @@ because that falls only after a garbage collection. Invariants:
 3. No move crowds a group, exceeds a member's room, or goes to a member that a program's allocator refuses.
 4. At least one holder of each pin still reports sizes after a move. Otherwise the next run would not count
    that pin.
-5. If a second run could make a move that lacks room now, that room is reported as missing. A collection frees
-   room, and a copy takes less than its size if its new holder has some of its blocks.
+5. If a move lacks room only because of this run's other moves, that room is reported as missing. A second run
+   may find it, because a copy takes less than its size if its new holder has some of its blocks.
 """
 
 from __future__ import annotations
@@ -77,12 +77,11 @@ class Balance:
 
     def _needed_bytes(self, member: bytes) -> float:
         """Return the room that ``member`` needs for its share, or to take a copy from a fuller member."""
-        fill, limit_bytes = self._fill(member, as_target=True), self.limits[member]
-        to_share_bytes = (self._mean - fill) * limit_bytes
+        to_share_bytes = (self._mean - self._fill(member, as_target=True)) * self.limits[member]
         copy_bytes = self._refused_bytes.get(member, math.inf)
-        # A copy that no collection makes room for must not let every rebalance fail.
-        may_fit = copy_bytes <= max((1 - fill) * limit_bytes, self._room.free_bytes[member])
-        return max(to_share_bytes, copy_bytes) if may_fit else to_share_bytes
+        # A copy that did not fit before this run may never fit. Counting it would make every run fail.
+        has_fitted = copy_bytes <= self._room.free_bytes[member]
+        return max(to_share_bytes, copy_bytes) if has_fitted else to_share_bytes
 
     def move(
         self,

@@ -116,13 +116,16 @@ def test_member_with_garbage_gets_only_what_fits_and_the_rest_is_missing() -> No
     assert (200, 295) == (cluster.rebalance(), cluster.balance.missing_bytes)
 
 
-def test_room_is_missing_if_the_only_receiver_is_above_its_share_and_has_garbage() -> None:
+def test_room_is_missing_once_if_a_run_fills_a_member_that_has_its_share() -> None:
     def rank(_pin: Pin, _holders: list[bytes], others: list[bytes]) -> list[bytes]:
         return [each for each in others if each != C]
 
     limits = {A: 1000, B: 1000, C: 2000}
     cluster = Cluster(limits, pins_on(b"a", 10, size=100), free={B: 330}, rank=rank)
     assert (300, 70) == (cluster.rebalance(), cluster.balance.missing_bytes)
+
+    cluster.free = {B: 30}  # The operator's own pins take the rest, so no collection helps.
+    assert (0, 0) == (cluster.rebalance(), cluster.balance.missing_bytes)
 
 
 def test_no_room_is_missing_for_a_pin_that_exceeds_the_limit_of_an_empty_member() -> None:
@@ -131,7 +134,8 @@ def test_no_room_is_missing_for_a_pin_that_exceeds_the_limit_of_an_empty_member(
 
 
 @pytest.mark.slow
-def test_run_that_misses_no_room_leaves_nothing_for_a_run_after_a_collection() -> None:
+def test_run_that_misses_no_room_leaves_nothing_for_a_second_run() -> None:
+    """The new holders have all blocks as garbage, so the moves leave their free space as it was."""
     for seed in range(300):
         rng = Random(seed)
         limits = {member: rng.randint(1500, 4000) for member in (A, B, C, D)}
@@ -139,8 +143,7 @@ def test_run_that_misses_no_room_leaves_nothing_for_a_run_after_a_collection() -
         cluster = Cluster(limits, pins, groups={member: rng.choice("xy") for member in limits})
         cluster.free = {member: rng.randint(300, 1000) for member in (B, D)}
         cluster.rebalance()
-        missing_bytes, cluster.free = cluster.balance.missing_bytes, {}
-        assert missing_bytes or not cluster.rebalance(), seed
+        assert cluster.balance.missing_bytes or not cluster.rebalance(), seed
 
 
 def test_pins_of_unknown_size_keep_copies_away_but_move_none() -> None:
