@@ -15,7 +15,7 @@ from pinstate.pin import Pin
 from tests.simulation.content.damage import Damage, blocks_of, has_blocks
 from tests.simulation.content.journal import Journal
 from tests.simulation.content.pinset import Pinset, Write, describe
-from tests.simulation.content.seams import UNATTENDED_SINCE
+from tests.simulation.content.seams import CURRENT, UNATTENDED_SINCE
 from tests.support.kubo.blocks import is_intact
 from tests.support.kubo.model import KuboPin
 
@@ -109,6 +109,10 @@ class Copies:
         if new := machine.kubo.pins.get(cid):
             self._journal.note(machine, "stores", f"{cid_text(cid)} {new.type}")
             machine.pinned_at[cid] = trio.current_time()
+            maker = CURRENT.get()
+            if machine.has_store and maker and maker.stopped_at <= machine.lost_record_at:
+                # Only the lost record listed this late pin, so the member must take it for the program's.
+                self.operator_pins.add((machine, cid))
             if new.is_update:
                 self._damage.on_update(machine, cid)
             return

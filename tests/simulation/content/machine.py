@@ -189,6 +189,7 @@ class Machine:
         self.folder = self._new_folder()
         """Contains the record of pins. SQLite needs real files."""
         self.may_have_leftovers = False
+        self.lost_record_at = -math.inf
         self.process: Process | None = None
         self.last_process: Process | None = None
         """Unlike ``process``, this stays after a stop."""
@@ -260,6 +261,7 @@ class Machine:
     def lose_record(self) -> None:
         self.crash()
         self.cluster.journal.note(self, "loses its record")
+        self.lost_record_at = trio.current_time()
         self.cluster.damage.forget(self)
         self.folder, self.may_have_leftovers = self._new_folder(), True
         # The member finds its pins again by their name. Adopted pins and those in a store lack it.

@@ -47,8 +47,20 @@ class Patience:
                         self._lacks_since[pin.cid] = now
                     self._lacked_at[pin.cid] = now
 
-    def _check(self, pin: Pin) -> None:
+    def _is_taken_back(self, old: Pin, new: Pin) -> bool:
+        """Tell whether each added holder is a former one that has kept its copy, and adds a group."""
+        machines, past = self._cluster.machines, self._cluster.pinset.versions(old.cid, 0)[:-1]
+        groups = {m.group for m in machines if is_allocated(m, old)}
+        return all(
+            stores(m, new) and m.group not in groups and any(v and is_allocated(m, v) for v in past)
+            for m in machines
+            if is_allocated(m, new) and not is_allocated(m, old)
+        )
+
+    def _check(self, old: Pin, pin: Pin) -> None:
         cluster, now = self._cluster, trio.current_time()
+        if self._is_taken_back(old, pin):
+            return
         if cluster.has_had_procedure or any(
             cluster.damage.was_harmed(machine, pin.cid) for machine in cluster.machines
         ):

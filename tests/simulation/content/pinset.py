@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from keys.peer_id import PeerID
+from node.content.placement.replaced_pins import successor_of
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.pin import Pin
 from pinstate.state import PinState
@@ -54,7 +55,7 @@ class Pinset:
         self.orphans: set[bytes] = set()
         """The CIDs that a new history lacks, although no user removed them."""
         self.on_replaced: Callable[[Pin, list[Write]], None] = lambda _old, _successors: None
-        self.on_holder_added: Callable[[Pin], None] = lambda _new: None
+        self.on_holder_added: Callable[[Pin, Pin], None] = lambda _old, _new: None
         self.on_pinned_again: Callable[[Pin, Pin], None] = lambda _old, _new: None
         self._writes: list[Write] = []
         self._past: dict[bytes, list[tuple[float, Pin | None]]] = defaultdict(list)
@@ -134,18 +135,14 @@ class Pinset:
                 f"{describe(new)} follows {describe(old) if old else 'a removal'} without a request",
             )
             self._journal.events["moves"] += 1
-            if _begins_move(old, new):
-                self.on_holder_added(new)
+            if old and _begins_move(old, new):
+                self.on_holder_added(old, new)
 
     def _check_removal(self, old: Pin) -> None:
         if self._is_requested(old.cid, ""):
             return
         written_at = next(write.began_at for write in self._writes if write.name == old.name)
-        successors = [
-            w
-            for w in self._writes
-            if w.replaces == old.cid and w.is_committed and w.ended_at >= written_at
-        ]
+        successors = self._replacements(old, written_at)
         if old.expire_at and (
             old.expire_at <= wall_clock() or self._known_limits.explains_expiry(old)
         ):
@@ -155,6 +152,14 @@ class Pinset:
         else:
             checker = "nothing expires early" if old.expire_at else "no write is undone"
             self._journal.fail(checker, f"{describe(old)} was removed without a request")
+
+    def _replacements(self, old: Pin, since: float) -> list[Write]:
+        """Return the requests that replace ``old``, and that of the later version which its mark names."""
+        writes = [w for w in self._writes if w.is_committed and w.ended_at >= since]
+        chain = [w for w in writes if w.replaces == old.cid]
+        for earlier in chain:  # The loop also visits the requests that it appends.
+            chain.extend(w for w in writes if w.replaces == earlier.cid and w not in chain)
+        return [w for w in chain if w.replaces == old.cid or w.cid == successor_of(old) != old.cid]
 
 
 def _has(pin: Pin | None, peer: bytes) -> bool:

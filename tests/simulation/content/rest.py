@@ -25,6 +25,8 @@ _IDLE_CALLS_PER_S = 1
 """For the metrics, the counts and the comparison with the pinset."""
 _WALKS_PER_RETRY = 3
 """Those of ``pin/add``, of the pull and of the healer."""
+_WALKS_PER_UPDATE = 2
+"""Before ``pin/add``, the retry of a new version looks for its root, and tries ``pin/update``."""
 _WALKS_PER_HEALING = 6
 """A verification, the search and another verification. Each may read a block twice."""
 _EIO_READS = 4
@@ -85,6 +87,8 @@ class Rest:
         for pin in cluster.pinset.state.list():
             failing = [m for m in cluster.machines if is_allocated(m, pin) and not has_copy(m, pin)]
             walks = sum(_WALKS_PER_HEALING if stores(m, pin) else _WALKS_PER_RETRY for m in failing)
+            if pin.pin_update and machine in failing and not stores(machine, pin):
+                walks += _WALKS_PER_UPDATE
             checks = scrubs * (is_allocated(machine, pin) and has_copy(machine, pin))
             reads.update(dict.fromkeys(blocks_of(pin), checks + retries * walks))
             if machine in failing and pin.pin_update:  # Each attempt reads the old version's root.

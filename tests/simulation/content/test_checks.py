@@ -1,18 +1,26 @@
-"""The checks of statuses accept a true report, and reject the false one that is closest to it."""
+"""Each check accepts a rare but right behaviour, and rejects the wrong one that is closest to it."""
 
 from __future__ import annotations
 
+import json
 from unittest.mock import patch
 
 import pytest
 import trio
 
+from node.content.placement.replaced_pins import marked
+from node.content.replication.reconciler import Reconciler
 from node.ipfs.daemon import IPFSDaemon
 from node.tracker.verification import DAMAGED
 from tests.simulation.content.cluster import Cluster
-from tests.simulation.content.final_checks import check_status
+from tests.simulation.content.final_checks import check_all, check_status
+from tests.simulation.content.machine import Machine
+from tests.simulation.content.patience import Patience
+from tests.simulation.content.rest import CHECK, Rest
 from tests.simulation.content.stage import File, pin, scenario
 from tests.simulation.core.violation import Violation
+from tests.support.kubo.blockstore import DISK_BYTES
+from tests.support.kubo.model import KuboPin
 
 
 @scenario()
@@ -58,3 +66,118 @@ async def test_an_old_mark_is_no_knowledge_of_new_damage(cluster: Cluster) -> No
     damage.cause(holder, leaf, "missing")
     assert not await is_known_after_report(1)
     assert await is_known_after_report(5)
+
+
+async def _store(file: File, *holders: Machine) -> None:
+    for holder in holders:
+        holder.kubo.add_blocks(file.blocks)
+    write = holders[0].cluster.pinset.expect(file.cid)
+    await pin(holders[0], file.cid, *holders, options=f"name={write.name}")
+    await trio.sleep(2)
+
+
+async def _replace(asked: Machine, old: File, new: File) -> None:
+    write = asked.cluster.pinset.expect(new.cid, replaces=old.cid)
+    body = json.dumps({"cid": new.text, "name": write.name}).encode()
+    assert (await asked.request(f"POST /pins/{old.text}", body, api="pinning")).is_success
+
+
+async def _remove_first_of_three_versions(cluster: Cluster, *, stored: str) -> None:
+    """Remove the first version in favour of the file ``stored``. The second version has no copy."""
+    holder, (first, dead, last) = cluster.machines[0], map(File, ["first", "dead", "last"])
+    await _store(first, holder)
+    await _store(File(stored), holder)
+    with patch.object(Reconciler, "finish", return_value=False):
+        await _replace(holder, first, dead)
+        await _replace(holder, dead, last)
+        old = marked(cluster.pinset.state.get(first.cid), File(stored).cid)
+        await holder.backend.consensus.log_pin(old)
+        await holder.backend.consensus.log_unpin(old)
+
+
+@pytest.mark.parametrize(("stored", "violates"), [("last", ""), ("other", "make before break")])
+def test_replaced_pin_may_go_only_for_a_later_version(stored: str, violates: str) -> None:
+    scenario(checks_writes=True, violates=violates)(_remove_first_of_three_versions)(stored=stored)
+
+
+async def _give_back(cluster: Cluster, *, has_copy: bool) -> None:
+    """Drop a member that is down from a pin, and add it again without a request."""
+    (asked, _, former), file = cluster.machines, File("back")
+    await _store(file, asked, former)
+    both = cluster.pinset.state.get(file.cid)
+    former.crash(60)
+    if not has_copy:
+        former.kubo.pins.clear()
+    await trio.sleep(15)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(Patience(cluster).watch)
+        for version in both.replace(allocations=(asked.peer.multihash,)), both:
+            await asked.backend.consensus.log_pin(version)
+        await trio.sleep(1)
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(
+    ("groups", "has_copy", "violates"),
+    [
+        ("aab", True, ""),
+        ("aab", False, "a short restart moves nothing"),
+        ("aba", True, "a short restart moves nothing"),
+    ],
+)
+def test_only_a_copy_that_adds_a_group_may_be_taken_back_at_once(
+    groups, has_copy, violates
+) -> None:
+    stage = scenario(
+        size=3, groups=groups, repair_after_s=60, checks_writes=True, violates=violates
+    )
+    stage(_give_back)(has_copy=has_copy)
+
+
+@scenario(has_store=True)
+async def test_pin_stays_in_a_store_only_if_its_record_was_lost(cluster: Cluster) -> None:
+    (holder, other), late, stray = cluster.machines, File("late"), File("stray")
+    other.kubo.limit_bytes = DISK_BYTES
+    holder.kubo.add_blocks(late.blocks | stray.blocks)
+    set_pin = holder.kubo.set_pin
+
+    def pin_after_the_loss(cid: bytes, copy: KuboPin) -> None:
+        holder.lose_record()
+        set_pin(cid, copy)
+
+    with patch.object(holder.kubo, "set_pin", pin_after_the_loss):
+        await pin(other, late.cid, holder)
+        await trio.sleep(20)
+    await other.request(f"DELETE /pins/{late.text}")
+    await trio.sleep(60)
+
+    assert {late.cid} == holder.kubo.pins.keys()
+    await check_all(cluster)
+    set_pin(stray.cid, KuboPin("recursive"))
+    with pytest.raises(Violation, match="no pin stays behind"):
+        await check_all(cluster)
+
+
+async def _rest_with_incomplete_version(cluster: Cluster, *, reads_often: bool) -> None:
+    holder, old, new = cluster.machines[0], File("old"), File("new")
+    await _store(old, holder)
+    holder.kubo.add_blocks({new.cid: new.blocks[new.cid]})
+    await pin(holder, new.cid, holder, options=f"pin-update={old.text}")
+
+    await trio.sleep(60)
+
+    async def read_root() -> None:
+        while reads_often:
+            holder.kubo.load_file(new.cid)
+            await trio.sleep(10)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(read_root)
+        await Rest(cluster).wait()
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("violates", ["", CHECK])
+def test_only_the_configured_retries_of_an_update_count_as_rest(violates: str) -> None:
+    stage = scenario(has_transfers=True, rest_s=40, recovery_s=120, violates=violates)
+    stage(_rest_with_incomplete_version)(reads_often=bool(violates))
