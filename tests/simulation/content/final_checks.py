@@ -12,12 +12,13 @@ from pinstate.cid import cid_text
 from pinstate.pin import Pin
 from tests.simulation.content.cluster import Cluster
 from tests.simulation.content.copies import has_copy, is_allocated, stores
-from tests.simulation.content.damage import can_drop, exists, is_spoiled
+from tests.simulation.content.damage import blocks_of, can_drop, exists, is_spoiled
 from tests.simulation.content.machine import Machine
 from tests.simulation.content.pinset import describe
 from tests.simulation.content.space_checks import check_sizes
 from tests.simulation.content.verdict import check_verdict
 from tests.simulation.core.violation import Violation, violated
+from tests.support.kubo.blockstore import BAD_SECTOR
 from tests.support.node.fake_floodsub import wall_clock
 
 _ERRORS = frozenset({"pin_error", "cluster_error", "unexpectedly_unpinned"})
@@ -142,8 +143,19 @@ async def check_repaired(cluster: Cluster, running: list[Machine]) -> None:
     for pin in cluster.pinset.state.list() if cluster.profile.repair_after_s else ():
         copies = [m for m in running if is_allocated(m, pin) and has_copy(m, pin)]
         able = [m for m in running if m in copies or not is_spoiled(m, pin)]
+        failing = [m for m in running if _keeps_its_place(cluster, m, pin)]
+        if len(copies) + len(failing) >= pin.replication_factor_max:
+            continue
         if 0 < len(copies) < pin.replication_factor_min <= len(able) and exists(pin, running):
             violated("pins get their copies", f"{describe(pin)} has copies only on {copies}")
+
+
+def _keeps_its_place(cluster: Cluster, machine: Machine, pin: Pin) -> bool:
+    """Tell whether a holder cannot pin, but reports no damage. The automatic repair leaves such a holder."""
+    has_io_error = any(machine.kubo.blocks.get(cid) == BAD_SECTOR for cid in blocks_of(pin))
+    reports_damage = machine.can_verify or (machine.is_go and has_io_error)
+    is_stuck = not (stores(machine, pin) or _can_store(cluster, machine, pin))
+    return is_allocated(machine, pin) and is_stuck and not reports_damage
 
 
 async def _check_kubo(cluster: Cluster, machine: Machine) -> None:

@@ -13,7 +13,7 @@ from node.content.replication.reconciler import Reconciler
 from node.ipfs.daemon import IPFSDaemon
 from node.tracker.verification import DAMAGED
 from tests.simulation.content.cluster import Cluster
-from tests.simulation.content.final_checks import check_all, check_status
+from tests.simulation.content.final_checks import check_all, check_repaired, check_status
 from tests.simulation.content.machine import Machine
 from tests.simulation.content.patience import Patience
 from tests.simulation.content.rest import CHECK, Rest
@@ -181,3 +181,19 @@ async def _rest_with_incomplete_version(cluster: Cluster, *, reads_often: bool) 
 def test_only_the_configured_retries_of_an_update_count_as_rest(violates: str) -> None:
     stage = scenario(has_transfers=True, rest_s=40, recovery_s=120, violates=violates)
     stage(_rest_with_incomplete_version)(reads_often=bool(violates))
+
+
+@scenario(size=3, has_store=True, repair_after_s=20)
+async def test_store_may_keep_its_place_only_while_it_cannot_pin(cluster: Cluster) -> None:
+    (store, other, _), file = cluster.machines, File("spoiled")
+    for holder in store, other:
+        holder.kubo.add_blocks(file.blocks)
+    cluster.damage.cause(store, file.cid, "misleading")
+    await pin(other, file.cid, store, other)
+    await trio.sleep(90)
+
+    await check_repaired(cluster, cluster.machines)
+    await check_status(cluster, other)
+    store.kubo.blocks.update(file.blocks)
+    with pytest.raises(Violation, match="pins get their copies"):
+        await check_repaired(cluster, cluster.machines)
