@@ -313,7 +313,8 @@ class Uploads:
         needed = 1 if pin.is_everywhere and is_pinned else pin.replication_factor_min
         failed: set[bytes] = set()
         while True:
-            send = partial(upload.delivery.send, self._holders_of(pin), needed, is_pinned=is_pinned)
+            holders = self._holders_of(pin)
+            send = partial(upload.delivery.send, holders, needed, is_pinned=is_pinned)
             try:
                 await send_after_collection(send, self._ipfs.gate.upload_wait_s)
             except TooFewCopies as error:
@@ -325,7 +326,10 @@ class Uploads:
                 except NotEnoughPeers:
                     raise error from None
             else:
-                return pin
+                if is_pinned or set(holders).issubset(self._consensus.peers()):
+                    return pin
+                # Without a pin, no confirmation would notice that the blocks are on a former member.
+                pin = self._allocate(pin, excluded=failed)
 
     def _allocate(
         self, pin: Pin, *, is_local: bool = False, excluded: Collection[bytes] = ()

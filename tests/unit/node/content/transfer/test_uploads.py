@@ -12,6 +12,7 @@ import trio
 from keys.peer_id import PeerID
 from node.blocks import sending, upload_content
 from node.content.members.member_trackers import MemberTrackers
+from node.content.placement.allocation import CannotAllocate
 from node.content.transfer import confirmation
 from node.content.transfer.delivery import TooFewCopies
 from node.errors import IPFSError
@@ -676,3 +677,22 @@ async def test_members_on_one_ipfs_daemon_are_one_copy_of_an_upload(
     with pytest.raises(TooFewCopies, match="shares the IPFS daemon"):
         await store(cluster, 2)
     assert [OWN, OTHER, THIRD] == await store(cluster)
+
+
+async def store_unpinned_during_a_removal(cluster: Cluster, *named: PeerID) -> None:
+    cluster.holders[OTHER].block_s = 1
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(partial(store, cluster, 1, *named, is_pinned=False))
+        await trio.sleep(1)
+        cluster.consensus.members.remove(OTHER)
+
+
+async def test_upload_without_a_pin_replaces_a_removed_holder(cluster, autojump_clock) -> None:
+    await store_unpinned_during_a_removal(cluster)
+
+    assert THIRD in cluster.copies()
+
+
+async def test_upload_without_a_pin_fails_if_its_named_holder_is_removed(cluster, autojump_clock):
+    with pytest.RaisesGroup(pytest.RaisesExc(CannotAllocate, match="not a member")):
+        await store_unpinned_during_a_removal(cluster, OTHER)
