@@ -685,6 +685,7 @@ async def store_unpinned_during_a_removal(cluster: Cluster, *named: PeerID) -> N
         nursery.start_soon(partial(store, cluster, 1, *named, is_pinned=False))
         await trio.sleep(1)
         cluster.consensus.members.remove(OTHER)
+        del cluster.monitor.space[OTHER]  # The real MetricStore lists only members.
 
 
 async def test_upload_without_a_pin_replaces_a_removed_holder(cluster, autojump_clock) -> None:
