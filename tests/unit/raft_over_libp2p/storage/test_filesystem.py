@@ -219,6 +219,7 @@ def test_too_many_open_files_is_neither_a_full_nor_a_failed_disk(
     for call in calls:
         with pytest.raises(TooManyOpenFiles, match=f"cannot .* {path}.*: Too many open files"):
             call()
+    monkeypatch.undo()  # pytest needs the real os.open to remove tmp_path.
 
 
 def test_a_failed_read_names_the_file(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
