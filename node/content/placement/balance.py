@@ -47,7 +47,7 @@ class Balance:
     def __post_init__(self) -> None:
         self._cramped: set[bytes] = set()
         self._refused_bytes: dict[bytes, int] = {}
-        """The smallest copy for which each member has lacked room since the last move."""
+        """For each member, the size of the smallest pin that did not fit on it. Each move clears this."""
 
     @cached_property
     def _mean(self) -> float:
@@ -71,12 +71,12 @@ class Balance:
 
     @property
     def missing_bytes(self) -> int:
-        """The room that members lack, if that has prevented a move."""
+        """The further free bytes that members would need to accept the moves that did not fit."""
         lacks = (self._needed_bytes(each) - self._room.left_bytes(each) for each in self._cramped)
         return 0 if self.is_even else round(sum(max(lack, 0) for lack in lacks))
 
     def _needed_bytes(self, member: bytes) -> float:
-        """Return the room that ``member`` needs for its share, or to take a copy from a fuller member."""
+        """Return the free bytes that ``member`` needs to reach the mean fill, or to accept one more pin."""
         to_share_bytes = (self._mean - self._fill(member, as_target=True)) * self.limits[member]
         copy_bytes = self._refused_bytes.get(member, math.inf)
         # A copy that did not fit before this run may never fit. Counting it would make every run fail.

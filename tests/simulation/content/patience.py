@@ -48,7 +48,7 @@ class Patience:
                     self._lacked_at[pin.cid] = now
 
     def _is_taken_back(self, old: Pin, new: Pin) -> bool:
-        """Tell whether each added holder is a former one that has kept its copy, and adds a group."""
+        """Tell whether each new holder held the pin earlier, still stores it, and is in an unused group."""
         machines, past = self._cluster.machines, self._cluster.pinset.versions(old.cid, 0)[:-1]
         groups = {m.group for m in machines if is_allocated(m, old)}
         return all(

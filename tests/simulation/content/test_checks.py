@@ -1,4 +1,4 @@
-"""Each check accepts a rare but right behaviour, and rejects the wrong one that is closest to it."""
+"""Tests the simulation's checks: each must accept a rare correct run, and reject a similar faulty one."""
 
 from __future__ import annotations
 
