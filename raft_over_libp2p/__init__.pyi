@@ -46,6 +46,7 @@ from .errors import (
     RemoteProtocolError as RemoteProtocolError,
     RequestExpired as RequestExpired,
     StateLost as StateLost,
+    LogForked as LogForked,
     StorageError as StorageError,
     TooManyOpenFiles as TooManyOpenFiles,
     TransferInProgress as TransferInProgress,

@@ -32,6 +32,7 @@ or there was no operation.
     |  |- DataDirLocked
     |  |- ClusterExists            a founder has lost its folder
     |  |  `- StateLost             the folder is not the one with which this server was a member
+    |  |- LogForked                the leader contradicts committed entries: keep the folder
     |  |- CorruptLog
     |  |- CorruptSnapshot
     |  |- DiskFull                 not written
@@ -234,6 +235,10 @@ class StateLost(ClusterExists):
     def __init__(self, message: str) -> None:
         """Create the error; ``message`` says how to continue."""
         StorageError.__init__(self, message)
+
+
+class LogForked(StorageError):
+    """The leader contradicts entries that this server has committed. Its folder may have their only copy."""
 
 
 class CorruptLog(StorageError):

@@ -1,7 +1,7 @@
 """Identifies the history of a pinset, so that a missing pin can be told from a removed one.
 
-Within one history, a pin that is absent at a later index was removed. A founding, a restore and a
-recovery each begin a new history, which may lack pins that nobody removed.
+Within one history, a pin that is absent at a later index was removed. A founding, a restore, a recovery
+and a fork each begin a new history, which may lack pins that nobody removed.
 """
 
 from __future__ import annotations
@@ -14,7 +14,10 @@ from raft_over_libp2p.storage.cluster_store import ClusterStore
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """Two values name one history if they have the same ``log_id``, or the same non-empty ``cluster_id``."""
+    """Two values name one history if they have the same ``log_id``, or the same non-empty ``cluster_id``.
+
+    They need the same ``fork_id``, too.
+    """
 
     log_id: str
     """A random ID of this peer's log. An empty folder, a restore, a recovery and a migration from Go
@@ -26,7 +29,11 @@ class History:
     empty in a recovered cluster: stopped members cannot agree on a random ID, so two recoveries may
     compute the same one."""
     opened_index: int
-    """The last index in the folder when this peer started. An old copy of the folder has a lower one."""
+    """The last index in the folder when this peer started. An old copy of the folder has a lower one.
+
+    Entries that a leader has replaced since do not count."""
+    fork_id: str = ""
+    """Changes when this peer gives up a pinset that its leader has contradicted."""
 
 
 def history_of(store: ClusterStore, opened_index: int) -> History:
@@ -34,4 +41,4 @@ def history_of(store: ClusterStore, opened_index: int) -> History:
     cluster_id, log = store.record.cluster_id, store.log_identity
     is_recovered = cluster_id != origin_of(cluster_id) or cluster_id == log.ended_cluster_id
     is_unique = store.record.is_settled and not is_recovered
-    return History(log.log_id, cluster_id if is_unique else "", opened_index)
+    return History(log.log_id, cluster_id if is_unique else "", opened_index, store.fork_id)

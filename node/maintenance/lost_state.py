@@ -33,6 +33,14 @@ def member_file_of(config: NodeConfig, own: str) -> MemberFile:
         "no majority, run `raft-node recover-cluster` on them instead of `peers rm`.",
         refounding_advice="Stop the one with the wrong list, correct its init_peerset and peerstore, run "
         "`raft-node state cleanup --forget-cluster`, and start it",
+        fork_advice="Its content stays pinned. To bring this peer and its pins back:\n"
+        "  raft-node state export -f pins.json\n"
+        "  raft-node state cleanup\n"
+        f"  raft-node peers rm {own}    # on a running member\n"
+        "  raft-node daemon --bootstrap ADDRESS    # the address of that member\n"
+        "  raft-node pin import pins.json    # --dry-run shows the changes first\n"
+        "If the running voters are no majority, run `raft-node recover-cluster` on them instead of "
+        "`peers rm`.",
         is_joining=is_joining and not config.is_bootstrapped,
     )
 

@@ -1,8 +1,9 @@
-"""How a server responds to the leader (Raft §5.3; mixed-cluster rules 1, 11, 14, 16 and 24)."""
+"""How a server responds to the leader (Raft §5.3; mixed-cluster rules 1, 11, 14, 16, 24 and 27)."""
 
 from __future__ import annotations
 
 from raft_over_libp2p import limits
+from raft_over_libp2p.core import forks
 from raft_over_libp2p.core.messages import (
     AppendEntriesRequest,
     AppendEntriesResponse,
@@ -92,9 +93,7 @@ def refuse_append(
         state.reply_stating_term(call, response)
 
 
-def answer_append(
-    state: State, call: CallID, peer: ServerID, request: AppendEntriesRequest
-) -> None:
+def answer_append(state: State, call: CallID, request: AppendEntriesRequest) -> None:
     """Respond to our leader: to heartbeats at once, to entries when they are durable."""
     # A leader begins its term with an entry, so its log ends in its own term.
     is_own_term = request.prev_log_term == request.term
@@ -107,17 +106,15 @@ def answer_append(
         return
     state.leader_commit_index = max(state.leader_commit_index, request.leader_commit_index)
     state.has_heard_commit = True
-    _take_entries(state, call, peer, request)
+    _take_entries(state, call, request)
 
 
-def _take_entries(
-    state: State, call: CallID, peer: ServerID, request: AppendEntriesRequest
-) -> None:
+def _take_entries(state: State, call: CallID, request: AppendEntriesRequest) -> None:
     log, prev, entries = state.log, request.prev_log_index, request.entries or ()
-    if prev <= log.snapshot_index:
-        covered = entries[: log.snapshot_index - prev]
-        last = (covered[-1].index, covered[-1].term) if covered else (prev, request.prev_log_term)
-        state.check_snapshot(*last)
+    forks.compare_entries(state, request)
+    if state.ready.fork:
+        state.reply(call, ErrorResponse(error=state.ready.fork))
+        return
     if state.is_disputed:
         # A Go leader tries lower entries at once. If it has none, it must wait: it would send the
         # first ones thousands of times a second until it takes a snapshot.
@@ -136,7 +133,7 @@ def _take_entries(
     if new and state.is_disk_full:
         state.reply(call, ErrorResponse(error="the disk of this server is full"))
         return
-    if new and not _append(state, call, peer, new):
+    if new and not _append(state, call, new):
         return
     upto = Index(prev + len(entries))
     if state.commit_index < request.leader_commit_index:
@@ -170,13 +167,9 @@ def _new_entries(state: State, entries: tuple[LogEntry, ...]) -> tuple[LogEntry,
     return ()
 
 
-def _append(state: State, call: CallID, peer: ServerID, new: tuple[LogEntry, ...]) -> bool:
+def _append(state: State, call: CallID, new: tuple[LogEntry, ...]) -> bool:
     """Append ``new`` after removing conflicting entries. Return False if it was refused."""
     first = new[0].index
-    if first <= state.commit_index:
-        state.alarm(peer, f"{peer} sent another entry {first} than the committed one")
-        state.reply(call, ErrorResponse(error=f"entry {first} is committed with another term"))
-        return False
     try:
         placed = [
             state.placed_configuration(entry) for entry in new if entry.type in CONFIGURATION_TYPES

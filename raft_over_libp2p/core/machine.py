@@ -27,7 +27,7 @@ from typing import Any, Final
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.config import RaftConfig
-from raft_over_libp2p.core import follower, voting
+from raft_over_libp2p.core import follower, forks, voting
 from raft_over_libp2p.core.election import (
     Candidate,
     Outcome,
@@ -253,8 +253,7 @@ class Machine:
             self._follow_term(term)
         if state.term_leader != peer:
             if state.term_leader is not None:
-                text = f"{peer} claims to lead term {term}, which {state.term_leader} leads"
-                state.alarm(peer, text)
+                forks.note_second_leader(state, peer)
                 return False
             state.term_leader = peer
         if state.role is not Role.FOLLOWER:
@@ -281,9 +280,10 @@ class Machine:
         elif refusal := follower.check_append(state, peer, request):
             state.reply(call, ErrorResponse(error=refusal))
         elif not self._accept_leader(peer, request.term):
+            forks.compare_second_leader(state, peer, request)
             follower.refuse_append(state, call)
         else:
-            follower.answer_append(state, call, peer, request)
+            follower.answer_append(state, call, request)
 
     def _answer_install_snapshot(
         self, call: CallID, peer: ServerID, request: InstallSnapshotRequest
@@ -710,6 +710,11 @@ class Machine:
     def is_loading(self) -> bool:
         """See ``State.is_loading``."""
         return self._state.is_loading
+
+    @property
+    def is_disputed(self) -> bool:
+        """See ``State.is_disputed``."""
+        return self._state.is_disputed
 
     @property
     def is_replaying(self) -> bool:

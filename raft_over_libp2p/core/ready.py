@@ -1,6 +1,7 @@
 """The output of the core: what its owner must do after :meth:`Machine.take_ready`.
 
-In each turn the owner does the following, in this order:
+If ``fork`` is set, the owner does nothing of the rest: it drops the core, and marks the folder
+(``core.forks``). Otherwise it does the following in each turn, in this order:
 
 0. ``adopt_snapshot``: give the snapshot that came with this call its final name, durably, so that
    a restart starts from it. Then replace the state machine by the state that was decoded from it.
@@ -248,3 +249,7 @@ class Ready:
     take_snapshot: SnapshotMeta | None = None
     store_snapshot: list[StoreSnapshot] = field(default_factory=list)
     drop_snapshot: list[CallID] = field(default_factory=list)
+    fork: str = ""
+    """The proof that the leader's log has forked from ours, as a sentence for the operator."""
+    is_contradicted: bool = False
+    """Whether there is a new sign of a fork. The next snapshot may then lack applied operations."""

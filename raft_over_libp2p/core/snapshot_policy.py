@@ -29,6 +29,7 @@ import math
 from dataclasses import dataclass
 
 from raft_over_libp2p import limits
+from raft_over_libp2p.core import forks
 from raft_over_libp2p.core.events import (
     SnapshotNotStored,
     SnapshotNotTaken,
@@ -215,7 +216,10 @@ class SnapshotPolicy:
         repeat it forever (rule 16).
         """
         state = self._state
-        if not self._is_wanted_from_leader(request):
+        forks.compare_term(state, request.last_log_index, request.last_log_term)
+        if state.ready.fork:
+            self.decline(call, ErrorResponse(error=state.ready.fork))
+        elif request.last_log_index <= state.commit_index and not state.is_disputed:
             state.hear_leader()
             state.ready.drop_snapshot.append(call)
             state.reply_acknowledging(call, self._success(), request.last_log_index)
@@ -233,11 +237,6 @@ class SnapshotPolicy:
     def _success(self) -> InstallSnapshotResponse:
         state = self._state
         return InstallSnapshotResponse(term=state.term, success=True, is_loading=state.is_loading)
-
-    def _is_wanted_from_leader(self, request: InstallSnapshotRequest) -> bool:
-        state = self._state
-        state.check_snapshot(request.last_log_index, request.last_log_term)
-        return request.last_log_index > state.commit_index or state.is_disputed
 
     def _replaces_disputed(self, request: InstallSnapshotRequest) -> bool:
         """Return whether a restart would choose this snapshot before the disputed one."""

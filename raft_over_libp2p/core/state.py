@@ -271,32 +271,13 @@ class State:
         else:
             self.held_replies.hold(call, response, write, upto)
 
-    def alarm(self, peer: ServerID | None, message: str) -> None:
-        """Report ``message`` to the operator, once per term."""
-        if (peer, message) not in self._alarmed and len(self._alarmed) < _MAX_ALARMS_PER_TERM:
-            self._alarmed.add((peer, message))
-            self.ready.observations.append(Alarm(peer, message))
-
-    def check_snapshot(self, index: Index, term: Term) -> None:
-        """Dispute our snapshot if the leader's entry ``index`` of ``term`` contradicts it (rule 11).
-
-        The entry contradicts the snapshot's last one if it has another term at that index, a later
-        term at a lower index, or an earlier term at a higher index: terms never decrease along a log.
-
-        A user's restore in hashicorp/raft installs a snapshot before a majority has it. When that
-        leader fails, the servers that installed the snapshot hold a state that was never committed.
-        So may servers after ``recover_cluster``. Until they install another snapshot, they accept no
-        entries and do not campaign.
-        """
-        at, ours = self.log.snapshot_index, self.log.snapshot_term
-        is_out_of_order = (index < at and term > ours) or (index > at and term < ours)
-        if (index == at and term != ours) or is_out_of_order:
-            self.is_disputed = True
-            self.alarm(
-                None,
-                f"the snapshot at entry {at} conflicts with the cluster's log, so the state is "
-                "wrong: wait for a new snapshot, or remove this server and add it with an empty folder",
-            )
+    def alarm(self, peer: ServerID | None, message: str) -> bool:
+        """Report ``message`` to the operator, once per term. Return whether it was reported now."""
+        if (peer, message) in self._alarmed or len(self._alarmed) >= _MAX_ALARMS_PER_TERM:
+            return False
+        self._alarmed.add((peer, message))
+        self.ready.observations.append(Alarm(peer, message))
+        return True
 
     def observe_configuration(self) -> None:
         """Report the latest configuration."""

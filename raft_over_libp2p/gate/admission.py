@@ -57,8 +57,10 @@ def record_at_start(store: ClusterStore, core: CoreStatus, hard_state: HardState
 
     Raises:
         StateLost: the folder does not contain this server's state in its cluster.
+        LogForked: the folder has the mark of a fork.
 
     """
+    store.check_no_fork()
     record = store.record
     if record.claimed_by:
         raise second_cluster(store, record.claimed_by)

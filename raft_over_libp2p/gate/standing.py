@@ -213,6 +213,29 @@ class Standing:
             self._server.alarm(peer, message)
         return message
 
+    # -- forks
+
+    async def note_contradiction(self, proof: str) -> bool:
+        """Store that the leader contradicts this server. Return False if the disk has no room for that.
+
+        Raises:
+            LogForked: there is a ``proof``, and the folder now has its mark.
+
+        """
+        try:
+            await self._run_on_disk(self._store.note_contradiction)
+        except (DiskFull, TooManyOpenFiles) as error:
+            what = proof or "a leader contradicts this server"
+            self._report(None, f"{what}. This server does nothing until it can store that: {error}")
+            return False
+        failure = await self._update(lambda record: replace(record, fork=proof))
+        self._store.check_no_fork()
+        return not failure
+
+    def note_new_state(self) -> None:
+        """Note that a leader's snapshot has replaced the state, which that leader may have contradicted."""
+        self._store.fork_id = self._store.next_fork_id
+
     # -- greetings
 
     def greeting_for(self, peer: ServerID, asked: Greeting | None = None) -> Greeting:

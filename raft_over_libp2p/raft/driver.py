@@ -187,6 +187,9 @@ class Driver:
     """The contact with a leader during which ``Raft.wait_for_sync`` last returned."""
     go_leader: LeaderChanged | None = None
     """The last contact with a leader that turned out to have no read index."""
+    first_truncated_index: Index | None = None
+    _contradicted: Ready | None = None
+    """The output of a turn in which the leader contradicted this server. It waits until that is stored."""
     _is_core_dropped = False
     """Whether :attr:`core` is out of use: the disk was full, or the driver has ended."""
     _has_lost_commits = False
@@ -492,6 +495,7 @@ class Driver:
 
         Raises:
             StorageError: a write failed, so that nothing on the disk can be trusted.
+            LogForked: the leader contradicts committed entries.
 
         """
         with self.recording_failure():
@@ -514,7 +518,9 @@ class Driver:
     async def _run(self) -> None:
         while not self.end_reason:
             self.wake()
-            if self._storage_error is not None:
+            if self._contradicted:
+                await self._store_contradiction(self._contradicted)
+            elif self._storage_error is not None:
                 await self._handle_storage_error()
             elif self._adopting is not None:
                 await self._adopt_snapshot(*self._adopting)
@@ -526,7 +532,7 @@ class Driver:
             raise self._storage_error
 
     def _may_turn(self) -> bool:
-        return not self.end_reason and self._storage_error is None and self._adopting is None
+        return not (self.end_reason or self._storage_error or self._adopting or self._contradicted)
 
     async def _make_turns(self, timer: trio.CancelScope) -> None:
         """Make turns until the driver ends, has to wait for the disk, or ``timer`` expires."""
@@ -685,7 +691,9 @@ class Driver:
 
         After a storage error, nothing that this core asks for may be done (``core.machine``).
         """
-        if ready.adopt_snapshot is not None:
+        if ready.fork or ready.is_contradicted:
+            self._contradicted = replace(ready, is_contradicted=False)
+        elif ready.adopt_snapshot is not None:
             self._adopting = (ready.adopt_snapshot, replace(ready, adopt_snapshot=None))
         if not self._may_turn():
             return False
@@ -699,6 +707,8 @@ class Driver:
             size_bytes = sum(
                 [len(entry.encoded or encode_entry(entry)) for entry in ready.write.append]
             )
+            if cut := ready.write.truncate_from:
+                self.first_truncated_index = min(cut, self.first_truncated_index or cut)
             self.requests.follow(ready.write)
             self.metrics.written(ready.write, size_bytes, now)
             self.disk_writer.submit(ready.write)
@@ -739,7 +749,23 @@ class Driver:
                     self.applied_index = NO_INDEX  # The old state was never committed (rule 11).
                 self._step(partial(self._process, rest))
 
+    async def _store_contradiction(self, ready: Ready) -> None:
+        """Raise ``LogForked`` once the mark is stored. Without a proof, go on with ``ready``."""
+        why = "this server waits for its disk"
+        if ready.fork:
+            why = f"the cluster's log has forked: {ready.fork}"
+            self._fail_callers(why)
+            self._observe(RoleChanged(Role.FOLLOWER, self.role_changed.term))
+            self._observe(LeaderChanged(None, self.leader_changed.term))
+            self.obstacle = why
+        async with self._refusing_requests(why):
+            while not await self.standing.note_contradiction(ready.fork):  # noqa: ASYNC110 - no event tells
+                await trio.sleep(_DISK_PROBE_INTERVAL_S)
+        self._contradicted = None
+        self._step(partial(self._process, ready))
+
     def _on_restored(self, snapshot: SnapshotMeta) -> None:
+        self.standing.note_new_state()
         self._reach(snapshot.index, snapshot.term)
         self._forwarder.fail_all("this server lagged, and got a snapshot instead of the entries")
         self._proposals.on_snapshot_adopted(snapshot)

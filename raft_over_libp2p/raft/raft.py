@@ -111,6 +111,8 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
             ClusterExists: this founder's folder is empty, but another founder has a log.
             StateLost: this founder was a member before, and has lost its folder. If its old cluster
                 shows that only later, the block is cancelled.
+            LogForked: the leader contradicts committed entries. This cancels the block, and ends each
+                later start on this folder.
             StorageError, LocalProtocolError: see :meth:`open`.
 
         """
@@ -545,6 +547,14 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
         promote it, does not hand over to it, and refuses a change of voters whose majority would need it.
         """
         return self._driver.core.is_loading
+
+    @property
+    def first_truncated_index(self) -> Index | None:
+        """The lowest index at which a leader has replaced an entry since this server started.
+
+        :meta private:
+        """
+        return self._driver.first_truncated_index
 
     @property
     def has_partial_state(self) -> bool:

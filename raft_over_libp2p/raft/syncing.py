@@ -70,7 +70,7 @@ def is_in_sync(driver: Driver) -> bool:
     leader = driver.leader_changed
     if driver.leader is None or driver.synced_with is not leader:
         return False
-    if driver.is_loading or driver.snapshots.holds_any:
+    if driver.is_loading or driver.snapshots.holds_any or driver.core.is_disputed:
         return False
     return driver.go_leader is not leader or not driver.leader_commits.is_stalled(
         driver.applied_index, trio.current_time()

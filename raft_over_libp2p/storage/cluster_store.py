@@ -5,6 +5,7 @@
     raft/CLUSTER   JSON: the ``ClusterRecord``
     raft/HISTORY   JSON: the ``LogIdentity``; only after a recovery or a restore
     raft.member    JSON: the peer ID and the settled cluster ID
+    raft.fork      a random ID; only after a leader has contradicted this server
 
 The member file survives the loss of the folder. It is written after ``CLUSTER``, and both are durable
 before the server votes or takes an entry. A folder without these two gets them at its next start.
@@ -15,6 +16,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass
+from hashlib import sha256
 from secrets import token_hex
 from typing import Annotated, Final, TypeVar
 
@@ -26,6 +28,7 @@ from raft_over_libp2p.errors import (
     REJOIN_ADVICE,
     DiskFull,
     DurabilityLost,
+    LogForked,
     StateLost,
     StorageError,
     TooManyOpenFiles,
@@ -56,6 +59,8 @@ class ClusterRecord:
     """Whether the server took part in the founding of the cluster."""
     claimed_by: str = ""
     """A member of an older cluster that counts this founder as a voter. The folder must not run."""
+    fork: str = ""
+    """The proof that the cluster's log has forked from this one (``core.forks``). The folder must not run."""
 
 
 FOUNDER: Final = ClusterRecord(floor=NO_FLOOR, is_founder=True)
@@ -89,6 +94,13 @@ class MemberFile:
     waits_for_founders: bool = False
     """Whether a server whose log ends at the first entry, or is empty, runs Raft only when a
     ``ListFounding`` starts it."""
+    fork_advice: str = ""
+    """The commands that save the state after a fork, and return the server; by default library calls."""
+
+    @property
+    def fork_path(self) -> str:
+        """The file of ``ClusterStore.fork_id``. It is outside of the data folder, to survive a reset."""
+        return f"{self.path.removesuffix('.member')}.fork"
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,6 +122,10 @@ class ClusterStore:
         self.log_identity = LogIdentity("")
         self.member_of: str | None = None
         """The cluster ID in the member file, which may be empty. None if there is no such file."""
+        self.fork_id = ""
+        """Tells the state in use from all states that a leader has contradicted. Empty if none has."""
+        self.next_fork_id = ""
+        """Becomes ``fork_id`` at the next start, or when a leader's snapshot replaces the state."""
 
     def save(self, record: ClusterRecord) -> None:
         """Replace the record. Durable on return.
@@ -124,6 +140,24 @@ class ClusterStore:
     def begin_history(self) -> None:
         """Give the log a new ID, before it is replaced. Durable on return; raises as :meth:`save`."""
         self.log_identity = LogIdentity(token_hex(16), self.record.cluster_id)
+
+    def note_contradiction(self) -> None:
+        """Choose a new ``next_fork_id``. Durable on return; raises as :meth:`save`."""
+        self.next_fork_id = token_hex(16)
+
+    def check_no_fork(self) -> None:
+        """Raise ``LogForked`` if the record has the proof of a fork."""
+        if not self.record.fork:
+            return
+        advice = self.member_file.fork_advice or (
+            "To save its state, call recover_cluster with is_rehearsal=True, and read the state machine. "
+            f"Then move {self.path} away. {self.advice}"
+        )
+        raise LogForked(
+            f"the cluster's log has forked: {self.record.fork}. Probably a majority of the voters was "
+            f"restored from older copies of their disks. {self.path} may have writes that the leader "
+            f"lacks, so this server keeps its data, and does not run until you reset it. {advice}"
+        )
 
     @property
     def advice(self) -> str:
@@ -179,6 +213,9 @@ class ClusterFiles(ClusterStore):
             self.log_identity = self._read(self._history_path, LogIdentity)
         if fs.exists(self.member_file.path):
             self.member_of = self._read_member_file()
+        if fs.exists(fork_path := self.member_file.fork_path):
+            # Any contents are an ID, so a damaged file counts as one more contradiction.
+            self.fork_id = self.next_fork_id = _fork_id(read_file(fs, fork_path, _MAX_FILE_BYTES))
 
     def _read(self, path: str, kind: type[_T]) -> _T:
         data = read_file(self._fs, path, _MAX_FILE_BYTES)
@@ -202,23 +239,32 @@ class ClusterFiles(ClusterStore):
             replace_file(self._fs, self._record_path, msgspec.json.encode(record) + b"\n")
         member_of = record.cluster_id if record.is_settled else ""
         if record.floor is not None and member_of != self.member_of:
-            self._write_member_file(member_of)
+            data = msgspec.json.encode(_Membership(self.server_id, member_of)) + b"\n"
+            self._write_outside(self.member_file.path, data, "loss")
+            self.member_of = member_of
         self.record = record
 
     def begin_history(self) -> None:
         super().begin_history()
         replace_file(self._fs, self._history_path, msgspec.json.encode(self.log_identity) + b"\n")
 
-    def _write_member_file(self, cluster_id: str) -> None:
-        data = msgspec.json.encode(_Membership(self.server_id, cluster_id)) + b"\n"
+    def note_contradiction(self) -> None:
+        data = f"{token_hex(16)}\n".encode()
+        self._write_outside(self.member_file.fork_path, data, "fork")
+        self.next_fork_id = _fork_id(data)
+
+    def _write_outside(self, path: str, data: bytes, event: str) -> None:
         try:
-            replace_file(self._fs, self.member_file.path, data)
+            replace_file(self._fs, path, data)
         except (DiskFull, TooManyOpenFiles, DurabilityLost):
             raise
         except StorageError as error:
             # The data folder may be the only one that this program can write to.
-            _log.warning("%s; so a loss of %s is harder to detect", error, self.path)
-        self.member_of = cluster_id
+            _log.warning("%s; so a %s of %s is harder to detect", error, event, self.path)
+
+
+def _fork_id(data: bytes) -> str:
+    return sha256(data).hexdigest()[:32]
 
 
 def cluster_store_of(stores: Stores) -> ClusterStore | None:

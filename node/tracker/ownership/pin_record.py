@@ -239,11 +239,13 @@ class PinRecord:
         [(log_id, cluster_id, index)] = self.read(
             "SELECT log_id, cluster_id, applied_index FROM history"
         )
-        is_same_log = log_id == history.log_id
+        new_log_id = history.log_id + history.fork_id
+        new_cluster_id = history.cluster_id and history.cluster_id + history.fork_id
+        is_same_log = log_id == new_log_id
         has_ids = cluster_id and history.cluster_id
-        # A log that was shorter at the start is an old copy that somebody put back.
+        # A log that was shorter at the start is an old copy that somebody put back, or was forked.
         is_start = is_same_log and self._history is None
-        is_same = (cluster_id == history.cluster_id if has_ids else is_same_log) and index <= (
+        is_same = (cluster_id == new_cluster_id if has_ids else is_same_log) and index <= (
             history.opened_index if is_start else self._applied_index()
         )
         statement = "UPDATE history SET log_id = ?, cluster_id = ?, applied_index = ?"
@@ -251,7 +253,7 @@ class PinRecord:
             statement += (
                 ", number = number + 1, is_searched = 0, earlier_pins = (SELECT pins FROM totals)"
             )
-        await self.write(statement, (history.log_id, history.cluster_id, self._applied_index()))
+        await self.write(statement, (new_log_id, new_cluster_id, self._applied_index()))
         self._history = history
         return not is_same
 

@@ -70,6 +70,7 @@ class PinsetHistories:
         """Called with pins of the daemon that the record may have lacked until now."""
         self._open_record: PinRecord | None = None
         self._is_entering = trio.Lock()
+        self._first_fork_id = ""
         self.first_pinset: PinState | None = None
         """The pinset at the first sync in this history, until the record was compared with it."""
         self._no_pinset = PinState()
@@ -105,7 +106,10 @@ class PinsetHistories:
         async with self._is_entering:
             await self.record.check_writable()
             pinset = self._pinset()
-            if await self.record.enter(self._consensus.history()) or not self.has_entered.is_set():
+            history = self._consensus.history()
+            if not self.has_entered.is_set():
+                self._first_fork_id = history.fork_id
+            if await self.record.enter(history) or not self.has_entered.is_set():
                 self.first_pinset = pinset
                 self.holds.earlier_until = trio.current_time() + limits.UPLOAD_IN_DOUBT_S
             self.has_entered.set()
@@ -231,6 +235,10 @@ class PinsetHistories:
         for pin in pins:
             groups[self.mode_of(pin), 0 < (pin.expire_at or 0) <= now].append(pin.cid)
         for (mode, is_expired), cids in groups.items():
+            if self._consensus.history().fork_id != self._first_fork_id:
+                # The caller may have pins of the pinset from before the fork. If those joined this
+                # history, they would count as removed.
+                cids[:] = [cid for cid in cids if cid in self._pinset()]
             await self.record.join(cids, mode, is_expired=is_expired, uploading=self.holds.running)
 
     def _must_join(self, entry: Entry | None) -> bool:

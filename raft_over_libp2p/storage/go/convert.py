@@ -119,6 +119,7 @@ def _check_may_vote(folder: DataFolder, initial: InitialState) -> None:
     cluster, log = folder.cluster, Log(folder.log, initial.snapshot)
     if cluster is None:
         return
+    cluster.check_no_fork()
     if not log.last_index and cluster.member_of is not None:
         raise StorageError(
             f"{cluster.loss} Nothing was changed. Start the peer to see how to continue."

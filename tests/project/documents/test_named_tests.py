@@ -117,7 +117,7 @@ def test_map_of_the_tests_names_every_folder_and_links_every_page() -> None:
 
 
 def test_the_rules_are_numbered_in_order_without_the_numbers_given_up() -> None:
-    assert [n for n in range(1, 27) if n not in _GIVEN_UP] == list(sections())
+    assert [n for n in range(1, 28) if n not in _GIVEN_UP] == list(sections())
 
 
 @pytest.mark.parametrize("number", sections())

@@ -167,6 +167,7 @@ PUBLIC = {
         "ServerID",
         "State",
         "StateLost",
+        "LogForked",
         "StateMachine",
         "StorageError",
         "TooManyOpenFiles",

@@ -27,7 +27,7 @@ from node.ipfs.store import StoreConnector
 from node.member import Member
 from node.monitoring.events import Events
 from pinstate.log_op import LogOp
-from raft_over_libp2p import DataFolder, LogEntry
+from raft_over_libp2p import DataFolder, LogEntry, LogForked
 from tests.simulation.content.asgi import Reply, send_request
 from tests.simulation.content.go_tracker import GoTracker
 from tests.simulation.content.journal import IDENTITIES
@@ -93,8 +93,10 @@ class Process:
                 self.fsm = consensus._oplog._fsm
                 with self._serving:
                     await self._serve(consensus)
-        except Exception as error:  # noqa: BLE001 - every error is a violation
-            if not self.has_crashed:
+        except Exception as error:  # noqa: BLE001 - every other error is a violation
+            if isinstance(error, LogForked) and machine.is_witness:
+                machine.down_until = machine.down_until if self.has_crashed else math.inf
+            elif not self.has_crashed:
                 machine.cluster.journal.fail(
                     "no member fails", "".join(traceback.format_exception(error))
                 )
@@ -189,6 +191,8 @@ class Machine:
         self.folder = self._new_folder()
         """Contains the record of pins. SQLite needs real files."""
         self.may_have_leftovers = False
+        self.is_witness = False
+        """Whether the other members were restored from older images, so that this one may stop."""
         self.lost_record_at = -math.inf
         self.process: Process | None = None
         self.last_process: Process | None = None

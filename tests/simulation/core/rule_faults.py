@@ -22,6 +22,7 @@ SECOND_LEADER = fault_of(
     "False",
     "election safety",
     "commitment",
+    "leader completeness",
     with_=(STRANGER_LEADS,),
 )
 
@@ -257,8 +258,8 @@ RULE_FAULTS = (
     ),
     fault_of(
         "a restored snapshot covers what a later leader writes below it",
-        "state:State.check_snapshot",
-        "(index < at and term > ours)",
+        "forks:_contradicts",
+        "term > log.snapshot_term",
         "False",
         "acknowledged is durable",
         first_seed=616,

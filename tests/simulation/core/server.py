@@ -436,6 +436,8 @@ class Server:
 
     def _do(self, ready: Ready, now: float) -> bool:
         """Carry out ``ready``. Return whether the machine received an event in doing so."""
+        if ready.fork:
+            violated("leader completeness", f"{self.id} reports a fork: {ready.fork}")
         if ready.adopt_snapshot is not None:
             try:
                 self.keeping.make_durable(ready.adopt_snapshot)

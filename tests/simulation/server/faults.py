@@ -6,6 +6,7 @@ from functools import partial
 
 from raft_over_libp2p import RaftConfig
 from tests.simulation.core.faults import Fault, fault_of
+from tests.simulation.server import forks
 from tests.simulation.server.seeds import run_seed
 
 _fault = partial(fault_of, package="raft_over_libp2p")
@@ -22,6 +23,7 @@ def _world(*moves: str, **fields: object) -> dict[str, object]:
 
 _KEY_ONLY = {"member_file_survives": 0}
 _RECOVERED = {"size": 5, "faults_s": 0, "recoveries": 1}
+_FORKED = _world("crash", faults_s=0, forks=True)
 _SLOW_CATCH_UP = {
     "delay_s": 0.025,
     "raft": RaftConfig(max_append_entries=1, max_inflight_appends=1),
@@ -89,7 +91,7 @@ FAULTS = (
     _fault(
         "no member file is written",
         "storage.cluster_store:ClusterFiles.save",
-        "self._write_member_file(member_of)",
+        'self._write_outside(self.member_file.path, data, "loss")',
         "pass",
         "a member has its file",
         world=_world("wipe"),
@@ -282,8 +284,8 @@ FAULTS = (
     ),
     _fault(
         "a survivor keeps a snapshot that the cluster contradicts",
-        "core.state:State.check_snapshot",
-        "self.is_disputed = True",
+        "core.forks:compare_term",
+        "state.is_disputed = True",
         "pass",
         *_LOST,
         "progress",
@@ -297,6 +299,31 @@ FAULTS = (
         "writes go on",
         package="node.consensus",
         world=_world("crash", faults_s=0, shrinks=True),
+    ),
+    _fault(
+        "a server with the mark of a fork starts",
+        "gate.admission:record_at_start",
+        "store.check_no_fork()",
+        "pass",
+        forks.KEPT,
+        world=_FORKED,
+    ),
+    _fault(
+        "entries of one term are not compared",
+        "core.forks:compare_entries",
+        "_has_other_command(state, entry)",
+        "False",
+        forks.NOTICED,
+        *_LOST,
+        world=_FORKED,
+    ),
+    _fault(
+        "a disputed snapshot is replaced without a trace",
+        "raft.driver:Driver._process",
+        "ready.fork or ready.is_contradicted",
+        "ready.fork",
+        forks.NOTICED,
+        world=_FORKED,
     ),
 )
 

@@ -53,6 +53,8 @@ class Profile:
     """The time within which the servers start for the first time. Some crash in their first writes."""
     timeout_spread: float = 0
     """If set, each server has timeouts of its own, up to this multiple of the shortest possible."""
+    forks: bool = False
+    """Whether all servers but one return from older images at the end."""
     recoveries: int = 0
     """How often the cluster loses servers for good after the faults, and is recovered."""
     shrinks: bool = False

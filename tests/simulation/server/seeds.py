@@ -14,6 +14,7 @@ from tests.simulation.core.violation import Violation
 from tests.simulation.server import clients, seams
 from tests.simulation.server.administrator import Administrator
 from tests.simulation.server.cluster import Cluster
+from tests.simulation.server.forks import fork
 from tests.simulation.server.journal import IDS, Journal
 from tests.simulation.server.nemesis import Nemesis
 from tests.simulation.server.profiles import Profile
@@ -36,6 +37,8 @@ def run_seed(seed: int, *, has_messages: bool = False, **fixed: object) -> Journ
     profile = replace(Profile.draw(rng), **fixed)
     if seed % 2 and not fixed:
         profile = profile.with_operations(rng)
+    if seed % 4 == 2 and profile.size > 2 and not fixed:
+        profile = replace(profile, forks=True)
     with seams.replaced(rng, profile, journal):
         trio.run(_run, rng, journal, profile, clock=trio.testing.MockClock(autojump_threshold=0))
     return journal
@@ -62,6 +65,14 @@ async def _run(rng: Random, journal: Journal, profile: Profile) -> None:
                 await _check_leader_stays(cluster)
             if profile.shrinks:
                 await shrink(cluster)
+                async with _running(operator.run):
+                    await _await_recovery(cluster)
+            if profile.forks:
+                operator.to_retire = None
+                async with _running(operator.run):  # It may just have retired a server.
+                    await trio.sleep(_IDLE_S)
+                    await _await_recovery(cluster)
+                await fork(cluster)
                 async with _running(operator.run):
                     await _await_recovery(cluster)
             async with trio.open_nursery() as stopping:

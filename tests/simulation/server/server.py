@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from raft_over_libp2p import ClusterExists, Configuration, DiskFull, Raft, ServerID
+from raft_over_libp2p import ClusterExists, Configuration, DiskFull, LogForked, Raft, ServerID
 from raft_over_libp2p.core.membership import PlacedConfiguration
 from raft_over_libp2p.storage.cluster_store import ClusterFiles, ClusterRecord
 from raft_over_libp2p.storage.filesystem import read_file, replace_file
@@ -73,6 +73,8 @@ class Process:
         if isinstance(error, ClusterExists):
             self._journal.check(server.has_lost, "no false loss", f"{server.id}: {error}")
             server.refusal = str(error)
+        elif isinstance(error, LogForked) and server.is_witness:
+            server.refusal = str(error)
         elif not isinstance(error, DiskFull) or (self.raft and self.raft.last_index > 1):
             self._journal.fail("no server fails", "".join(traceback.format_exception(error)))
 
@@ -110,6 +112,8 @@ class Server:
         """The history of the cluster to which the folder belongs."""
         self.foreign_until = -math.inf
         self.is_second_cluster = False
+        self.is_witness = False
+        """Whether the other servers were restored from older images of their disks."""
         self.was_retired_early = False
         """Whether it was removed before its cluster ID was settled."""
         self.has_lost = False

@@ -150,6 +150,8 @@ def told(
     server: ServerID, ready: Ready, *, commit: int | None, is_disk_held: bool
 ) -> Iterable[str]:
     """Yield the lines of a turn, except for terms, messages and applied entries."""
+    if ready.fork:
+        yield f"{server} must stop, because the log has forked"
     if ready.write:
         yield from _written(server, ready.write, is_held=is_disk_held)
     if ready.adopt_snapshot:

@@ -148,6 +148,7 @@ class Solo:
         self.waiting: list[Write] = []
         self.committed: list[LogEntry] = []
         self.reads: list[ReadState | ReadRefused] = []
+        self.fork = ""
         self.observations: list[Observation] = []
         self.snapshot = snapshot
         self.taking: SnapshotMeta | None = None
@@ -188,6 +189,7 @@ class Solo:
     def turn(self) -> None:
         """Take one ``Ready``. Its write is pending until ``persist`` is called."""
         ready = self.machine.take_ready()
+        self.fork = self.fork or ready.fork
         if ready.write:
             self.waiting.append(ready.write)
         for output in ready.send:

@@ -377,11 +377,11 @@ class TestRule24SecondLeader:
         assert solo.status.role is Role.LEADER
         assert any(isinstance(o, Alarm) for o in solo.observations)
 
-    def test_a_conflict_with_a_committed_entry_is_refused_with_an_alarm(self) -> None:
+    def test_a_conflict_with_a_committed_entry_is_refused_as_a_fork(self) -> None:
         solo = Solo("a", "b", "c", log=[entry(2, 1)])
         solo.answered("b", append(1, (2, 1), commit=2))
         assert isinstance(
             solo.answered("c", append(3, (1, 1), [entry(2, 3)], leader="c")), ErrorResponse
         )
         assert solo.log_terms == [1, 1]
-        assert any(isinstance(o, Alarm) for o in solo.observations)
+        assert "contradicts" in solo.fork

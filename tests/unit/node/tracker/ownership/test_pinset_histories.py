@@ -21,6 +21,7 @@ from tests.unit.node.tracker.steps import (
 )
 
 UNDER_GO = replace(HISTORY, cluster_id="")
+FORKED = replace(HISTORY, fork_id="fork")
 
 
 @pytest.mark.parametrize(
@@ -32,6 +33,9 @@ UNDER_GO = replace(HISTORY, cluster_id="")
         pytest.param(UNDER_GO, replace(UNDER_GO, log_id="new"), 5, True, id="new log under Go"),
         pytest.param(HISTORY, replace(HISTORY, opened_index=4), 9, True, id="old copy of the log"),
         pytest.param(HISTORY, replace(HISTORY, log_id="new"), 4, True, id="cluster went back"),
+        pytest.param(HISTORY, FORKED, 9, True, id="fork"),
+        pytest.param(UNDER_GO, replace(FORKED, cluster_id=""), 9, True, id="fork under Go"),
+        pytest.param(FORKED, FORKED, 9, False, id="restart after a fork"),
     ],
 )
 async def test_record_tells_a_new_history_from_a_restart(
@@ -60,6 +64,22 @@ async def test_pin_stays_if_a_running_peer_gets_the_pinset_of_a_new_history(
         await peer.until_idle()
         peer.consensus.known_history = NEW_HISTORY
         peer.consensus.unpin(pin("a"))
+        await settle()
+
+        assert A in peer.ipfs.pins
+
+
+async def test_pin_from_before_a_fork_does_not_join_the_new_history(
+    tmp_path, autojump_clock
+) -> None:
+    async with running(tmp_path, pin("a")) as peer:
+        await peer.until_idle()
+        histories = peer.tracker.owned_pins.histories
+        peer.consensus.known_history = FORKED
+        peer.consensus.unpin(pin("a"))
+
+        await histories.sync()
+        await histories.join(pin("a"))  # An operation that began before the fork does this.
         await settle()
 
         assert A in peer.ipfs.pins

@@ -1,0 +1,64 @@
+"""A majority returns from older images, and the operator runs the commands that the third member prints."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import shutil
+import signal
+import time
+from pathlib import Path
+
+import pytest
+
+from node.pinset.limits import WRITE_INTERVAL_S
+from tests.support.processes.cluster import open_cluster
+from tests.system.interop_cluster.manual import Files, follows, run, start, stored_pin
+
+pytestmark = pytest.mark.ipfs_cluster
+
+
+@follows("Machines restored from older images")
+@pytest.mark.parametrize("others", ["python", pytest.param("go", marks=pytest.mark.long)])
+def test_member_with_proof_of_a_fork_returns_with_its_pins(
+    network: None, tmp_path: Path, others: str
+) -> None:
+    with open_cluster(tmp_path, f"python python {others}", leader="python") as cluster:
+        witness, *restored = cluster.members
+        files = Files(cluster)
+        files.add(witness)
+        for member in restored:
+            member.process.send_signal(signal.SIGSTOP)
+            image = tmp_path / f"{member.name}.image"
+            shutil.copytree(member.folder, image, ignore=shutil.ignore_patterns("*.sock"))
+            member.process.send_signal(signal.SIGCONT)
+        late = files.add(witness, name="late")
+        time.sleep(
+            3 * WRITE_INTERVAL_S
+        )  # Only its database tells a restarted peer what is committed.
+        for member in cluster.members:
+            member.kill()
+        for member in restored:
+            shutil.rmtree(member.folder)
+            (tmp_path / f"{member.name}.image").rename(member.folder)
+        start(*restored, leader=others)
+
+        said = run(witness, "daemon", code=2)
+
+        assert "log has forked" in run(witness, "daemon", code=2)
+        assert "log has forked" in witness.command("migrate", "to-go").stderr
+        said = said.replace("pins.json", str(tmp_path / "pins.json"))
+        said = said.replace("ADDRESS", restored[0].multiaddr)
+        lines = re.findall(r"(?m)^ +raft-node (.+)$", said)
+        export, cleanup, remove, daemon, import_ = (shlex.split(c, comments=True) for c in lines)
+        run(witness, *export)
+        run(witness, *cleanup, "--force")
+        run(restored[0], *remove)
+        witness.arguments = tuple(daemon[1:])
+        start(witness)
+        cluster.wait_until_ready()
+        files.collect_garbage(cluster.members)
+        assert late in run(witness, "pin", "leftovers")
+        run(witness, *import_)
+        files.read_back()
+        assert "late" == stored_pin(restored[1], late)["name"]

@@ -1,0 +1,56 @@
+"""Rule 27: the mark of a fork keeps a server down, and its fork ID survives a reset."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from raft_over_libp2p import (
+    Configuration,
+    DataFolder,
+    DecodingFSM,
+    LogForked,
+    Raft,
+    recover_cluster,
+)
+from raft_over_libp2p.replicated import Dictionary
+from raft_over_libp2p.storage.bootstrap import bootstrap_cluster
+from raft_over_libp2p.transport.memory import MemoryNetwork
+from tests.support.raft.fake_filesystem import FakeFileSystem
+
+ALONE = Configuration.of_voters("a")
+
+
+async def run(files: FakeFileSystem) -> None:
+    with DataFolder.open("/raft", "a", fs=files) as folder:
+        transport, fsm = MemoryNetwork().transport("a"), DecodingFSM(Dictionary())
+        async with Raft.open_fsm(
+            folder=folder, transport=transport, fsm=fsm, sync_inline=True
+        ) as raft:
+            await raft.wait_for_sync()
+
+
+async def test_marked_folder_runs_only_after_a_recovery(autojump_clock) -> None:
+    files = FakeFileSystem()
+    with DataFolder.open("/raft", "a", fs=files) as folder:
+        bootstrap_cluster(folder, ALONE)
+        folder.cluster.save(replace(folder.cluster.record, fork="the proof"))
+
+    with pytest.raises(LogForked, match="the proof"):
+        await run(files)
+    with DataFolder.open("/raft", "a", fs=files) as folder:
+        recover_cluster(folder, DecodingFSM(Dictionary()), ALONE)
+    await run(files)
+
+
+def test_fork_id_survives_a_power_failure_and_an_empty_folder() -> None:
+    files = FakeFileSystem()
+    with DataFolder.open("/raft", "a", fs=files) as before:
+        before.cluster.note_contradiction()
+    files = files.crash(Random(1))
+    files.rename("/raft", "/raft.old")
+
+    with DataFolder.open("/raft", "a", fs=files) as after:
+        assert before.cluster.fork_id != after.cluster.fork_id == before.cluster.next_fork_id
