@@ -60,7 +60,7 @@ from node.rpc.client import RpcClient
 from node.rpc.peer_report import ChecksReport
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
-from node.swarm.addresses import SwarmAddresses, own_addresses
+from node.swarm.addresses import SwarmAddresses
 from node.swarm.dht import DHT
 from node.swarm.floodsub import Floodsub
 from node.swarm.mdns import discover
@@ -396,7 +396,7 @@ class Member:
                     nursery.start_soon(self._content.restore.run)
             nursery.start_soon(self._leader_placement.run)
             if self._config.cluster.mdns_interval_s:
-                listening = own_addresses((), map(str, self._swarm.listen_addrs))
+                listening = self._addresses.listening()
                 nursery.start_soon(
                     discover, self._addresses.own_lines(), listening, self._finder.announced
                 )

@@ -197,12 +197,7 @@ async def _run_once(
                     secret_location=_secret_location(config, daemon.environ),
                 )
                 _warn_of_bootstrap(daemon, running)
-                listen = partial(
-                    running.addresses.listen,
-                    announced=config.cluster.announce_multiaddrs,
-                    hidden=config.cluster.no_announce_multiaddrs,
-                )
-                nursery.start_soon(listen_when_present, missing, listen)
+                nursery.start_soon(listen_when_present, missing, running.listen)
                 reloader = _reloader(daemon, running)
                 nursery.start_soon(reloader.run, signals.reload)
                 await nursery.start(serve_reloads, daemon.folder.path, reloader.reload)

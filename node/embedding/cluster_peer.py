@@ -95,6 +95,7 @@ class ClusterPeer(QueuedCluster):
 
         Raises:
             ConfigError, FolderError, ListenFailed: an argument, the folder or a port cannot be used.
+                That includes a folder that is a copy of a running peer's.
             NodeError: a managed Kubo cannot be installed.
             Unavailable: the peer has not joined in time. Open the folder again to go on.
             StorageError: the folder is damaged. If the disk fails later, the block is cancelled and

@@ -5,7 +5,7 @@ Each part stops after the parts that use it, so a request never reaches a stoppe
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass, replace
 
@@ -15,6 +15,7 @@ from node.api.allocator import Allocator
 from node.api.store import AsyncContentStore, ContentStore
 from node.config import NodeConfig
 from node.consensus import Consensus
+from node.embedding.clone_search import refuse_clone
 from node.embedding.own_membership import OwnMembership
 from node.embedding.stored_peer import StoredPeer
 from node.http.backend import Backend
@@ -28,6 +29,7 @@ from node.maintenance.lost_state import member_file_of
 from node.member import Member
 from node.monitoring.events import Events
 from node.peers.absence_note import AbsenceNote
+from node.peers.clones import CloneCheck
 from node.peers.configured_peers import keep_dialling
 from node.peers.go_dials import let_go_dial_first
 from node.peers.returning import HistoryUnproven, replace_log
@@ -53,6 +55,15 @@ class RunningPeer:
     events: Events
     servers: Servers
     membership: OwnMembership
+    clone_check: CloneCheck
+
+    async def listen(self, multiaddrs: Sequence[str]) -> None:
+        """Listen on ``multiaddrs``, too, and record them for the next start. Raises ``ListenFailed``."""
+        cluster = self.stored.config.cluster
+        await self.addresses.listen(
+            multiaddrs, announced=cluster.announce_multiaddrs, hidden=cluster.no_announce_multiaddrs
+        )
+        await run_in_thread(self.clone_check.record, self.addresses.listening())
 
 
 @asynccontextmanager
@@ -73,10 +84,12 @@ async def run_peer(
 
     Raises:
         ListenFailed, StorageError: the peer cannot start, or its disk has failed.
+        FolderError: the folder is a copy of another peer's.
         NodeError: no member added the peer.
         HistoryUnproven: the peer had left its cluster, and now has an empty Raft log. Run it again to rejoin.
 
     """
+    clone_check = await refuse_clone(peer)
     config, own, events = peer.config, peer.identity.peer_id, Events()
     for warning in _warnings(peer, has_store=store is not None):
         events.add("warning", "daemon", warning)
@@ -133,7 +146,9 @@ async def run_peer(
                     member.founders,
                     join_patience_s=join_patience_s,
                 )
-                running = RunningPeer(peer, member.backend, addresses, events, servers, membership)
+                running = RunningPeer(
+                    peer, member.backend, addresses, events, servers, membership, clone_check
+                )
                 async with _serve(running, member, swarm):
                     yield running
 
@@ -183,11 +198,7 @@ async def _serve(running: RunningPeer, member: Member, swarm: PeerSwarm) -> Asyn
     if config.api.is_enabled:
         member.serve_http(running.servers[REST_API])
     # Listen only now that every protocol is served: Go peers ask for the protocols once.
-    await running.addresses.listen(
-        config.cluster.listen_multiaddrs,
-        announced=config.cluster.announce_multiaddrs,
-        hidden=config.cluster.no_announce_multiaddrs,
-    )
+    await running.listen(config.cluster.listen_multiaddrs)
     async with trio.open_nursery() as background:
         async with trio.open_nursery() as serving:
             api_stop = trio.Event()

@@ -24,6 +24,7 @@ from node.config.document import has_secrets
 from node.config.folder_access import user_name
 from node.errors import FolderError
 from node.maintenance.folder_setup import remove_interrupted_inits
+from node.swarm.addresses import LAST_ADDRESSES
 from raft_over_libp2p.storage.filesystem import RealFileSystem
 
 logger = logging.getLogger(__name__)
@@ -43,6 +44,7 @@ def make_private(config: NodeConfig) -> None:
         folder.service_json,
         folder.identity_json,
         folder.member_file,
+        folder.path / LAST_ADDRESSES,
         folder.draining,
         folder.path / "cluster.lock",
         config.cluster.peerstore,

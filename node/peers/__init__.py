@@ -4,6 +4,7 @@
 - ``founders``, ``founder_calls``, ``places``, ``replacing``: found or find a cluster by a list of peers.
   A member removes the silent peer whose address a new peer has taken.
 - ``leaving``, ``returning``, ``absence_note``, ``removal_proof``: leave the cluster, and join it again.
+- ``clones``: keeps a copy of this peer's folder from running beside it.
 - ``directory``: the names, versions and IPFS daemons of the members.
 - ``address_sync``, ``discovery``, ``configured_peers``, ``go_dials``: keep the members connected.
 - ``transfer``, ``leader_placement``: move the leadership, on request or to a better connected voter.

@@ -42,6 +42,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
+LAST_ADDRESSES: Final = "last-addresses"
+"""The file in a peer's folder that records the addresses of its last start."""
 _MAX_NAMED_LINES: Final = 10
 _EVERY_INTERFACE: Final = {"0.0.0.0": 4, "::": 6}  # noqa: S104 - compared, not bound
 _FAMILIES: Final = {4: socket.AF_INET, 6: socket.AF_INET6}
@@ -187,6 +189,10 @@ class SwarmAddresses:
     def own_lines(self) -> tuple[str, ...]:
         """Return the full multiaddrs of this peer, best first."""
         return tuple(f"{address}/p2p/{self._own_id}" for address in self.own)
+
+    def listening(self) -> tuple[str, ...]:
+        """Return the addresses that the swarm listens on, with one for each network interface."""
+        return own_addresses((), map(str, cast("PeerSwarm", self._swarm).listen_addrs))
 
     async def listen(
         self, multiaddrs: Sequence[str], *, announced: Sequence[str], hidden: Sequence[str]

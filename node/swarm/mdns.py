@@ -38,7 +38,7 @@ async def discover(own: Sequence[str], listening: Sequence[str], found: Found) -
     """Announce the multiaddrs ``own``, and call ``found`` for each announcement, also for this one.
 
     It uses the network interfaces with the IP addresses in the multiaddrs ``listening``. It runs
-    until it is cancelled, or returns if mDNS does not work on this machine.
+    until it is cancelled, or returns if mDNS does not work on this machine. Without ``own``, it only asks.
     """
     hosts = list(dict.fromkeys(line.split("/")[2] for line in listening if line.startswith("/ip")))
     try:
@@ -66,8 +66,9 @@ def _run(own: Sequence[str], hosts: list[str], found: Found) -> None:
         parsed_addresses=hosts,
     )
     with Zeroconf(interfaces=hosts) as zeroconf, ServiceBrowser(zeroconf, SERVICE, [take]):
-        # The name of the service is longer than the 15 bytes that strict names may have.
-        zeroconf.register_service(service, strict=False, cooperating_responders=True)
+        if own:
+            # The name of the service is longer than the 15 bytes that strict names may have.
+            zeroconf.register_service(service, strict=False, cooperating_responders=True)
         while True:
             trio.from_thread.check_cancelled()
             with suppress(Empty):

@@ -12,6 +12,7 @@ _in_node = partial(fault_of, package="node")
 _HARSH = {"listed": 3, "unlisted": 0, "is_mild": False, "delay_s": 0.02, "pause_s": 4, "moves": 20}
 _MILD = _HARSH | {"is_mild": True, "has_ip_entries": False, "moves": 8, "recovers": False}
 _RECOVERY = _MILD | {"moves": 0, "power_fails": 0, "recovers": True}
+_CLONES = _MILD | {"moves": 0, "power_fails": 0}
 
 FAULTS = (
     _in_library(
@@ -77,6 +78,46 @@ FAULTS = (
         'return ""',
         "a blank peer waits",
         world=_RECOVERY,
+    ),
+    _in_node(
+        "a peer with its main address looks everywhere",
+        "peers.clones:CloneCheck.search",
+        "if not last or last[0] not in self._addresses:",
+        "if True:",
+        "the original never stops",
+        world=_CLONES,
+    ),
+    _in_node(
+        "any peer at an old address counts as the original",
+        "peers.clones:CloneCheck.search",
+        " == self._own:",
+        ":",
+        "the original never stops",
+        world=_CLONES,
+    ),
+    _in_node(
+        "a clone records its addresses before the search",
+        "peers.clones:CloneCheck.search",
+        "    async def check(",
+        "    self.record(())\n    async def check(",
+        "a clone is refused",
+        world=_CLONES,
+    ),
+    _in_node(
+        "an address in common hides a clone",
+        "peers.clones:CloneCheck.is_search_due",
+        "set(self._recorded()) != set(self._addresses)",
+        "set(self._recorded()).isdisjoint(self._addresses)",
+        "a clone is refused",
+        world=_CLONES,
+    ),
+    _in_node(
+        "a clone forgets its refusal",
+        "peers.clones:CloneCheck.is_search_due",
+        "self._fs.exists(self._mark)",
+        "False",
+        "a refusal is remembered",
+        world=_CLONES,
     ),
 )
 

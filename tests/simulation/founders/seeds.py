@@ -23,6 +23,7 @@ from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
 from raft_over_libp2p import DataFolder, RaftError
 from tests.simulation.content.network import Network
+from tests.simulation.founders.clones import Clones
 from tests.simulation.founders.machine import Machine, World, dns_name, ip_address
 from tests.simulation.founders.recovery import recover_and_return
 from tests.simulation.server.journal import Journal
@@ -149,6 +150,9 @@ async def _play(profile: Profile, world: World) -> None:
         nursery.cancel_scope.cancel()
     if profile.is_mild and profile.recovers:
         await recover_and_return(world)
+    for machine in world.machines:
+        machine.crash()
+    await Clones(world).run()
 
 
 async def _check_first_election(world: World) -> None:

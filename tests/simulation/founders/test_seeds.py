@@ -31,6 +31,7 @@ def test_seeds_pass_and_reach_every_kind_of_fault() -> None:
         "is lost during the founding",
         "is partitioned",
         "is recovered",
+        "is refused as a clone",
         "loses its folder",
         "loses its key",
         "loses power while it writes",

@@ -19,6 +19,7 @@ _PAGES = (
     "lost-folders.md",
     "migration.md",
     "state.md",
+    "staging.md",
     "from-crdt.md",
 )
 _PROCEDURES_OF_OTHER_PAGES = {
