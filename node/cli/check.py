@@ -21,6 +21,7 @@ import click
 
 from node import limits
 from node.api.pin_query import PinFields
+from node.cli.cluster_clock import Clock, cluster_clock
 from node.cli.console import print_json, print_table, progress_bar
 from node.cli.differences import Differences, open_differences
 from node.cli.options import Options, api_options
@@ -73,7 +74,8 @@ def check_command(options: Options, *, repair: bool, merge: bool) -> None:
             _write(client, _corrected(found, _python_leader(client, members)), mixed_up)
             left -= mixed_up
         elif merge and mergeable:
-            _write(client, _merged(found, members, _python_leader(client, members)), mergeable)
+            leader = _python_leader(client, members)
+            _write(client, _merged(found, members, leader, cluster_clock(client)), mergeable)
             left -= mergeable
         elif mixed_up and not options.is_json:
             click.echo(f"`raft-node check --repair` can correct {mixed_up} of them", err=True)
@@ -116,7 +118,9 @@ def _corrected(found: Differences, leader: str = "") -> Iterator[PinFields]:
             yield pin
 
 
-def _merged(found: Differences, members: _Members, leader: str = "") -> Iterator[PinFields]:
+def _merged(
+    found: Differences, members: _Members, leader: str, clock: Clock
+) -> Iterator[PinFields]:
     """Yield the version to keep of each pin that differs between Python members.
 
     Each one names the pin that it is to replace, as the ``leader`` has it.
@@ -129,7 +133,7 @@ def _merged(found: Differences, members: _Members, leader: str = "") -> Iterator
                 for peer, member in members.items()
             )
             copies = [*[here] * (1 + equal), *there.values()]
-            pin = _best_version([each for each in copies if each])
+            pin = _best_version([each for each in copies if each], clock)
             yield pin | {"expected": there.get(leader, here), "is_exact": True}
 
 
@@ -138,7 +142,7 @@ def _of_python_members(lines: Sequence[Mapping[str, Any]], members: _Members) ->
     return {line["peer"]: line["there"] for line in lines if _is_python(members[line["peer"]])}
 
 
-def _best_version(copies: Sequence[PinFields]) -> PinFields:
+def _best_version(copies: Sequence[PinFields], clock: Clock) -> PinFields:
     """Return the version to keep. ``copies`` has the pin of each Python member that has one.
 
     A version drops out if most copies with its timestamp agree on another one that has not expired.
@@ -147,22 +151,23 @@ def _best_version(copies: Sequence[PinFields]) -> PinFields:
     def is_outvoted(pin: PinFields) -> bool:
         rivals = [each for each in copies if each.get("timestamp") == pin.get("timestamp")]
         most = max(rivals, key=rivals.count)
-        return pin != most and 2 * rivals.count(most) > len(rivals) and _precedence(most)[0]
+        return pin != most and 2 * rivals.count(most) > len(rivals) and _precedence(most, clock)[0]
 
     def rank(pin: PinFields) -> tuple[object, ...]:
         # Go's fault only adds values, so the shorter version wins the last tie, at any contacted peer.
         text = json.dumps(pin, sort_keys=True)
-        return *_precedence(pin), copies.count(pin), -len(text), text
+        return *_precedence(pin, clock), copies.count(pin), -len(text), text
 
     return max(filterfalse(is_outvoted, copies), key=rank)
 
 
-def _precedence(pin: Mapping[str, Any]) -> tuple[bool, bool, int, float, int]:
+def _precedence(pin: Mapping[str, Any], clock: Clock) -> tuple[bool, bool, int, float, int]:
     """Prefer a pin that has not expired, a recursive one, the newest, and one that keeps more content."""
     version = pin_from_json(pin)
     holders = sys.maxsize if version.is_everywhere else len(version.allocations or ())
     expiry = version.expire_at or math.inf
-    return expiry > time.time_ns(), bool(version.max_depth), version.timestamp or 0, expiry, holders
+    is_valid = not version.expire_at or expiry > clock()
+    return is_valid, bool(version.max_depth), version.timestamp or 0, expiry, holders
 
 
 def _python_leader(client: JSONClient, members: _Members) -> str:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 import shlex
-import time
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from itertools import islice
@@ -18,6 +17,7 @@ import click
 
 from node import limits
 from node.api.pin_query import EXPIRE_IN, PinFields
+from node.cli.cluster_clock import cluster_clock
 from node.cli.console import new_console, print_json, progress_bar
 from node.cli.list_options import dialect_of
 from node.cli.list_preview import Change, catch_up, changes_of, check_addition
@@ -51,8 +51,9 @@ class ListChange:
         self._skip: int = flags["skip"]
         self._is_dry_run: bool = flags["dry_run"]
         self._options = options
+        self._clock = cluster_clock(client)
         self._list = PinList(
-            file, dialect_of(flags), clock_ns=time.time_ns, is_cids_only=self._is_removal
+            file, dialect_of(flags), clock_ns=self._clock, is_cids_only=self._is_removal
         )
 
     def run(self) -> None:
@@ -93,13 +94,13 @@ class ListChange:
             if entry.fields.get("mode") == "direct" and len(direct) <= limits.MAX_CLIENT_LIST_PINS:
                 direct.add(entry.pin.cid)
             if not self._is_removal:
-                check_addition(entry)
+                check_addition(entry, self._clock)
         if direct and not self._is_dry_run:
             # A peer refuses a direct pin if the CID is pinned recursively, either in the pinset or earlier in
             # the list.
             is_many = len(direct) > limits.MAX_CLIENT_LIST_PINS
             entries = (entry for entry in self._entries() if is_many or entry.pin.cid in direct)
-            for _ in changes_of(self._client, entries, len(direct), is_removal=False):
+            for _ in changes_of(self._client, self._clock, entries, len(direct), is_removal=False):
                 pass
         return total
 
@@ -107,7 +108,9 @@ class ListChange:
         kinds = ("removed", "unchanged") if self._is_removal else ("new", "changed", "unchanged")
         counts = Counter(dict.fromkeys(kinds, 0))
         catch_up(self._client)
-        for change in changes_of(self._client, self._entries(), total, is_removal=self._is_removal):
+        for change in changes_of(
+            self._client, self._clock, self._entries(), total, is_removal=self._is_removal
+        ):
             counts[change.kind] += 1
             if self._options.is_json:
                 print_json(change.as_json())

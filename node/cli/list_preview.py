@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import sqlite3
-import time
 from collections.abc import Iterable, Iterator
 from contextlib import closing
 from functools import cached_property
@@ -20,6 +19,7 @@ from node import limits
 from node.api.errors import ClusterError
 from node.api.pin_lists import line_of
 from node.api.pin_query import EXPIRE_IN, query_of
+from node.cli.cluster_clock import Clock
 from node.cli.console import warn
 from node.cli.pin_list import find_pin
 from node.client.answers import Unreachable
@@ -29,6 +29,7 @@ from node.http.api_error import APIError
 from node.http.pin_options import (
     STORED_OPTIONS,
     changed_options,
+    check_expiry,
     pin_of_json,
     pin_options,
     with_given_options,
@@ -77,7 +78,7 @@ class Change(NamedTuple):
         }
 
 
-def check_addition(entry: Entry) -> None:
+def check_addition(entry: Entry, clock: Clock) -> None:
     """Raise ``PinListError`` if a peer would refuse ``entry`` whatever its pinset is."""
     if len(entry.fields) == 1:
         return
@@ -89,7 +90,7 @@ def check_addition(entry: Entry) -> None:
         )
     if len(line_of(entry.fields)) > limits.MAX_PIN_LINE_BYTES:
         raise _refusal(entry, f"the pin has more than {limits.MAX_PIN_LINE_BYTES} bytes in JSON")
-    _pin_after(entry, None)
+    _pin_after(entry, None, clock)
 
 
 def catch_up(client: JSONClient) -> None:
@@ -103,7 +104,7 @@ def catch_up(client: JSONClient) -> None:
 
 
 def changes_of(
-    client: JSONClient, entries: Iterable[Entry], count: int, *, is_removal: bool
+    client: JSONClient, clock: Clock, entries: Iterable[Entry], count: int, *, is_removal: bool
 ) -> Iterator[Change]:
     """Yield the change of each of ``count`` entries.
 
@@ -132,7 +133,7 @@ def changes_of(
                 if is_removal and old and old.type in _PARTS:
                     yield Change("refused", entry.line, cid, old.name, {}, {})
                     continue
-                new = None if is_removal else _pin_after(entry, old)
+                new = None if is_removal else _pin_after(entry, old, clock)
                 pinset.put(cid, new)
                 yield _change(entry, old, new, pinset)
     except sqlite3.Error as error:
@@ -173,13 +174,13 @@ class _Pinset:
         self._database.execute("REPLACE INTO pins VALUES (?, ?)", (cid, text))
 
 
-def _pin_after(entry: Entry, stored: Pin | None) -> Pin:
+def _pin_after(entry: Entry, stored: Pin | None, clock: Clock) -> Pin:
     """Return the pin that a peer would store.
 
     ``stored`` is the CID's present pin. This command does not know the peer's default replication factors.
     So if ``entry`` gives none, those of ``stored`` are assumed.
     """
-    fields, now_ns = entry.fields, time.time_ns()
+    fields = entry.fields
     least, most = fields.get("replication_factor_min"), fields.get("replication_factor_max")
     options = _NO_PIN.replace(
         replication_factor_min=most or (stored or _NO_PIN).replication_factor_min,
@@ -188,12 +189,14 @@ def _pin_after(entry: Entry, stored: Pin | None) -> Pin:
     query = QueryParams(query_of({EXPIRE_IN: fields.get(EXPIRE_IN)}))
     try:
         if query:
-            given = pin_options(query, defaults=ReplicationFactors(), now_ns=now_ns)
+            given = pin_options(query, defaults=ReplicationFactors(), now_ns=clock())
             options = options.replace(expire_at=given.expire_at)
-        pin = pin_of_json(fields | {"cid": _ANY_CID}, options, now_ns=now_ns)
+        pin = pin_of_json(fields | {"cid": _ANY_CID}, options)
         pin = pin.replace(cid=entry.pin.cid)
         if stored and not fields.get("type"):
-            pin = with_given_options(stored, pin, fields, query, now_ns=now_ns)
+            pin = with_given_options(stored, pin, fields, query)
+        if pin.expire_at and pin != stored and not query:
+            check_expiry(pin, clock())
     except APIError as error:
         raise _refusal(entry, str(error)) from None
     if stored and stored.type != pin.type:

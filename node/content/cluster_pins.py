@@ -103,7 +103,7 @@ class ClusterPins:
         """
         if pin.pin_update and pin.pin_update != pin.cid:
             return await self.update(pin.pin_update, pin, timeout_s=timeout_s, amend=amend)
-        deadline = await self._begin_write(pin, timeout_s)
+        deadline = self._begin_write(timeout_s)
         await self._sync_for_write(deadline)
         new = await self._commit(pin, self._moves.allocate, deadline, amend)
         await self.keep(new, deadline)
@@ -121,7 +121,7 @@ class ClusterPins:
             OutcomeUnknown: the pin may be committed, while the copy is still the operator's.
 
         """
-        deadline = await self._begin_write(pin, timeout_s)
+        deadline = self._begin_write(timeout_s)
         await self._sync(deadline)
         adopted = amend(pin, self.find(pin.cid)) if amend else pin
         try:
@@ -154,7 +154,7 @@ class ClusterPins:
 
     async def ensure(self, pin: Pin, *, timeout_s: float) -> Pin:
         """Return the stored pin of the CID of ``pin``. If there is none, do as :meth:`pin`."""
-        deadline = await self._begin_write(pin, timeout_s)
+        deadline = self._begin_write(timeout_s)
         while True:
             if self.find(pin.cid) or not self._consensus.raft.is_in_sync:
                 await self._sync(deadline)
@@ -181,7 +181,7 @@ class ClusterPins:
             PinConflict: ``old`` is sharded, or the new CID is pinned in another way.
 
         """
-        deadline = await self._begin_write(pin, timeout_s)
+        deadline = self._begin_write(timeout_s)
         new = await self._update(await self._model(old, deadline), old, pin, deadline, amend)
         await self.keep(new, deadline)
         return new
@@ -215,8 +215,7 @@ class ClusterPins:
         shows neither to its clients. If the new CID is pinned already, it keeps its holders and its
         replication factors.
         """
-        self.check_may_write()
-        deadline = trio.current_time() + timeout_s
+        deadline = self._begin_write(timeout_s)
         model = await self._model(old, deadline)
         model = (self.find(pin.cid) or model).replace(
             type=pin.type, mode=pin.mode, max_depth=pin.max_depth, expire_at=None
@@ -247,8 +246,7 @@ class ClusterPins:
             IPFSError: the parts of a sharded file cannot be read.
 
         """
-        self.check_may_write()
-        deadline = trio.current_time() + timeout_s
+        deadline = self._begin_write(timeout_s)
         await look_up(pinset_of(self._consensus), [cid])
         if self.find(cid) is None:
             await self._sync(deadline)
@@ -372,18 +370,18 @@ class ClusterPins:
                 "this peer's disk is full, and its copy of the pin is out of date; ask another member"
             )
 
-    async def _begin_write(self, pin: Pin, timeout_s: float) -> float:
-        """Check that this peer may write ``pin``, and return the deadline."""
+    def _begin_write(self, timeout_s: float) -> float:
+        """Check that this peer may write, and return the deadline."""
         self.check_may_write()
-        deadline = trio.current_time() + timeout_s
-        if pin.expire_at:
-            await self._check_clock(deadline)
-        return deadline
+        return trio.current_time() + timeout_s
 
-    async def _check_clock(self, deadline: float) -> None:
+    async def time_for_expiry(self, *, timeout_s: float) -> int:
+        """Return the time from which a write computes or checks an expiry (``Clocks.now``)."""
+        deadline = self._begin_write(timeout_s)
+        # A peer that is not in sync may take itself for the only voter.
         await self._sync_for_write(deadline)
         with trio.move_on_at(deadline):
-            return await self._clocks.check_own()
+            return await self._clocks.now()
         raise ProposalRefused("the clocks of the members could not be compared in time")
 
     # -- reading the pinset

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing, closing
 from typing import Final, TypeVar
@@ -34,7 +33,7 @@ from node.embedding.local_errors import as_cluster_error, limited
 from node.embedding.local_lists import LocalLists, needs_of
 from node.embedding.local_upkeep import LocalUpkeep
 from node.http.backend import Backend
-from node.http.pin_options import pin_options, wanted_types
+from node.http.pin_options import wanted_types
 from node.http.rest.adopt import AdoptHandlers
 from node.http.rest.peers import PeerHandlers
 from node.http.rest.pin_status import wanted_statuses
@@ -76,7 +75,8 @@ class LocalCluster(LocalContent, LocalUpkeep, Cluster):
     async def _pin(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
         deadline = self._now() + timeout_s
         with limited(timeout_s):
-            pin = self._options(query).replace(cid=await self._paths.resolve(path.lstrip("/")))
+            options = await self._options(query, timeout_s)
+            pin = options.replace(cid=await self._paths.resolve(path.lstrip("/")))
             await self._wait_for_metrics(pin, timeout_s / 2)
         with limited(self._left_s(deadline), is_change=True):
             return await self._backend.pins.pin(pin, timeout_s=self._left_s(deadline))
@@ -84,7 +84,8 @@ class LocalCluster(LocalContent, LocalUpkeep, Cluster):
     async def _adopt(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
         deadline = self._now() + timeout_s
         with limited(timeout_s):
-            pin = self._options(query).replace(cid=await self._paths.resolve(path.lstrip("/")))
+            options = await self._options(query, timeout_s)
+            pin = options.replace(cid=await self._paths.resolve(path.lstrip("/")))
             preferred = pin.user_allocations or (self._backend.consensus.peer_id.multihash,)
             await self._wait_for_metrics(pin.replace(user_allocations=preferred), timeout_s / 2)
         with limited(self._left_s(deadline), is_change=True):
@@ -109,22 +110,22 @@ class LocalCluster(LocalContent, LocalUpkeep, Cluster):
 
         if method == "POST":
             with limited(timeout_s):
-                await self._wait_for_metrics(self._options(needs_of(group)), timeout_s / 2)
+                needs = await self._options(needs_of(group), timeout_s)
+                await self._wait_for_metrics(needs, timeout_s / 2)
         lists = LocalLists(self._backend, method, timeout_s, change_path)
         return (await lists.change(group)).errors
 
     async def _add(self, query: Mapping[str, str], body: Upload, timeout_s: float) -> str:
         with limited(timeout_s, is_change=True):
-            await self._wait_for_metrics(self._options(query), timeout_s / 2)
-            request = upload_request(QueryParams(query), self._backend.config)
+            await self._wait_for_metrics(await self._options(query, timeout_s), timeout_s / 2)
+            request = await upload_request(QueryParams(query), self._backend)
             results = self._uploads.store(request, body.content_type, body)
             async with aclosing(results):
                 last_cids = [batch[-1]["cid"] async for batch in results]
             return str(last_cids[-1])
 
-    def _options(self, query: Mapping[str, str]) -> Pin:
-        defaults = self._backend.config.replication
-        return pin_options(QueryParams(query), defaults=defaults, now_ns=time.time_ns())
+    async def _options(self, query: Mapping[str, str], timeout_s: float) -> Pin:
+        return await self._backend.pin_options(QueryParams(query), timeout_s)
 
     async def _wait_for_metrics(self, pin: Pin, limit_s: float) -> None:
         """Wait for the first metrics of members that the allocation of ``pin`` may need."""

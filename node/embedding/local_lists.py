@@ -41,7 +41,7 @@ class LocalLists:
         async with aclosing(_one_piece(body)) as pieces:
             with limited(self.timeout_s):
                 # The program that runs this peer has all rights.
-                batches = BulkHandlers(self.backend).change(
+                batches = await BulkHandlers(self.backend).change(
                     self.method, options, pieces, require_admin=lambda _: None
                 )
             async with aclosing(batches):

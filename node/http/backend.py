@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from node.config.settings import APIConfig
+from node.http.pin_options import pin_options, timeout_of
 
 if TYPE_CHECKING:
+    from starlette.datastructures import QueryParams
+
     from node.consensus import Consensus
     from node.content.cluster_pins import ClusterPins
     from node.content.members.member_trackers import MemberTrackers
@@ -26,6 +30,7 @@ if TYPE_CHECKING:
     from node.rpc.client import RpcClient
     from node.tracker.interface import PinTracker
     from node.tracker.ownership.owned_pins import OwnedPins
+    from pinstate.pin import Pin
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,3 +59,17 @@ class Backend:
     """Takes temporary files that can be as large as the pinset."""
     is_removed: Callable[[], bool]
     """Tells whether this peer was removed from its cluster."""
+
+    async def pin_options(self, query: QueryParams, timeout_s: float | None = None) -> Pin:
+        """Return the options in ``query``, with an expiry that does not depend on this peer's clock.
+
+        ``timeout_s`` replaces the time limit in ``query``. Raises ``APIError`` or ``RaftError``.
+        """
+        defaults = self.config.replication
+        # The time 0 checks all that needs no clock, so a malformed request waits for no member.
+        options = pin_options(query, defaults=defaults, now_ns=0)
+        if options.expire_at is None:
+            return options.replace(timestamp=time.time_ns())
+        timeout_s = timeout_s or timeout_of(query, self.config.operation_timeout_s)
+        now_ns = await self.pins.time_for_expiry(timeout_s=timeout_s)
+        return pin_options(query, defaults=defaults, now_ns=now_ns)

@@ -7,8 +7,7 @@ and would replace the options.
 
 from __future__ import annotations
 
-import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 
 import trio
 from starlette.requests import Request
@@ -19,7 +18,7 @@ from node.http.api_error import APIError
 from node.http.backend import Backend
 from node.http.json_objects import JSONObject
 from node.http.pin_options import changed_options, flag, with_given_options
-from pinstate.pin import Pin
+from pinstate.pin import NANOSECONDS_PER_S, Pin
 from pinstate.pin_json import pin_to_json
 
 
@@ -32,24 +31,29 @@ class OptionChanges:
         self.keeps = request.scope["path"].startswith(KEEP_OPTIONS_PATH)
         self._reports = flag(self._query, SHOW_REPLACED)
         self._stored: dict[bytes, Pin | None] = {}
+        self._now_ns = 0
+        """The time of the cluster. It is read only if a stored expiry may be kept."""
 
-    async def prepare(self, timeout_s: float) -> Amend | None:
+    async def prepare(self, cids: Iterable[bytes], timeout_s: float) -> Amend | None:
         """Return the function for ``ClusterPins.pin``, if the request needs one. Raises ``RaftError``."""
         if self.keeps:  # A Go leader would not refuse a write that is based on an old pinset.
             self._pins.check_may_write()
+            deadline = trio.current_time() + timeout_s
             await self._pins.latest_state(timeout_s=timeout_s)
+            if any(pin and pin.expire_at for pin in map(self._pins.find, cids)):
+                left_s = deadline - trio.current_time()
+                self._now_ns = await self._pins.time_for_expiry(timeout_s=left_s)
         return self._amend if self.keeps or self._reports else None
 
     def _amend(self, pin: Pin, stored: Pin | None) -> Pin:
         self._stored[pin.cid] = stored
         if not (stored and self.keeps):
             return pin
-        now_ns = time.time_ns()
         try:
-            merged = with_given_options(stored, pin, {}, self._query, now_ns=now_ns)
+            merged = with_given_options(stored, pin, {}, self._query)
         except APIError as error:
             raise PinConflict(f"the pin's other options cannot be kept: {error}") from error
-        if merged.expire_at and merged.expire_at <= now_ns:
+        if merged.expire_at and merged.expire_at < self._now_ns + NANOSECONDS_PER_S:
             raise PinConflict("the pin has expired; give it a new expiry, or replace its options")
         return merged.replace(
             type=pin.type,
@@ -74,6 +78,6 @@ class OptionChanges:
         if self.keeps and pin.pin_update:
             raise APIError(400, "pin-update takes the options of another pin, and cannot keep any")
         deadline = trio.current_time() + timeout_s
-        amend = await self.prepare(timeout_s)
+        amend = await self.prepare([pin.cid], timeout_s)
         written = await write(pin, timeout_s=deadline - trio.current_time(), amend=amend)
         return pin_to_json(written) | self.report(written)

@@ -157,13 +157,16 @@ def pin_options(query: QueryParams, *, defaults: ReplicationFactors, now_ns: int
         origins=_origins(query.get("origins")),
     )
     _check_texts(options)
-    return _accepted(options, now_ns)
+    options = _accepted(options)
+    check_expiry(options, now_ns)
+    return options
 
 
-def pin_of_json(fields: object, options: Pin, *, now_ns: int) -> Pin:
+def pin_of_json(fields: object, options: Pin) -> Pin:
     """Return the pin in ``fields``, a JSON object as in ``/allocations`` or ``state export``.
 
     Only the CID is needed. For missing and empty fields the pin has the values of ``options``.
+    The caller checks the expiry.
 
     Raises:
         APIError: a field is malformed.
@@ -189,11 +192,11 @@ def pin_of_json(fields: object, options: Pin, *, now_ns: int) -> Pin:
         # A Go peer accepts a 64-bit maximum but stores only 32 bits, so a huge maximum can be exported as a
         # negative one.
         pin = pin.replace(replication_factor_max=_MAX_INT32)
-    return _accepted(pin, now_ns)
+    return _accepted(pin)
 
 
 def with_given_options(
-    stored: Pin, pin: Pin, fields: Mapping[str, object], query: QueryParams, *, now_ns: int
+    stored: Pin, pin: Pin, fields: Mapping[str, object], query: QueryParams
 ) -> Pin:
     """Return ``stored`` with those options of ``pin`` that ``fields`` or ``query`` name.
 
@@ -218,7 +221,7 @@ def with_given_options(
     if stored.type != PinType.DATA:
         raise APIError(409, "the CID is a part of a sharded pin, whose options cannot change")
     _check_texts(Pin(metadata=changed.metadata if pin.metadata else None))
-    return _accepted(changed, now_ns)
+    return _accepted(changed)
 
 
 def _factors_after(pin: Pin, given: PinFields) -> PinFields:
@@ -240,7 +243,13 @@ def _options_of(pin: Pin) -> dict[str, object]:
     return {name: fields[name] or None for name in STORED_OPTIONS}
 
 
-def _accepted(pin: Pin, now_ns: int) -> Pin:
+def check_expiry(pin: Pin, now_ns: int) -> None:
+    """Raise ``APIError`` if ``pin`` has less than a second left at the cluster's time ``now_ns``."""
+    if pin.expire_at is not None and pin.expire_at < now_ns + NANOSECONDS_PER_S:
+        raise APIError(400, "the pin would expire in less than a second")
+
+
+def _accepted(pin: Pin) -> Pin:
     """Return ``pin``, with an expiry that Go can list. Raise ``APIError`` for invalid options."""
     problem = ReplicationFactors(pin.replication_factor_min, pin.replication_factor_max).problem()
     if problem or pin.replication_factor_max > _MAX_INT32:
@@ -250,11 +259,8 @@ def _accepted(pin: Pin, now_ns: int) -> Pin:
         if line_bytes > limits.MAX_PIN_JSON_BYTES:
             most = limits.MAX_PIN_JSON_BYTES
             raise APIError(400, f"the pin has {line_bytes} bytes in JSON; the limit is {most}")
-    if pin.expire_at is not None:
-        if pin.expire_at < now_ns + NANOSECONDS_PER_S:
-            raise APIError(400, "the pin would expire in less than a second")
-        if pin.expire_at > LAST_LISTED_NS:  # The response must show what is stored.
-            return pin.replace(expire_at=LAST_LISTED_NS)
+    if (pin.expire_at or 0) > LAST_LISTED_NS:  # The response must show what is stored.
+        return pin.replace(expire_at=LAST_LISTED_NS)
     return pin
 
 

@@ -101,13 +101,12 @@ class _Handlers:
             raise NotPinned
 
     async def _read_pin(self, request: Request) -> Pin:
-        now_ns = time.time_ns()
-        options = pin_options(QueryParams(), defaults=self._replication, now_ns=now_ns)
+        options = pin_options(QueryParams(), defaults=self._replication, now_ns=time.time_ns())
         with bad_request("error decoding request body"):
             fields = parse_object(await read_body(request))
         names = {"cid": "cid", "name": "name", "origins": "origins", "meta": "metadata"}
         given = {names[name]: value for name, value in fields.items() if name in names}
-        return pin_of_json(given, options, now_ns=now_ns)
+        return pin_of_json(given, options)
 
     async def _accepted(self, pin: Pin, before: Pin | None) -> Response:
         """Answer when this peer has applied ``pin``, which replaces ``before``.

@@ -1,4 +1,4 @@
-"""Compares the clocks of the members, so that one wrong clock expires no pin.
+"""Compares the clocks of the members, so that one wrong clock neither expires a pin nor sets an expiry.
 
 Go and Python members put their current time into the status of a CID that is not pinned.
 """
@@ -6,7 +6,6 @@ Go and Python members put their current time into the status of a CID that is no
 from __future__ import annotations
 
 import math
-import statistics
 import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
@@ -24,6 +23,8 @@ from pinstate.pin import NANOSECONDS_PER_S
 from raft_over_libp2p.errors import ProposalRefused
 
 _TOLERANCE_NS: Final = round(limits.CLOCK_TOLERANCE_S * NANOSECONDS_PER_S)
+_REUSE_S: Final = 1.0
+"""How long requests share one comparison. It is short, because trio's clock stops in a paused machine."""
 
 
 class Clocks:
@@ -45,9 +46,10 @@ class Clocks:
         self._consensus = consensus
         self._trackers = trackers
         self._clock = clock
-        self._likely: int | None = None
-        """The majority's reading, or else the median. None unless a majority answered."""
+        self._readings: Mapping[PeerID, int] = {}
+        """Those of the latest comparison for a request."""
         self._read_at = -math.inf
+        self._read_voters: Sequence[str] = ()
         self._is_checking = trio.Lock()
         self.tasks = (
             Worker(
@@ -68,44 +70,56 @@ class Clocks:
         if str(self._consensus.peer_id) not in voters:  # Only the few voters compare all members.
             peers = [peer for peer in peers if str(peer) in voters]
         readings = await self._read(peers)
-        votes = sorted(reading for peer, reading in readings.items() if str(peer) in voters)
-        quorum = len(voters) // 2 + 1
-        agreed = _earliest_of_majority(votes, quorum)
+        agreed = self._agreed(readings)
         reference = readings[self._consensus.peer_id] if agreed is None else agreed
         self.offsets_s = {
             peer: (reading - reference) / NANOSECONDS_PER_S
             for peer, reading in readings.items()
             if abs(reading - reference) > _TOLERANCE_NS
         }
-        if len(votes) >= quorum:
-            self._likely = statistics.median_high(votes) if agreed is None else agreed
-        self._read_at = trio.current_time()
         return None if agreed is None else agreed + _elapsed_ns()
 
-    async def check_own(self) -> None:
-        """Raise ``ProposalRefused`` if this peer's clock is behind: an expiry from it would come early."""
+    async def now(self) -> int:
+        """Return the time for an expiry: this peer's if the majority agrees with it, else the majority's.
+
+        Raises:
+            ProposalRefused: no majority of the voters agrees on the time.
+
+        """
+        voters = self._consensus.raft.configuration().voters
         async with self._is_checking:
-            is_doubtful = self._likely is None or self._behind_ns() > _TOLERANCE_NS
-            if is_doubtful and trio.current_time() - self._read_at > 1:
-                await self.agreed_time()
-        if (behind_ns := self._behind_ns()) > _TOLERANCE_NS:
+            if trio.current_time() - self._read_at > _REUSE_S or voters != self._read_voters:
+                peers = [peer for peer in self._consensus.peers() if str(peer) in voters]
+                self._readings = await self._read(peers, until_agreed=True)
+                self._read_at, self._read_voters = trio.current_time(), voters
+        now, elapsed = self._clock(), _elapsed_ns()
+        agreed = self._agreed({**self._readings, self._consensus.peer_id: now - elapsed})
+        if agreed is None:
             raise ProposalRefused(
-                f"this peer's clock is {behind_ns / NANOSECONDS_PER_S:.0f} s behind those of other "
-                "members, so the pin could expire early; correct the clock, or ask another member"
+                "the pin's expiry could be wrong, because no majority of the voters agrees on the time. "
+                "`raft-node status` names those that do not answer, or whose clocks differ"
             )
+        return now if abs(agreed + elapsed - now) <= _TOLERANCE_NS else agreed + elapsed
 
-    def _behind_ns(self) -> int:
-        return 0 if self._likely is None else self._likely + _elapsed_ns() - self._clock()
+    def _agreed(self, readings: Mapping[PeerID, int]) -> int | None:
+        voters = self._consensus.raft.configuration().voters
+        votes = sorted(reading for peer, reading in readings.items() if str(peer) in voters)
+        return _earliest_of_majority(votes, len(voters) // 2 + 1)
 
-    async def _read(self, peers: Sequence[PeerID]) -> dict[PeerID, int]:
+    async def _read(
+        self, peers: Sequence[PeerID], *, until_agreed: bool = False
+    ) -> dict[PeerID, int]:
         readings = {self._consensus.peer_id: self._clock() - _elapsed_ns()}
 
         async def ask(peer: PeerID) -> None:
-            info = await self._trackers.status(peer, CLOCK_CID, timeout_s=limits.CONFIRM_S)
+            info = await self._trackers.status(peer, CLOCK_CID)
             if info.status == TrackerStatus.UNPINNED and info.since:
                 readings[peer] = info.since - _elapsed_ns()  # A slow answer makes it earlier.
+            if until_agreed and self._agreed(readings) is not None:
+                asking.cancel()
 
-        await ask_all([peer for peer in peers if peer not in readings], ask)
+        with trio.CancelScope() as asking:
+            await ask_all([peer for peer in peers if peer not in readings], ask)
         return readings
 
 

@@ -28,7 +28,7 @@ from node.rpc.remote_method import RemoteMethod
 from node.rpc.statuses import MAX_STATUS_PINS, StatusesRequest
 from node.rpc.unusual import Answer, Question
 from node.rpc.verify import MAX_AGE_S, MAX_VERIFY_PINS, VerifyRequest
-from node.tracker.interface import PinInfo, PinTracker, TrackerStatus
+from node.tracker.interface import CLOCK_CID, PinInfo, PinTracker, TrackerStatus
 from node.tracker.verification import Finding, Verification
 from node.work.batches import batched
 from pinstate.pin import PinMode
@@ -81,6 +81,8 @@ class MemberTrackers:
         """Return the status of ``cid`` on ``peer``. ``timeout_s`` applies to other members."""
         if peer == self._own:
             return await self.own_tracker.status(cid)
+        if cid == CLOCK_CID:  # The wait for one member makes the times of the others old.
+            timeout_s = min(timeout_s, limits.CONFIRM_S)
         return await self._call(peer, STATUS, cid, timeout_s)
 
     async def status_pages(

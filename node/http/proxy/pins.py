@@ -6,7 +6,6 @@ pin on the daemon stays. All paths of a command are resolved before the first ch
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
@@ -22,7 +21,6 @@ from node.http.backend import Backend
 from node.http.body import read_body
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
 from node.http.json_objects import json_response
-from node.http.pin_options import pin_options
 from node.http.proxy.command import Command, with_lines_of
 from node.http.proxy.limits import MAX_ARGUMENTS_BYTES, REPLACED_PIN_S
 from node.http.proxy.listing import Listing, type_of
@@ -43,7 +41,7 @@ class PinCommands:
         self._pins = backend.pins
         self._paths = PinHandlers(backend)
         self._timeout_s = backend.config.operation_timeout_s
-        self._replication = backend.config.replication
+        self._options = backend.pin_options
 
     async def add(self, command: Command, request: Request) -> ASGIApp:
         """Commit a pin for each argument. Like ``POST /pins``, this does not wait for the content."""
@@ -51,7 +49,8 @@ class PinCommands:
         if not command.flag("recursive", "r", default=True):
             mode = "direct"
         named = command.changed({"mode": mode, "name": command.text("name", "n")})
-        options, timeout_s = self._options(named), command.timeout_s(self._timeout_s)
+        timeout_s = command.timeout_s(self._timeout_s)
+        options = await self._options(named.query, timeout_s)
         cids = await self._required_cids(command, request)
 
         async def pin(cid: bytes) -> None:
@@ -93,7 +92,7 @@ class PinCommands:
             command.flag("unpin", default=True),
             command.timeout_s(self._timeout_s),
         )
-        options = self._options(command)
+        options = await self._options(command.query, timeout_s)
         old, new = [await self._resolve(path) for path in command.arguments]
         state = await self._pins.latest_state(timeout_s=timeout_s)
         models = [p for p in map(state.get, (old, new)) if p and type_of(p) == "recursive"]
@@ -118,9 +117,6 @@ class PinCommands:
         await until_loaded(self._consensus, cids or None)
         state = pinset_of(self._consensus)
         return streamed(listing.lines(state, cids))
-
-    def _options(self, command: Command) -> Pin:
-        return pin_options(command.query, defaults=self._replication, now_ns=time.time_ns())
 
     async def _required_cids(self, command: Command, request: Request) -> Sequence[bytes]:
         """Return the CIDs of the arguments in the URL and in the body."""

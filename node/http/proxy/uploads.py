@@ -7,7 +7,6 @@ A response names no CID until all content is stored.
 
 from __future__ import annotations
 
-import time
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
 from dataclasses import replace
@@ -22,7 +21,6 @@ from node.http.backend import Backend
 from node.http.body import BodyStream
 from node.http.errors import APIError
 from node.http.json_objects import JSONObject, Lines
-from node.http.pin_options import pin_options
 from node.http.proxy.command import Command
 from node.http.proxy.replies import streamed
 from node.http.upload.request import UploadRequest, upload_request
@@ -54,13 +52,14 @@ class UploadCommands:
         self._uploads = backend.content.uploads
         self._pins = backend.pins
         self._ipfs = backend.ipfs
+        self._backend = backend
         self._config = backend.config
 
     async def add(self, command: Command, request: Request) -> ASGIApp:
         """Handle ``add`` like ``POST /add``. Accepts the options of both Kubo and IPFS Cluster."""
         _refuse_unsupported(command)
         upload = replace(
-            upload_request(_in_cluster_names(command).query, self._config),
+            await upload_request(_in_cluster_names(command).query, self._backend),
             timeout_s=command.timeout_s(self._config.operation_timeout_s),
         )
         is_silent = command.flag("silent")
@@ -87,9 +86,9 @@ class UploadCommands:
 
     async def _put(self, command: Command, request: Request) -> AsyncGenerator[list[JSONObject]]:
         self._pins.check_may_write()
-        defaults, is_local = self._config.replication, command.flag("local")
-        pin = pin_options(command.query, defaults=defaults, now_ns=time.time_ns())
+        is_local = command.flag("local")
         timeout_s = command.timeout_s(self._config.operation_timeout_s)
+        pin = await self._backend.pin_options(command.query, timeout_s)
         unpinned = command.changed({"pin": "false", "encoding": "json", "enc": None, "local": None})
         lines: list[JSONObject] = []
         roots: dict[bytes, None] = {}

@@ -33,7 +33,7 @@ class AddHandlers:
         ]
 
     async def _add(self, request: Request) -> ArrayResponse | StreamResponse:
-        upload = upload_request(request.query_params, self._backend.config)
+        upload = await upload_request(request.query_params, self._backend)
         if upload.importing.is_nocopy:  # Kubo then reads the files or URLs that the client names.
             require_role(request.scope, Role.ADMIN, "an upload with nocopy")
         content_type = request.headers.get("content-type", "")

@@ -6,8 +6,6 @@ route, because Go peers and earlier releases ignore unknown options, and would r
 
 from __future__ import annotations
 
-import time
-
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
@@ -18,7 +16,7 @@ from node.http.backend import Backend
 from node.http.errors import APIError
 from node.http.json_objects import json_response
 from node.http.option_changes import OptionChanges
-from node.http.pin_options import pin_options, timeout_of
+from node.http.pin_options import timeout_of
 from node.http.rest.pins import PinHandlers
 from pinstate.pin import Pin
 
@@ -39,7 +37,7 @@ class AdoptHandlers:
     async def _adopt(self, request: Request) -> Response:
         config, query = self._backend.config, request.query_params
         timeout_s = timeout_of(query, config.operation_timeout_s)
-        options = pin_options(query, defaults=config.replication, now_ns=time.time_ns())
+        options = await self._backend.pin_options(query)
         pin = options.replace(cid=await self._paths.resolve(request.path_params["path"]))
         changes = OptionChanges(self._backend, request)
         return json_response(await changes.write(self.adopt, pin, timeout_s))

@@ -68,9 +68,9 @@ class BulkHandlers:
             raise APIError(400, "the CID after /pins/ is missing; send a list of pins to /pins")
         query, body = request.query_params, BodyStream(request)
         require_admin = partial(require_role, request.scope, Role.ADMIN)
-        return StreamResponse(self.change(request.method, query, body, require_admin))
+        return StreamResponse(await self.change(request.method, query, body, require_admin))
 
-    def change(
+    async def change(
         self,
         method: str,
         query: QueryParams,
@@ -81,9 +81,10 @@ class BulkHandlers:
 
         ``require_admin`` takes the name of an action, and raises ``APIError`` unless the sender is an admin.
         """
-        change = (
-            PinImport(self._backend, query, require_admin).add if method == "POST" else self._remove
-        )
+        change: _Change = self._remove
+        if method == "POST":
+            options = await self._backend.pin_options(query)
+            change = PinImport(self._backend, query, options, require_admin).add
         return _results(body, change, timeout_of(query, self._timeout_s))
 
     async def _remove(self, fields: JSONObject, timeout_s: float) -> None:

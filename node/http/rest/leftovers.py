@@ -11,7 +11,6 @@ IPFS Cluster has no such path.
 
 from __future__ import annotations
 
-import time
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import TYPE_CHECKING, Final, TypeAlias
 
@@ -22,7 +21,7 @@ from node.http.backend import Backend
 from node.http.body import read_body
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure, bad_request
 from node.http.json_objects import JSONObject, StreamResponse, parse_object
-from node.http.pin_options import cid_of, pin_options, timeout_of
+from node.http.pin_options import cid_of, timeout_of
 from node.rpc.asking import call_each
 from node.rpc.iteration import closing
 from node.work.batches import batched
@@ -59,7 +58,7 @@ class LeftoverHandlers:
     async def _adopt(self, request: Request) -> StreamResponse:
         backend, query = self._backend, request.query_params
         timeout_s = timeout_of(query, backend.config.operation_timeout_s)
-        options = pin_options(query, defaults=backend.config.replication, now_ns=time.time_ns())
+        options = await backend.pin_options(query)
         wanted = (backend.consensus.peer_id.multihash, *(options.user_allocations or ()))
 
         async def adopt(cid: bytes, mode: PinMode) -> None:

@@ -8,7 +8,6 @@ it is, of any type, and ``expected`` is null if the leader must lack the pin. On
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 
 import trio
@@ -18,7 +17,7 @@ from node.content.placement.replaced_pins import unmarked
 from node.http.backend import Backend
 from node.http.errors import APIError, bad_request
 from node.http.json_objects import JSONObject
-from node.http.pin_options import pin_of_json, pin_options, with_given_options
+from node.http.pin_options import check_expiry, pin_of_json, with_given_options
 from pinstate.pin import Pin, PinMode, PinType
 from pinstate.pin_json import pin_from_json
 from pinstate.pin_protobuf import decode_pin, encode_pin
@@ -28,16 +27,18 @@ class PinImport:
     """Adds the pins of one request."""
 
     def __init__(
-        self, backend: Backend, query: QueryParams, require_admin: Callable[[str], None]
+        self,
+        backend: Backend,
+        query: QueryParams,
+        options: Pin,
+        require_admin: Callable[[str], None],
     ) -> None:
-        """Raise ``APIError`` if an option in ``query`` is malformed."""
+        """``options`` are those in ``query``."""
         self._consensus = backend.consensus
         self._pins = backend.pins
         self._query = query
         self._require_admin = require_admin
-        self._options = pin_options(
-            query, defaults=backend.config.replication, now_ns=time.time_ns()
-        )
+        self._options = options
 
     async def add(self, fields: JSONObject, timeout_s: float) -> None:
         """Add the pin of one line."""
@@ -47,17 +48,26 @@ class PinImport:
             await self._write_exact(fields, timeout_s)
             return
         deadline = trio.current_time() + timeout_s
-        pin = pin_of_json(fields, self._options, now_ns=time.time_ns())
+
+        def left_s() -> float:
+            return deadline - trio.current_time()
+
+        async def check(pin: Pin) -> None:
+            if pin.expire_at:
+                check_expiry(pin, await self._pins.time_for_expiry(timeout_s=left_s()))
+
+        pin = pin_of_json(fields, self._options)
+        await check(pin)
         if self._keeps_options(fields):
-            stored = await self._pins.ensure(pin, timeout_s=timeout_s)
-            pin = with_given_options(stored, pin, fields, self._query, now_ns=time.time_ns())
+            stored = await self._pins.ensure(pin, timeout_s=left_s())
+            pin = with_given_options(stored, pin, fields, self._query)
             if pin != stored:
-                left_s = deadline - trio.current_time()
-                await self._pins.pin(pin.replace(pin_update=None), timeout_s=left_s)
+                await check(pin)
+                await self._pins.pin(pin.replace(pin_update=None), timeout_s=left_s())
         elif "expected" in fields:
-            await self._correct(fields["expected"], pin, timeout_s)
+            await self._correct(fields["expected"], pin, left_s())
         else:
-            await self._pins.pin(pin, timeout_s=timeout_s)
+            await self._pins.pin(pin, timeout_s=left_s())
 
     def _keeps_options(self, fields: JSONObject) -> bool:
         return not (fields.get("type") or "expected" in fields or self._options.pin_update)

@@ -8,7 +8,6 @@ acknowledged before it, and fails if no leader answers.
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import AsyncGenerator
 from contextlib import suppress
 from typing import Final
@@ -30,7 +29,7 @@ from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
 from node.http.json_objects import StreamResponse, json_response, marked_if_broken
 from node.http.option_changes import OptionChanges
-from node.http.pin_options import cid_of, flag, pin_options, timeout_of, wanted_types
+from node.http.pin_options import cid_of, flag, timeout_of, wanted_types
 from node.http.roles import REST_ROLES, require_role, role_of
 from node.pinset.stored_state import look_up, pages_of
 from pinstate.pin import Pin
@@ -56,7 +55,6 @@ class PinHandlers:
         self._pins = backend.pins
         self._ipfs = backend.ipfs
         self._timeout_s = backend.config.operation_timeout_s
-        self._replication = backend.config.replication
         self._last_query: dict[bytes, tuple[Pin, float]] = {}
 
     def routes(self) -> list[Route]:
@@ -93,25 +91,27 @@ class PinHandlers:
         return serve
 
     async def _add(self, request: Request) -> Response:
-        options, timeout_s = self._parse_query(request.scope["query_string"])
+        options, timeout_s = await self._parse_query(request.scope["query_string"])
         pin = options.replace(cid=await self.resolve(request.path_params["path"]))
         changes = OptionChanges(self._backend, request)
         return json_response(await changes.write(self._pins.pin, pin, timeout_s))
 
     async def _pin(self, path: str, query: bytes) -> Response:
-        options, timeout_s = self._parse_query(query)
+        options, timeout_s = await self._parse_query(query)
         pin = options.replace(cid=await self.resolve(path))
         body = pin_to_json(await self._pins.pin(pin, timeout_s=timeout_s))
         return Response(msgspec.json.encode(body) + b"\n", media_type="application/json")
 
-    def _parse_query(self, text: bytes) -> tuple[Pin, float]:
+    async def _parse_query(self, text: bytes) -> tuple[Pin, float]:
         """Return the options and the timeout. A client usually sends the same ones with each pin."""
         if (parsed := self._last_query.get(text)) is None:
-            query = QueryParams(text)
-            options = pin_options(query, defaults=self._replication, now_ns=time.time_ns())
-            parsed = options, timeout_of(query, self._timeout_s)
-            if options.expire_at is None:  # An expiry depends on the time of the request.
-                self._last_query = {text: parsed}
+            query, began = QueryParams(text), trio.current_time()
+            options = await self._backend.pin_options(query)
+            timeout_s = timeout_of(query, self._timeout_s)
+            if options.expire_at:  # An expiry depends on the time of the request.
+                return options, timeout_s - (trio.current_time() - began)
+            parsed = options, timeout_s
+            self._last_query = {text: parsed}
         return parsed
 
     async def _remove(self, request: Request) -> Response:

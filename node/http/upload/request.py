@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import time
 from dataclasses import dataclass
 from typing import Final
 
 from starlette.datastructures import QueryParams
 
-from node.config.settings import APIConfig
+from node.http.backend import Backend
 from node.http.errors import APIError
-from node.http.pin_options import flag, pin_options, timeout_of
+from node.http.pin_options import flag, timeout_of
 from node.ipfs.importer import ImportOptions
 from pinstate.pin import Pin
 
@@ -35,20 +34,20 @@ class UploadRequest:
     """The timeout of each commit."""
 
 
-def upload_request(query: QueryParams, config: APIConfig) -> UploadRequest:
-    """Read the options of IPFS Cluster's ``POST /add``, or raise ``APIError``."""
+async def upload_request(query: QueryParams, backend: Backend) -> UploadRequest:
+    """Read the options of IPFS Cluster's ``POST /add``, or raise ``APIError`` or ``RaftError``."""
     query = QueryParams([p for p in query.multi_items() if p[0] not in _IGNORED])
     is_car = _choice(query, "format", "unixfs", "car") == "car"
     if is_car and flag(query, "wrap-with-directory"):
         raise APIError(400, "a CAR upload takes one file, which cannot be wrapped with a directory")
     return UploadRequest(
-        pin=pin_options(query, defaults=config.replication, now_ns=time.time_ns()),
+        pin=await backend.pin_options(query),
         importing=_import_options(query),
         is_car=is_car,
         is_local=flag(query, "local"),
         is_pinned=not flag(query, "no-pin"),
         is_streamed=flag(query, "stream-channels", default=True),
-        timeout_s=timeout_of(query, config.operation_timeout_s),
+        timeout_s=timeout_of(query, backend.config.operation_timeout_s),
     )
 
 

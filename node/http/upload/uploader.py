@@ -112,7 +112,7 @@ class Uploader:
                 is_pinned=request.is_pinned,
                 unpinned_blocks=car,
                 note_blocks=count_blocks,
-                amend=await changes.prepare(request.timeout_s) if changes else None,
+                amend=await changes.prepare(roots, request.timeout_s) if changes else None,
                 timeout_s=request.timeout_s,
             )
         except MissingBlocks as error:

@@ -246,6 +246,14 @@ FAULTS = (
     ),
     # One wrong clock removes nothing.
     _fault(
+        "a member sets an expiry by its own clock",
+        "content.members.clocks:Clocks.now",
+        "else agreed + elapsed",
+        "else now",
+        "an expiry is right",
+        world=_world("pin_with_expiry", faults=("shift_clock",), files=40, request_pause_s=2),
+    ),
+    _fault(
         "a member expires pins by its own clock",
         "content.members.clocks:Clocks.agreed_time",
         "None if agreed is None else agreed + _elapsed_ns()",

@@ -53,6 +53,13 @@ class KnownLimits:
                     if machine.is_go and str(machine.peer) not in members.ids:
                         self._outside_at[machine] = now
 
+    def explains_lifetime(self, cid: bytes) -> bool:
+        """The cluster has one voter, whose wrong clock may have set the expiry of ``cid``."""
+        self.note_members()
+        since = trio.current_time() - EVIDENCE_S
+        is_wrong = any(s and at > since for s, at in self._single_clocks.items())
+        return is_wrong and self._note(ONE_CLOCK, cid)
+
     def explains_expiry(self, pin: Pin) -> bool:
         """The cluster has one voter, and ``pin`` has expired by that voter's clock."""
         self.note_members()

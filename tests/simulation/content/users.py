@@ -10,9 +10,10 @@ from urllib.parse import urlencode
 import trio
 
 from node.ipfs.car import Block
+from node.limits import CLOCK_TOLERANCE_S
 from pinstate.cid import cid_text, parse_cid
 from pinstate.pin import Pin
-from pinstate.pin_json import time_text
+from pinstate.pin_json import parse_time, time_text
 from tests.simulation.content.asgi import Reply
 from tests.simulation.content.cluster import Cluster
 from tests.simulation.content.journal import BLOCKS, FILES
@@ -108,7 +109,15 @@ class Users:
         cid = self._provided_cid()
         for _ in range(self._rng.choice([1, 2])):
             lifetime_s = self._rng.choice([10, 30, 3000])
-            await self._pin(cid, {"expire-at": time_text(wall_clock() + lifetime_s * 10**9)})
+            earliest = wall_clock() + lifetime_s * 10**9
+            options = {"expire-at": time_text(earliest)}, {"expire-in": f"{lifetime_s}s"}
+            reply = await self._pin(cid, options[self._pinset.request_count(cid) % 2])
+            if reply.is_success and not self._cluster.known_limits.explains_lifetime(cid):
+                expiry, latest = reply.objects[0]["expire_at"], wall_clock() + lifetime_s * 10**9
+                is_right = earliest - CLOCK_TOLERANCE_S * 10**9 <= parse_time(expiry) <= latest
+                self._journal.check(
+                    is_right, "an expiry is right", f"{lifetime_s} s end at {expiry}"
+                )
             await trio.sleep(min(lifetime_s, 30) + self._rng.uniform(-2, 10))
 
     async def remove(self, cid: bytes = b"") -> None:

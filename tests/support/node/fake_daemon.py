@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import threading
+import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -11,6 +12,9 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, NamedTuple
 from urllib.parse import parse_qsl, urlsplit
 
+from node.rpc.pin_status import CLOCK_CID
+from pinstate.cid import cid_text
+from pinstate.pin_fields import time_text
 from tests.support.paths import VECTORS
 
 EXAMPLES = VECTORS / "fixtures/ipfs-cluster/service/rest-examples.json"
@@ -41,15 +45,25 @@ class FakeDaemon:
     answers: dict[str, Answer | Callable[[Request], Answer]] = field(default_factory=dict)
     """By method and path. The last one wins over the recorded answer of a real peer."""
     requests: list[Request] = field(default_factory=list)
+    """Without the questions for the time."""
+    clock_offsets_s: tuple[int | None, ...] = (0,)
+    """How far each member's clock is ahead of this machine's. None is a member that does not answer."""
 
     def example(self, name: str) -> Any:
         """Return a recorded answer."""
         return json.loads(json.loads(EXAMPLES.read_bytes())[name]["body"].splitlines()[0])
 
     def answer(self, request: Request) -> Answer:
+        if request.name == f"GET /pins/{cid_text(CLOCK_CID)}":
+            return ndjson({"peer_map": dict(enumerate(map(_clock_status, self.clock_offsets_s)))})
         self.requests.append(request)
         found = self.answers.get(request.name, Answer(b'{"code":404,"message":"not found"}', 404))
         return found if isinstance(found, Answer) else found(request)
+
+
+def _clock_status(offset_s: int | None) -> dict[str, str]:
+    status = "cluster_error" if offset_s is None else "unpinned"
+    return {"status": status, "timestamp": time_text(time.time_ns() + (offset_s or 0) * 10**9)}
 
 
 def _read_body(handler: BaseHTTPRequestHandler) -> bytes:

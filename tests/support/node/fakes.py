@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import tempfile
+import time
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
@@ -334,6 +335,9 @@ class FakeClusterPins:
     recovered: list[bytes] = field(default_factory=list)
     moves = holders = trackers = None
     """Drains and repairs take these parts when the API is built. Their tests use real ones."""
+
+    async def time_for_expiry(self, *, timeout_s: float) -> int:
+        return time.time_ns()
 
     def check_may_write(self) -> None:
         pass

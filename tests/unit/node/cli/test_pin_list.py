@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from node import limits
 from node.errors import NodeError
 from node.pinlist.limits import MAX_LINE_CHARS
 from node.pinlist.reader import seekable
+from pinstate.pin_fields import time_text
 from tests.support.node.cli_runner import Run
 from tests.support.node.fake_daemon import Answer, FakeDaemon, Request, ndjson
 from tests.support.node.fakes import CID_ABSENT, CID_V0, CID_V1, FakeConsensus
@@ -101,6 +103,25 @@ def test_peer_adds_the_lifetime_of_a_list_to_its_own_clock(run: Run, daemon: Fak
 
     sent = [(request.query.get("expire-in"), pins_in(request)) for request in daemon.requests]
     assert (0, [("60.000000s", [{"cid": CID_V0}]), (None, [own])]) == (ran.code, sent)
+
+
+@pytest.mark.parametrize(
+    ("offsets_s", "count"),
+    [((-9000,), 3), ((9000,), 1), ((-9000, 0, -9000), 3), ((0, 9000), 2), ((9000, None), 2)],
+    ids=["is ahead", "is behind", "shares a wrong clock", "tie", "lone wrong member"],
+)
+def test_clocks_of_the_members_decide_which_pins_have_expired(
+    run: Run, daemon: FakeDaemon, offsets_s: tuple[int | None, ...], count: int
+) -> None:
+    daemon.answers["POST /pins"], daemon.clock_offsets_s = answering({}), offsets_s
+    pins = [
+        {"cid": cid, "expire_at": time_text(time.time_ns() + hours * 3600 * 10**9)}
+        for cid, hours in ((CID_V0, 9), (CID_V1, 1), (CID_ABSENT, -1))
+    ]
+
+    ran = run("--host", daemon.url, "pin", "import", "-", stdin=ndjson(*pins).body)
+
+    assert (0, pins[:count]) == (ran.code, pins_in(daemon.requests[0]))
 
 
 def test_options_of_pin_add_apply_to_the_whole_list(run: Run, daemon: FakeDaemon) -> None:

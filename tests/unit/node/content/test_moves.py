@@ -232,11 +232,10 @@ async def test_member_whose_clock_is_off_is_named(autojump_clock, wrong) -> None
     assert {wrong: 3600} == clocks.offsets_s
 
 
-async def test_peer_whose_clock_is_behind_sets_no_expiry(autojump_clock) -> None:
+async def test_peer_whose_clock_is_behind_sets_no_expiry_by_it(autojump_clock) -> None:
     member = _member(clock_offsets_s={OTHER: 7200, THIRD: 7200})
 
-    with pytest.raises(ProposalRefused, match="7200 s behind"):
-        await member.pins().pin(_pin(-1, expire_at=3600 * NANOSECONDS_PER_S), timeout_s=5)
+    assert 7200 * NANOSECONDS_PER_S == await member.pins().time_for_expiry(timeout_s=5)
 
 
 # -- sharded files, and draining

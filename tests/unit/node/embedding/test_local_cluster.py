@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from unittest.mock import MagicMock
 
 import pytest
@@ -10,6 +11,7 @@ import trio
 from node import OutcomeUnknown, Unavailable
 from node.config.settings import ReplicationFactors
 from node.embedding.local_cluster import LocalCluster
+from node.http.backend import Backend
 from tests.support.node.embedded_peers import cid
 
 
@@ -25,6 +27,7 @@ async def test_change_that_hangs_has_an_unknown_outcome_and_a_read_is_unavailabl
 
     backend = MagicMock()
     backend.config.replication = ReplicationFactors()
+    backend.pin_options = partial(Backend.pin_options, backend)
     backend.pins.pin = backend.pins.unpin = backend.content.status.sized_status = hang
     began = trio.current_time()
 

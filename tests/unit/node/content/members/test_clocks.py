@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from unittest.mock import patch
 
 import pytest
 import trio
 
+from node.content.members.member_trackers import MemberTrackers
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
 from pinstate.pin import NANOSECONDS_PER_S
 from raft_over_libp2p.errors import ProposalRefused
 from tests.support.node.cluster_fakes import OTHER, OWN, THIRD, Member
-from tests.unit.node.content.replication.rounds_rig import CID, pin_on
+from tests.unit.node.content.replication.rounds_rig import CID
 
 DAY_S = 86400
 
@@ -39,7 +41,7 @@ async def test_status_without_the_present_time_is_no_reading_of_a_clock(
 
 
 @pytest.mark.parametrize("trouble", ["no agreement", "lags", "is no voter", "was alone"])
-async def test_peer_with_the_slowest_clock_sets_no_expiry(autojump_clock, trouble) -> None:
+async def test_peer_with_the_slowest_clock_sets_no_expiry_by_it(autojump_clock, trouble) -> None:
     member = Member(clock_offsets_s={OTHER: DAY_S, THIRD: DAY_S}).answer_statuses()
     content = member.content()
     if trouble == "no agreement":
@@ -49,9 +51,34 @@ async def test_peer_with_the_slowest_clock_sets_no_expiry(autojump_clock, troubl
     elif trouble == "is no voter":
         member.consensus.non_voters.add(OWN)
     else:
-        with patch.object(member.monitor, "silent", {OTHER, THIRD}):
-            await content.clocks.agreed_time()
+        with patch.object(member.monitor, "silent", {OTHER, THIRD}), pytest.raises(ProposalRefused):
+            await content.clocks.now()
         await trio.sleep(2)
 
-    with pytest.raises(ProposalRefused, match="behind"):
-        await content.pins.pin(pin_on().replace(expire_at=3600 * NANOSECONDS_PER_S), timeout_s=5)
+    if trouble == "no agreement":
+        with pytest.raises(ProposalRefused, match="agrees on the time"):
+            await content.pins.time_for_expiry(timeout_s=5)
+    else:
+        now_s = await content.pins.time_for_expiry(timeout_s=5) / NANOSECONDS_PER_S
+        assert pytest.approx(DAY_S + trio.current_time()) == now_s
+
+
+async def test_only_voter_uses_its_own_clock_until_others_vote(autojump_clock) -> None:
+    member = Member(clock_offsets_s={OWN: DAY_S, OTHER: 1, THIRD: 1}).answer_statuses()
+    member.consensus.non_voters |= {OTHER, THIRD}
+    clocks = member.content().clocks
+    assert DAY_S * NANOSECONDS_PER_S == await clocks.now()
+
+    member.consensus.non_voters.clear()
+    assert NANOSECONDS_PER_S == await clocks.now()
+
+
+@pytest.mark.parametrize("silent", [{THIRD}, {OTHER, THIRD}], ids=len)
+async def test_expiry_waits_only_for_a_majority(autojump_clock, silent) -> None:
+    async def status(_trackers, peer, cid, **_) -> PinInfo:
+        await trio.sleep(DAY_S * (peer in silent))
+        return PinInfo(cid=cid, status=TrackerStatus.UNPINNED, since=1, peer=peer)
+
+    refusal = pytest.raises(ProposalRefused, match="in time") if OTHER in silent else nullcontext()
+    with patch.object(MemberTrackers, "status", status), refusal:
+        assert 0 == await Member().content().pins.time_for_expiry(timeout_s=5)

@@ -8,6 +8,7 @@ import trio
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
 from pinstate.state import PinState
+from tests.support.node.cluster_fakes import OTHER, THIRD
 from tests.support.node.proxy_rig import Rig
 
 OLD, NEW = (Pin.of(raw_sha256_cid(text)) for text in (b"old", b"new"))
@@ -41,6 +42,7 @@ async def test_updated_pin_expires_no_sooner_than_requested(
     autojump_clock, rig: Rig, query
 ) -> None:
     rig.member.consensus.pins = PinState([OLD.replace(expire_at=7 * 10**18 if query else None)])
+    rig.member.consensus.non_voters |= {OTHER, THIRD}  # These fakes do not tell their time.
 
     await rig.ask(f"pin/update?arg={OLD.cid_text}&arg={NEW.cid_text}&unpin=false{query}")
 

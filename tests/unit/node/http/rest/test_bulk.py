@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from pathlib import Path
 from typing import Any
 
@@ -39,8 +40,11 @@ async def _results(
     query: str = "",
     pins: FakeClusterPins | None = None,
 ) -> list[dict[str, Any]]:
+    today = dict.fromkeys(consensus.peers(), round(time.time()))
     async with api_client(
-        consensus, folder, pins=pins or Member(consensus).answer_statuses().pins()
+        consensus,
+        folder,
+        pins=pins or Member(consensus, clock_offsets_s=today).answer_statuses().pins(),
     ) as client:
         answer = await client.request(method, f"/pins{query}", content="\n".join(lines))
     assert answer.status_code in {200, 204}
