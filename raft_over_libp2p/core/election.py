@@ -27,6 +27,8 @@ _QUIET_TIMEOUTS_UNTIL_REMOVED: Final = 10
 _HANG_UPS_UNTIL_UNSUPPORTED: Final = 3
 """Consecutive closed streams after which a voter counts as not supporting pre-votes. A peer that
 crashes closes its stream once, and cannot be reached after that."""
+_WRITES_PER_VOTE: Final = 2
+"""A voter may have to finish another write before it writes its vote."""
 
 
 def may_campaign(state: State) -> bool:
@@ -106,6 +108,7 @@ class VoteCall(PendingCall):
     """A RequestVote or a RequestPreVote."""
 
     peer: ServerID
+    candidate: Candidate
 
 
 class Candidate:
@@ -121,6 +124,14 @@ class Candidate:
         self._refused: set[ServerID] = set()
         """Voters that refused."""
         self.newer_term = NO_TERM
+        self._began_at = state.now
+
+    @property
+    def waits_for_disk(self) -> bool:
+        """Whether the vote for this server is being written. Only a sole voter waits for a stalled disk."""
+        state = self._state
+        is_alone = state.membership.latest.configuration.voters == (state.id,)
+        return self.phase is Phase.SAVING_VOTE and (is_alone or not state.is_write_stalled)
 
     def note_refusals(self) -> None:
         """Record at the end of the round whether a majority refused."""
@@ -147,6 +158,9 @@ class Candidate:
         if state.writes.vote_write > state.writes.persisted_write:
             return Outcome.OPEN
         self.phase = Phase.VOTE
+        needed_s = min(_WRITES_PER_VOTE * (state.now - self._began_at), state.stall_s)
+        if needed_s > state.config.election_timeout_s:
+            state.election_at = state.now + state.random_timeout(needed_s)
         return self._request(
             RequestVoteRequest(
                 term=state.term,
@@ -161,7 +175,7 @@ class Candidate:
         state = self._state
         for peer in state.membership.latest.configuration.voters:
             if peer != state.id:
-                state.call(peer, request, VoteCall(peer))
+                state.call(peer, request, VoteCall(peer, self))
         return self._count(state.id, granted=True)
 
     def on_response(self, call: VoteCall, response: Response) -> Outcome:

@@ -11,6 +11,7 @@ from typing import Final
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.config import RaftConfig
+from raft_over_libp2p.core.disk_pace import DISK_HANGS, DISK_STALLED
 from raft_over_libp2p.core.membership import PlacedConfiguration
 from raft_over_libp2p.core.membership_change import (
     ChangeKind,
@@ -61,6 +62,11 @@ _HEARTBEATS_PER_TIMEOUT: Final = 10
 _HEARTBEATS_PER_LEASE: Final = 5
 _MAX_HEARTBEAT_INTERVAL_S: Final = 0.25
 """Keeps followers with the default timeouts in contact while an operator raises those of each server."""
+_TIMEOUTS_FOR_SUCCESSOR: Final = 2
+_WRITES_PER_TRANSFER: Final = 6
+"""The target of a transfer needs up to three writes to catch up. Two votes follow, and one write is spare."""
+_WRITES_PER_ROUND: Final = 3
+"""A learner finishes its current write, then the entries in flight, and then the rest of a round."""
 
 
 def heartbeat_interval_s(config: RaftConfig) -> float:
@@ -107,7 +113,9 @@ class Leader:
         self._uncommitted_bytes = 0
         self._proposed: deque[tuple[Index, int]] = deque()
         self._heartbeat_at = math.inf
-        self._began_at = state.now
+        self._began_at = self._committed_at = state.now
+        self._overtaken = (NO_INDEX, state.now)
+        """A committed index and the time of its commit. It is kept until that entry is durable here."""
         self._quorum_at = state.now + state.config.leader_lease_timeout_s
         self._use_configuration(self.term_start)
 
@@ -198,6 +206,8 @@ class Leader:
                 f"{waiting} bytes of entries wait for a majority; "
                 f"at most {limits.MAX_UNCOMMITTED_BYTES} may: try again later"
             )
+        if log.undurable_bytes > limits.MAX_UNCOMMITTED_BYTES:
+            raise ProposalRefused("too many entries wait for the leader's disk: try again later")
         log.append(entries)
         self._uncommitted_bytes += size
         self._proposed.append((entries[-1].index, size))
@@ -221,6 +231,7 @@ class Leader:
         if index <= state.commit_index or index < self.term_start:
             return
         state.commit_to(index)
+        self._committed_at = state.now
         while self._proposed and self._proposed[0][0] <= index:
             self._uncommitted_bytes -= self._proposed.popleft()[1]
         for peer in self.peers.values():
@@ -436,6 +447,8 @@ class Leader:
         peer = call.peer
         peer.heartbeats_inflight -= 1
         if not isinstance(response, AppendEntriesResponse):
+            if isinstance(response, ErrorResponse) and response.error == DISK_HANGS:
+                peer.note_failure(DISK_HANGS)
             if self.peers.get(peer.id) is peer:  # A full disk may have cost it the commit index.
                 peer.owe_commit_again()
             return
@@ -466,16 +479,18 @@ class Leader:
 
     def next_timer(self) -> float:
         """Return the time of this leader's next task."""
-        times = [self._heartbeat_at, self._quorum_at, self._disk_deadline()]
+        times = [self._heartbeat_at, self._quorum_at]
         times.extend([min(peer.retry_at, peer.commit_at) for peer in self.peers.values()])
         return min(times)
 
     def on_timer(self) -> None:
         """Stop leading without a quorum or a working disk. Otherwise send what is due."""
         state = self._state
+        if state.log.durable_index >= self._overtaken[0]:
+            self._overtaken = state.commit_index, self._committed_at
         if state.now >= self._quorum_at:
             self._quorum_at = self._quorum_contact() + state.config.leader_lease_timeout_s
-        if state.now >= self._quorum_at or state.now >= self._disk_deadline():
+        if state.now >= self._quorum_at or self._gives_way_for_disk():
             # No majority responds (thesis 6.2), or our own write does not end (rule 23).
             self.must_step_aside = True
             return
@@ -497,8 +512,33 @@ class Leader:
         return reached_by_majority(contacts, -math.inf)
 
     def _disk_deadline(self) -> float:
-        since = self._state.writes.pending_since
-        return math.inf if since is None else since + self._state.config.election_timeout_s
+        """Return when to give way to voters that commit without this leader's disk, if any do."""
+        state = self._state
+        index, since = self._overtaken
+        if state.log.durable_index >= index:
+            return math.inf
+        heard = [peer for peer in self.voters if self._is_in_contact(peer)]
+        has_majority = len(heard) >= majority(len(self.voters) + self.is_voter)
+        is_waiting = state.commit_index < state.log.last_index
+        are_stalled_too = is_waiting and state.now - self._committed_at > state.stall_s / 2
+        can_lead = any(not peer.is_loading for peer in heard)
+        can_help = has_majority and can_lead and not are_stalled_too
+        return since + state.stall_s if can_help else math.inf
+
+    @property
+    def is_disk_stalled(self) -> bool:
+        """Whether this leader is about to step aside. It takes no proposals, so a successor catches up."""
+        return self._state.now >= self._disk_deadline()
+
+    def _gives_way_for_disk(self) -> bool:
+        """Return whether to step aside now. The leader first waits briefly for a successor."""
+        state = self._state
+        late_s = state.now - self._disk_deadline()
+        wait_s = _TIMEOUTS_FOR_SUCCESSOR * state.config.election_timeout_s
+        if late_s < 0 or (late_s < wait_s and not self.successor()):
+            return False
+        state.alarm(None, DISK_STALLED)
+        return True
 
     def rearm(self) -> None:
         """Restart the lease, and send heartbeats at once."""
@@ -611,12 +651,13 @@ class Leader:
         """Return whether a round has just ended that took less than an election timeout.
 
         In a round, the peer gets all entries that were committed at its start (thesis 4.2.1). A peer
-        with longer rounds would delay commits as a voter.
+        with longer rounds would delay commits as a voter. A leader with a slow disk allows more time.
         """
         if peer.round_goal is None or peer.match_index >= peer.round_goal:
             state = self._state
             is_done = peer.round_goal is not None
-            is_quick = state.now - peer.round_began_at < state.config.election_timeout_s
+            limit_s = state.timeout_for_writes_s(_WRITES_PER_ROUND)
+            is_quick = state.now - peer.round_began_at < limit_s
             peer.round_goal, peer.round_began_at = state.commit_index, state.now
             return is_done and is_quick
         return False
@@ -646,7 +687,8 @@ class Leader:
         state = self._state
         state.check_no_transfer()
         peer = self._best_voter() if target is None else self._named_voter(target)
-        state.transfer = Transfer(peer.id, state.now, state.now + state.config.election_timeout_s)
+        deadline = state.now + state.timeout_for_writes_s(_WRITES_PER_TRANSFER)
+        state.transfer = Transfer(peer.id, state.now, deadline)
         return peer.id
 
     def _is_in_contact(self, peer: Replication) -> bool:

@@ -28,6 +28,7 @@ from typing import Any, Final
 from raft_over_libp2p import limits
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.core import follower, forks, voting
+from raft_over_libp2p.core.disk_pace import DISK_HANGS
 from raft_over_libp2p.core.election import (
     Candidate,
     Outcome,
@@ -191,7 +192,12 @@ class Machine:
     def _campaign(self, *, is_transfer: bool = False) -> None:
         """Start an election, after a pre-vote unless this is a transfer or pre-votes are disabled."""
         state = self._state
-        state.calls.clear()
+        # A pre-vote leaves the term as it is, so votes from slow disks still count (rule 23).
+        state.calls = {
+            number: call
+            for number, call in state.calls.items()
+            if isinstance(call, VoteCall) and call.candidate.phase is Phase.VOTE
+        }
         state.leader = None
         state.election_at = state.now + state.random_timeout(state.config.election_timeout_s)
         if is_transfer or state.config.pre_vote_disabled:
@@ -200,7 +206,7 @@ class Machine:
         self._candidate = Candidate(state, Phase.PRE_VOTE)
         if state.role is not Role.CANDIDATE:
             self._set_role(Role.CANDIDATE)
-        self._continue_campaign(self._candidate.request_pre_votes())
+        self._continue_campaign(self._candidate, self._candidate.request_pre_votes())
 
     def _begin_election(self, *, is_transfer: bool) -> None:
         """Enter the next term and vote for this server. When that is durable, votes are requested."""
@@ -211,9 +217,8 @@ class Machine:
         state.election_at = state.now + state.random_timeout(state.config.election_timeout_s)
         self._set_role(Role.CANDIDATE)
 
-    def _continue_campaign(self, outcome: Outcome) -> None:
-        candidate = self._candidate
-        if candidate is None or outcome is Outcome.OPEN:
+    def _continue_campaign(self, candidate: Candidate, outcome: Outcome) -> None:
+        if outcome is Outcome.OPEN:
             return
         if outcome is Outcome.NEWER_TERM:
             self._follow_term(candidate.newer_term)
@@ -282,6 +287,10 @@ class Machine:
         elif not self._accept_leader(peer, request.term):
             forks.compare_second_leader(state, peer, request)
             follower.refuse_append(state, call)
+        elif request.is_heartbeat and state.is_term_stalled:
+            # The response would wait for the disk, and the leader would blame the network.
+            state.hear_leader()
+            state.reply(call, ErrorResponse(error=DISK_HANGS))
         else:
             follower.answer_append(state, call, request)
 
@@ -375,8 +384,7 @@ class Machine:
         elif isinstance(call, SnapshotCall):
             self._require_leader().on_snapshot_response(call, response)
         elif isinstance(call, VoteCall):
-            if self._candidate is not None:
-                self._continue_campaign(self._candidate.on_response(call, response))
+            self._continue_campaign(call.candidate, call.candidate.on_response(call, response))
         elif isinstance(call, ReadIndexCall):
             self._reads.on_response(call, response)
         elif isinstance(call, TimeoutNowCall):
@@ -397,9 +405,8 @@ class Machine:
         elif isinstance(call, SnapshotCall):
             call.peer.on_snapshot_failure(call, event.reason)
         elif isinstance(call, VoteCall):
-            if self._candidate is not None:
-                outcome = self._candidate.on_failure(call, is_hung_up=event.is_hung_up)
-                self._continue_campaign(outcome)
+            outcome = call.candidate.on_failure(call, is_hung_up=event.is_hung_up)
+            self._continue_campaign(call.candidate, outcome)
         elif isinstance(call, ReadIndexCall):
             self._reads.on_failure(call, is_unsupported=event.is_unsupported)
         elif isinstance(call, TimeoutNowCall) and state.transfer is call.transfer:
@@ -418,13 +425,13 @@ class Machine:
         state = self._state
         if event.write <= state.writes.persisted_write:
             return  # reported already, or a write of an earlier machine
-        state.writes.persisted(event.write)
+        state.writes.persisted(event.write, state.now)
         state.log.persisted(event.write)
         state.ready.send.extend(
             state.held_replies.release(state.writes.persisted_write, state.log.durable_index)
         )
         if self._candidate is not None:
-            self._continue_campaign(self._candidate.on_persisted())
+            self._continue_campaign(self._candidate, self._candidate.on_persisted())
         if self._leader is not None:
             self._leader.advance_commit()
 
@@ -466,7 +473,7 @@ class Machine:
         if now >= self._snapshots.check_at:
             self._snapshots.on_timer()
         if state.transfer is not None and now >= state.transfer.deadline:
-            duration_s = state.config.election_timeout_s
+            duration_s = round(state.transfer.deadline - state.transfer.began_at, 3)
             state.end_transfer(f"{state.transfer.target} did not take over within {duration_s} s")
 
     def _on_election_timeout(self) -> None:
@@ -478,6 +485,9 @@ class Machine:
             return
         state.leader = None
         if self._candidate is not None:
+            if self._candidate.waits_for_disk:
+                state.arm_election_timer()
+                return
             self._candidate.note_refusals()
         if may_campaign(state):
             self._campaign()
@@ -531,10 +541,10 @@ class Machine:
         return leader.append(type, data, extensions, appended_at)
 
     def _leader_with_disk(self, now: float) -> Leader:
-        """Return the leader, if this server leads and its disk responds."""
+        """Return the leader, if this server leads and is not about to step aside for its disk."""
         state = self._state
         state.now = now
-        if self._leader is None or state.is_write_overdue:
+        if self._leader is None or self._leader.is_disk_stalled:
             raise NotLeader(None if state.leader == state.id else state.leader)
         return self._leader
 
@@ -582,7 +592,7 @@ class Machine:
         """Start to transfer leadership to ``target``, or to the best voter (thesis 3.10).
 
         Returns the ID of the target. Proposals and changes of members are refused until the
-        observation ``TransferEnded``, at most one election timeout later.
+        observation ``TransferEnded``, at most one election timeout later, or ten on a slow disk.
 
         Raises:
             NotLeader: this server is not the leader.
@@ -685,6 +695,7 @@ class Machine:
             peers=tuple(peer.status(now) for peer in peers if not peer.is_leaving),
             is_loading=state.is_loading,
             has_heard_leader=state.has_heard_commit or leader is not None,
+            disk_write_s=state.writes.duration_s(now),
         )
 
     def entries_after(self, index: Index) -> list[LogEntry]:

@@ -17,10 +17,12 @@ entry that only its snapshot covers, if its log has a stale tail after that snap
 from __future__ import annotations
 
 import math
+from collections import deque
 from dataclasses import dataclass
 from typing import Final
 
 from raft_over_libp2p import limits
+from raft_over_libp2p.core.disk_pace import DiskPace
 from raft_over_libp2p.core.messages import (
     AppendEntriesRequest,
     AppendEntriesResponse,
@@ -34,6 +36,8 @@ from raft_over_libp2p.types import NO_INDEX, NO_TERM, Index, LogEntry, ServerID,
 
 _BACK_OFF_BASE_S: Final = 0.01
 _MAX_BACK_OFF_DOUBLINGS: Final = 10
+_MAX_TIMED_BYTES: Final = 64 * 1024
+"""With more bytes in flight, a late acknowledgement may be due to the link and not to the peer's disk."""
 
 
 @dataclass(slots=True, eq=False)
@@ -79,6 +83,9 @@ class Replication:
     is_loading = False
     """Whether the peer's state machine still lacks a snapshot that the peer has acknowledged."""
     _loading_seen_at = -math.inf
+    reject_step = 1
+    heartbeats_inflight = 0
+    failed_at: float | None = None
 
     def __init__(
         self, peer: ServerID, state: State, reads: LeaderReads, next_index: Index, contact: float
@@ -93,7 +100,6 @@ class Replication:
         self.retry_at = math.inf
         self.is_unreachable = False
         """Whether the leader waits because a call failed, and not because the peer refused."""
-        self.reject_step = 1
         self.contact = contact
         """When the last response arrived; before the first one, the start of the replication.
 
@@ -107,7 +113,6 @@ class Replication:
         """Commits up to this index are sent to the peer at once, because it forwarded proposals."""
         self.commit_at = math.inf
         """When to send the commit index to an idle peer."""
-        self.heartbeats_inflight = 0
         self.is_installing = False
         """Whether a snapshot was sent and the peer has not responded yet."""
         self.snapshot_pinned: SnapshotMeta | None = None
@@ -134,7 +139,9 @@ class Replication:
         self.forgotten_at = math.inf
         """When to stop replicating to a removed peer."""
         self.last_error = self.last_failure = ""
-        self.failed_at: float | None = None
+        self._pace = DiskPace()
+        self._sent_at: deque[float] = deque()
+        """When each AppendEntries in flight was sent."""
 
     @property
     def is_leaving(self) -> bool:
@@ -220,6 +227,7 @@ class Replication:
         )
         self.reach = max(self.reach, Index(prev + len(entries)))
         self.commit_sent = max(self.commit_sent, commit_index)
+        self._sent_at.append(state.now)
         self.inflight += 1
         self.inflight_bytes += size
         state.call(self.id, request, call)
@@ -228,6 +236,9 @@ class Replication:
         """Process an acknowledgement. Return whether ``match_index`` increased."""
         self.commit_told = max(self.commit_told, call.commit_index)
         if call.epoch == self.epoch:
+            if call.length:
+                self._pace.add(self._disk_wait_s(), self._state.now)
+            self._sent_at.popleft()
             self.inflight -= 1
             self.inflight_bytes -= call.size
             self.mode = ProgressMode.REPLICATE
@@ -450,6 +461,13 @@ class Replication:
         self.epoch += 1
         self.inflight = 0
         self.inflight_bytes = 0
+        self._sent_at.clear()
+
+    def _disk_wait_s(self) -> float:
+        """Return the time by which answered heartbeats have overtaken the oldest AppendEntries in flight."""
+        if not self._sent_at or self.inflight_bytes > _MAX_TIMED_BYTES:
+            return 0.0
+        return max(0.0, self.confirmed_at - self._sent_at[0])
 
     def status(self, now: float) -> PeerProgress:
         """Return the status of this peer at ``now``."""
@@ -466,4 +484,5 @@ class Replication:
             last_failure=self.last_failure,
             last_failure_s=None if self.failed_at is None else now - self.failed_at,
             is_loading=self.is_loading,
+            disk_write_s=max(self._pace.recent_s(now), self._disk_wait_s()),
         )

@@ -13,6 +13,7 @@ from typing import Final
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.config import RaftConfig
+from raft_over_libp2p.core.disk_pace import MAX_STRETCH, STALL_TIMEOUTS
 from raft_over_libp2p.core.interfaces import ConfigurationCodec, InitialState, LogReader, Random
 from raft_over_libp2p.core.log import Log
 from raft_over_libp2p.core.membership import Membership, PlacedConfiguration
@@ -230,6 +231,27 @@ class State:
         """Whether a write has been pending for more than an election timeout (rule 23)."""
         since = self.writes.pending_since
         return since is not None and self.now - since > self.config.election_timeout_s
+
+    @property
+    def stall_s(self) -> float:
+        """How long a leader or a candidate waits for its disk (rule 23)."""
+        return STALL_TIMEOUTS * self.config.election_timeout_s
+
+    @property
+    def is_write_stalled(self) -> bool:
+        """Whether a write has been pending for ``stall_s``."""
+        since = self.writes.pending_since
+        return since is not None and self.now - since >= self.stall_s
+
+    @property
+    def is_term_stalled(self) -> bool:
+        """Whether the current term waits for a stalled disk."""
+        return self.is_write_stalled and self.writes.term_write > self.writes.persisted_write
+
+    def timeout_for_writes_s(self, count: int) -> float:
+        """Return an election timeout, or the time of ``count`` writes on a slow disk."""
+        timeout_s = self.config.election_timeout_s
+        return min(max(timeout_s, count * self.writes.pace.usual_s), MAX_STRETCH * timeout_s)
 
     # -- output
 

@@ -42,6 +42,8 @@ class PeerProgress:
     """Seconds since ``last_failure``; None if there was none."""
     is_loading: bool = False
     """Whether the peer reports ``CoreStatus.is_loading``. Go peers and releases before 0.5 never do."""
+    disk_write_s: float = 0.0
+    """How much longer the peer takes for a few entries than for a heartbeat, which needs no disk."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,3 +76,5 @@ class CoreStatus:
     """Whether this server still decodes a leader's snapshot, or applies the entries that came meanwhile."""
     has_heard_leader: bool = True
     """Whether this server has led, or has got more than heartbeats from a leader, since its start."""
+    disk_write_s: float = 0.0
+    """How long recent writes to the log took, or the age of the current write if that is more."""

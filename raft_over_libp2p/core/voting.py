@@ -82,13 +82,19 @@ def refuse_vote(state: State, call: CallID) -> None:
     state.reply_stating_term(call, RequestVoteResponse(term=state.term, granted=False))
 
 
+def _is_saving_vote_for_rival(state: State, peer: ServerID) -> bool:
+    """On slow disks, all voters would otherwise vote for themselves before the first one asks (rule 23)."""
+    is_saving = state.writes.vote_write > state.writes.persisted_write
+    return is_saving and state.hard_state.vote not in {None, peer}
+
+
 def answer_pre_vote(
     state: State, call: CallID, peer: ServerID, request: RequestPreVoteRequest
 ) -> None:
     """Respond whether a vote would be granted (thesis 9.6). This changes no state.
 
     As in hashicorp/raft, the response to a request with a higher term contains that term, and an
-    earlier vote in the same term does not matter.
+    earlier vote in the same term does not matter once it is durable.
     """
     found = _membership(state, peer, request.last_log_term, request.last_log_index)
     has_leader = _has_leader(state, peer)
@@ -97,6 +103,8 @@ def answer_pre_vote(
         and not has_leader
         and request.term >= state.term
         and state.is_up_to_date(request.last_log_term, request.last_log_index)
+        and not _is_saving_vote_for_rival(state, peer)
+        and not state.is_write_stalled
     )
     is_judged = found is not Standing.IGNORED and not has_leader
     if granted or (is_judged and request.term > state.term):

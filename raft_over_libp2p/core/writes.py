@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import dataclass, replace
 
+from raft_over_libp2p.core.disk_pace import DiskPace
 from raft_over_libp2p.core.log import Log
 from raft_over_libp2p.core.messages import AppendEntriesResponse, Response
 from raft_over_libp2p.core.ready import HardState, Reply, Write
@@ -29,6 +30,9 @@ class Writes:
         """The write that makes the whole hard state durable."""
         self._is_hard_state_owed = False
         self._pending: deque[tuple[WriteID, float]] = deque()
+        self.pace = DiskPace()
+        self._busy_since = 0.0
+        """When the disk began its current write."""
 
     def owe_hard_state(self, *, is_new_term: bool) -> None:
         """Put the hard state, which has changed, into the next write."""
@@ -44,11 +48,13 @@ class Writes:
         owed = hard_state if self._is_hard_state_owed else None
         write = log.take_unwritten(self.next_write, owed)
         self.next_write = WriteID(write.id + 1)
+        if not self._pending:
+            self._busy_since = now
         self._pending.append((write.id, now))
         self._is_hard_state_owed = False
         return write
 
-    def persisted(self, write: WriteID) -> None:
+    def persisted(self, write: WriteID, now: float) -> None:
         """Note that all writes up to ``write`` are durable.
 
         Raises:
@@ -60,6 +66,12 @@ class Writes:
         self.persisted_write = max(self.persisted_write, write)
         while self._pending and self._pending[0][0] <= write:
             self._pending.popleft()
+        self.pace.add(now - self._busy_since, now)
+        self._busy_since = now
+
+    def duration_s(self, now: float) -> float:
+        """Return how long recent writes took, or the age of the current write if that is more."""
+        return max(self.pace.recent_s(now), now - self._busy_since if self._pending else 0.0)
 
     @property
     def pending_since(self) -> float | None:

@@ -44,7 +44,10 @@ class TransferCheck:
         if not server.log.latest.configuration.is_voter(target) or target == server.id:
             violated("transfers", f"{server.id} hands over to {target}")
         self._target = target
-        self._deadline = server.local_now() + server.config.election_timeout_s
+        timeout_s = server.config.election_timeout_s
+        write_s = 0 if server.is_go else server.machine._state.writes.pace.usual_s
+        # On a slow disk, a transfer has the time of six writes (rule 23).
+        self._deadline = server.local_now() + min(max(timeout_s, 6 * write_s), 10 * timeout_s)
         self._late_turns = 0
 
     def ended(self, server: Server, ended: TransferEnded) -> None:

@@ -84,9 +84,10 @@ class LogWriting:
             return
         dice, profile = world.dice, world.profile
         waiting = len(disk.queue)
-        disk.flushing = waiting if waiting == 1 or dice.random() < 0.7 else dice.randint(1, waiting)
+        takes_all = waiting == 1 or server.id in world.sync_s or dice.random() < 0.7
+        disk.flushing = waiting if takes_all else dice.randint(1, waiting)
         low, high = profile.flush_s
-        latency = low + (high - low) * dice.random()
+        latency = low + (high - low) * dice.random() + world.sync_s.get(server.id, 0.0)
         if profile.slow_disk and dice.random() < profile.slow_disk:
             world.marks["slow sync"] += 1
             # Up to 20 election timeouts, but usually much less.

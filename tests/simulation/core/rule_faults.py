@@ -82,7 +82,7 @@ RULE_FAULTS = (
         "election safety",
         raft={"pre_vote_disabled": True},
         with_=(
-            fault_of("", "machine:Machine._campaign", "state.calls.clear()", "pass", ""),
+            fault_of("", "machine:Machine._campaign", "state.calls = {", "_ = {", ""),
             fault_of("", "machine:Machine._begin_election", "state.calls.clear()", "pass", ""),
         ),
     ),
@@ -188,7 +188,7 @@ RULE_FAULTS = (
         "pass",
         "commitment by majority",
         with_=(
-            fault_of("", "machine:Machine._campaign", "state.calls.clear()", "pass", ""),
+            fault_of("", "machine:Machine._campaign", "state.calls = {", "_ = {", ""),
             fault_of("", "machine:Machine._begin_election", "state.calls.clear()", "pass", ""),
             fault_of("", "machine:Machine._become_leader", "state.calls.clear()", "pass", ""),
             fault_of(

@@ -100,6 +100,8 @@ class World:
         """Pairs of a server and a restarted peer whose new connection was not reported to the server."""
         self.stuck_disks: set[ServerID] = set()
         """Servers whose disks do not sync, so that their writes wait."""
+        self.sync_s: dict[ServerID, float] = {}
+        """The time that each sync of a slow disk takes in addition."""
         self._heap: list[tuple[float, int, Callable[[Any], None], Any]] = []
         self._pushed = 0
 

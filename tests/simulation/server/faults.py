@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 
 from raft_over_libp2p import RaftConfig
 from tests.simulation.core.faults import Fault, fault_of
+from tests.simulation.core.slow_disk_faults import IMPATIENT_LEADER, STUBBORN_LEADER
 from tests.simulation.server import forks
 from tests.simulation.server.seeds import run_seed
 
@@ -324,6 +326,10 @@ FAULTS = (
         "ready.fork",
         forks.NOTICED,
         world=_FORKED,
+    ),
+    *(
+        replace(fault, world=_world("crash", faults_s=0, slow_disks=True))
+        for fault in (IMPATIENT_LEADER, STUBBORN_LEADER)
     ),
 )
 

@@ -59,6 +59,8 @@ class Profile:
     """How often the cluster loses servers for good after the faults, and is recovered."""
     shrinks: bool = False
     """Whether the operator removes voters at the end, while others are dead."""
+    slow_disks: bool = False
+    """Whether the disks become slow at the end, and then hang."""
 
     def with_operations(self, rng: Random) -> Profile:
         """Return this profile with some of the things that operators do to a cluster."""

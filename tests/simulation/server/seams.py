@@ -37,6 +37,8 @@ class Network(MemoryNetwork):
         self.is_private = profile.is_private
         self.journal = journal
         self.hosts: dict[ServerID, Host] = {}
+        self.sync_s: dict[ServerID, float] = {}
+        """The time that each sync of a slow disk takes. It is infinite while the disk hangs."""
 
     def reach(self, source: ServerID, target: ServerID) -> Host | None:
         host = self.hosts.get(target)
@@ -62,6 +64,15 @@ class Host:
         self._report: Callable[[], FounderReport] | None = None
         self._python_calls: dict[int, ServerID] = {}
         network.hosts[server_id] = self
+
+    @property
+    def sync_s(self) -> float:
+        return self._network.sync_s.get(self.server_id, 0.0)
+
+    async def wait_for_slow_disk(self) -> None:
+        began = trio.current_time()
+        while self.is_up and trio.current_time() < began + self.sync_s:  # noqa: ASYNC110 - the time may change
+            await trio.sleep(0.25)
 
     def unplug(self) -> None:
         """Let nothing that the process does from now on reach another server."""
@@ -115,12 +126,15 @@ class _LateWriter(DiskWriter):
     def __init__(self, delay_s: Callable[[], float], *stores, **reports) -> None:
         super().__init__(*stores, **reports)
         self._delay_s = delay_s
+        self._host = CURRENT_HOST.get()
         self._is_due = False
 
     def flush(self) -> None:
         if not self._is_due and not self._queue.empty():
             self._is_due = True
-            if delay_s := self._delay_s():
+            if self._host.sync_s:
+                trio.lowlevel.spawn_system_task(self._write_slowly)
+            elif delay_s := self._delay_s():
                 trio.lowlevel.spawn_system_task(self._write_after, delay_s)
             else:
                 self.close()
@@ -128,6 +142,17 @@ class _LateWriter(DiskWriter):
     async def _write_after(self, delay_s: float) -> None:
         await trio.sleep(delay_s)
         self.close()
+
+    async def _write_slowly(self) -> None:
+        """Writes that arrive during a sync wait for the next one."""
+        count = self._queue.qsize()
+        await self._host.wait_for_slow_disk()
+        queued = [self._queue.get() for _ in range(self._queue.qsize())]
+        self._write_group(queued[:count])
+        for later in queued[count:]:
+            self._queue.put(later)
+        self._is_due = False
+        self.flush()
 
     def close(self) -> None:
         self._is_due = False
@@ -168,6 +193,8 @@ def replaced(rng: Random, profile: Profile, journal: Journal) -> Iterator[None]:
         async with limiter or nullcontext():
             with trio.CancelScope(shield=not abandon_on_cancel):
                 await trio.sleep(disk_s())
+                if host := CURRENT_HOST.get(None):
+                    await host.wait_for_slow_disk()
                 result = work(*arguments)
                 await trio.sleep(disk_s())
         return result

@@ -21,6 +21,7 @@ from tests.simulation.server.profiles import Profile
 from tests.simulation.server.recoveries import let_logs_differ, recover
 from tests.simulation.server.server import STOPS, Server
 from tests.simulation.server.shrinking import shrink
+from tests.simulation.server.slow_disks import slow_down
 
 _RECOVERY_S = 90
 _IDLE_S = 6
@@ -31,7 +32,8 @@ _AFTER_RECOVERY = ("crash", "crash_while_writing", "crash_new_leader", "partitio
 def run_seed(seed: int, *, has_messages: bool = False, **fixed: object) -> Journal:
     """Return the journal of ``seed``.
 
-    ``fixed`` replaces fields of its profile. Without that, odd seeds draw operations, too.
+    ``fixed`` replaces fields of its profile. Without that, odd seeds draw operations, too. Every fourth seed
+    ends with slow disks.
     """
     rng, journal = Random(seed), Journal(has_messages=has_messages)
     profile = replace(Profile.draw(rng), **fixed)
@@ -39,6 +41,8 @@ def run_seed(seed: int, *, has_messages: bool = False, **fixed: object) -> Journ
         profile = profile.with_operations(rng)
     if seed % 4 == 2 and profile.size > 2 and not fixed:
         profile = replace(profile, forks=True)
+    if seed % 4 == 0 and not fixed:
+        profile = replace(profile, slow_disks=True)
     with seams.replaced(rng, profile, journal):
         trio.run(_run, rng, journal, profile, clock=trio.testing.MockClock(autojump_threshold=0))
     return journal
@@ -63,6 +67,9 @@ async def _run(rng: Random, journal: Journal, profile: Profile) -> None:
                 await _await_recovery(cluster)
             if profile.timeout_spread:
                 await _check_leader_stays(cluster)
+            if profile.slow_disks:
+                await slow_down(cluster)
+                await _await_recovery(cluster)
             if profile.shrinks:
                 await shrink(cluster)
                 async with _running(operator.run):

@@ -321,13 +321,14 @@ class TestRule22Timing:
 
 class TestRule23DiskStall:
     def test_a_leader_whose_own_write_stands_still_steps_down(self) -> None:
-        """Rule 23: the leader's own write is pending for more than an election timeout."""
+        """Rule 23: the others have committed an entry that the leader's disk does not store."""
         solo = Solo("a", "b", "c")
         solo.lead_with_commit("b")
         solo.propose(b"x")
         for _ in range(100):
             solo.time_out()
             for peer in "bc":
+                solo.acknowledge_all(peer)
                 for call in solo.heartbeats(peer):
                     solo.respond(call, solo.success())
             if solo.status.role is not Role.LEADER:
@@ -336,6 +337,36 @@ class TestRule23DiskStall:
         assert solo.status.term == 2
         with pytest.raises(NotLeader):
             solo.propose(b"y")
+
+    def test_a_stalled_disk_is_named_to_a_new_leader(self) -> None:
+        solo = Solo("a", "b", "c")
+        solo.ask("b", heartbeat(5))
+        solo.wait(7.1)
+        assert solo.replies[solo.ask("b", heartbeat(5))] == ErrorResponse(error="its disk hangs")
+        solo.persist()
+        assert solo.answered("b", heartbeat(5)).success
+
+    @pytest.mark.parametrize("is_voting", [False, True])
+    def test_a_pre_vote_is_refused_until_the_disk_is_free_for_a_vote(self, is_voting: bool) -> None:
+        solo = Solo("a", "b", "c")
+        if is_voting:
+            solo.ask(
+                "b",
+                RequestVoteRequest(
+                    term=2,
+                    candidate="b",
+                    last_log_index=9,
+                    last_log_term=1,
+                    leadership_transfer=False,
+                ),
+            )
+        else:
+            solo.ask("b", append(1, (1, 1), [entry(2, 1)]))
+            solo.wait(7.1)
+        request = RequestPreVoteRequest(term=3, last_log_index=9, last_log_term=1)
+        assert not solo.replies[solo.ask("c", request)].granted
+        solo.persist()
+        assert solo.answered("c", request).granted
 
     def test_there_is_no_campaign_while_a_write_is_overdue(self) -> None:
         solo = Solo("a", "b", "c")

@@ -216,28 +216,59 @@ class TestRule21:
         assert solo.take_calls(RequestVoteRequest) == []
 
 
+def _overtaken_leader() -> Solo:
+    """Return a leader whose disk lacks an entry that the others have committed."""
+    solo = leader("b", "c")
+    solo.propose(b"x")
+    for peer in "bc":
+        solo.acknowledge_all(peer)
+    return solo
+
+
+def _answer_heartbeats(solo: Solo, seconds: float, peers: str = "bc") -> None:
+    end = solo.now + seconds
+    while solo.now < end:
+        solo.wait(0.15)
+        for call in [call for peer in peers for call in solo.heartbeats(peer)]:
+            solo.respond(call, solo.success())
+
+
+def _store_at(solo: Solo, peers: str) -> None:
+    solo.propose(b"y")
+    for peer in 2 * peers:  # The first responses make room for the entry.
+        solo.acknowledge_all(peer)
+
+
 class TestRule23AStalledDisk:
     def test_mixed_rule_23_a_voter_with_the_whole_log_is_told_to_campaign(self) -> None:
         """Rule 23: the voter must have acknowledged the whole log."""
-        solo = leader("b", "c")
-        solo.propose(b"x")
-        solo.acknowledge_all("c")
-        for _ in range(8):
-            solo.wait(0.15)
-            for call in [*solo.heartbeats("c"), *solo.heartbeats("b")]:
-                solo.respond(call, solo.success())
+        solo = _overtaken_leader()
+        _answer_heartbeats(solo, 6.5)
+        _store_at(solo, "bc")
+        _store_at(solo, "c")
+        _answer_heartbeats(solo, 1)
         assert solo.status.role is Role.FOLLOWER
         assert [call.peer for call in told(solo)] == ["c"]
 
     def test_mixed_rule_23_without_one_it_just_steps_down(self) -> None:
-        solo = leader("b", "c")
-        solo.propose(b"x")
-        for _ in range(8):
-            solo.wait(0.15)
-            for call in [*solo.heartbeats("c"), *solo.heartbeats("b")]:
-                solo.respond(call, solo.success())
+        solo = _overtaken_leader()
+        _answer_heartbeats(solo, 6.5)
+        _store_at(solo, "bc")
+        _store_at(solo, "")
+        _answer_heartbeats(solo, 3)
         assert solo.status.role is Role.FOLLOWER
         assert told(solo) == []
+
+    def test_it_stays_if_the_other_disks_have_stalled_since(self) -> None:
+        solo = _overtaken_leader()
+        _store_at(solo, "")
+        _answer_heartbeats(solo, 12)
+        assert solo.status.role is Role.LEADER
+
+    def test_it_stays_if_the_others_are_no_majority_any_more(self) -> None:
+        solo = _overtaken_leader()
+        _answer_heartbeats(solo, 12, "b")
+        assert solo.status.role is Role.LEADER
 
 
 def test_a_leader_that_was_removed_hands_over() -> None:
