@@ -1,11 +1,13 @@
 /* Preloaded into a peer: shifts its wall clock by the nanoseconds at the start of the file
- * CHAOS_CLOCK, read at each call. The monotonic clock stays as it is. */
+ * CHAOS_CLOCK, read at each call. The monotonic clock stays as it is.
+ * The second number in that file delays each fsync and fdatasync. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <sys/mman.h>
+#include <sys/syscall.h>
 #include <sys/time.h>
 #include <time.h>
 #include <unistd.h>
@@ -20,7 +22,7 @@ __attribute__((constructor)) static void open_offset(void) {
     const char *path = getenv("CHAOS_CLOCK");
     int fd = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
     if (fd < 0) return;
-    void *page = mmap(NULL, sizeof *offset, PROT_READ, MAP_SHARED, fd, 0);
+    void *page = mmap(NULL, 2 * sizeof *offset, PROT_READ, MAP_SHARED, fd, 0);
     close(fd);
     if (page != MAP_FAILED) offset = page;
 }
@@ -34,6 +36,17 @@ int clock_gettime(clockid_t which, struct timespec *now) {
     now->tv_nsec = ns % SECOND;
     return 0;
 }
+
+/* Reads the delay again and again, so that a hanging sync ends with its fault. */
+static int sync_late(long call, int fd) {
+    const struct timespec step = {0, SECOND / 50};
+    for (int64_t waited = 0; offset && waited < offset[1]; waited += step.tv_nsec) nanosleep(&step, NULL);
+    return syscall(call, fd);
+}
+
+int fsync(int fd) { return sync_late(SYS_fsync, fd); }
+
+int fdatasync(int fd) { return sync_late(SYS_fdatasync, fd); }
 
 int gettimeofday(struct timeval *restrict now, void *restrict zone) {
     struct timespec precise;

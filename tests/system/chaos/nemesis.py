@@ -6,7 +6,7 @@ import signal
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from typing import Final
 
 import trio
@@ -229,6 +229,16 @@ class Nemesis:
         finally:
             peer.limit_files(-1)
 
+    async def _slow_disks(self, fault: Fault, victims: Sequence[Peer]) -> None:
+        if not self._has_clocks:  # The same library delays the syncs.
+            return
+        peers = [p for p in victims if isinstance(p, PythonPeer)][: fault.settings["disks"]]
+        self._note(fault, peers)
+        with ExitStack() as stack:
+            for peer in peers:
+                stack.enter_context(peer.slow_syncs(fault.settings["sync_s"]))
+            await trio.sleep(fault.lasts_s)
+
     async def _wipe(self, fault: Fault, victims: Sequence[Peer]) -> None:
         """Delete a peer's state as soon as the cluster tolerates that, and start the peer as usual."""
         if len(self._python) < 2 or len(self._peers) < 3:
@@ -356,6 +366,8 @@ _STRIKES: Final = {
     "pause": Nemesis._pause,
     "full-disk": Nemesis._full_disk,
     "full-log": Nemesis._full_log,
+    "slow-disks": Nemesis._slow_disks,
+    "hanging-disk": Nemesis._slow_disks,
     "wipe": Nemesis._wipe,
     "wipe-to-key": Nemesis._wipe,
     "clock-jump": Nemesis._clock_jump,

@@ -14,7 +14,7 @@ import shutil
 import signal
 import struct
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -154,6 +154,7 @@ class PythonPeer(Peer):
         self._offset = log.with_suffix(".clock")
         self._process: Process | None = None
         self._ballast = disk / "ballast"
+        self._sync_delays_s = [0.0]
         self.shift_clock(0.0)
 
     @property
@@ -309,8 +310,23 @@ class PythonPeer(Peer):
 
     def shift_clock(self, seconds: float) -> None:
         """Shift the peer's wall clock by ``seconds`` from the real time."""
+        self._tell_library(0, seconds)
+
+    @contextlib.contextmanager
+    def slow_syncs(self, seconds: float) -> Iterator[None]:
+        """Delay each sync by ``seconds`` during the block, also after a restart."""
+        self._sync_delays_s.append(seconds)
+        self._tell_library(1, max(self._sync_delays_s))
+        try:
+            yield
+        finally:
+            self._sync_delays_s.remove(seconds)
+            self._tell_library(1, max(self._sync_delays_s))
+
+    def _tell_library(self, position: int, seconds: float) -> None:
         # Write in place, because the process has mapped the file.
         with self._offset.open("r+b" if self._offset.exists() else "w+b") as file:
+            file.seek(8 * position)
             file.write(struct.pack("<q", round(seconds * 1e9)))
 
     def limit_files(self, most_bytes: int) -> None:

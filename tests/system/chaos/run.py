@@ -46,7 +46,7 @@ class Plan:
     checker: Path
     go_peer: Path | None = None
     clock: Path | None = None
-    """The preloaded library that shifts wall clocks. Without it, faults of kind ``clock-jump`` do nothing."""
+    """The preloaded library that shifts wall clocks and delays syncs. Without it, those faults do nothing."""
 
 
 @dataclass(slots=True)
@@ -201,4 +201,4 @@ def _tell(plan: Plan, nemesis: Nemesis, counts: Counts, result: Result) -> None:
     result.notes.append(f"packets: {', '.join(f'{k} {v}' for k, v in asdict(counts).items())}")
     result.notes += [f"at its start, its disk full, {end}" for end in nemesis.not_started]
     if plan.clock is None:
-        result.notes.append("no C compiler: wall clocks did not jump")
+        result.notes.append("no C compiler: wall clocks did not jump, and no disk was slow")

@@ -16,8 +16,8 @@ from typing import Any, Final
 
 KINDS: Final = (
     "loss", "delay", "duplication", "one-way", "isolation", "split", "bridge", "ring", "swizzle",
-    "kill", "kill-all", "pause", "full-disk", "full-log", "wipe", "wipe-to-key", "clock-jump",
-    "transfer", "removal",
+    "kill", "kill-all", "pause", "full-disk", "full-log", "slow-disks", "hanging-disk", "wipe",
+    "wipe-to-key", "clock-jump", "transfer", "removal",
 )  # fmt: skip
 """Faults of the network, of processes, of disks, of clocks and of the cluster, in this order."""
 
@@ -119,6 +119,14 @@ def _fault(
             lasts_s = min(dice.uniform(0.1, 10.0), lasts_s * 1.5)
         case "wipe" | "wipe-to-key":
             settings = {"joins": dice.random() < 0.5, "go_leads": dice.random() < 0.6}
+        case "slow-disks":
+            settings = {
+                "sync_s": round(dice.uniform(0.3, 1.5), 3),
+                "disks": dice.choice((1, peers, peers)),
+            }
+        case "hanging-disk":
+            lasts_s *= 2.5  # A leader steps aside after seven seconds.
+            settings = {"sync_s": 3600, "disks": 1}
         case "clock-jump":
             seconds = dice.choice((3600, 86_400, 400 * 86_400)) * dice.choice((-1, 1))
             settings = {"jump_s": seconds}

@@ -1,4 +1,4 @@
-"""The preloaded library shifts the wall clock of a running process, and no other clock."""
+"""The preloaded library shifts the wall clock of a running process, and no other clock. It also delays syncs."""
 
 from __future__ import annotations
 
@@ -39,6 +39,24 @@ def test_a_wall_clock_jumps_while_a_process_runs_and_its_monotonic_clock_stays(
     assert abs(before - time.time()) < _DAY_S / 2
     assert _DAY_S / 2 < before - after < _DAY_S * 2
     assert 0 <= monotonic_after - monotonic_before < _DAY_S / 2
+
+
+@pytest.mark.parametrize("call", ["fsync", "fdatasync"])
+def test_a_sync_is_delayed(tmp_path: Path, call: str) -> None:
+    library = build_clock(tmp_path)
+    if library is None:
+        pytest.skip("no C compiler: syncs cannot be delayed")
+    numbers = tmp_path / "numbers"
+    numbers.write_bytes(struct.pack("<2q", 0, 300_000_000))
+    environment = os.environ | {"LD_PRELOAD": str(library), "CHAOS_CLOCK": str(numbers)}
+    program = f"import os, timeit; print(timeit.timeit(lambda: os.{call}(0), number=1))"
+
+    with numbers.open() as file:
+        taken_s = subprocess.check_output(
+            [sys.executable, "-c", program], stdin=file, env=environment
+        )
+
+    assert float(taken_s) >= 0.3
 
 
 def _clocks(process: subprocess.Popen[str]) -> tuple[float, float]:
