@@ -17,7 +17,7 @@ from node.config.managed_kubo import GC_WATERMARK, kubo_config, kubo_contradicti
 from node.config.peer_multiaddr import split_peer_addresses
 from node.config.reader import NO_ADDRESS, SettingsReader
 from node.config.schema import BALANCED, INFORMERS, JSONValue, Kind
-from node.config.sections.consensus import RAFT_NODE
+from node.config.sections.consensus import NEW_LEASE_S, RAFT_NODE
 from node.config.sections.proxy import as_api_table, proxy_contradictions, proxy_target
 from node.config.service_json import ServiceJSON
 from node.config.settings import (
@@ -316,6 +316,9 @@ def _cors_methods(table: _Values) -> tuple[str, ...]:
 def _raft_config(table: _Values, own: _Values) -> RaftConfig:
     values = _same_names(RaftConfig, table) | _same_names(RaftConfig, own)
     values["commit_timeout_s"] = max(values["commit_timeout_s"], _MIN_COMMIT_TIMEOUT_S)
+    if values["leader_lease_timeout_s"] == NEW_LEASE_S:
+        # ``init`` chose this lease, so the lease must not keep a user from lowering the heartbeat timeout.
+        values["leader_lease_timeout_s"] = min(NEW_LEASE_S, values["heartbeat_timeout_s"])
     if values["trusted_peers"] is not None:
         values["trusted_peers"] = frozenset(values["trusted_peers"])
     try:

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 from keys.private_file import replace_private_file
 from node.config.document import read_document
+from node.config.durations import parse_duration
 from node.config.findings import Findings
 from node.config.reader import SettingsReader
 from node.config.schema import BALANCED, COMPONENTS, INFORMERS, Component, JSONValue
-from node.config.sections.consensus import RAFT_NODE
+from node.config.sections.consensus import LEASE, NEW_LEASE_S, RAFT, RAFT_NODE
 from node.config.sections.proxy import IPFSPROXY
 from node.config.unknown_keys import probably_meant
 from node.config.values import check
@@ -136,8 +138,19 @@ class ServiceJSON:
         reader.findings.raise_refusals()
         return tables[component.path]
 
+    def fit_lease(self) -> bool:
+        """Lower a new peer's lease if it exceeds the heartbeat timeout, and tell whether it did."""
+        table = self.table(RAFT.path)
+        heartbeat, lease = str(table.get("heartbeat_timeout")), str(table.get(LEASE.key))
+        with suppress(ValueError):  # A key is absent, or ``load_config`` reports its value.
+            if 0 < parse_duration(heartbeat) < parse_duration(lease) == NEW_LEASE_S:
+                table[LEASE.key] = min(heartbeat, str(LEASE.default), key=parse_duration)
+                return True
+        return False
+
     def write(self) -> None:
         """Write the file atomically, with mode 0600."""
+        self.fit_lease()  # Go would refuse the file otherwise.
         replace_private_file(self.path, json_text(self.document, indent=2) + "\n")
 
     def _add_defaults(self, component: Component) -> None:

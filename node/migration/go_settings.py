@@ -80,6 +80,8 @@ def _change_for_go(service: ServiceJSON) -> Iterator[str]:
             "service.json gets that address. All users of this machine can reach it. If you return "
             f"to raft-node, stop that Kubo, and set {IPFSHTTP.name}.{_NODE} to {MANAGED} again."
         )
+    if service.fit_lease():
+        yield "leader_lease_timeout is lowered, because Go refuses one above heartbeat_timeout."
     if not service.has_informer():
         for setting in DISK.settings:
             service.set(DISK.path, setting.key, setting.default)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
 from node.config.sections.setting import (
@@ -22,6 +23,17 @@ def _raft_duration(key: str, default: str, meaning: str) -> Setting:
     return duration(key, default, meaning, minimum=0.005)
 
 
+NEW_LEASE_S: Final = 1
+"""The lease of a new peer. On a busy link, TCP may need more than Go's 500 ms to repeat lost packets."""
+LEASE: Final = replace(
+    _raft_duration(
+        "leader_lease_timeout",
+        "500ms",
+        "A leader steps down after this time without responses from a majority. It must not "
+        f"exceed `heartbeat_timeout`. Only `{NEW_LEASE_S}s` may, and is then lowered to that timeout.",
+    ),
+    of_new_peer=f"{NEW_LEASE_S}s",
+)
 RAFT: Final = Component(
     ("consensus", "raft"),
     "CLUSTER_RAFT",
@@ -75,12 +87,7 @@ RAFT: Final = Component(
             "A candidate starts another election after one to two times this. It must not be less "
             "than `heartbeat_timeout`.",
         ),
-        _raft_duration(
-            "leader_lease_timeout",
-            "500ms",
-            "A leader steps down after this time without responses from a majority. It must not "
-            "exceed `heartbeat_timeout`.",
-        ),
+        LEASE,
         duration(
             "commit_timeout",
             "50ms",

@@ -100,6 +100,12 @@ class Nat:
         for device in ("lan", "wan"):
             _configure(self._router, f"tc qdisc add dev {device} root tbf {token_bucket}")
 
+    def use_congestion_control(self, name: str) -> None:
+        """Choose TCP's algorithm for both ends of later connections through this router."""
+        n = self._number
+        _configure(self.home, f"ip route change default via 192.168.{n}.1 congctl {name}")
+        _configure(self._public, f"ip route add 10.78.{n}.2 dev wan{n} congctl {name}")
+
     def use_tun(self) -> Namespace:
         """Send all packets for other networks to a TUN device, and return its namespace."""
         address = f"10.78.{self._number}.2"

@@ -1,6 +1,6 @@
-"""Content and snapshots cross a link of 6 Mbit/s, and the leader stays, with Raft's default timeouts.
+"""Content and snapshots cross a link of 6 Mbit/s, and the leader stays.
 
-There are two voters, so the lease depends on that link. The IPFS daemons cannot reach each other.
+There are two voters, so the lease depends on that link.
 """
 
 from __future__ import annotations
@@ -8,12 +8,16 @@ from __future__ import annotations
 import json
 import os
 import random
-from concurrent.futures import ThreadPoolExecutor
+import subprocess
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
+from tests.support.long_cases import first_in_ci
 from tests.support.processes.daemons import Daemon
 from tests.system.content_chaos.disks import damage
 from tests.system.interop_cluster.manual import run
@@ -22,6 +26,7 @@ from tests.system.interop_cluster.nat import NatCluster, open_nat_cluster, pair_
 pytestmark = [pytest.mark.alone, pytest.mark.go, pytest.mark.root]
 
 _FILE_BYTES = 1 << 19
+_LARGE_BYTES = 12_000_000
 _ENVIRONMENT = {"CLUSTER_RAFT_TRAILINGLOGS": "1"}
 
 
@@ -82,24 +87,32 @@ def send_snapshot(cluster: NatCluster, leader: Daemon, newcomer: Daemon, folder:
     assert 0 < newcomer.status()["snapshot_index"]
 
 
-@pytest.mark.timeout(300, func_only=True)
-@pytest.mark.parametrize(
-    ("is_relayed", "is_leader_slow"),
-    [
-        (True, False),
-        pytest.param(True, True, marks=pytest.mark.long),
-        pytest.param(False, False, marks=pytest.mark.long),
-        pytest.param(False, True, marks=pytest.mark.long),
-    ],
-)
-def test_no_transfer_causes_an_election(
-    nftables: None, tmp_path: Path, is_relayed: bool, is_leader_slow: bool
-) -> None:
+def fetch_with_kubo(sender: Daemon, receiver: Daemon, folder: Path) -> None:
+    """Fill the link with a transfer between the two Kubos, and write meanwhile."""
+    (folder / "large").write_bytes(os.urandom(_LARGE_BYTES))
+    root = sender.kubo.run("add", "-Q", str(folder / "large")).strip()
+    with ThreadPoolExecutor(1) as pool, sender.http() as http:
+        fetch = pool.submit(receiver.kubo.run, "refs", "-r", root)
+        while wait([fetch], timeout=1).not_done:
+            query = {"name": os.urandom(4).hex(), **allocation(sender)}
+            http.post(f"/pins/{root}", params=query).raise_for_status()
+        fetch.result()
+    assert _LARGE_BYTES <= receiver.kubo.post("bitswap/stat")["DataReceived"]
+
+
+@contextmanager
+def steady_leader(
+    tmp_path: Path,
+    is_relayed: bool,
+    is_leader_slow: bool,
+    prepare: Callable[[NatCluster], None],
+    **environment: str,
+) -> Iterator[tuple[NatCluster, Daemon, Daemon]]:
+    """Yield a cluster, its leader and the other voter. Afterwards, check that there was no election."""
     places = "python python:cone" + " python:cone" * (is_relayed + is_leader_slow)
-    with open_nat_cluster(tmp_path, places, environment=_ENVIRONMENT) as cluster:
+    with open_nat_cluster(tmp_path, places, environment=_ENVIRONMENT | environment) as cluster:
         hub, slow, *others = cluster.members
-        # A NAT lets its Kubo dial the public one, and no peer can pace a transfer between two Kubos.
-        slow.kubo.run("swarm", "filters", "add", "/ip4/0.0.0.0/ipcidr/0")
+        prepare(cluster)
         fast = others.pop(0) if is_relayed else hub
         cluster.join(*(member for member in (slow, fast) if member is not hub))
         cluster.wait_until_ready(*(m for m in cluster.members if m not in others))
@@ -116,10 +129,63 @@ def test_no_transfer_causes_an_election(
         term = leader.wait_until(lambda status: status["role"] == "Leader")["term"]
         cluster.nats[slow.name].throttle("rate 6mbit burst 32kb latency 50ms")
 
-        move_content(cluster, leader, follower)
-        assert 0 == follower.kubo.post("bitswap/stat")["DataReceived"]
+        yield cluster, leader, follower
         if is_leader_slow:
             send_snapshot(cluster, leader, others[0], tmp_path)
 
         status = leader.status()
         assert ("Leader", term) == (status["role"], status["term"])
+
+
+@pytest.mark.timeout(300, func_only=True)
+@pytest.mark.parametrize("algorithm", first_in_ci(1, ["cubic", "bbr"]))
+@pytest.mark.parametrize("is_leader_slow", first_in_ci(1, [False, True]))
+@pytest.mark.parametrize("is_relayed", first_in_ci(1, [False, True]))
+def test_no_transfer_causes_an_election(
+    nftables: None, tmp_path: Path, is_relayed: bool, is_leader_slow: bool, algorithm: str
+) -> None:
+    """The peers have the timeouts that ``init`` writes, and connect their Kubos."""
+
+    def prepare(cluster: NatCluster) -> None:
+        for nat in cluster.nats.values():
+            nat.use_congestion_control(algorithm)
+
+    with steady_leader(tmp_path, is_relayed, is_leader_slow, prepare) as (
+        cluster,
+        leader,
+        follower,
+    ):
+        hub, slow, *_ = cluster.members
+        cluster.wait_until(lambda: slow.kubo.run("swarm", "peers"), "the Kubos are connected")
+        sockets = subprocess.check_output(
+            ["ss", "-Hti", "state", "established", "dst", "10.78.1.2"], text=True
+        )
+        assert {algorithm} == {line.split()[0] for line in sockets.splitlines()[1::2]}
+
+        move_content(cluster, leader, follower)
+        fetch_with_kubo(*((slow, hub) if is_leader_slow else (hub, slow)), tmp_path)
+
+
+@pytest.mark.timeout(300, func_only=True)
+@pytest.mark.parametrize(
+    ("is_relayed", "is_leader_slow"),
+    [
+        (True, False),
+        pytest.param(True, True, marks=pytest.mark.long),
+        pytest.param(False, False, marks=pytest.mark.long),
+        pytest.param(False, True, marks=pytest.mark.long),
+    ],
+)
+def test_no_transfer_between_peers_outlasts_the_lease_of_an_older_folder(
+    nftables: None, tmp_path: Path, is_relayed: bool, is_leader_slow: bool
+) -> None:
+    """The Kubos cannot reach each other, so all content shares a connection with the heartbeats."""
+
+    def prepare(cluster: NatCluster) -> None:
+        cluster.members[1].kubo.run("swarm", "filters", "add", "/ip4/0.0.0.0/ipcidr/0")
+
+    with steady_leader(
+        tmp_path, is_relayed, is_leader_slow, prepare, CLUSTER_RAFT_LEADERLEASETIMEOUT="500ms"
+    ) as (cluster, leader, follower):
+        move_content(cluster, leader, follower)
+        assert 0 == follower.kubo.post("bitswap/stat")["DataReceived"]
