@@ -2249,7 +2249,7 @@ components:
       required: [id, name, role, is_self, is_reachable, lag_entries, lag_s, disk, ipfs, ipfs_id, leftovers,
         is_draining, clock_offset_s, problem, last_failure, last_failure_s, is_disk_low, disk_free_bytes,
         implementation, version, pinset, checks, repair_after_s, used_bytes, free_bytes, limit_bytes, pinned_bytes,
-        unsized_pins, largest_pin_bytes, not_ready]
+        unsized_pins, largest_pin_bytes, not_ready, is_disk_slow]
       properties:
         id: {type: string}
         name: {type: string, description: It includes the end of the ID if the name is not known or not unique.}
@@ -2262,6 +2262,7 @@ components:
         lag_s: {type: [number, "null"], description: The age of the oldest of them.}
         disk: {enum: [ok, full, null], description: "With a full disk, it stores no new entries, or will stop soon."}
         is_disk_low: {type: [boolean, "null"], description: Whether its disk is full or nearly full.}
+        is_disk_slow: {type: boolean, description: Whether its disk is known to delay writes.}
         disk_free_bytes: {type: [integer, "null"]}
         implementation: {enum: [python, go, null]}
         version:

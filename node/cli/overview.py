@@ -61,7 +61,7 @@ def print_overview(body: OverviewBody, *, is_verbose: bool) -> None:
         _COLUMNS,
         _fitted(_COLUMNS, [_row(member) for member in body["members"]], width),
         styles={
-            "leader": "green", "learner": "yellow", "low": "yellow",
+            "leader": "green", "learner": "yellow", "low": "yellow", "slow": "yellow",
             "loading": "yellow", "no-contact": "yellow",
             "no": "red", "full": "red", "down": "red",
         },
@@ -241,10 +241,16 @@ def _row(member: MemberView) -> tuple[str, ...]:
         member["role"] + (", draining" if member.get("is_draining") else ""),
         "yes" if member["is_reachable"] else "no",
         lag,
-        "low" if member["disk"] == "ok" and member.get("is_disk_low") else member["disk"] or "-",
+        _disk(member),
         member["ipfs"] or "-",
         ("Go " if member.get("implementation") == "go" else "") + (member.get("version") or "-"),
     )
+
+
+def _disk(member: MemberView) -> str:
+    if member["disk"] != "full" and member.get("is_disk_slow"):
+        return "slow"
+    return "low" if member["disk"] == "ok" and member.get("is_disk_low") else member["disk"] or "-"
 
 
 def _duration(seconds: float) -> str:

@@ -11,6 +11,7 @@ import trio
 from node.monitoring.disk_space import describe_low
 from node.monitoring.events import Events
 from node.monitoring.reachability import is_reachable
+from node.monitoring.slow_disks import SlowDiskLog
 from node.rpc.peer_report import DiskReport
 from node.work.worker import Worker
 from raft_over_libp2p.raft.status import RaftStatus
@@ -47,6 +48,7 @@ class ConditionMonitor:
         self._was_disk_full = self._was_disk_low = self._was_refusing = False
         self._had_lost_state = False
         self._had_ipfs = True
+        self._slow_disks = SlowDiskLog(self._events)
         self._silent_since: dict[ServerID, float] = {}
         self._lost: set[ServerID] = set()
         self._leaderless_since: float | None = None
@@ -57,6 +59,7 @@ class ConditionMonitor:
     async def _check(self) -> None:
         status = self._consensus.status()
         self._check_disk(status)
+        self._slow_disks.check(status.core)
         self._check_ipfs()
         if status.has_lost_state and not self._had_lost_state:
             self._events.add("error", "raft", status.obstacle)

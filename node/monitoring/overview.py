@@ -40,10 +40,11 @@ from node.monitoring.peer_report import NOT_READY, longest_round_trip_s, member_
 from node.monitoring.pinset_overview import pinset_problems, pinset_views
 from node.monitoring.raft_monitor import RaftMonitor
 from node.monitoring.relayed import relayed_notes, relayed_views
+from node.monitoring.slow_disks import SEEMS_SLOW, SLOW_S, describe_slow
 from node.monitoring.space_advice import LIMIT_REACHED, LIMIT_REACHED_IN_0_4
 from node.monitoring.survival import spread_notes
 from node.monitoring.task_status import failing_tasks, task_problems
-from node.monitoring.timeout_advice import timeout_advice
+from node.monitoring.timeout_advice import lease_advice, timeout_advice
 from node.monitoring.unconnected import (
     add_reached,
     link_report,
@@ -146,6 +147,7 @@ class Overview:
             gc_obstacle=self.content.gc_obstacle(),
             kubo=self.content.kubo(),
         )
+        write_s, lease_s = status.core.disk_write_s, status.config.leader_lease_timeout_s
         return PeerReport(
             has_ipfs=self.has_ipfs,
             is_disk_full=status.is_disk_full,
@@ -159,6 +161,8 @@ class Overview:
             relay=self.relay(),
             not_ready=why_not_ready(status.core),
             failing_tasks=failing_tasks(self.member_tasks()),
+            slow_write_s=write_s if write_s >= SLOW_S else None,
+            expired_lease_s=lease_s if self._raft_monitor.has_lease_expired else None,
         )
 
     async def gather(self) -> OverviewBody:
@@ -223,6 +227,14 @@ class Overview:
         body["notes"] = [*notes_of(body), *spread_notes(body["copies"]), *relayed_notes(body)]
         body["notes"] += balance_notes(members, self.content.counts())
         body["notes"] += kubo_notes(members, answers)
+        body["notes"] += [
+            note
+            for peer, each in answers.items()
+            if each and each.expired_lease_s
+            for note in lease_advice(
+                self._directory.name_of(peer), each.expired_lease_s, status.config
+            )
+        ]
         # A peer with an empty folder refuses everybody, and knows no members.
         lists = [self._directory.latest(peer).cluster_peers for peer in refusing]
         is_excluded = (
@@ -322,6 +334,9 @@ class Overview:
             not_ready = "loading"
         if unusable:
             problem = f"{unusable}; {_advice(status)}"
+        elif report and report.slow_write_s and not (disk and disk.is_full):
+            problem = describe_slow(report.slow_write_s)
+            problem += f". Also, {ipfs_error}" if ipfs_error else ""
         elif not is_reachable:
             link = status.peers.get(server.id)
             cause = f": {link.last_error}" if link and link.last_error else ""
@@ -359,6 +374,7 @@ class Overview:
             is_draining=content.is_draining if content else None,
             clock_offset_s=self.content.clock_offsets_s().get(peer),
             is_disk_low=report.disk.is_low if report and report.disk else None,
+            is_disk_slow=bool(report and report.slow_write_s) or problem.startswith(SEEMS_SLOW),
             disk_free_bytes=disk.free_bytes if disk else None,
             implementation=version.implementation,
             version=version.version,

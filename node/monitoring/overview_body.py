@@ -57,6 +57,7 @@ class MemberView(TypedDict):
       leader after its start. Its lag is null then.
     - ``disk``: ``full`` if it stores no new entries, or will stop soon.
     - ``is_disk_low``: whether its disk is full or nearly full.
+    - ``is_disk_slow``: whether its disk is known to delay writes.
     - ``version``: ``0.3 or older`` for the releases that do not tell theirs.
     - ``pinset``: null if it is not compared.
     - ``last_failure``: the latest failure that the leader noticed, even if the member works again.
@@ -88,6 +89,7 @@ class MemberView(TypedDict):
     is_draining: NotRequired[bool | None]
     clock_offset_s: NotRequired[float | None]
     is_disk_low: NotRequired[bool | None]
+    is_disk_slow: NotRequired[bool]
     disk_free_bytes: NotRequired[int | None]
     implementation: NotRequired[Literal["python", "go"] | None]
     version: NotRequired[str | None]

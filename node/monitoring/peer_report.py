@@ -7,6 +7,7 @@ from typing import Final
 
 from node import limits
 from node.monitoring.reachability import is_reachable
+from node.monitoring.slow_disks import late_members
 from node.rpc.peer_report import MemberReport, WhyNotReady
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.raft.status import PeerStatus, RaftStatus
@@ -23,9 +24,9 @@ def member_reports(status: RaftStatus) -> dict[str, MemberReport]:
     """Return the other members as this peer, the leader, sees them."""
     if status.core.role is not Role.LEADER:
         return {}
-    servers = status.core.configuration.servers
+    servers, late = status.core.configuration.servers, late_members(status.core)
     return {
-        server.id: _report_on(status.peers[server.id])
+        server.id: _report_on(status.peers[server.id], late.get(server.id, ""))
         for server in servers
         if server.id in status.peers
     }
@@ -39,7 +40,7 @@ def longest_round_trip_s(status: RaftStatus) -> float:
     )
 
 
-def _report_on(peer: PeerStatus) -> MemberReport:
+def _report_on(peer: PeerStatus, slow_disk: str) -> MemberReport:
     lag_entries = peer.lag_entries or 0
     problem = ""
     if not is_reachable(peer):
@@ -50,8 +51,8 @@ def _report_on(peer: PeerStatus) -> MemberReport:
     elif peer.snapshot_bytes_total:
         sent, total = peer.snapshot_bytes_sent / _MIB, peer.snapshot_bytes_total / _MIB
         problem = f"receives a snapshot: {sent:.1f} of {total:.1f} MiB"
-    elif peer.last_error:
-        problem = peer.last_error
+    elif slow_disk or peer.last_error:
+        problem = slow_disk or peer.last_error
     elif peer.is_loading:
         problem = NOT_READY["loading"]
     elif lag_entries and (peer.lag_s or 0) > limits.SILENT_MEMBER_S:

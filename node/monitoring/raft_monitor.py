@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -11,6 +12,7 @@ import trio
 
 from node.monitoring.events import Events
 from pinstate.state import PinState
+from raft_over_libp2p.core.disk_pace import DISK_STALLED
 from raft_over_libp2p.core.ready import (
     Alarm,
     ConfigurationChanged,
@@ -25,6 +27,9 @@ from raft_over_libp2p.types import Configuration, ServerID, Suffrage, Term
 _SHORTEST_SILENCE: Final = 0.5
 """In heartbeat timeouts. If a leader was silent for less time before an election, it transferred its
 leadership: without a request of the leader, no voter campaigns so early."""
+_BRIEF_SILENCE_S: Final = 10.0
+"""If a former leader needs longer to know a leader again, a longer lease would not have helped."""
+_ADVICE_S: Final = 24 * 3600.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,8 +70,14 @@ class RaftMonitor:
         """The latest leader that this peer knew."""
         self._last_contact_at: float | None = None
         """When that leader last responded, if it is known."""
-        self._was_transferred = False
+        self._was_transferred = self._was_disk_stalled = False
         self._members: dict[ServerID, Suffrage] = {}
+        self._lease_ended_at = self._advises_until = -math.inf
+
+    @property
+    def has_lease_expired(self) -> bool:
+        """Whether a brief silence of connected voters has ended this peer's leadership in the last day."""
+        return trio.current_time() < self._advises_until
 
     async def run(self, raft: Raft[bytes, PinState]) -> None:
         """Report events until cancelled, or until ``raft`` shuts down."""
@@ -84,6 +95,7 @@ class RaftMonitor:
             case TransferEnded(error=""):
                 self._was_transferred = True
             case Alarm(message=message):
+                self._was_disk_stalled |= message == DISK_STALLED
                 self._events.add("warning", "raft", message)
             case Removed(index):
                 self.is_removed = True
@@ -111,6 +123,8 @@ class RaftMonitor:
     def _on_leader(self, raft: Raft[bytes, PinState], leader: ServerID | None, term: Term) -> None:
         if leader is None:
             self._on_silence(raft)
+            if self._reported == (raft.server_id, term):
+                self._on_stepping_down(raft)
             return
         if (leader, term) != self._reported:
             shown = f"{leader} (this peer)" if leader == raft.server_id else leader
@@ -119,7 +133,21 @@ class RaftMonitor:
                 self.election = Election(datetime.now(UTC), reason)
             self._events.add("info", "raft", f"leader: {shown}, term {term}; {reason}")
             self._reported = leader, term
-        self._last_contact_at, self._was_transferred = None, False
+        now = trio.current_time()
+        if now - self._lease_ended_at < _BRIEF_SILENCE_S and not self._was_transferred:
+            self._advises_until = now + _ADVICE_S
+        self._last_contact_at, self._lease_ended_at = None, -math.inf
+        self._was_transferred = self._was_disk_stalled = False
+
+    def _on_stepping_down(self, raft: Raft[bytes, PinState]) -> None:
+        """Record the time if the lease ended this peer's leadership although a majority is connected."""
+        status = raft.status()
+        members = status.core.configuration
+        connected = [p for p, each in status.peers.items() if each.is_connected]
+        has_majority = 1 + sum(map(members.is_voter, connected)) >= members.quorum()
+        is_for_disk = self._was_disk_stalled or status.is_disk_full
+        if has_majority and members.is_voter(raft.server_id) and not is_for_disk:
+            self._lease_ended_at = trio.current_time()
 
     def _on_silence(self, raft: Raft[bytes, PinState]) -> None:
         """Record since when the leader has not responded, unless this peer led itself."""
@@ -135,13 +163,14 @@ class RaftMonitor:
         if self._reported is None:
             return f"first leader since {own} started"
         previous = self._reported[0]
+        if self._was_disk_stalled:
+            return f"elected because the disk of {previous} was too slow"
         if self._was_transferred:
             return f"{previous} transferred its leadership"
         if self._reported[0] == leader:
             return "elected again"
         if self._reported[0] == own:
             return f"elected because {previous} lost contact with the majority"
-        if self._last_contact_at is None:
-            return f"elected because {previous} did not respond"
-        silent_s = trio.current_time() - self._last_contact_at
-        return f"elected because {previous} did not respond for {silent_s:.1f} s"
+        since = self._last_contact_at
+        duration = "" if since is None else f" for {trio.current_time() - since:.1f} s"
+        return f"elected because {previous} did not respond{duration}"

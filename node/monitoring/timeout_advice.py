@@ -1,10 +1,11 @@
-"""Recommends Raft timeouts for the round trips that the leader measures."""
+"""Recommends Raft timeouts for the round trips that the leader measures, and after a lease has expired."""
 
 from __future__ import annotations
 
 import math
 from typing import Final
 
+from node.config.sections.consensus import NEW_LEASE_S
 from raft_over_libp2p.config import RaftConfig
 
 _ROUND_TRIPS: Final = 10
@@ -15,6 +16,16 @@ TIMEOUT_KEYS: Final = ("heartbeat_timeout", "election_timeout", "leader_lease_ti
 def fitting_timeout_s(round_trip_s: float) -> int:
     """Return the whole seconds that each of the three timeouts should have at least."""
     return math.ceil(_ROUND_TRIPS * round_trip_s)
+
+
+def lease_advice(name: str, expired_lease_s: float | None, config: RaftConfig) -> list[str]:
+    """Return a sentence if the member ``name`` stopped leading with a shorter lease than ``init`` writes."""
+    if expired_lease_s is None or expired_lease_s >= NEW_LEASE_S:
+        return []
+    *others, lease = TIMEOUT_KEYS
+    keys = [*(key for key in others if getattr(config, f"{key}_s") < NEW_LEASE_S), lease]
+    cause = f"{name} stopped leading after {expired_lease_s * 1000:.0f} ms without answers"
+    return [f"{cause}: set {' and '.join(keys)} to {NEW_LEASE_S}s on all members"]
 
 
 def timeout_advice(round_trip_s: float, config: RaftConfig) -> list[str]:

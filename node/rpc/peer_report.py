@@ -196,6 +196,10 @@ class PeerReport:
     """Why its pinset may be behind the entries that it has acknowledged. None from 0.4 and older releases."""
     failing_tasks: FailingTasks | None = None
     """The message lacks this field unless a task keeps failing."""
+    slow_write_s: _Seconds | None = None
+    """How long a write to its log takes. The message lacks this field unless the disk is slow."""
+    expired_lease_s: _Seconds | None = None
+    """Its lease. The message lacks this field unless a brief silence ended its leadership recently."""
 
 
 def why_not_ready(core: CoreStatus) -> WhyNotReady | None:
@@ -208,8 +212,9 @@ def why_not_ready(core: CoreStatus) -> WhyNotReady | None:
 def encode_report(report: PeerReport) -> bytes:
     """Encode the reply of ``PEER_REPORT``."""
     fields = asdict(report)
-    if report.failing_tasks is None:
-        del fields["failing_tasks"]
+    for name in ("failing_tasks", "slow_write_s", "expired_lease_s"):
+        if fields[name] is None:
+            del fields[name]
     return encode_bytes(json.dumps(fields).encode())
 
 

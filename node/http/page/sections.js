@@ -202,8 +202,9 @@ function space(bytes) {
 
 const PINSET_LEVELS = { differs: "error", none: "quiet" };
 
-function disk({ disk: fill, is_disk_low: isLow }) {
+function disk({ disk: fill, is_disk_low: isLow, is_disk_slow: isSlow }) {
   if (fill === "full") return [fill, "error"];
+  if (isSlow) return ["slow", "warning"];
   return isLow ? ["low", "warning"] : [fill];
 }
 

@@ -568,6 +568,7 @@ class FakeRaftMonitor:
     """Knows the election of ``consensus`` if that leads."""
 
     consensus: FakeConsensus
+    has_lease_expired: bool = False
 
     @property
     def is_removed(self) -> bool:

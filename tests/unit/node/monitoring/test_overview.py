@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -399,3 +400,34 @@ async def test_member_that_has_not_heard_from_the_leader_does_not_look_up_to_dat
             row = body["members"][PEERS.index(restarted.peer_id)]
             assert ("no-contact", None) == (row["not_ready"], row["lag_entries"])
             assert any("has not heard from" in text for text in body["problems"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("cause", "lease_s", "is_advised"),
+    [("delay", 0.5, True), ("delay", 1, False), ("outage", 0.5, False), ("transfer", 0.5, False)],
+)
+async def test_short_lease_is_named_after_it_has_caused_an_election(
+    autojump_clock, cause: str, lease_s: float, is_advised: bool
+) -> None:
+    async with gathering() as overviews:
+        world, network = overviews.world, overviews.world.network
+        leader, asked = world.leader, overviews.by_peer[world.followers[0].peer_id]
+        driver, term = leader.raft._driver, leader.raft.current_term
+        driver.reload_config(replace(driver.config, leader_lease_timeout_s=lease_s))
+        if cause == "transfer":
+            await leader.transfer_leadership(None, timeout_s=5)
+        elif cause == "outage":
+            world.cut_off(leader.peer_id)
+            await trio.sleep(20)
+            network.heal()
+        else:
+            with patch.object(network, "delay_s", lambda *_: lease_s + 0.2):
+                await trio.sleep(lease_s + 0.2)
+        await trio.sleep(10)
+
+        assert leader.raft.current_term > term
+        notes = [note for note in (await asked.gather())["notes"] if "lease" in note]
+
+    advice = "stopped leading after 500 ms without answers: set leader_lease_timeout to 1s on all members"
+    assert [f"{NAMES[leader.peer_id]} {advice}"] * is_advised == notes
