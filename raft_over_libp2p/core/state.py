@@ -43,6 +43,7 @@ from raft_over_libp2p.types import (
 
 _MAX_ALARMS_PER_TERM: Final = 64
 """Different alarms reported per term. This limits what a faulty peer can add to the operator's log."""
+_WRITES_UNTIL_OVERDUE: Final = 3
 _QUIET_TIMEOUTS: Final = 2
 """Election timeouts without a leader after which unknown candidates and leaders are considered."""
 
@@ -228,9 +229,11 @@ class State:
 
     @property
     def is_write_overdue(self) -> bool:
-        """Whether a write has been pending for more than an election timeout (rule 23)."""
+        """Whether a write has been pending for an election timeout, and longer than usual (rule 23)."""
         since = self.writes.pending_since
-        return since is not None and self.now - since > self.config.election_timeout_s
+        return since is not None and self.now - since > self.timeout_for_writes_s(
+            _WRITES_UNTIL_OVERDUE
+        )
 
     @property
     def stall_s(self) -> float:

@@ -69,6 +69,7 @@ def _first_values(name: str, folder: Path) -> dict[str, JSONValue]:
         "cluster.replication_factor_min": 1,
         "cluster.replication_factor_max": 3,
         "consensus.raft.election_timeout": "2s",
+        "consensus.raft.heartbeat_timeout": "1.5s",
         "observations.metrics.enable_stats": True,
         "consensus.raft_node.bootstrap": not name.endswith("join_multiaddresses"),
         "api.restapi.http_listen_multiaddress": "/ip4/127.0.0.1/tcp/0",
