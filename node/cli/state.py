@@ -226,7 +226,9 @@ def cleanup_command(options: Options, *, force: bool, forget_cluster: bool) -> N
         fields["first"] = (
             f"if the old cluster goes on, run `raft-node peers rm {reset.peer_id}` there"
         )
-        fields["next"] = f"{start} --bootstrap ADDRESS, with the address of a member"
+        fields["next"] = (
+            f"{start} --bootstrap ADDRESS, with the address of a member; with --founders, omit the flag"
+        )
         fields["or"] = (
             "if no peer keeps its data, repeat this with --forget-cluster to found a cluster"
         )

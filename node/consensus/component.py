@@ -457,9 +457,7 @@ class Consensus:
 
         :meta private:
         """
-        cut = self._oplog.raft.first_truncated_index if self._oplog else None
-        kept = min(self._opened_index, cut - 1) if cut else self._opened_index
-        return history_of(self._cluster_store, kept)
+        return history_of(self._cluster_store, self._opened_index)
 
     def state(self) -> PinState:
         """Return the latest committed pinset on this peer. It may be older than the leader's.

@@ -29,9 +29,7 @@ class History:
     empty in a recovered cluster: stopped members cannot agree on a random ID, so two recoveries may
     compute the same one."""
     opened_index: int
-    """The last index in the folder when this peer started. An old copy of the folder has a lower one.
-
-    Entries that a leader has replaced since do not count."""
+    """The last index in the folder when this peer started. An old copy of the folder has a lower one."""
     fork_id: str = ""
     """Changes when this peer gives up a pinset that its leader has contradicted."""
 

@@ -36,7 +36,7 @@ from node.peers.returning import HistoryUnproven, replace_log
 from node.rpc.wire import PROTOCOL_ID
 from node.swarm.addresses import SwarmAddresses
 from node.swarm.stream_host import SwarmStreams
-from node.tracker.ownership.pin_record import has_entries
+from node.tracker.ownership.pin_record import has_entries, recorded_index
 from raft_over_libp2p.host import PeerSwarm, open_swarm
 from raft_over_libp2p.host.limits import MAX_CONNECTIONS
 from raft_over_libp2p.raft.single_error import single_error
@@ -94,6 +94,7 @@ async def run_peer(
     for warning in _warnings(peer, has_store=store is not None):
         events.add("warning", "daemon", warning)
     note = AbsenceNote(RealFileSystem(), config.data_folder)
+    record = config.folder.ipfs_pins if store is None else config.folder.store_pins
     starting = explaining_slow_start(servers.get(REST_API))
     managed = ManagedKubo.open(config.ipfs.managed) if config.ipfs.managed else nullcontext()
     async with _replacing_unproven_log(peer), starting as end_start, managed as kubo:  # noqa: SIM117 - one statement would be harder to read
@@ -120,6 +121,7 @@ async def run_peer(
                     member_file=replace(
                         member_file_of(config, str(own)),
                         has_left=note.has_left,
+                        applied_index=await run_in_thread(recorded_index, record),
                         waits_for_founders=bool(config.founders) and not note.is_emptied(),
                     ),
                     serves_rpc=False,

@@ -33,15 +33,22 @@ def member_file_of(config: NodeConfig, own: str) -> MemberFile:
         "no majority, run `raft-node recover-cluster` on them instead of `peers rm`.",
         refounding_advice="Stop the one with the wrong list, correct its init_peerset and peerstore, run "
         "`raft-node state cleanup --forget-cluster`, and start it",
-        fork_advice="Its content stays pinned. To bring this peer and its pins back:\n"
-        "  raft-node state export -f pins.json\n"
-        "  raft-node state cleanup\n"
-        f"  raft-node peers rm {own}    # on a running member\n"
-        "  raft-node daemon --bootstrap ADDRESS    # the address of that member\n"
-        "  raft-node pin import pins.json    # --dry-run shows the changes first\n"
-        "If the running voters are no majority, run `raft-node recover-cluster` on them instead of "
-        "`peers rm`.",
+        fork_advice=_fork_advice(config, own),
         is_joining=is_joining and not config.is_bootstrapped,
+    )
+
+
+def _fork_advice(config: NodeConfig, own: str) -> str:
+    command = config.folder.command
+    bootstrap = f"{command('daemon --bootstrap ADDRESS')}    # the address of that member"
+    return (
+        "Its content stays pinned. To bring this peer and its pins back:\n"
+        f"  {command('state export -f pins.json')}\n"
+        f"  {command('state cleanup')}\n"
+        f"  raft-node peers rm {own}    # on a running member\n"
+        f"  {command('daemon') if config.founders else bootstrap}\n"
+        "  raft-node pin import pins.json    # on any member; --dry-run shows the changes first\n"
+        "If the running voters are no majority, recover them as docs/backup.md says, instead of `peers rm`."
     )
 
 

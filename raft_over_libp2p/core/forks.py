@@ -17,9 +17,16 @@ Invariants:
 
 from __future__ import annotations
 
+from typing import Final
+
 from raft_over_libp2p.core.messages import AppendEntriesRequest
 from raft_over_libp2p.core.state import State
 from raft_over_libp2p.types import NO_TERM, Index, LogEntry, LogType, ServerID, Term
+
+DISPUTED: Final = (
+    "the snapshot of this server conflicts with the cluster's log, and may have writes that the leader "
+    "lacks. If the leader does not replace it, save the state and reset this server: see docs/lost-folders.md"
+)
 
 
 def compare_entries(state: State, request: AppendEntriesRequest) -> None:
@@ -62,8 +69,8 @@ def compare_term(state: State, index: Index, term: Term) -> None:
     state.is_disputed = True
     state.alarm(
         None,
-        f"the snapshot at entry {at} conflicts with the cluster's log, so the state is "
-        "wrong: wait for a new snapshot, or remove this server and add it with an empty folder",
+        f"the snapshot at entry {at} conflicts with the cluster's log, so this server waits for "
+        "a new one. If none comes, save its state and reset it: see docs/lost-folders.md",
     )
 
 

@@ -17,7 +17,7 @@ from raft_over_libp2p import limits
 from raft_over_libp2p.cluster_id import NONCE_BYTES, is_created_with, new_cluster_id
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.core.messages import Greeting, Request, RequestVoteRequest
-from raft_over_libp2p.core.ready import Role
+from raft_over_libp2p.core.ready import Role, Write
 from raft_over_libp2p.core.status import CoreStatus
 from raft_over_libp2p.errors import DiskFull, TooManyOpenFiles
 from raft_over_libp2p.gate import admission, first_members, identity
@@ -89,6 +89,7 @@ class Standing:
         self._must_be_added = self._has_lost or (
             is_new_folder and self._store.member_file.is_joining
         )
+        self._applied_before = min(self._store.member_file.applied_index, folder.log.last_index())
         self._is_stopping = False
         self._has_refused_vote = False
         self._survivors = Survivors(self.mismatch)
@@ -215,6 +216,14 @@ class Standing:
 
     # -- forks
 
+    def is_contradicted_by(self, write: Write) -> bool:
+        """Return whether ``write`` is the first to replace an entry that was applied before this start."""
+        replaced = write.reset_to - 1 if write.reset_to else write.truncate_from
+        if replaced is None or replaced > self._applied_before:
+            return False
+        self._applied_before = replaced - 1
+        return True
+
     async def note_contradiction(self, proof: str) -> bool:
         """Store that the leader contradicts this server. Return False if the disk has no room for that.
 
@@ -233,7 +242,7 @@ class Standing:
         return not failure
 
     def note_new_state(self) -> None:
-        """Note that a leader's snapshot has replaced the state, which that leader may have contradicted."""
+        """Note that the leader has replaced the state or the entries that it may have contradicted."""
         self._store.fork_id = self._store.next_fork_id
 
     # -- greetings

@@ -37,6 +37,7 @@ from raft_over_libp2p.core.events import (
     SnapshotTaken,
     SpaceFreed,
 )
+from raft_over_libp2p.core.forks import DISPUTED
 from raft_over_libp2p.core.interfaces import InitialState, Random
 from raft_over_libp2p.core.machine import Machine
 from raft_over_libp2p.core.membership_change import MembershipChange
@@ -187,7 +188,6 @@ class Driver:
     """The contact with a leader during which ``Raft.wait_for_sync`` last returned."""
     go_leader: LeaderChanged | None = None
     """The last contact with a leader that turned out to have no read index."""
-    first_truncated_index: Index | None = None
     _contradicted: Ready | None = None
     """The output of a turn in which the leader contradicted this server. It waits until that is stored."""
     _is_core_dropped = False
@@ -413,7 +413,7 @@ class Driver:
             is_disk_full=self.is_disk_full,
             peers=peer_statuses(core, links, self._growth, trio.current_time()),
             cluster_id=self.standing.record.cluster_id,
-            obstacle=self.standing.obstacle or self.obstacle,
+            obstacle=DISPUTED if self.core.is_disputed else self.standing.obstacle or self.obstacle,
             has_lost_state=bool(self.standing.loss),
             unusable=self.standing.unusable_members(),
             incoming_snapshot=self.snapshots.incoming,
@@ -691,7 +691,8 @@ class Driver:
 
         After a storage error, nothing that this core asks for may be done (``core.machine``).
         """
-        if ready.fork or ready.is_contradicted:
+        loses_applied = ready.write is not None and self.standing.is_contradicted_by(ready.write)
+        if ready.fork or ready.is_contradicted or loses_applied:
             self._contradicted = replace(ready, is_contradicted=False)
         elif ready.adopt_snapshot is not None:
             self._adopting = (ready.adopt_snapshot, replace(ready, adopt_snapshot=None))
@@ -707,8 +708,8 @@ class Driver:
             size_bytes = sum(
                 [len(entry.encoded or encode_entry(entry)) for entry in ready.write.append]
             )
-            if cut := ready.write.truncate_from:
-                self.first_truncated_index = min(cut, self.first_truncated_index or cut)
+            if ready.write.truncate_from:
+                self.standing.note_new_state()
             self.requests.follow(ready.write)
             self.metrics.written(ready.write, size_bytes, now)
             self.disk_writer.submit(ready.write)

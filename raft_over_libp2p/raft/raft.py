@@ -549,14 +549,6 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
         return self._driver.core.is_loading
 
     @property
-    def first_truncated_index(self) -> Index | None:
-        """The lowest index at which a leader has replaced an entry since this server started.
-
-        :meta private:
-        """
-        return self._driver.first_truncated_index
-
-    @property
     def has_partial_state(self) -> bool:
         """Whether this server receives or loads a snapshot, or replays the log after its start or its join.
 

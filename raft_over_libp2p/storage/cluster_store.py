@@ -94,6 +94,9 @@ class MemberFile:
     waits_for_founders: bool = False
     """Whether a server whose log ends at the first entry, or is empty, runs Raft only when a
     ``ListFounding`` starts it."""
+    applied_index: int = 0
+    """The last entry that the program acted on before this start, if it knows. A leader that replaces
+    this entry contradicts the server."""
     fork_advice: str = ""
     """The commands that save the state after a fork, and return the server; by default library calls."""
 
@@ -125,7 +128,7 @@ class ClusterStore:
         self.fork_id = ""
         """Tells the state in use from all states that a leader has contradicted. Empty if none has."""
         self.next_fork_id = ""
-        """Becomes ``fork_id`` at the next start, or when a leader's snapshot replaces the state."""
+        """Becomes ``fork_id`` at the next start, or when a leader replaces the state or entries."""
 
     def save(self, record: ClusterRecord) -> None:
         """Replace the record. Durable on return.

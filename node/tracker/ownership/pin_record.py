@@ -243,7 +243,7 @@ class PinRecord:
         new_cluster_id = history.cluster_id and history.cluster_id + history.fork_id
         is_same_log = log_id == new_log_id
         has_ids = cluster_id and history.cluster_id
-        # A log that was shorter at the start is an old copy that somebody put back, or was forked.
+        # A log that was shorter at the start is an old copy that somebody put back.
         is_start = is_same_log and self._history is None
         is_same = (cluster_id == new_cluster_id if has_ids else is_same_log) and index <= (
             history.opened_index if is_start else self._applied_index()
@@ -409,11 +409,20 @@ def _is_damage(error: Exception) -> bool:
 
 def has_entries(path: Path) -> bool:
     """Tell whether a record that is not in use exists at ``path``, and lists any pin."""
+    return bool(_number_in(path, "SELECT count(*) FROM (SELECT 1 FROM pins LIMIT 1)"))
+
+
+def recorded_index(path: Path) -> int:
+    """Return the applied index at the last change of a record that is not in use, or 0 if it is unknown."""
+    return _number_in(path, "SELECT ifnull(CAST(max(applied_index) AS INTEGER), 0) FROM history")
+
+
+def _number_in(path: Path, query: str) -> int:
     with suppress(*SQLITE_ERRORS, OSError):
         if path.exists():
             with closing(connect(path)) as record:
-                return bool(record.execute("SELECT 1 FROM pins LIMIT 1").fetchall())
-    return False
+                return int(record.execute(query).fetchall()[0][0])
+    return 0
 
 
 def for_each(statement: str, parameters: Sequence[object], cids: Sequence[bytes]) -> Write:

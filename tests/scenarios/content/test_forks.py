@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import math
 import shutil
+from unittest.mock import patch
 
 import pytest
 import trio
 
+from node.tracker.ownership.pin_record import PinRecord
+from raft_over_libp2p import DiskFull
 from tests.simulation.content.administrator import Administrator
 from tests.simulation.content.cluster import Cluster
 from tests.simulation.content.machine import Machine
@@ -82,12 +85,19 @@ async def test_pin_of_a_disputed_snapshot_becomes_a_leftover(cluster: Cluster) -
     await _check_leftover(witness, early, late)
 
 
+@pytest.mark.parametrize("crashes_before_sync", [False, True])
 @scenario(size=3, has_database=True)
-async def test_member_that_forgot_its_commits_makes_a_leftover(cluster: Cluster) -> None:
+async def test_member_that_forgot_its_commits_makes_a_leftover(
+    cluster: Cluster, crashes_before_sync: bool
+) -> None:
     witness, early, late = await _fork(cluster, has_snapshot=False)
     shutil.rmtree(witness.folder / "pinset")
 
     witness.switch_on()
+    if crashes_before_sync:
+        with patch.object(PinRecord, "enter", side_effect=DiskFull("no room for the history")):
+            await trio.sleep(8)
+            witness.crash()
 
     await _check_leftover(witness, early, late)
 
@@ -99,6 +109,8 @@ async def test_copy_survives_a_power_failure_while_the_fork_is_noticed(
 ) -> None:
     cluster.rng.seed(seed)
     witness, early, late = await _fork(cluster, has_snapshot=bool(seed % 2))
+    if seed % 4 == 2:
+        shutil.rmtree(witness.folder / "pinset")
     changes = iter(range(cluster.rng.randint(1, 60 if seed % 2 else 25), -99_999, -1))
     witness.files.after_change = lambda: next(changes) or witness.crash()
 

@@ -26,8 +26,10 @@ from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.store import StoreConnector
 from node.member import Member
 from node.monitoring.events import Events
+from node.tracker.ownership.pin_record import recorded_index
 from pinstate.log_op import LogOp
 from raft_over_libp2p import DataFolder, LogEntry, LogForked
+from raft_over_libp2p.storage.cluster_store import MemberFile
 from tests.simulation.content.asgi import Reply, send_request
 from tests.simulation.content.go_tracker import GoTracker
 from tests.simulation.content.journal import IDENTITIES
@@ -77,7 +79,9 @@ class Process:
     async def run(self) -> None:
         machine = self.machine
         CURRENT.set(self)
-        database = self._config.folder.path / "pinset"
+        folder = self._config.folder
+        database = folder.path / "pinset"
+        record = folder.store_pins if machine.has_store else folder.ipfs_pins
         try:
             async with Consensus.open_on(
                 self._host,
@@ -88,6 +92,7 @@ class Process:
                 addresses=self._host,
                 fs=self._files,
                 sync_inline=True,
+                member_file=MemberFile(f"{_RAFT}.member", applied_index=recorded_index(record)),
                 database=database if machine.cluster.profile.has_database else None,
             ) as consensus:
                 self.fsm = consensus._oplog._fsm

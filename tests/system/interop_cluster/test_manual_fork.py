@@ -12,10 +12,32 @@ from pathlib import Path
 import pytest
 
 from node.pinset.limits import WRITE_INTERVAL_S
-from tests.support.processes.cluster import open_cluster
+from tests.support.processes.cluster import Cluster, open_cluster
 from tests.system.interop_cluster.manual import Files, follows, run, start, stored_pin
 
 pytestmark = pytest.mark.ipfs_cluster
+
+
+def fork(cluster: Cluster, tmp_path: Path, leader: str) -> tuple[Files, str]:
+    """Restore all members but the first, which stays down. Return the files, and the CID that only it has."""
+    witness, *restored = cluster.members
+    files = Files(cluster)
+    files.add(witness)
+    for member in restored:
+        member.process.send_signal(signal.SIGSTOP)
+        image = tmp_path / f"{member.name}.image"
+        shutil.copytree(member.folder, image, ignore=shutil.ignore_patterns("*.sock"))
+        member.process.send_signal(signal.SIGCONT)
+    late = files.add(witness, name="late")
+    # Only its database tells a restarted peer what is committed.
+    time.sleep(3 * WRITE_INTERVAL_S)
+    for member in cluster.members:
+        member.kill()
+    for member in restored:
+        shutil.rmtree(member.folder)
+        (tmp_path / f"{member.name}.image").rename(member.folder)
+    start(*restored, leader=leader)
+    return files, late
 
 
 @follows("Machines restored from older images")
@@ -25,23 +47,7 @@ def test_member_with_proof_of_a_fork_returns_with_its_pins(
 ) -> None:
     with open_cluster(tmp_path, f"python python {others}", leader="python") as cluster:
         witness, *restored = cluster.members
-        files = Files(cluster)
-        files.add(witness)
-        for member in restored:
-            member.process.send_signal(signal.SIGSTOP)
-            image = tmp_path / f"{member.name}.image"
-            shutil.copytree(member.folder, image, ignore=shutil.ignore_patterns("*.sock"))
-            member.process.send_signal(signal.SIGCONT)
-        late = files.add(witness, name="late")
-        time.sleep(
-            3 * WRITE_INTERVAL_S
-        )  # Only its database tells a restarted peer what is committed.
-        for member in cluster.members:
-            member.kill()
-        for member in restored:
-            shutil.rmtree(member.folder)
-            (tmp_path / f"{member.name}.image").rename(member.folder)
-        start(*restored, leader=others)
+        files, late = fork(cluster, tmp_path, others)
 
         said = run(witness, "daemon", code=2)
 
@@ -62,3 +68,23 @@ def test_member_with_proof_of_a_fork_returns_with_its_pins(
         run(witness, *import_)
         files.read_back()
         assert "late" == stored_pin(restored[1], late)["name"]
+
+
+@pytest.mark.long
+def test_member_that_never_meets_the_fork_returns_with_its_pins(
+    network: None, tmp_path: Path
+) -> None:
+    with open_cluster(tmp_path, "python python python") as cluster:
+        witness, other, _ = cluster.members
+        files, _ = fork(cluster, tmp_path, "python")
+
+        run(witness, "state", "export", "-f", export := str(tmp_path / "pins.json"))
+        run(other, "pin", "import", export)
+        run(witness, "state", "cleanup", "--force")
+        run(other, "peers", "rm", witness.peer_id)
+        witness.arguments = ("--bootstrap", other.multiaddr)
+        start(witness)
+
+        cluster.wait_until_ready()
+        cluster.wait_until_settled()
+        files.read_back()
