@@ -58,8 +58,10 @@ class Clones:
             for number in range(3):
                 await trio.sleep(self._rng.uniform(0, 30))
                 files, addresses = original.files.crash(self._rng), [next(self._free), _BRIDGE]
-                self._sites.append(_Site(f"clone{number}", files, addresses, original.last_main))
-                nursery.start_soon(self._restart_often, self._sites[-1])
+                clone = _Site(f"clone{number}", files, addresses, original.last_main)
+                clone.is_refused = original.is_refused
+                self._sites.append(clone)
+                nursery.start_soon(self._restart_often, clone)
 
     async def _restart_often(self, site: _Site) -> None:
         rng = self._rng
