@@ -252,23 +252,27 @@ class CopySizes:
     async def _store(self, sizes: Mapping[bytes, Size]) -> None:
         """Save ``sizes``. If the write fails, keep them in memory, so that no copy is read again."""
         try:
-            unpinned = await self._unpinned_among(list(sizes))
+            unpinned = await self._unpinned_among(sizes)
             await self._record.store({c: size for c, size in sizes.items() if c not in unpinned})
         except StorageError:
             self._told |= {cid: size.size_bytes for cid, size in sizes.items() if size.is_recursive}
             raise
 
-    async def _unpinned_among(self, cids: Sequence[bytes]) -> set[bytes]:
-        """Return the recorded ``cids`` that the daemon has not pinned. A finished pin needs no question.
+    async def _unpinned_among(self, sizes: Mapping[bytes, Size]) -> set[bytes]:
+        """Return the recorded CIDs for which the daemon pins less than ``sizes`` has measured.
 
-        If the question fails, its CIDs count as unpinned. They stay without a size, like unreadable copies.
+        A finished pin needs no question. If the question fails, its CIDs count as unpinned. They stay without
+        a size, like unreadable copies.
         """
+        cids = list(sizes)
         unfinished = self._operations.among(cids)
         doubtful = self._owned_pins.histories.record.copies_among(
             [cid for cid in cids if cid in unfinished or not self._share.wanted(cid)]
         )
         with suppress_unless_outage():
-            doubtful -= (await self._ipfs.pinned_among(sorted(doubtful))).keys()
+            for cid, mode in (await self._ipfs.pinned_among(sorted(doubtful))).items():
+                if mode is PinMode.RECURSIVE or not sizes[cid].is_recursive:
+                    doubtful.remove(cid)
         return doubtful
 
     async def _read_group(self, cids: Collection[bytes]) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
+from pinstate.pin import PinMode
 from tests.support.node.healing_rig import BLOCKS, PIN, ROOT, Kubo, daemon_of, holder
 from tests.support.node.tracker_rig import on_other_peer, pin
 from tests.unit.node.tracker.steps import A, B, settle, until_command
@@ -51,3 +52,17 @@ async def test_failed_question_about_a_measured_pin_is_repeated_only_after_an_ou
         await trio.sleep(10)
 
         assert size_bytes == peer.tracker.sizes.totals.pinned_bytes
+
+
+async def test_whole_size_does_not_count_while_kubo_has_only_a_direct_pin(
+    autojump_clock, tmp_path
+) -> None:
+    kubo, direct = Kubo(0, {ROOT: BLOCKS[ROOT]}), PIN.replace(mode=PinMode.DIRECT, max_depth=0)
+    async with holder(tmp_path, daemon_of(kubo), pins=(direct,)) as peer:
+        await trio.sleep(15)
+        peer.consensus.pin(PIN)
+
+        peer.tracker.sizes.note_size(ROOT, SIZE)
+        await trio.sleep(15)
+
+        assert len(BLOCKS[ROOT]) == peer.tracker.sizes.totals.pinned_bytes
