@@ -63,8 +63,10 @@ _HEARTBEATS_PER_LEASE: Final = 5
 _MAX_HEARTBEAT_INTERVAL_S: Final = 0.25
 """Keeps followers with the default timeouts in contact while an operator raises those of each server."""
 _TIMEOUTS_FOR_SUCCESSOR: Final = 2
-_WRITES_PER_TRANSFER: Final = 6
-"""The target of a transfer needs up to three writes to catch up. Two votes follow, and one write is spare."""
+_WRITES_PER_TRANSFER: Final = 7
+"""The target of a transfer needs up to three writes to catch up. Two votes follow.
+
+Each vote may wait for a compaction of the log."""
 _WRITES_PER_ROUND: Final = 3
 """A learner finishes its current write, then the entries in flight, and then the rest of a round."""
 

@@ -46,8 +46,8 @@ class TransferCheck:
         self._target = target
         timeout_s = server.config.election_timeout_s
         write_s = 0 if server.is_go else server.machine._state.writes.pace.usual_s
-        # On a slow disk, a transfer has the time of six writes (rule 23).
-        self._deadline = server.local_now() + min(max(timeout_s, 6 * write_s), 10 * timeout_s)
+        # On a slow disk, a transfer has the time of seven writes (rule 23).
+        self._deadline = server.local_now() + min(max(timeout_s, 7 * write_s), 10 * timeout_s)
         self._late_turns = 0
 
     def ended(self, server: Server, ended: TransferEnded) -> None:

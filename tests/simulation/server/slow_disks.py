@@ -28,6 +28,7 @@ async def slow_down(cluster: Cluster) -> None:
         cluster.leader().process, "leadership_transfer", timeout_s=_WRITE_S
     )
     journal.check(not isinstance(outcome, Exception), "slow disks allow a transfer", str(outcome))
+    await trio.lowlevel.checkpoint()  # A violation cancels the run here.
     for server in cluster.rng.choice([cluster.servers, [cluster.leader()]]):
         server.crash()
     journal.check(await _all_write(cluster.servers, _RESTART_S), ELECTS, "after a restart")
