@@ -47,7 +47,10 @@ class RaftConfig:
     max_inflight_appends: int = 4
     """Maximum number of AppendEntries in flight to one peer (hashicorp/raft ``MaxRPCsInFlight``)."""
     leader_lease_timeout_s: float = 0.5
-    """A leader steps down after this time without responses from a majority."""
+    """A leader steps down after this time without responses from a majority.
+
+    With exactly two voters, a value from 1 to 3 s counts as 3 s.
+    """
     trailing_logs: int = 10240
     """Number of entries to keep in the log after a snapshot covers them."""
     snapshot_interval_s: float = 120.0

@@ -62,6 +62,10 @@ _HEARTBEATS_PER_TIMEOUT: Final = 10
 _HEARTBEATS_PER_LEASE: Final = 5
 _MAX_HEARTBEAT_INTERVAL_S: Final = 0.25
 """Keeps followers with the default timeouts in contact while an operator raises those of each server."""
+_LEASE_OF_PAIR_S: Final = 3.0
+"""On a full link, TCP needs about two seconds to repeat a lost packet three times."""
+_LONG_LEASE_S: Final = 1.0
+"""A shorter lease asks for a quick report of a lost majority, and is never extended."""
 _TIMEOUTS_FOR_SUCCESSOR: Final = 2
 _WRITES_PER_TRANSFER: Final = 7
 """The target of a transfer needs up to three writes to catch up. Two votes follow.
@@ -491,7 +495,7 @@ class Leader:
         if state.log.durable_index >= self._overtaken[0]:
             self._overtaken = state.commit_index, self._committed_at
         if state.now >= self._quorum_at:
-            self._quorum_at = self._quorum_contact() + state.config.leader_lease_timeout_s
+            self._quorum_at = self._quorum_contact() + self._lease_s()
         if state.now >= self._quorum_at or self._gives_way_for_disk():
             # No majority responds (thesis 6.2), or our own write does not end (rule 23).
             self.must_step_aside = True
@@ -505,6 +509,15 @@ class Leader:
                 peer.retry()
             if state.now >= peer.commit_at:
                 peer.send_commit()
+
+    def _lease_s(self) -> float:
+        """Return how long to lead without responses from a majority.
+
+        The second of two voters cannot be elected without this one, so waiting longer delays no election.
+        """
+        lease_s = self._state.config.leader_lease_timeout_s
+        is_pair = self.is_voter and len(self.voters) == 1
+        return max(lease_s, _LEASE_OF_PAIR_S) if is_pair and lease_s >= _LONG_LEASE_S else lease_s
 
     def _quorum_contact(self) -> float:
         """Return the latest time at which a majority of voters was in contact."""

@@ -30,7 +30,8 @@ LEASE: Final = replace(
         "leader_lease_timeout",
         "500ms",
         "A leader steps down after this time without responses from a majority. It must not "
-        f"exceed `heartbeat_timeout`. Only `{NEW_LEASE_S}s` may, and is then lowered to that timeout.",
+        f"exceed `heartbeat_timeout`. Only `{NEW_LEASE_S}s` may, and is then lowered to that timeout. "
+        "With exactly two voters, a value from `1s` to `3s` counts as `3s`.",
     ),
     of_new_peer=f"{NEW_LEASE_S}s",
 )

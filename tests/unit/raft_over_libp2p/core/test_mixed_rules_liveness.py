@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.core.messages import (
     AppendEntriesRequest,
     ErrorResponse,
@@ -317,6 +318,19 @@ class TestRule22Timing:
         while solo.status.role is Role.LEADER:
             solo.time_out()
         assert solo.now - arrived_at == pytest.approx(0.5)
+
+    @pytest.mark.parametrize(
+        ("voters", "lease_s", "led_s"), [("ab", 1, 3), ("ab", 0.5, 0.5), ("abc", 1, 1)]
+    )
+    def test_leader_of_two_voters_extends_a_long_lease(
+        self, voters: str, lease_s: float, led_s: float
+    ) -> None:
+        solo = Solo(*voters, config=RaftConfig(leader_lease_timeout_s=lease_s))
+        solo.lead()
+        began_at = solo.now
+        while solo.status.role is Role.LEADER:
+            solo.time_out()
+        assert solo.now - began_at == pytest.approx(led_s)
 
 
 class TestRule23DiskStall:
