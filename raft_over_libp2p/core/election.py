@@ -17,6 +17,7 @@ from raft_over_libp2p.core.messages import (
 from raft_over_libp2p.core.quorum import majority
 from raft_over_libp2p.core.ready import Removed
 from raft_over_libp2p.core.state import PendingCall, State
+from raft_over_libp2p.core.voting import is_saving_vote_for_rival
 from raft_over_libp2p.errors import GO_UNKNOWN_COMMAND
 from raft_over_libp2p.types import NO_TERM, ServerID, Term
 
@@ -47,6 +48,7 @@ def may_campaign(state: State) -> bool:
         and not state.is_disputed
         and not state.is_restoring
         and not state.is_write_overdue
+        and not is_saving_vote_for_rival(state, state.id)
     )
 
 

@@ -82,8 +82,12 @@ def refuse_vote(state: State, call: CallID) -> None:
     state.reply_stating_term(call, RequestVoteResponse(term=state.term, granted=False))
 
 
-def _is_saving_vote_for_rival(state: State, peer: ServerID) -> bool:
-    """On slow disks, all voters would otherwise vote for themselves before the first one asks (rule 23)."""
+def is_saving_vote_for_rival(state: State, peer: ServerID) -> bool:
+    """Return whether this server is writing a vote for another server than ``peer``.
+
+    It then supports no campaign of ``peer``.
+    On slow disks, all voters would otherwise vote for themselves before the first one asks (rule 23).
+    """
     is_saving = state.writes.vote_write > state.writes.persisted_write
     return is_saving and state.hard_state.vote not in {None, peer}
 
@@ -103,7 +107,7 @@ def answer_pre_vote(
         and not has_leader
         and request.term >= state.term
         and state.is_up_to_date(request.last_log_term, request.last_log_index)
-        and not _is_saving_vote_for_rival(state, peer)
+        and not is_saving_vote_for_rival(state, peer)
         and not state.is_write_stalled
     )
     is_judged = found is not Standing.IGNORED and not has_leader
