@@ -214,6 +214,7 @@ async def _serve(running: RunningPeer, member: Member, swarm: PeerSwarm) -> Asyn
             configured = (*config.join_multiaddrs, *config.cluster.peer_addresses)
             background.start_soon(keep_dialling, swarm, configured, dial_s)
             background.start_soon(running.membership.run)
+            background.start_soon(running.clone_check.keep_recording, running.addresses.listening)
             yield
             backend.watches.close_all()
             api_stop.set()

@@ -35,10 +35,12 @@ from raft_over_libp2p.errors import StorageError
 from raft_over_libp2p.host.endpoint import without_peer_id
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.storage.filesystem import FileSystem, read_file, replace_file
+from raft_over_libp2p.threads import run_in_thread
 
 logger = logging.getLogger(__name__)
 
 _MAX_RECORD_BYTES: Final = 64 * KIB
+_RECORD_INTERVAL_S: Final = 5.0
 _BROWSE_S: Final = 2.0
 """For answers by mDNS. The question is sent twice in this time."""
 
@@ -107,6 +109,14 @@ class CloneCheck:
             # zlib adds a checksum. It also hides the text from a script that replaces a clone's addresses.
             data = zlib.compress("\n".join(addresses).encode())
             self._write(self._record, data)
+
+    async def keep_recording(self, bound: Callable[[], Sequence[str]]) -> None:
+        """Record the addresses that the machine gets later, for example by DHCP. A clone must dial them."""
+        recorded = None
+        while True:
+            await trio.sleep(_RECORD_INTERVAL_S)
+            if (current := bound()) != recorded:
+                await run_in_thread(self.record, recorded := current)
 
     def _recorded(self) -> list[str]:
         """Return the addresses of the last start, or none if their record is missing or damaged."""

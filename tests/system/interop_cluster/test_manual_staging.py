@@ -15,7 +15,15 @@ from tests.support.long_cases import first_in_ci
 from tests.support.processes.cluster import ADDRESS, open_cluster
 from tests.support.processes.daemons import Daemon, free_ports, made_peers
 from tests.support.releases import program_of
-from tests.system.interop_cluster.manual import Files, follows, init, replace, run, start
+from tests.system.interop_cluster.manual import (
+    Files,
+    follows,
+    init,
+    replace,
+    run,
+    start,
+    stored_pin,
+)
 
 pytestmark = pytest.mark.ipfs_cluster
 
@@ -61,7 +69,8 @@ def test_unpin_in_staging_removes_nothing_in_production(
         start(staging)
         assert {cid} == staging.pins()
         run(production, "get", "--car", "-o", car, cid)
-        run(staging, "add", "--format", "car", car)
+        run(staging, "add", "--keep-options", "--format", "car", car)
+        assert "kept" == stored_pin(staging, cid)["name"]
         cluster.wait_until(lambda: staging.holds(cid), "staging stores the file")
         said = run(staging, "pin", "rm", "--wait", cid, code=int(shares_kubo))
         assert shares_kubo == ("this peer did not make that pin" in said)
