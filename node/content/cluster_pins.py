@@ -17,7 +17,7 @@ import trio
 from node import limits
 from node.consensus import Consensus
 from node.consensus.interface import pinset_of
-from node.content.members.clocks import Clocks
+from node.content.members.clocks import REUSE_S, Clocks
 from node.content.moves import Moves
 from node.content.placement.allocation import CannotAllocate
 from node.content.placement.follower_mode import FollowerMode
@@ -375,13 +375,16 @@ class ClusterPins:
         self.check_may_write()
         return trio.current_time() + timeout_s
 
-    async def time_for_expiry(self, *, timeout_s: float) -> int:
+    async def time_for_expiry(self, expire_at: int = 0, *, timeout_s: float) -> int:
         """Return the time from which a write computes or checks an expiry (``Clocks.now``)."""
         deadline = self._begin_write(timeout_s)
-        # A peer that is not in sync may take itself for the only voter.
-        await self._sync_for_write(deadline)
-        with trio.move_on_at(deadline):
-            return await self._clocks.now()
+        while trio.current_time() < deadline:
+            # A peer that is not in sync may take itself for the only voter.
+            await self._sync_for_write(deadline)
+            with trio.move_on_at(deadline):
+                if (now := await self._clocks.now(expire_at)) is not None:
+                    return now
+                await trio.sleep(REUSE_S)
         raise ProposalRefused("the clocks of the members could not be compared in time")
 
     # -- reading the pinset

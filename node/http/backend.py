@@ -71,5 +71,6 @@ class Backend:
         if options.expire_at is None:
             return options.replace(timestamp=time.time_ns())
         timeout_s = timeout_s or timeout_of(query, self.config.operation_timeout_s)
-        now_ns = await self.pins.time_for_expiry(timeout_s=timeout_s)
+        given_ns = options.expire_at if query.get("expire-at") else 0
+        now_ns = await self.pins.time_for_expiry(given_ns, timeout_s=timeout_s)
         return pin_options(query, defaults=defaults, now_ns=now_ns)

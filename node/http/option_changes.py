@@ -40,9 +40,9 @@ class OptionChanges:
             self._pins.check_may_write()
             deadline = trio.current_time() + timeout_s
             await self._pins.latest_state(timeout_s=timeout_s)
-            if any(pin and pin.expire_at for pin in map(self._pins.find, cids)):
+            if expiries := [p.expire_at for p in map(self._pins.find, cids) if p and p.expire_at]:
                 left_s = deadline - trio.current_time()
-                self._now_ns = await self._pins.time_for_expiry(timeout_s=left_s)
+                self._now_ns = await self._pins.time_for_expiry(min(expiries), timeout_s=left_s)
         return self._amend if self.keeps or self._reports else None
 
     def _amend(self, pin: Pin, stored: Pin | None) -> Pin:

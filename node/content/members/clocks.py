@@ -23,7 +23,7 @@ from pinstate.pin import NANOSECONDS_PER_S
 from raft_over_libp2p.errors import ProposalRefused
 
 _TOLERANCE_NS: Final = round(limits.CLOCK_TOLERANCE_S * NANOSECONDS_PER_S)
-_REUSE_S: Final = 1.0
+REUSE_S: Final = 1.0
 """How long requests share one comparison. It is short, because trio's clock stops in a paused machine."""
 
 
@@ -79,8 +79,11 @@ class Clocks:
         }
         return None if agreed is None else agreed + _elapsed_ns()
 
-    async def now(self) -> int:
+    async def now(self, expire_at: int = 0) -> int | None:
         """Return the time for an expiry: this peer's if the majority agrees with it, else the majority's.
+
+        Returns None if too few voters answer. An ``expire_at`` that no voter's clock has reached needs no
+        agreement, and the result is then the latest of their times.
 
         Raises:
             ProposalRefused: no majority of the voters agrees on the time.
@@ -88,13 +91,18 @@ class Clocks:
         """
         voters = self._consensus.raft.configuration().voters
         async with self._is_checking:
-            if trio.current_time() - self._read_at > _REUSE_S or voters != self._read_voters:
+            if trio.current_time() - self._read_at >= REUSE_S or voters != self._read_voters:
                 peers = [peer for peer in self._consensus.peers() if str(peer) in voters]
                 self._readings = await self._read(peers, until_agreed=True)
                 self._read_at, self._read_voters = trio.current_time(), voters
         now, elapsed = self._clock(), _elapsed_ns()
-        agreed = self._agreed({**self._readings, self._consensus.peer_id: now - elapsed})
-        if agreed is None:
+        readings = {**self._readings, self._consensus.peer_id: now - elapsed}
+        if (agreed := self._agreed(readings)) is None:
+            times = [each + elapsed for peer, each in readings.items() if str(peer) in voters]
+            if len(times) <= len(voters) // 2:
+                return None
+            if expire_at > max(times):
+                return max(times)
             raise ProposalRefused(
                 "the pin's expiry could be wrong, because no majority of the voters agrees on the time. "
                 "`raft-node status` names those that do not answer, or whose clocks differ"

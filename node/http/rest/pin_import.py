@@ -54,7 +54,8 @@ class PinImport:
 
         async def check(pin: Pin) -> None:
             if pin.expire_at:
-                check_expiry(pin, await self._pins.time_for_expiry(timeout_s=left_s()))
+                now_ns = await self._pins.time_for_expiry(pin.expire_at, timeout_s=left_s())
+                check_expiry(pin, now_ns)
 
         pin = pin_of_json(fields, self._options)
         await check(pin)

@@ -336,7 +336,7 @@ class FakeClusterPins:
     moves = holders = trackers = None
     """Drains and repairs take these parts when the API is built. Their tests use real ones."""
 
-    async def time_for_expiry(self, *, timeout_s: float) -> int:
+    async def time_for_expiry(self, _expire_at: int = 0, *, timeout_s: float) -> int:
         return time.time_ns()
 
     def check_may_write(self) -> None:

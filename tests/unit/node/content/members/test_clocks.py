@@ -51,8 +51,8 @@ async def test_peer_with_the_slowest_clock_sets_no_expiry_by_it(autojump_clock, 
     elif trouble == "is no voter":
         member.consensus.non_voters.add(OWN)
     else:
-        with patch.object(member.monitor, "silent", {OTHER, THIRD}), pytest.raises(ProposalRefused):
-            await content.clocks.now()
+        with patch.object(member.monitor, "silent", {OTHER, THIRD}):
+            assert await content.clocks.now() is None
         await trio.sleep(2)
 
     if trouble == "no agreement":
@@ -82,3 +82,21 @@ async def test_expiry_waits_only_for_a_majority(autojump_clock, silent) -> None:
     refusal = pytest.raises(ProposalRefused, match="in time") if OTHER in silent else nullcontext()
     with patch.object(MemberTrackers, "status", status), refusal:
         assert 0 == await Member().content().pins.time_for_expiry(timeout_s=5)
+
+
+async def test_expiry_waits_for_voters_that_restart(autojump_clock) -> None:
+    async def status(_trackers, peer, cid, **_) -> PinInfo:
+        since = round(trio.current_time() * NANOSECONDS_PER_S) if trio.current_time() >= 3 else 0
+        return PinInfo(cid=cid, status=TrackerStatus.UNPINNED, since=since, peer=peer)
+
+    with patch.object(MemberTrackers, "status", status):
+        assert 3 * NANOSECONDS_PER_S == await Member().content().pins.time_for_expiry(timeout_s=5)
+
+
+async def test_given_time_needs_no_agreement_if_no_clock_has_reached_it(autojump_clock) -> None:
+    member = Member(clock_offsets_s={OTHER: DAY_S, THIRD: 2 * DAY_S}).answer_statuses()
+    pins, latest = member.content().pins, 2 * DAY_S * NANOSECONDS_PER_S
+
+    assert latest == await pins.time_for_expiry(latest + 1, timeout_s=5)
+    with pytest.raises(ProposalRefused, match="agrees on the time"):
+        await pins.time_for_expiry(latest, timeout_s=5)
