@@ -204,6 +204,8 @@ RULE_FAULTS = (
                     f"machine:Machine.{handler}",
                     "call = state.calls.pop(event.call, None)\n",
                     "call = state.calls.pop(event.call, None)\n"
+                    "    if isinstance(call, VoteCall) and call.candidate is not self._candidate:\n"
+                    "        return\n"
                     "    if isinstance(call, AppendCall | HeartbeatCall) and not self._leader:\n"
                     "        return\n",
                     "",
