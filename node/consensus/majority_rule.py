@@ -42,6 +42,8 @@ if TYPE_CHECKING:
     from raft_over_libp2p.core.status import CoreStatus
     from raft_over_libp2p.raft.raft import Raft
 
+_WRITES_TO_CATCH_UP: Final = 4
+"""On slow disks, a member that keeps up still needs the time of so many writes to store a new entry."""
 _POLL_S: Final = 0.02
 _VERBS: Final = {
     ChangeKind.ADD_STAGING: "added",
@@ -228,6 +230,7 @@ def _end_of_wait(raft: Raft[Any, Any], deadline: float) -> float:
     """Leave half of the time, so that a refusal reaches the caller, or the change is committed."""
     now = trio.current_time()
     wait_s = max(raft.reloadable_config().election_timeout_s, limits.SILENT_MEMBER_S)
+    wait_s = max(wait_s, _WRITES_TO_CATCH_UP * raft.status().core.disk_write_s)
     return now + min(wait_s, (deadline - now) / 2)
 
 

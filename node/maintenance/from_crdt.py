@@ -20,6 +20,7 @@ from typing import Final
 from node.config import Folder, NodeConfig, ServiceJSON, load_config
 from node.config.folder import read_limited
 from node.config.schema import JSONValue
+from node.config.sections.consensus import NEW_LEASE_S
 from node.errors import FolderError
 from node.maintenance import raft_folder
 from node.maintenance.export_files import ExportFile
@@ -69,6 +70,7 @@ def raft_settings(folder: Folder, role: Role) -> dict[str, JSONValue]:
     check_to_join(Peerstore.of(role.join, source="--join"), str(folder.load_identity().peer_id))
     return {
         "consensus.raft.init_peerset": [],
+        "consensus.raft.leader_lease_timeout": f"{NEW_LEASE_S}s",
         "consensus.raft_node.bootstrap": not role.join,
         "consensus.raft_node.join_multiaddresses": [*role.join],
         "consensus.raft_node.non_voter": role.is_non_voter,

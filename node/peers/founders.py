@@ -169,7 +169,7 @@ class Founders:
     async def _ask_all(self) -> Mapping[str, Report | str]:
         answers = await ask_each(self._places.entries, self._ask)
         self._reports = {entry: a for entry, a in answers.items() if isinstance(a, Report)}
-        self._replacing.learn_entries(self._reports)
+        await self._replacing.learn_entries(self._reports)
         self._remember_members()
         return answers
 

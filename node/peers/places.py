@@ -14,12 +14,14 @@ from pathlib import PurePath
 from typing import Annotated, Final
 
 import msgspec
+import trio
 
 from node.config.founders import MAX_ADDRESS_CHARS, is_dns_name
 from pinstate.limits import KIB
 from raft_over_libp2p.errors import REJOIN_ADVICE, DiskFull, StorageError, TooManyOpenFiles
 from raft_over_libp2p.raft.founding import Seat
 from raft_over_libp2p.storage.filesystem import FileSystem, read_file, replace_file
+from raft_over_libp2p.threads import run_in_thread
 
 logger = logging.getLogger(__name__)
 
@@ -64,6 +66,7 @@ class Places:
                     f"{self._path} is damaged ({error}). Nothing was changed. {REJOIN_ADVICE}"
                 ) from error
         self._stored = stored
+        self._is_writing = trio.Lock()
         self.seats = stored.seats
         self.holders = self._only_places(stored.holders)
         """By place. A holder may have left the cluster, or may not have joined it yet."""
@@ -80,11 +83,14 @@ class Places:
         self._write(_Content(seats, self.holders))
         self.seats = seats
 
-    def update(self, holders: Mapping[str, Holder]) -> None:
+    async def update(self, holders: Mapping[str, Holder]) -> None:
         """Replace the holders. On a full disk, a later call writes them."""
         self.holders = self._only_places(holders)
         try:
-            self._write(_Content(self.seats, self.holders))
+            async with self._is_writing:
+                if (content := _Content(self.seats, self.holders)) != self._stored:
+                    # On the event loop, a slow sync would stop a leader's heartbeats.
+                    await run_in_thread(self._write, content)
         except (DiskFull, TooManyOpenFiles) as error:
             logger.debug("the places were not stored: %s", error)
 

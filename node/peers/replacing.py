@@ -49,7 +49,7 @@ class Replacing:
 
     # -- learning the places
 
-    def learn_entries(self, reports: Mapping[str, Report]) -> None:
+    async def learn_entries(self, reports: Mapping[str, Report]) -> None:
         """Take the places that listed peers know, and the entries at which members answer."""
         holders = dict(self._places.holders)
         for report in reports.values():
@@ -59,7 +59,7 @@ class Replacing:
                 if holder.is_shared or (is_newer and not known.is_shared):
                     holders[address] = holder
         found = {entry: str(report.peer) for entry, report in reports.items()}
-        self._store(holders, found, answering=set(found.values()))
+        await self._store(holders, found, answering=set(found.values()))
 
     async def learn_names(self, entries: Mapping[str, PeerID], own: Sequence[str]) -> None:
         """Ask the members for their DNS names. ``entries`` are the listed peers, ``own`` our addresses."""
@@ -90,9 +90,9 @@ class Replacing:
                 holders.setdefault(name, Holder(peer))
                 holders[name] = replace(holders[name], is_shared=True)
         found = {name: peer for name, peer in named.items() if count[name] == 1}
-        self._store(holders, found | listed, answering=set(names))
+        await self._store(holders, found | listed, answering=set(names))
 
-    def _store(
+    async def _store(
         self, holders: dict[str, Holder], found: Mapping[str, str], *, answering: set[str]
     ) -> None:
         """Give each place in ``found`` to its member, and note who votes."""
@@ -105,7 +105,7 @@ class Replacing:
         for address, holder in holders.items():
             if (suffrage := members.suffrage(ServerID(holder.peer))) is not None:
                 holders[address] = replace(holder, is_non_voter=suffrage is Suffrage.NONVOTER)
-        self._places.update(holders)
+        await self._places.update(holders)
 
     def _is_member(self, holder: Holder) -> bool:
         return self._consensus.raft.configuration().has(ServerID(holder.peer))
@@ -143,7 +143,7 @@ class Replacing:
         if found != new:
             return before or Holder(str(new))
         holder = Holder(str(new), any(each and each.is_non_voter for each in (before, old)))
-        self._places.update(self._places.holders | {address: holder})
+        await self._places.update(self._places.holders | {address: holder})
         return holder
 
     async def _forget_blank(self, peer: PeerID) -> Holder | None:

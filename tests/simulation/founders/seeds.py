@@ -86,6 +86,7 @@ def simulate(
         "raft_over_libp2p.raft.recover_cluster.token_bytes": rng.randbytes,
         "secrets.token_bytes": lambda count: rng.randbytes(count or 32),
         "node.swarm.addresses.Peerstore.write": lambda *_: None,
+        "node.peers.places.run_in_thread": _run_on_slow_disk,
         "node.peers.join.best_address": lambda own, **_: own[0],
         "trio._core._run._ALLOW_DETERMINISTIC_SCHEDULING": True,
         "trio._core._run._r": Random(rng.random()),
@@ -101,6 +102,12 @@ def simulate(
             )
         trio.run(run, clock=trio.testing.MockClock(autojump_threshold=0))
     return journal
+
+
+async def _run_on_slow_disk(work: Callable[..., None], *arguments: object) -> None:
+    with trio.CancelScope(shield=True):
+        await trio.sleep(0.05)
+    work(*arguments)
 
 
 def run_seed(seed: int, **fixed: object) -> Journal:
