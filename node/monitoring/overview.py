@@ -72,10 +72,11 @@ from node.tracker.interface import PinTracker
 from node.work.task import BackgroundTask
 from pinstate.cid import cid_text
 from pinstate.pin import NANOSECONDS_PER_S
+from raft_over_libp2p.core.disk_pace import STALL_TIMEOUTS
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.errors import InconsistentState, RaftError
 from raft_over_libp2p.raft.status import RaftStatus
-from raft_over_libp2p.types import Configuration, Server, ServerID, Suffrage
+from raft_over_libp2p.types import Server, ServerID, Suffrage
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -191,7 +192,7 @@ class Overview:
             leader=None,
             voters=len(core.configuration.voters),
             quorum=core.configuration.quorum(),
-            may_fail=_may_fail(core.configuration, members, answers, topology),
+            may_fail=_may_fail(status, members, answers, topology),
             members=members,
             unconnected=unconnected_pairs(core.configuration.ids, links, reached_by_go),
             relayed=relayed_views(topology.relayed),
@@ -470,12 +471,20 @@ def _add_pinsets(members: Sequence[MemberView], answers: _Answers) -> None:
 
 
 def _may_fail(
-    configuration: Configuration,
+    status: RaftStatus,
     members: Sequence[MemberView],
     answers: _Answers,
     topology: Topology,
 ) -> int:
-    """Count no voter with a full disk as a spare one. It makes up the quorum until it refuses entries."""
+    """Count no voter with a full or hanging disk as a spare one.
+
+    Such a voter makes up the quorum until it refuses entries.
+    """
+    configuration = status.core.configuration
+    stall_s = STALL_TIMEOUTS * status.config.election_timeout_s
+    hanging = {
+        str(p) for p, each in answers.items() if each and (each.slow_write_s or 0) >= stall_s
+    }
     voters = [m for m in members if m["is_reachable"] and configuration.is_voter(ServerID(m["id"]))]
     refusing = {str(peer) for peer, report in answers.items() if report and report.is_disk_full}
     if sum(voter["id"] not in refusing for voter in voters) < configuration.quorum():
@@ -483,7 +492,9 @@ def _may_fail(
     has_leader = any(member["role"] == "leader" for member in members)
     if not has_leader and not topology.can_elect([v["id"] for v in voters], configuration.quorum()):
         return -1
-    spare = [voter["id"] for voter in voters if voter["disk"] != "full"]
+    spare = [
+        voter["id"] for voter in voters if voter["disk"] != "full" and voter["id"] not in hanging
+    ]
     return topology.tolerance(spare, configuration.quorum())
 
 

@@ -27,7 +27,7 @@ from raft_over_libp2p.types import Configuration, ServerID, Suffrage, Term
 _SHORTEST_SILENCE: Final = 0.5
 """In heartbeat timeouts. If a leader was silent for less time before an election, it transferred its
 leadership: without a request of the leader, no voter campaigns so early."""
-_BRIEF_SILENCE_S: Final = 10.0
+_BRIEF_SILENCE_S: Final = 5.0
 """If a former leader needs longer to know a leader again, a longer lease would not have helped."""
 _ADVICE_S: Final = 24 * 3600.0
 

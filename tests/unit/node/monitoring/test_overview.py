@@ -141,6 +141,17 @@ async def test_survivor_that_waits_names_the_voter_and_reports_no_election() -> 
     )
 
 
+@pytest.mark.parametrize(("write_s", "may_fail"), [(1.5, 1), (8, 0)])
+async def test_voter_is_no_reserve_once_its_disk_hangs(write_s: float, may_fail: int) -> None:
+    consensus = FakeConsensus(role=Role.FOLLOWER, leader=None, unreachable=())
+    status = consensus.status()
+    consensus.status = lambda: replace(status, core=replace(status.core, disk_write_s=write_s))
+
+    body = await fake_overview(consensus, FakeDirectory(), FakeTracker(), Reporting()).gather()
+
+    assert may_fail == body["may_fail"]
+
+
 class Reporting:
     async def call(self, *_: object, **__: object) -> bytes:
         return encode_report(PeerReport(has_ipfs=False, is_disk_full=False, leader=None))
