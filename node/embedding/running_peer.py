@@ -121,7 +121,7 @@ async def run_peer(
                     member_file=replace(
                         member_file_of(config, str(own)),
                         has_left=note.has_left,
-                        applied_index=await run_in_thread(recorded_index, record),
+                        applied_index=lambda: recorded_index(record),
                         waits_for_founders=bool(config.founders) and not note.is_emptied(),
                     ),
                     serves_rpc=False,

@@ -89,7 +89,7 @@ class Standing:
         self._must_be_added = self._has_lost or (
             is_new_folder and self._store.member_file.is_joining
         )
-        self._applied_before = min(self._store.member_file.applied_index, folder.log.last_index())
+        self._applied_before = min(self._store.member_file.applied_index(), folder.log.last_index())
         self._is_stopping = False
         self._has_refused_vote = False
         self._survivors = Survivors(self.mismatch)

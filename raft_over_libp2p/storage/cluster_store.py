@@ -94,8 +94,8 @@ class MemberFile:
     waits_for_founders: bool = False
     """Whether a server whose log ends at the first entry, or is empty, runs Raft only when a
     ``ListFounding`` starts it."""
-    applied_index: int = 0
-    """The last entry that the program acted on before this start, if it knows. A leader that replaces
+    applied_index: Callable[[], int] = lambda: 0
+    """Returns the last entry that the program acted on before this start, or 0. A leader that replaces
     this entry contradicts the server."""
     fork_advice: str = ""
     """The commands that save the state after a fork, and return the server; by default library calls."""

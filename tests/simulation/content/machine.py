@@ -92,7 +92,9 @@ class Process:
                 addresses=self._host,
                 fs=self._files,
                 sync_inline=True,
-                member_file=MemberFile(f"{_RAFT}.member", applied_index=recorded_index(record)),
+                member_file=MemberFile(
+                    f"{_RAFT}.member", applied_index=lambda: recorded_index(record)
+                ),
                 database=database if machine.cluster.profile.has_database else None,
             ) as consensus:
                 self.fsm = consensus._oplog._fsm

@@ -67,7 +67,9 @@ async def test_replaced_entry_changes_the_fork_id_only_if_it_was_applied(
         await witness.raft.propose(Put("late", 1))
         await trio.sleep(1)
         store, index = witness.stores.cluster, witness.raft.applied_index
-        store.member_file = MemberFile("", applied_index=index if was_applied else index - 1)
+        store.member_file = MemberFile(
+            "", applied_index=lambda: index if was_applied else index - 1
+        )
         for server in (witness, *others):
             await cluster.stop(server)
         for server in others:
