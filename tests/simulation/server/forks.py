@@ -94,6 +94,7 @@ async def _check_stopped(witness: Server, values: tuple[int, ...]) -> None:
     witness.refusal = ""
     await trio.sleep(_NOTICE_S)
     check(witness.refusal, KEPT, f"{witness.id} runs again")
+    witness.crash()  # After a violation, the server may still hold the lock of its folder.
     ledger, alone = Ledger(lambda _values: None), Configuration.of_voters(witness.id)
     with open_data_folder(witness.files, FOLDER, witness.id, witness.cluster.rng) as folder:
         recover_cluster(folder, DecodingFSM(ledger), alone, is_rehearsal=True)
