@@ -19,7 +19,7 @@ def fitting_timeout_s(round_trip_s: float) -> int:
 
 
 def lease_advice(name: str, expired_lease_s: float | None, config: RaftConfig) -> list[str]:
-    """Return a sentence if the member ``name`` stopped leading with a shorter lease than ``init`` writes."""
+    """Advise a longer leader lease if the member ``name`` stepped down with one below ``NEW_LEASE_S``."""
     if expired_lease_s is None or expired_lease_s >= NEW_LEASE_S:
         return []
     *others, lease = TIMEOUT_KEYS

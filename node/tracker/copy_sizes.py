@@ -259,10 +259,10 @@ class CopySizes:
             raise
 
     async def _unpinned_among(self, sizes: Mapping[bytes, Size]) -> set[bytes]:
-        """Return the recorded CIDs for which the daemon pins less than ``sizes`` has measured.
+        """Return the recorded CIDs that Kubo has not pinned. A direct pin does not count for a DAG's size.
 
-        A finished pin needs no question. If the question fails, its CIDs count as unpinned. They stay without
-        a size, like unreadable copies.
+        Kubo is not asked about finished pins. If the request fails, its CIDs count as unpinned, and stay
+        without a size.
         """
         cids = list(sizes)
         unfinished = self._operations.among(cids)

@@ -49,7 +49,10 @@ def note_second_leader(state: State, peer: ServerID) -> None:
 
 
 def compare_second_leader(state: State, peer: ServerID, request: AppendEntriesRequest) -> None:
-    """Look for a proof in a refused request. It disputes no snapshot, because this server may be leading."""
+    """Look for proof of a fork in the request of a second leader of this term.
+
+    The request never disputes our snapshot, because this server may be the other leader.
+    """
     if state.membership.has(peer) and state.commit_index > state.log.snapshot_index:
         compare_entries(state, request)
 
@@ -75,7 +78,7 @@ def compare_term(state: State, index: Index, term: Term) -> None:
 
 
 def _contradicts(state: State, index: Index, term: Term) -> bool:
-    """Compare with our committed entry at ``index``. Without one, use that terms never fall along a log."""
+    """Return whether our committed entries rule out ``term`` at ``index``. Terms never fall in a log."""
     log = state.log
     if index > state.commit_index:
         return term < (log.term(state.commit_index) or NO_TERM)
@@ -84,7 +87,10 @@ def _contradicts(state: State, index: Index, term: Term) -> bool:
 
 
 def _has_other_command(state: State, entry: LogEntry) -> bool:
-    """Two configurations are not compared, because founders may list the same members in any order."""
+    """Return whether our log has a different entry with the index and term of ``entry``.
+
+    Two configurations are not compared, because founders may list the same members in any order.
+    """
     log = state.log
     if not log.has(entry.index) or log.term(entry.index) != entry.term:
         return False

@@ -751,7 +751,7 @@ class Driver:
                 self._step(partial(self._process, rest))
 
     async def _store_contradiction(self, ready: Ready) -> None:
-        """Raise ``LogForked`` once the mark is stored. Without a proof, go on with ``ready``."""
+        """Store the leader's contradiction. Raise ``LogForked`` if it proves a fork, else do ``ready``."""
         why = "this server waits for its disk"
         if ready.fork:
             why = f"the cluster's log has forked: {ready.fork}"

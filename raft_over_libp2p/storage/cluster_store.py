@@ -126,7 +126,7 @@ class ClusterStore:
         self.member_of: str | None = None
         """The cluster ID in the member file, which may be empty. None if there is no such file."""
         self.fork_id = ""
-        """Tells the state in use from all states that a leader has contradicted. Empty if none has."""
+        """Changes whenever this server gives up a state that a leader has contradicted. Empty at first."""
         self.next_fork_id = ""
         """Becomes ``fork_id`` at the next start, or when a leader replaces the state or entries."""
 
