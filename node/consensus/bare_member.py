@@ -32,7 +32,8 @@ from node.rpc.peer_report import ContentReport, PeerReport, why_not_ready
 from node.rpc.pin_status import TrackerStatus, encode_status
 from node.rpc.server import RpcServer
 from node.rpc.unusual import Answer, Closing, Opening, Question
-from node.swarm.addresses import SwarmAddresses, own_addresses
+from node.swarm.addresses import SwarmAddresses
+from node.swarm.own_addresses import own_addresses
 from node.swarm.plain_host import PlainHost
 from pinstate import go_msgpack, pin_protobuf
 from pinstate.pin import Pin, PinType

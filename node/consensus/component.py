@@ -48,7 +48,8 @@ from node.rpc.asking import ask_members
 from node.rpc.client import RpcClient
 from node.rpc.peer_report import RelayReport
 from node.rpc.wire import PROTOCOL_ID
-from node.swarm.addresses import NoAddresses, Peerstore, SwarmAddresses
+from node.swarm.addresses import NoAddresses, SwarmAddresses
+from node.swarm.peerstore import Peerstore
 from node.swarm.plain_host import PlainHost
 from node.swarm.stream_host import SwarmStreams
 from pinstate.log_op import LogOp, OpCodec

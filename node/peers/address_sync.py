@@ -19,7 +19,7 @@ from node.consensus.member_addresses import learn_missing_addresses, log_address
 from node.rpc.client import RpcClient
 from node.rpc.errors import CALL_FAILED, MethodMissing, RemoteError
 from node.rpc.methods import LOG_PEER_ADDRESS
-from node.swarm.addresses import is_loopback
+from node.swarm.own_addresses import is_loopback
 from node.work.backoff import Backoff
 from node.work.worker import Worker
 from pinstate.log_op import LogOp

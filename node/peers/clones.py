@@ -28,8 +28,8 @@ from keys.peer_id import PeerID
 from node import limits
 from node.config import Folder
 from node.errors import FolderError
-from node.swarm.addresses import LAST_ADDRESSES
 from node.swarm.mdns import Found
+from node.swarm.own_addresses import LAST_ADDRESSES
 from pinstate.limits import KIB
 from raft_over_libp2p.errors import StorageError
 from raft_over_libp2p.host.endpoint import without_peer_id

@@ -85,7 +85,7 @@ def simulate(
         "raft_over_libp2p.gate.standing.token_bytes": rng.randbytes,
         "raft_over_libp2p.raft.recover_cluster.token_bytes": rng.randbytes,
         "secrets.token_bytes": lambda count: rng.randbytes(count or 32),
-        "node.swarm.addresses.Peerstore.write": lambda *_: None,
+        "node.swarm.peerstore.Peerstore.write": lambda *_: None,
         "node.peers.places.run_in_thread": _run_on_slow_disk,
         "node.peers.join.best_address": lambda own, **_: own[0],
         "trio._core._run._ALLOW_DETERMINISTIC_SCHEDULING": True,

@@ -13,7 +13,8 @@ from multiaddr import Multiaddr
 from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.peers.discovery import MemberFinder
-from node.swarm.addresses import Peerstore, SwarmAddresses
+from node.swarm.addresses import SwarmAddresses
+from node.swarm.peerstore import Peerstore
 from raft_over_libp2p.host.errors import DialFailed
 
 OWN, OTHER, STRANGER = (Identity(bytes([n]) * 32).peer_id for n in (1, 2, 3))

@@ -15,7 +15,8 @@ from multiaddr import Multiaddr
 from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
 from keys.peer_id import PeerID
-from node.swarm.addresses import Peerstore, SwarmAddresses
+from node.swarm.addresses import SwarmAddresses
+from node.swarm.peerstore import Peerstore
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.host.host import PeerSwarm, open_swarm
 
@@ -168,7 +169,7 @@ async def test_failed_write_of_the_peerstore_is_logged_and_repeated_with_the_nex
     async with _swarms(2) as [one, two]:
         addresses = _addresses(one, tmp_path)
         with monkeypatch.context() as patched, caplog.at_level(logging.ERROR):
-            patched.setattr("node.swarm.addresses.replace_private_file", full)
+            patched.setattr("node.swarm.peerstore.replace_private_file", full)
             addresses.remember(two.peer_id, _multiaddr(two.peer_id, ELSEWHERE))
         told = "No space left on device" in caplog.text
         addresses.remember(one.peer_id, _multiaddr(one.peer_id, ELSEWHERE))

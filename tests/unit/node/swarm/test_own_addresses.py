@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from node.peers.address_sync import address_to_log
-from node.swarm.addresses import best_address, is_loopback, own_addresses
+from node.swarm.own_addresses import best_address, is_loopback, own_addresses
 
 LOOPBACK = "/ip4/127.0.0.1/tcp/9096"
 PRIVATE = "/ip4/10.0.0.1/tcp/9096"
@@ -82,9 +82,9 @@ def test_logged_loopback_address_is_replaced_unless_the_cluster_is_local(
 def test_address_of_the_default_route_comes_first(
     monkeypatch: pytest.MonkeyPatch, route: str | None, expected: list[str]
 ) -> None:
-    monkeypatch.setattr("node.swarm.addresses._source_host", lambda *_: route)
+    monkeypatch.setattr("node.swarm.own_addresses._source_host", lambda *_: route)
     monkeypatch.setattr(
-        "node.swarm.addresses.get_network_addrs", lambda _: ["172.17.0.1", "10.0.0.5"]
+        "node.swarm.own_addresses.get_network_addrs", lambda _: ["172.17.0.1", "10.0.0.5"]
     )
 
     found = own_addresses((), ("/ip4/0.0.0.0/tcp/9096",))

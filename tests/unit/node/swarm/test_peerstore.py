@@ -5,7 +5,8 @@ import pytest
 
 from node.config.peer_multiaddr import split_peer_address
 from node.errors import ConfigError
-from node.swarm.addresses import Peerstore, own_addresses
+from node.swarm.own_addresses import own_addresses
+from node.swarm.peerstore import Peerstore
 from tests.support.paths import VECTORS
 
 SERVICE = VECTORS / "fixtures/ipfs-cluster/service"

@@ -11,7 +11,8 @@ from multiaddr import Multiaddr
 
 from keys.private_file import replace_private_file
 from node.consensus.component import Consensus
-from node.swarm.addresses import Peerstore, SwarmAddresses
+from node.swarm.addresses import SwarmAddresses
+from node.swarm.peerstore import Peerstore
 from pinstate.log_op import LogOp
 from raft_over_libp2p.errors import OutcomeUnknown
 from tests.support.node.world import PEERS, a_world, pin
@@ -31,7 +32,7 @@ async def test_a_hanging_peerstore_holds_back_the_database_but_not_the_log(
 
     mock_clock.rate = 1  # Threads do the writing.
     may_write, file = threading.Event(), tmp_path / "peerstore"
-    monkeypatch.setattr("node.swarm.addresses.replace_private_file", hang)
+    monkeypatch.setattr("node.swarm.peerstore.replace_private_file", hang)
     addresses = SwarmAddresses(SimpleNamespace(peer_id=OWN), Peerstore({}), file)
     async with a_world() as world, Consensus.open_on(
         world.network.transport(str(OWN)), [OWN], OWN, PurePosixPath("/peer/raft"),
