@@ -14,8 +14,9 @@
 
 from __future__ import annotations
 
-from enum import IntEnum
+from enum import Flag, IntEnum, auto
 from pathlib import Path
+from typing import Final
 
 
 class ExitCode(IntEnum):
@@ -74,8 +75,55 @@ class FolderError(NodeError):
     exit_code = ExitCode.USAGE
 
 
+class Cause(Flag):
+    """Why work on content failed, as far as a decision depends on that.
+
+    An error can have several causes: a damaged copy may be unhealable because its disk is full.
+    ``node.rpc.causes`` finds them in the texts of Kubo and of other members.
+    """
+
+    DAMAGED = auto()
+    UNHEALABLE = auto()
+    """The pin needs another holder."""
+    HEALING_FAILED = auto()
+    """The healer has given up. Without this cause, an unhealable copy may only wait for a long scan."""
+    NO_SOURCE = auto()
+    """The holder has asked all members for a block in vain."""
+    NO_PIN = auto()
+    """A verification found no copy to read."""
+    DAEMON_DIED = auto()
+    """The IPFS daemon died under this check, or twice under earlier ones."""
+    NOT_LOADED = auto()
+    """The member is still loading the pinset."""
+    NO_DAEMON = auto()
+    COLLECTING = auto()
+    """The member accepts blocks again after its garbage collection."""
+    TAKES_NO_BLOCKS = auto()
+    """The member's store fetches content by itself."""
+    NO_SPACE = auto()
+    JOURNAL_FAILED = auto()
+    """A write to the journal of Kubo's LevelDB failed. Kubo then changes no pin until it restarts."""
+    IO_ERROR = auto()
+    DENIED = auto()
+    """The CID is on Kubo's denylist."""
+    NOT_PINNED = auto()
+    """Kubo has no pin that it could list or remove."""
+    OFFLINE = auto()
+    """Kubo runs with ``--offline``."""
+    BLOCK_MISSING = auto()
+    BLOCK_ALTERED = auto()
+
+
+NO_CAUSE: Final = Cause(0)
+
+
 class IPFSError(Exception):
     """The IPFS daemon answered with an error. The message is for an operator."""
+
+    def __init__(self, message: str = "", causes: Cause = NO_CAUSE) -> None:
+        """Decisions read only ``causes``, so pass them on when you wrap an error."""
+        self.causes = causes
+        super().__init__(message)
 
 
 class IPFSUnavailable(IPFSError):

@@ -25,6 +25,7 @@ from node.errors import IPFSError
 from node.ipfs import disk
 from node.ipfs.commands import Commands, checked, ignore, suppress_unless_outage
 from node.ipfs.dag_pb import DAG_PB
+from node.rpc.causes import ipfs_error
 from node.rpc.iteration import closing
 from pinstate.cid import cid_text, cid_texts, parse_cid, read_varint
 
@@ -189,7 +190,7 @@ class BlockCommands(Commands):
                 if _END_MARK in (error := str(answer.get("Err") or "")) and not has_ended:
                     has_ended = True
                 elif error:
-                    raise IPFSError(error)
+                    raise ipfs_error(error)
                 elif (max_blocks := max_blocks - 1) < 0:
                     return False
         return has_ended
@@ -219,7 +220,7 @@ class BlockCommands(Commands):
         """Remove a block. It is an error if a pin covers it, or if the daemon lacks it."""
         query = {"arg": cid_text(cid), "offline": "true"}
         if error := await self._ask("block/rm", query, lambda answer: answer.get("Error")):
-            raise IPFSError(str(error))
+            raise ipfs_error(str(error))
 
     def upload(
         self,

@@ -14,7 +14,7 @@ import trio
 from node import limits
 from node.config.auth_secret import authorization_of
 from node.config.settings import IPFSConfig
-from node.errors import IPFSError, IPFSUnavailable
+from node.errors import Cause, IPFSError, IPFSUnavailable
 from node.ipfs.activity import Activity
 from node.ipfs.dialer import route_to
 from node.ipfs.disk import Disk, WatchedClient
@@ -108,7 +108,9 @@ def http_client(address: str, auth_secret: str = "", kubo: ManagedKubo | None = 
 
 
 async def _refuse() -> NoReturn:
-    raise IPFSUnavailable("this peer has no IPFS daemon (node_multiaddress is empty)")
+    raise IPFSUnavailable(
+        "this peer has no IPFS daemon (node_multiaddress is empty)", Cause.NO_DAEMON
+    )
 
 
 def ignore(_answer: object) -> None:

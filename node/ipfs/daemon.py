@@ -35,6 +35,7 @@ from node.ipfs.integrity import Flaw, IntegrityCommands
 from node.ipfs.pin_gate import PinGate
 from node.ipfs.recent import RecentAnswers
 from node.kubo.supervisor import ManagedKubo
+from node.rpc.causes import ipfs_error
 from node.rpc.peer_description import IPFSDescription
 from pinstate import base32
 from pinstate.cid import cid_text, cid_texts, parse_cid
@@ -304,7 +305,7 @@ class IPFSDaemon(IntegrityCommands):
             async with self._http.post("refs", query, timeout_s=self._request_timeout_s) as edges:
                 async for edge in edges:  # The daemon walks depth first.
                     if edge.get("Err"):
-                        raise IPFSError(str(edge["Err"]))
+                        raise ipfs_error(str(edge["Err"]))
                     if str(edge.get("Ref")).startswith(to_root):
                         if current:
                             whole(current)

@@ -31,6 +31,7 @@ from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
 from node import limits
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.dialer import DaemonStream, socket_of
+from node.rpc.causes import ipfs_error
 from raft_over_libp2p.host import sockets
 
 Query: TypeAlias = Mapping[str, object]
@@ -404,7 +405,7 @@ class Exchange:
     def _check(self) -> None:
         self._check_size()
         if self._is_complete and self._errors[-1]:
-            raise IPFSError(self._errors[-1])
+            raise ipfs_error(self._errors[-1])
 
     def _check_size(self) -> None:
         if len(self._body) > limits.MAX_IPFS_ANSWER_BYTES:

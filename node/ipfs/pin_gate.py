@@ -28,7 +28,7 @@ from typing import Final, Generic, TypeVar
 
 import trio
 
-from node.errors import IPFSError
+from node.errors import NO_CAUSE, Cause, IPFSError
 from node.ipfs.awaited_pins import AwaitedPins
 
 T = TypeVar("T")
@@ -166,7 +166,7 @@ class PinGate:
 
     async def until_uploads_may_run(self) -> None:
         """Wait until no garbage collection blocks uploads. Raises ``DaemonBusy`` after ``upload_wait_s``."""
-        with _in_time(self.upload_wait_s, COLLECTING):
+        with _in_time(self.upload_wait_s, COLLECTING, Cause.COLLECTING):
             await self._uploads.until_open()
 
     @asynccontextmanager
@@ -180,7 +180,7 @@ class PinGate:
     async def receiving(self) -> AsyncIterator[None]:
         """Let the block store what another member sends. Raises ``DaemonBusy``."""
         wait_s = PUSH_WAIT_S if len(self._waiting_pushes.calls) < MAX_WAITING_PUSHES else 0
-        with self._waiting_pushes.running(object()), _in_time(wait_s, COLLECTING):
+        with self._waiting_pushes.running(object()), _in_time(wait_s, COLLECTING, Cause.COLLECTING):
             await self._pushes.until_open()
         self.leavings |= Leavings.PUSH
         with self._pushes.running(object()), self._on_failure(Leavings.FAILED_UPLOAD):
@@ -303,8 +303,8 @@ class PinGate:
 
 
 @contextmanager
-def _in_time(timeout_s: float, obstacle: str) -> Iterator[None]:
+def _in_time(timeout_s: float, obstacle: str, cause: Cause = NO_CAUSE) -> Iterator[None]:
     with trio.move_on_after(timeout_s) as waiting:
         yield
     if waiting.cancelled_caught:
-        raise DaemonBusy(f"{obstacle}; try again later")
+        raise DaemonBusy(f"{obstacle}; try again later", cause)

@@ -33,7 +33,7 @@ import trio
 from keys.peer_id import PeerID
 from node.api.store import AsyncContentStore, ContentStore, can_verify
 from node.config.settings import IPFSConfig
-from node.errors import IPFSError, IPFSUnavailable
+from node.errors import Cause, IPFSError, IPFSUnavailable
 from node.ipfs import disk
 from node.ipfs.daemon import (
     LIST_PAGE_PINS,
@@ -46,6 +46,7 @@ from node.ipfs.daemon import (
 from node.ipfs.http_client import HTTPClient
 from node.ipfs.integrity import Fault, Flaw
 from node.kubo.supervisor import ManagedKubo
+from node.rpc.causes import ipfs_error
 from node.rpc.peer_description import IPFSDescription
 from pinstate.cid import cid_text, parse_cid
 from pinstate.pin import PinMode
@@ -164,7 +165,7 @@ class StoreConnector(IPFSDaemon):
             if waiting.cancelled_caught:
                 tick()
         if change.error:
-            raise IPFSError(change.error)
+            raise ipfs_error(change.error)
 
     async def _begin(self, cid: bytes, *, is_pin: bool) -> _Change:
         await self._places[is_pin].acquire()
@@ -267,7 +268,7 @@ class StoreConnector(IPFSDaemon):
     async def probe_disk(self) -> list[bytes]:
         # A store takes no blocks, so its own count of the free space decides.
         if (await self.measure_repo()).max_bytes < disk.PROBE_BYTES:
-            raise IPFSError(disk.DISK_IS_FULL)
+            raise IPFSError(disk.DISK_IS_FULL, Cause.NO_SPACE)
         return await super().probe_disk() if self.has_daemon else []
 
     async def identity(self) -> IPFSDescription:
@@ -276,7 +277,7 @@ class StoreConnector(IPFSDaemon):
 
     async def put_blocks(self, blocks: Sequence[tuple[bytes, bytes]]) -> None:
         if not self._config.node_multiaddr:
-            raise IPFSError(TAKES_NO_BLOCKS)
+            raise IPFSError(TAKES_NO_BLOCKS, Cause.TAKES_NO_BLOCKS)
         await super().put_blocks(blocks)
 
     def add(
@@ -357,7 +358,7 @@ def _as_ipfs_error() -> Iterator[None]:
     except Exception as error:
         logger.debug("a call of the store failed", exc_info=True)
         text = f"the store failed: {type(error).__name__}: {error}"[:_MAX_ERROR_CHARS]
-        raise IPFSError(text.encode(errors="replace").decode()) from error
+        raise ipfs_error(text.encode(errors="replace").decode()) from error
 
 
 def _pages(cids: Iterable[Any]) -> Iterator[list[str]]:

@@ -26,6 +26,7 @@ from node.ipfs.links import is_plain_leaf
 from node.limits import MAX_IPFS_ANSWER_BYTES
 from node.pinset.scratch_tables import ScratchFailed
 from node.rpc.asking import call_each
+from node.rpc.causes import ipfs_error
 from pinstate.cid import cid_text
 
 _PAGE_BLOCKS: Final = 32
@@ -86,7 +87,7 @@ class WalkCommands(CheckedReads):
                         await below.add(links)
                 page = page[len(bodies) :] or (below.take(_PAGE_BLOCKS) if below else [])
         except ScratchFailed as error:
-            raise IPFSError(str(error)) from error
+            raise ipfs_error(str(error)) from error
         finally:
             if below:
                 await below.aclose()

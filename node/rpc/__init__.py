@@ -8,6 +8,7 @@ the handlers. ``node.consensus.policy`` decides which peer may call which method
 - ``methods``: most declarations. The others are beside their messages.
 - ``asking``: asks several members at once.
 - ``errors``, ``error_codes``: how a call fails, and how the type of an error reaches the caller.
+- ``causes``: decodes the error texts of Kubo and of members.
 - ``client``, ``server``, ``streaming``: carry encoded messages, within the ``limits``.
 - ``wire``, ``objects``, ``iteration``: gorpc's headers, and the reading of streams.
 - ``blocks``, ``peer_description``, ``peer_report``, ``pin_size``, ``pin_status``, ``pinset_digests``,

@@ -6,7 +6,8 @@ from typing import Final
 
 import trio
 
-from node.errors import IPFSError
+from node.errors import NO_CAUSE, Cause, IPFSError
+from node.rpc.causes import causes_in
 from node.rpc.wire import ErrorType
 from raft_over_libp2p.errors import RaftError
 
@@ -36,6 +37,7 @@ class RemoteError(RpcError):
 
     def __init__(self, text: str, error_type: ErrorType) -> None:
         self.error_type = error_type
+        self.causes = causes_in(text)
         super().__init__(text)
 
 
@@ -45,6 +47,11 @@ class MethodMissing(RemoteError):
 
 CALL_FAILED: Final = (RpcError, IPFSError, RaftError, trio.TooSlowError)
 """The errors of a call to a member. They include local errors, because a peer calls itself directly."""
+
+
+def causes_of(error: BaseException | None) -> Cause:
+    """Return the causes of ``error``, whether this peer or another member has raised it."""
+    return error.causes if isinstance(error, IPFSError | RemoteError) else NO_CAUSE
 
 
 def reason_of(error: Exception) -> str:

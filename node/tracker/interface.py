@@ -12,6 +12,8 @@ from dataclasses import dataclass, field
 from typing import Final, Protocol, runtime_checkable
 
 from keys.peer_id import PeerID
+from node.errors import Cause
+from node.rpc.causes import causes_in
 from node.rpc.pin_status import CLOCK_CID as CLOCK_CID  # noqa: PLC0414 - re-exported
 from node.rpc.pin_status import TrackerStatus as TrackerStatus  # noqa: PLC0414 - re-exported
 from pinstate.pin import Pin
@@ -44,6 +46,15 @@ class PinInfo:
     pin: Pin = field(default_factory=Pin)
     """The pin in the cluster's pinset. Only its name, allocations, origins, timestamp and metadata are
     sent between peers. ``Pin()`` if the CID is not in the pinset."""
+
+    @property
+    def causes(self) -> Cause:
+        """The causes of ``error``.
+
+        Members and programs' own trackers give only the text. Decoding it for each status would slow
+        down listings, which need no cause, so it is decoded on demand.
+        """
+        return causes_in(self.error)
 
 
 class PinTracker(Protocol):

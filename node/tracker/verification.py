@@ -10,6 +10,9 @@ from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from typing import Final, NamedTuple, Protocol, runtime_checkable
 
+from node.errors import Cause
+from node.rpc.causes import causes_in
+
 DAMAGED: Final = "the copy is damaged"
 """Begins the error of a damaged copy, whose status is PIN_ERROR. Other members compare it."""
 UNHEALABLE: Final = f"{DAMAGED}, and cannot be healed in place"
@@ -48,6 +51,11 @@ class Verification(NamedTuple):
     finding: Finding
     reason: str = ""
     """Why the copy is damaged, or was not checked."""
+
+    @property
+    def causes(self) -> Cause:
+        """The causes of ``reason``. Members and programs' own trackers give only the text."""
+        return causes_in(self.reason)
 
 
 @runtime_checkable

@@ -10,7 +10,8 @@ import trio
 
 from node.config.settings import IPFSConfig
 from node.errors import IPFSError, IPFSUnavailable
-from node.ipfs.http_client import Query
+from node.ipfs.http_client import AnswerTooLarge, Query
+from node.rpc.causes import ipfs_error
 from tests.support.kubo.blockstore import Panic
 from tests.support.kubo.model import Answers, KuboModel, Request
 
@@ -22,6 +23,16 @@ CONFIG = IPFSConfig(
     repogc_timeout_s=600,
 )
 _CLOSED = "the IPFS daemon does not answer: it closed the connection"
+
+
+async def _next_answer(answers: Answers) -> object:
+    """Pass an error of the model through the real decoder, because Kubo sends only a text."""
+    try:
+        return await anext(answers, None)
+    except (IPFSUnavailable, AnswerTooLarge):
+        raise
+    except IPFSError as error:
+        raise ipfs_error(str(error)) from None
 
 
 class _Exchange:
@@ -132,7 +143,7 @@ class KuboClient:
                 with trio.move_on_after(timeout_s) as waiting:
                     kubo.connections[waiting] = None
                     try:
-                        answer = await anext(answers, None)
+                        answer = await _next_answer(answers)
                     except Panic as panic:
                         kubo.end(command, panic.cid)
                         raise IPFSUnavailable(_CLOSED) from None
