@@ -67,6 +67,7 @@ from node.swarm.mdns import discover
 from node.swarm.stream_host import SwarmStreams
 from node.tracker.interface import PinTracker
 from node.tracker.ownership.temporary_pins import TemporaryPins
+from node.tracker.pinning.unpin_evidence import MoveEvidence
 from node.tracker.tracker import IPFSTracker
 from node.work.task import BackgroundTask, run_all
 from raft_over_libp2p.errors import ProposalRefused
@@ -148,8 +149,14 @@ class Member:
     def _build_tracker(self, tracker: PinTracker | None) -> None:
         consensus, ipfs, config = self._consensus, self._ipfs, self._config
         record = config.folder.store_pins if ipfs.is_store else config.folder.ipfs_pins
+        self._sources = sources = BlockSources(consensus.peer_id, consensus.peers, self.client)
         self._tracker = tracker = tracker or IPFSTracker(
-            consensus, ipfs, config.tracker, peername=config.cluster.peername, record=record
+            consensus,
+            ipfs,
+            sources,
+            config.tracker,
+            peername=config.cluster.peername,
+            record=record,
         )
         self._trackers = MemberTrackers(consensus, tracker, self.client, ipfs)
         self._owned_pins = owned = tracker.owned_pins if isinstance(tracker, IPFSTracker) else None
@@ -220,12 +227,17 @@ class Member:
             owned_pins=self._owned_pins,
             temporary_pins=self._temporary_pins,
         )
-        sources = BlockSources(consensus.peer_id, consensus.peers, self.client)
-        self._held_blocks = HeldBlocks(consensus, self._ipfs, sources, self._trackers, name_of)
-        if isinstance(self._tracker, IPFSTracker):
-            take_back = self._content.take_back
-            self._tracker.rely_on(self._content.holders, take_back.decide if take_back else None)
-            self._tracker.heal_from(sources)
+        self._held_blocks = HeldBlocks(
+            consensus, self._ipfs, self._sources, self._trackers, name_of
+        )
+        self._evidence: list[MoveEvidence] = []
+        self._run_tracker = self._tracker.run
+        if isinstance(own := self._tracker, IPFSTracker):
+            holders, take_back = self._content.holders, self._content.take_back
+            decide = take_back.decide if take_back else None
+            evidence = MoveEvidence(own.moved_pins, own.owned_pins, own.daemon, holders, decide)
+            self._evidence.append(evidence)
+            self._run_tracker = partial(own.run, evidence)
 
     def _build_monitoring(self) -> None:
         consensus, config, events = self._consensus, self._config, self._events
@@ -307,6 +319,7 @@ class Member:
             *(self._tracker.tasks if isinstance(self._tracker, IPFSTracker) else ()),
             *(self.founders.tasks if self.founders else ()),
             *([self._ipfs.kubo.task] if self._ipfs.kubo else ()),
+            *self._evidence,
             *self._content.tasks,
             *self._monitor.tasks,
             *self._held_blocks.tasks,
@@ -402,7 +415,7 @@ class Member:
                 )
             nursery.start_soon(self._floodsub.run)
             nursery.start_soon(self._monitor.run)
-            nursery.start_soon(self._tracker.run)
+            nursery.start_soon(self._run_tracker)
             nursery.start_soon(run_all, self._workers)
             nursery.start_soon(self._held_blocks.run)
             nursery.start_soon(self.backend.watches.run)

@@ -9,7 +9,10 @@ Each layer imports only the layers below it:
 - ``pinning`` decides what to pin or unpin, and in which order.
 - ``ownership`` knows which pins on the daemon are the cluster's, and alone changes them.
 - ``interface``, ``verification`` and ``pin_info`` are what other packages and members see of a tracker.
-  ``share`` selects this member's pins, ``scratch`` has temporary tables, and ``limits`` has sizes and times.
+  ``share`` selects this member's pins, ``daemon_state`` has the daemon's outage, ``scratch`` has
+  temporary tables, and ``limits`` has sizes and times.
+
+A part gets the lower parts as arguments. It learns their news through a ``Notice``.
 
 Invariants:
 

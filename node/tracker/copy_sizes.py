@@ -14,7 +14,7 @@ other copy is read once in the background. Invariants:
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from itertools import islice
@@ -29,6 +29,7 @@ from node.ipfs.commands import suppress_unless_outage
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.walk import Leaves
 from node.pinset.stored_state import look_up
+from node.tracker.daemon_state import DaemonState
 from node.tracker.integrity.crash_guard import CrashGuard
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.ownership.size_record import COPY_TABLES, Size, SizeTotals
@@ -67,7 +68,7 @@ class CopySizes:
     _share: Share
     _operations: Operations
     _guard: CrashGuard
-    _outage: Callable[[], str]
+    _daemon: DaemonState
 
     def __post_init__(self) -> None:
         self._record = self._owned_pins.histories.sizes
@@ -84,15 +85,19 @@ class CopySizes:
         self._rested_at = self._stepped_at = -math.inf
         self._worker = Worker("pin-sizes", self._step, queue_length=lambda: len(self._new))
         self.tasks = (self._worker,) if self._ipfs.has_daemon else ()
+        self._operations.succeeded.listen(self._note_change)
+        self._owned_pins.histories.found.listen(self._note_found)
+        # A daemon that has stopped may return without the copies whose sizes are not recorded yet.
+        self._daemon.stopped.listen(self._told.clear)
 
     # -- what other work finds
 
-    def note_change(self, cid: bytes) -> None:
+    def _note_change(self, cid: bytes) -> None:
         """Note that a pin or an unpin of ``cid`` has succeeded."""
         self._changed_at = trio.current_time()
         self._add(cid)
 
-    def note_found(self, cids: Sequence[bytes]) -> None:
+    def _note_found(self, cids: Sequence[bytes]) -> None:
         """Queue ``cids`` for measuring. The IPFS daemon had these pins before this peer recorded them."""
         for cid in cids:
             self._add(cid)
@@ -101,10 +106,6 @@ class CopySizes:
         """Note the size of the whole DAG of ``cid``, which need not be a copy."""
         if self._add(cid):
             self._told[cid] = size_bytes
-
-    def note_stop(self) -> None:
-        """Forget the sizes that are not recorded yet. The daemon may return without these copies."""
-        self._told.clear()
 
     def _add(self, cid: bytes) -> bool:
         if len(self._new) >= _MAX_WAITING_PINS:
@@ -138,7 +139,7 @@ class CopySizes:
         sizes. Raises ``StorageError``.
         """
         self._share.catch_up()
-        if measures and not self._outage():
+        if measures and not self._daemon.outage:
             unknown = await self._unknown(cids, is_requested=True)
             for cid in unknown[: max(0, _MAX_WAITING_PINS - len(self._requested))]:
                 self._requested.setdefault(cid, trio.Event())
@@ -189,7 +190,7 @@ class CopySizes:
             self._cursors, self._must_search_again = dict.fromkeys(COPY_TABLES, b""), False
         if not (self._requested or self._new or self._cursors):
             return math.inf
-        if self._outage():
+        if self._daemon.outage:
             self._end_requests(list(self._requested))
             return limits.IPFS_CHECK_INTERVAL_S
         if cids := list(islice(self._requested, limits.RECORD_PAGE_PINS)):

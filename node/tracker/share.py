@@ -2,26 +2,59 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 
 from keys.peer_id import PeerID
 from node.ipfs.daemon import IPFSDaemon
 from node.pinset.holders import is_holder
+from node.work.notice import Notice
 from pinstate import pin_pb2
+from pinstate.log_op import LogOp
 from pinstate.pin import Pin, PinType
 from pinstate.state import PinState
+from raft_over_libp2p.changes import Change, Changes
 
 
 class Share:
     """This peer's share of the pinset."""
 
-    def __init__(self, own: PeerID, ipfs: IPFSDaemon, catch_up: Callable[[], PinState]) -> None:
+    def __init__(self, own: PeerID, ipfs: IPFSDaemon) -> None:
         self.state = PinState()
         """The pinset that the tracker has planned for."""
-        self.catch_up = catch_up
-        """Plans for the latest changes, and returns the new ``state``."""
+        self.changed: Notice[PinState, Sequence[LogOp] | None] = Notice()
+        """Sent with the former ``state`` and the writes since then. None means that some were missed."""
+        self.unwanted: Notice[bytes] = Notice()
+        """Sent by :meth:`review`."""
         self._own = own.multihash
         self._ipfs = ipfs
+        self._changes: Changes[PinState, LogOp] | None = None
+
+    @contextmanager
+    def following(self, changes: Changes[PinState, LogOp]) -> Iterator[None]:
+        """Let :meth:`catch_up` take from ``changes`` during the block."""
+        self._changes = changes
+        try:
+            yield
+        finally:
+            self._changes = None
+
+    def catch_up(self) -> PinState:
+        """Have the tracker plan for the latest changes, and return the new ``state``."""
+        if self._changes is not None and (change := self._changes.take()) is not None:
+            self.advance(change)
+        return self.state
+
+    def advance(self, change: Change[PinState, LogOp]) -> None:
+        """Move on to the pinset of ``change``."""
+        before, self.state = self.state, change.state
+        self.changed.send(before, change.ops)
+
+    def review(self, cid: bytes) -> None:
+        """Have the unpin of ``cid`` planned anew, unless this peer must store it."""
+        self.catch_up()
+        if self.wanted(cid) is None:
+            self.unwanted.send(cid)
 
     def contains(self, pin: Pin) -> bool:
         """Tell whether this peer must store ``pin``."""

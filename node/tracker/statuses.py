@@ -9,7 +9,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing, suppress
-from dataclasses import KW_ONLY, dataclass, replace
+from dataclasses import dataclass, replace
 from operator import itemgetter
 from typing import Final, NamedTuple, TypeAlias
 
@@ -20,8 +20,8 @@ from node.consensus.loading import may_lack_pins, until_loaded
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import HeldPin, IPFSDaemon, short_question
 from node.pinset.stored_state import look_up, pages_of
-from node.rpc.peer_description import IPFSDescription
 from node.tracker import limits
+from node.tracker.daemon_state import DaemonState
 from node.tracker.interface import CLOCK_CID, QUEUED, USUAL, PinInfo, TrackerStatus
 from node.tracker.ownership.damage_marks import Mark
 from node.tracker.ownership.owned_pins import OwnedPins, covers
@@ -103,14 +103,11 @@ class Statuses:
     _share: Share
     _operations: Operations
     _comparisons: DaemonComparisons
+    _daemon: DaemonState
+    _hurry: Callable[[], None]
+    """Stops the queued pins from waiting for a batch to fill."""
     _clock: Callable[[], int]
-    _: KW_ONLY
-    peername: str
-
-    def __post_init__(self) -> None:
-        self.identity = IPFSDescription()
-        self.outage = ""
-        """Why the daemon does not answer."""
+    _peername: str
 
     # -- one CID
 
@@ -121,7 +118,10 @@ class Statuses:
         except NotReady as error:
             info = self.info(cid, None, None)
             return replace(info, status=TrackerStatus.CLUSTER_ERROR, error=str(error))
-        return self._checked(await self._status(cid))
+        info = self._checked(await self._status(cid))
+        if info.status & (TrackerStatus.PIN_QUEUED | TrackerStatus.PINNING):
+            self._hurry()  # The caller may be waiting for this pin.
+        return info
 
     def _checked(self, info: PinInfo) -> PinInfo:
         """Return ``info``, with a changed status if the copy is or may be damaged."""
@@ -151,7 +151,7 @@ class Statuses:
     async def _status(self, cid: bytes) -> PinInfo:
         await look_up(self._share.catch_up(), [cid])
         pin = self._share.catch_up().get(cid)
-        held, outage = None, self.outage
+        held, outage = None, self._daemon.outage
         asked = _Asked.of(cid, pin, self._operations.get(cid))
         if self._depends_on_daemon(asked) and not outage:
             try:
@@ -200,7 +200,7 @@ class Statuses:
             return replace(info, error=f"it stays pinned on the IPFS daemon: {reason}")
         if held or (outage and self._ipfs.is_configured and self._owned_pins.is_recorded(info.cid)):
             return replace(info, status=TrackerStatus.UNPIN_QUEUED, error=outage)
-        if outage and self.identity.id:  # The operator may have a pin there.
+        if outage and self._daemon.identity.id:  # The operator may have a pin there.
             return replace(info, error=f"the IPFS daemon was not checked: {outage}")
         return info
 
@@ -223,7 +223,7 @@ class Statuses:
     async def _at_once(self, cids: Sequence[bytes]) -> tuple[dict[bytes, PinInfo], list[bytes]]:
         """Return the statuses, and the CIDs whose operation began or ended during the requests."""
         await look_up(self._share.catch_up(), cids)
-        state, outage = self._share.catch_up(), self.outage
+        state, outage = self._share.catch_up(), self._daemon.outage
         before = self._operations.among(cids)
         page = [_Asked.of(cid, state.get(cid), before.get(cid)) for cid in cids]
         modes = {} if outage else await self._modes(list(filter(self._depends_on_daemon, page)))
@@ -265,7 +265,7 @@ class Statuses:
             if reads_pins or scan:
                 await self._read_ahead(wanted, after, scan)
             self._share.catch_up()
-            outage = (self.outage or failure) if self._ipfs.is_configured else ""
+            outage = (self._daemon.outage or failure) if self._ipfs.is_configured else ""
             if needs_list and not outage and (is_fresh or not self._comparisons.is_known):
                 async with aclosing(self._await_list(is_fresh=is_fresh)) as pauses:
                     async for failure in pauses:  # noqa: B007 - the last one counts
@@ -283,7 +283,7 @@ class Statuses:
                 reads_pins = True
                 continue
             reads_pins = with_pins
-            if self.outage and not outage and self._ipfs.is_configured:
+            if self._daemon.outage and not outage and self._ipfs.is_configured:
                 scan = None  # A table was lost during this page, so it is read again.
             else:
                 after = last
@@ -308,7 +308,7 @@ class Statuses:
     async def _await_list(self, *, is_fresh: bool) -> AsyncGenerator[str]:
         """Wait for a comparison. Yield an empty text now and then, and at last its error, if any."""
         with self._comparisons.request(is_fresh=is_fresh) as comparison:
-            while not (comparison.ended.is_set() or self.outage):
+            while not (comparison.ended.is_set() or self._daemon.outage):
                 with trio.move_on_after(limits.STATUS_PAUSE_S):
                     await comparison.ended.wait()
                 yield str(comparison.error or "")
@@ -366,8 +366,8 @@ class Statuses:
         if operation is not None:
             status, since = self._status_during(operation, pin), operation.since
             if status != TrackerStatus.REMOTE:
-                attempts = operation.attempts
-                error = operation.error or (self.outage if self.outage and status & QUEUED else "")
+                attempts, down = operation.attempts, self._daemon.outage
+                error = operation.error or (down if down and status & QUEUED else "")
         elif pin is None:
             status = TrackerStatus.UNPINNED
         elif pin.type == PinType.META:
@@ -388,9 +388,9 @@ class Statuses:
             status=status,
             since=since or self._clock(),
             peer=self._consensus.peer_id,
-            peername=self.peername,
-            ipfs_id=self.identity.id,
-            ipfs_addresses=self.identity.remote_addresses,
+            peername=self._peername,
+            ipfs_id=self._daemon.identity.id,
+            ipfs_addresses=self._daemon.identity.remote_addresses,
             error=error,
             attempts=attempts,
             is_priority=operation.is_priority if operation else False,

@@ -16,6 +16,7 @@ from node.config.settings import TrackerConfig
 from node.consensus import Consensus
 from node.ipfs.daemon import IPFSDaemon
 from node.tracker.copy_sizes import CopySizes
+from node.tracker.daemon_state import DaemonState
 from node.tracker.daemon_watch import DaemonWatch
 from node.tracker.integrity.healer import Healer
 from node.tracker.integrity.scrub import Scrub
@@ -30,17 +31,15 @@ from node.tracker.pinning.absences import Absences
 from node.tracker.pinning.daemon_comparison import DaemonComparisons
 from node.tracker.pinning.operation_queue import Operations
 from node.tracker.pinning.scheduler import Scheduler
-from node.tracker.pinning.unpin_evidence import TakesBack, Witnesses
 from node.tracker.share import Share
 from node.tracker.statuses import Statuses
-from node.tracker.verification import DAMAGED, Finding, Verification
+from node.tracker.verification import DAMAGED, Verification
 from node.work.pace import Pace
-from node.work.task import TaskFailed, run_all
+from node.work.task import BackgroundTask, TaskFailed, run_all
 from node.work.worker import Worker
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.pin import Pin
 from pinstate.state import PinState
-from raft_over_libp2p.changes import Change, Changes
 from raft_over_libp2p.errors import DiskFull, ProposalRefused, StorageError
 
 _RECOVERABLE: Final = (
@@ -58,6 +57,7 @@ class IPFSTracker:
         self,
         consensus: Consensus,
         ipfs: IPFSDaemon,
+        sources: BlockSources,
         config: TrackerConfig,
         *,
         peername: str,
@@ -70,66 +70,57 @@ class IPFSTracker:
         self._ipfs = ipfs
         self._record_path = record
         self._is_inline = inline
-        self._changes: Changes[PinState, LogOp] | None = None
         scratch = record.parent
-        self._share = share = Share(consensus.peer_id, ipfs, self._catch_up)
-        self._operations = operations = Operations(scratch, self._report_loss)
+        self.daemon = daemon = DaemonState(ipfs)
+        self._share = share = Share(consensus.peer_id, ipfs)
+        self._operations = operations = Operations(scratch, daemon.report_loss)
         self.damage = DamageMarks(clock, config.scrub_interval_s)
-        histories = PinsetHistories(consensus, ipfs, self._catch_up, self._review, clock)
-        self.absences = Absences(consensus, histories, share, lambda: self.outage, clock)
-        self.owned_pins = owned_pins = OwnedPins(
-            histories, self.damage, ipfs, self._catch_up, self._review_kept, scratch
+        histories = PinsetHistories(consensus, ipfs, share.catch_up, share.review, clock)
+        self.absences = Absences(consensus, histories, share, daemon, clock)
+        self.owned_pins = owned = OwnedPins(
+            histories, self.damage, ipfs, share.catch_up, self.absences.review_kept, scratch
         )
         self._scheduler = scheduler = Scheduler(
-            owned_pins,
-            ipfs,
-            config,
-            share,
-            operations,
-            scratch=scratch,
-            touch=self._touch,
-            report_outage=self._report_outage,
-            clock=clock,
+            owned, ipfs, config, share, operations, daemon, sources, scratch, clock
         )
+        self.moved_pins = scheduler.moved_pins
         self._comparisons = comparisons = DaemonComparisons(
-            consensus, histories, ipfs, share, operations, scheduler, scratch, self._report_loss
+            consensus, histories, ipfs, share, operations, scheduler, daemon, scratch
         )
-        self._statuses = statuses = Statuses(
-            consensus, ipfs, owned_pins, share, operations, comparisons, clock, peername=peername
+        hurry = scheduler.pin_batches.hurry
+        self._statuses = Statuses(
+            consensus, ipfs, owned, share, operations, comparisons, daemon, hurry, clock, peername
         )
-        self._watch = DaemonWatch(consensus, ipfs, histories, comparisons, statuses, scheduler)
-        self.scrub = Scrub(
-            self,
-            histories,
-            share,
-            operations,
-            interval_s=config.scrub_interval_s if ipfs.is_configured and ipfs.can_verify else 0,
-            running=lambda: list(scheduler.running),
-            outage=lambda: statuses.outage,
-            clock=clock,
-            pace=lambda: Pace(consensus.raft),
-        )
+        watch = DaemonWatch(consensus, ipfs, histories, comparisons, daemon, scheduler)
         verifier = Verifier(ipfs, share, self.damage)
         self.guard = verifier.guard
         self._healer = healer = Healer(
-            owned_pins, ipfs, share, verifier, operations, scratch, self._retry_operation, clock
+            owned, ipfs, share, verifier, operations, daemon, sources, scratch, scheduler, clock
         )
-        owned_pins.on_change = healer.note_change
-        self.sizes = CopySizes(
-            ipfs, owned_pins, share, operations, verifier.guard, lambda: statuses.outage
+        self.scrub = Scrub(
+            healer,
+            self.damage,
+            histories,
+            share,
+            operations,
+            daemon,
+            interval_s=config.scrub_interval_s if ipfs.is_configured and ipfs.can_verify else 0,
+            running=scheduler.running,
+            status=self._statuses.status,
+            clock=clock,
+            pace=lambda: Pace(consensus.raft),
         )
-        ipfs.on_size, histories.on_found = self.sizes.note_size, self.sizes.note_found
-        scheduler.on_success = self._note_success
-        scheduler.on_failure = healer.failed_pins.note_failure
-        self._watch.on_stop += [self.scrub.note_stop, healer.note_stop, self.sizes.note_stop]
-        self._watch.on_stop += [verifier.forget_all, owned_pins.made.clear]
+        self.sizes = CopySizes(ipfs, owned, share, operations, verifier.guard, daemon)
+        ipfs.on_size = self.sizes.note_size
+        share.changed.listen(self._follow)
+        daemon.stopped.listen(owned.made.clear)
         self._opened = AsyncExitStack()
         self._start = Worker("tracker-start", self._prepare, errors=(), retry=STEADY_RETRY)
-        self._tasks_in_sync = [*self._watch.tasks, *scheduler.tasks, *verifier.tasks, *healer.tasks]
+        self._tasks_in_sync = [*watch.tasks, *scheduler.tasks, *verifier.tasks, *healer.tasks]
         self._tasks_in_sync += self.sizes.tasks
         self._tasks_in_sync += self.absences.tasks if ipfs.is_configured else ()
         self.tasks = (self._start, *comparisons.tasks, *self._tasks_in_sync, *self.scrub.tasks)
-        """All tasks that :meth:`run` runs."""
+        """The tracker's own tasks, which :meth:`run` runs."""
 
     @property
     def failures(self) -> tuple[int, str]:
@@ -143,7 +134,7 @@ class IPFSTracker:
 
     @property
     def outage(self) -> str:
-        return self._statuses.outage if self._ipfs.is_configured else ""
+        return self.daemon.outage if self._ipfs.is_configured else ""
 
     @property
     def queue_length(self) -> int:
@@ -154,28 +145,23 @@ class IPFSTracker:
         running = sorted(self._scheduler.running, key=lambda operation: operation.since)
         return [self._statuses.info(o.cid, o.pin, o) for o in running if o.pin is not None]
 
-    def rely_on(self, holders: Witnesses, take_back: TakesBack | None = None) -> None:
-        """Ask ``holders`` about moved pins. Until this is called, they stay on the daemon."""
-        self._scheduler.evidence.holders = holders
-        self._scheduler.evidence.take_back = take_back
-
-    def heal_from(self, sources: BlockSources) -> None:
-        """Get blocks from ``sources``. Until this is called, only the IPFS daemon looks for them."""
-        self._healer.sources = self._scheduler.pulls.sources = sources
-
-    async def run(self) -> None:
+    async def run(self, *later_tasks: BackgroundTask) -> None:
         """Follow the pinset until cancelled, or until ``consensus`` shuts down.
 
         The latter happens when this peer is removed from the cluster. Its pins stay on the IPFS daemon,
         because other peers may still have to fetch the content.
 
+        ``later_tasks`` run from the first sync on, and end before the record closes. Unless a
+        ``MoveEvidence`` is among them, the ``moved_pins`` stay on the daemon.
+
         Raises:
             StorageError: the record cannot be read.
 
         """
-        self._changes = changes = self._consensus.changes()
+        changes = self._consensus.changes()
         try:
             async with self._opened as stack:
+                stack.enter_context(self._share.following(changes))
                 await self._start.run_until_success()  # This opens the record.
                 nursery = await stack.enter_async_context(trio.open_nursery())
                 nursery.start_soon(self.owned_pins.histories.record.stop_at_damage)
@@ -183,12 +169,12 @@ class IPFSTracker:
                 nursery.start_soon(run_all, self._comparisons.tasks)
                 nursery.start_soon(self.scrub.run)
                 if await self._get_ready():
-                    nursery.start_soon(run_all, self._tasks_in_sync)
+                    nursery.start_soon(run_all, [*self._tasks_in_sync, *later_tasks])
                     async for change in changes:
-                        self._follow(change)
+                        self._share.advance(change)
                 nursery.cancel_scope.cancel()
         finally:
-            self._changes, self._statuses.outage = None, "the pin tracker does not run"
+            self.daemon.show_outage("the pin tracker does not run")
             self._operations.close()
             await self._comparisons.lost.aclose()
 
@@ -202,12 +188,12 @@ class IPFSTracker:
                 opening = self.owned_pins.open(self._record_path, inline=self._is_inline)
                 await self._opened.enter_async_context(opening)
                 if self.owned_pins.histories.record.has_lost_marks:
-                    self._statuses.outage = MARKS_LOST
+                    self.daemon.show_outage(MARKS_LOST)
         except StorageError as error:
             # The peer is already voting, so a full disk must not stop it.
             if not (self.damage.is_open or isinstance(error, DiskFull)):
                 raise
-            self._statuses.outage = str(error)
+            self.daemon.show_outage(str(error))
             raise TaskFailed(error) from error
 
     async def _get_ready(self) -> bool:
@@ -222,10 +208,7 @@ class IPFSTracker:
     # -- what the interface asks for
 
     async def status(self, cid: bytes) -> PinInfo:
-        info = await self._statuses.status(cid)
-        if info.status & (TrackerStatus.PIN_QUEUED | TrackerStatus.PINNING):
-            self._scheduler.pin_batches.hurry()  # The caller may be waiting for this pin.
-        return info
+        return await self._statuses.status(cid)
 
     async def statuses_at_once(self, cids: Sequence[bytes]) -> list[PinInfo]:
         """See ``TellsStatuses.statuses_at_once``."""
@@ -233,7 +216,7 @@ class IPFSTracker:
 
     def hurry(self, cids: Sequence[bytes]) -> bool:
         """See ``TellsStatuses.hurry``."""
-        self._catch_up()
+        self._share.catch_up()
         operations = self._operations.among(cids).values()
         if is_busy := any(each.is_pin and not each.has_failed for each in operations):
             self._scheduler.pin_batches.hurry()
@@ -280,7 +263,7 @@ class IPFSTracker:
         if not (info.status == TrackerStatus.PINNED or info.error.startswith(DAMAGED)):
             is_due = self._scheduler.restart(cid) or info.status & _RECOVERABLE
             return self._retry(cid) if is_due else info
-        self._retry_operation(cid)
+        self._scheduler.retry(cid)
         await self.verify([cid], max_age_s=0, wait_s=max(0, until - trio.current_time()))
         return await self.status(cid)
 
@@ -311,12 +294,6 @@ class IPFSTracker:
         for cid in lost:
             self._scheduler.plan(cid, self._share.wanted(cid))
 
-    def _retry_operation(self, cid: bytes) -> None:
-        """Repeat the pin of a damaged or healed copy, if it has failed or has stalled."""
-        operation = self._operations.get(cid)
-        if operation and not self._scheduler.restart(cid) and operation.needs_retry:
-            self._scheduler.plan(cid, self._share.wanted(cid))
-
     def _retry(self, cid: bytes, *, keeps_error: bool = False) -> PinInfo:
         self._scheduler.plan(cid, self._share.wanted(cid), keeps_error=keeps_error)
         info = self._statuses.info(cid, self._share.state.get(cid), self._operations.get(cid))
@@ -328,37 +305,11 @@ class IPFSTracker:
         self, cids: Sequence[bytes], *, max_age_s: float, wait_s: float, heals: bool = True
     ) -> Mapping[bytes, Verification]:
         """See ``Verifies.verify``."""
-        if not self._ipfs.can_verify:
-            return dict.fromkeys(cids, Verification(Finding.UNSUPPORTED, "its store cannot verify"))
-        since = trio.current_time() - max_age_s
-        found: dict[bytes, Verification | None] = dict.fromkeys(cids)
-        self._catch_up()
-        try:
-            await self._poll(found, since, heals=heals)
-            with trio.move_on_after(wait_s):
-                for cid, known in found.items():
-                    found[cid] = known or await self._healer.result(cid, since, heals=heals)
-            await self._poll(found, since, heals=heals)
-            rest = Verification(Finding.PENDING)
-        except StorageError as error:
-            rest = Verification(Finding.NOT_CHECKED, str(error))
-        if self._statuses.outage or not self.owned_pins.histories.has_entered.is_set():
-            # The verifications make no progress, so callers must not wait for them.
-            reason = self._statuses.outage or "this peer is not in sync with a leader yet"
-            rest = Verification(Finding.NOT_CHECKED, reason)
-        return {cid: known or rest for cid, known in found.items()}
-
-    async def _poll(
-        self, found: dict[bytes, Verification | None], since: float, *, heals: bool
-    ) -> None:
-        for count, (cid, known) in enumerate(found.items(), 1):
-            found[cid] = known or self._healer.poll(cid, since, heals=heals)
-            if count % limits.TRACKER_CHUNK_PINS == 0:
-                await trio.lowlevel.checkpoint()
+        return await self._healer.verify(cids, max_age_s=max_age_s, wait_s=wait_s, heals=heals)
 
     def has_made(self, cid: bytes) -> bool:
         """See ``Verifies.has_made``."""
-        self._catch_up()
+        self._share.catch_up()
         return cid in self.owned_pins.made
 
     async def resume_checks(self, cids: Sequence[bytes]) -> None:
@@ -369,54 +320,19 @@ class IPFSTracker:
 
     # -- following the pinset
 
-    def _catch_up(self) -> PinState:
-        """Queue what the latest changes of the pinset require, and return the pinset."""
-        change = self._changes.take() if self._changes is not None else None
-        if change is not None:
-            self._follow(change)
-        return self._share.state
-
-    def _follow(self, change: Change[PinState, LogOp]) -> None:
-        self.absences.follow(change.ops)
-        self._share.state = change.state
-        if change.ops is None:
+    def _follow(self, before: PinState, ops: Sequence[LogOp] | None) -> None:
+        self.absences.follow(before, ops)
+        if ops is None:
             self._comparisons.doubt()
             self.owned_pins.made.clear()
             self._scheduler.plan_running()
             return
         wanted: dict[bytes, Pin | None] = {}
-        for op in change.ops:
+        for op in ops:
             if op.type in _PIN_TYPES:
                 is_wanted = op.type == LogOpType.PIN and self._share.contains(op.subject)
                 self.owned_pins.note_write(op.subject.cid)
                 wanted[op.subject.cid] = op.subject if is_wanted else None
         self._scheduler.plan_changed(wanted)
-        pinned = (op.subject.cid for op in change.ops if op.type == LogOpType.PIN)
+        pinned = (op.subject.cid for op in ops if op.type == LogOpType.PIN)
         self._ipfs.gate.awaited_pins.note_pins(pinned)
-
-    def _review(self, cid: bytes) -> None:
-        self._catch_up()
-        if self._share.wanted(cid) is None:
-            self._scheduler.plan(cid, None)
-
-    def _review_kept(self, cid: bytes) -> None:
-        """Review a copy that this peer has pinned or adopted for other holders."""
-        self._review(cid)
-        self.absences.cede(cid)
-
-    def _note_success(self, cid: bytes) -> None:
-        self._healer.note_idle(cid)
-        self.sizes.note_change(cid)
-
-    def _touch(self, cid: bytes) -> None:
-        self._comparisons.touch(cid)
-
-    # -- the IPFS daemon
-
-    def _report_outage(self, error: Exception) -> None:
-        self._watch.report_outage(error)
-
-    def _report_loss(self, error: StorageError) -> None:
-        """Handle the loss of a scratch database. The next comparison finds its work again."""
-        self._report_outage(error)
-        self._comparisons.abort(error)

@@ -66,8 +66,9 @@ class FailedPinChecks:
             retry=_RETRY,
             rest_factor=_REST_FACTOR,
         )
+        self._operations.pin_failed.listen(self._note_failure)
 
-    def note_failure(self, cid: bytes) -> None:
+    def _note_failure(self, cid: bytes) -> None:
         """Queue a check of ``cid``, if a bad block can be the reason why its pin has failed."""
         if not self._ipfs.is_store and (may_have_links(cid) or self._has_io_error(cid)):
             self.queue.add(cid)

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import math
 from collections import OrderedDict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -29,6 +29,7 @@ from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.block_list import BlockList
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.integrity import Fault, Flaw
+from node.tracker.daemon_state import DaemonState
 from node.tracker.integrity.altered_blocks import AlteredBlocks
 from node.tracker.integrity.failed_pins import FailedPinChecks
 from node.tracker.integrity.verifier import Result, Verifier
@@ -36,6 +37,7 @@ from node.tracker.limits import PAGE_PINS
 from node.tracker.ownership.doubts import REPOSITORY
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.pinning.operation_queue import Operations
+from node.tracker.pinning.scheduler import Scheduler
 from node.tracker.share import Share
 from node.tracker.verification import (
     DAEMON_DIED,
@@ -102,13 +104,13 @@ class Healer:
     _share: Share
     _verifier: Verifier
     _operations: Operations
+    _daemon: DaemonState
+    _sources: BlockSources
     _scratch: Path
-    _on_healed: Callable[[bytes], None]
-    """Called with a CID that the daemon may be able to pin now."""
+    _scheduler: Scheduler
     _clock: Callable[[], int]
 
     def __post_init__(self) -> None:
-        self.sources: BlockSources | None = None
         self._damage = self._owned_pins.damage
         self._guard = self._verifier.guard
         self._altered = AlteredBlocks(self._ipfs, self._scratch, self._damage, self._guard)
@@ -124,14 +126,14 @@ class Healer:
             "healing", self._attempt, retries_all=False, rest_factor=_REST_FACTOR, at_once=_AT_ONCE
         )
         self._suspects = queue("suspect-copies", self._verify_suspects, batch_keys=PAGE_PINS)
-        self.failed_pins = FailedPinChecks(
+        self._failed_pins = FailedPinChecks(
             self._ipfs,
             self._share,
             self._verifier,
             self._operations,
             self._damage,
             self._scratch,
-            retry_pin=self._on_healed,
+            retry_pin=self._scheduler.retry,
             heal=lambda cid: self._request(cid, trio.current_time()),
         )
         self._replacer = Worker(
@@ -143,13 +145,48 @@ class Healer:
             has_failed_work=lambda: any(cid in self._copies for cid in self._unreplaced),
         )
         review = Worker("damage-review", self._review_and_save)
-        self.tasks = (review, self._suspects, self.failed_pins.queue, self._queue, self._replacer)
+        self.tasks = (review, self._suspects, self._failed_pins.queue, self._queue, self._replacer)
         """Start these tasks only after the pinset is in sync with a leader."""
-        self._verifier.on_result = self._note_result
+        self._verifier.finished.listen(self._note_result)
+        self._owned_pins.changed.listen(self._note_change)
+        self._operations.succeeded.listen(self._note_idle)
+        self._daemon.stopped.listen(self._note_stop)
 
     # -- requests
 
-    def poll(self, cid: bytes, since: float, *, heals: bool) -> Verification | None:
+    async def verify(
+        self, cids: Sequence[bytes], *, max_age_s: float, wait_s: float, heals: bool = True
+    ) -> Mapping[bytes, Verification]:
+        """See ``Verifies.verify``."""
+        if not self._ipfs.can_verify:
+            return dict.fromkeys(cids, Verification(Finding.UNSUPPORTED, "its store cannot verify"))
+        since = trio.current_time() - max_age_s
+        found: dict[bytes, Verification | None] = dict.fromkeys(cids)
+        self._share.catch_up()
+        try:
+            await self._poll_all(found, since, heals=heals)
+            with trio.move_on_after(wait_s):
+                for cid, known in found.items():
+                    found[cid] = known or await self._result(cid, since, heals=heals)
+            await self._poll_all(found, since, heals=heals)
+            rest = Verification(Finding.PENDING)
+        except StorageError as error:
+            rest = Verification(Finding.NOT_CHECKED, str(error))
+        if self._daemon.outage or not self._owned_pins.histories.has_entered.is_set():
+            # The verifications make no progress, so callers must not wait for them.
+            reason = self._daemon.outage or "this peer is not in sync with a leader yet"
+            rest = Verification(Finding.NOT_CHECKED, reason)
+        return {cid: known or rest for cid, known in found.items()}
+
+    async def _poll_all(
+        self, found: dict[bytes, Verification | None], since: float, *, heals: bool
+    ) -> None:
+        for count, (cid, known) in enumerate(found.items(), 1):
+            found[cid] = known or self._poll(cid, since, heals=heals)
+            if count % limits.TRACKER_CHUNK_PINS == 0:
+                await trio.lowlevel.checkpoint()
+
+    def _poll(self, cid: bytes, since: float, *, heals: bool) -> Verification | None:
         """Return what ``Verifies.verify`` has for ``cid``, or else request it. Raises ``StorageError``."""
         error = self._damage.error_of(cid)
         if error and heals:
@@ -160,9 +197,9 @@ class Healer:
             return Verification(Finding.DAMAGED, error) if error else result.verification
         return None
 
-    async def result(self, cid: bytes, since: float, *, heals: bool) -> Verification:
-        """Wait until :meth:`poll` has a result."""
-        while (found := self.poll(cid, since, heals=heals)) is None:
+    async def _result(self, cid: bytes, since: float, *, heals: bool) -> Verification:
+        """Wait until :meth:`_poll` has a result."""
+        while (found := self._poll(cid, since, heals=heals)) is None:
             if heals and cid in self._attempts:
                 await self._queue.wait(cid)
             else:
@@ -174,7 +211,7 @@ class Healer:
         self.heal_spared()
         for copy in self._copies.values():
             copy.rests_until = -math.inf
-        for queue in (self._queue, self._suspects, self.failed_pins.queue):
+        for queue in (self._queue, self._suspects, self._failed_pins.queue):
             queue.skip_pauses()
 
     def heal_spared(self) -> None:
@@ -182,8 +219,9 @@ class Healer:
         for copy in self._copies.values():
             copy.spared_until = -math.inf
 
-    def note_stop(self) -> None:
-        """End the pauses of the attempts that failed only because the daemon did not answer."""
+    def _note_stop(self) -> None:
+        """Void all results. End the pauses of the attempts that failed only because of an outage."""
+        self._verifier.forget_all()
         cids = [cid for cid, copy in self._copies.items() if copy.has_met_outage]
         self._queue.skip_pauses(cids)
         self._suspects.skip_pauses(cids)
@@ -194,14 +232,14 @@ class Healer:
         if any(mark.error for mark in self._damage.among(cids).values()):
             self._damage.deaths.allow([REPOSITORY])
 
-    def note_change(self, cid: bytes) -> None:
+    def _note_change(self, cid: bytes) -> None:
         """Note that a pin on the daemon was made or removed."""
         self._verifier.forget(cid)
         self._forget(cid)
-        self.failed_pins.queue.end_pause(cid)
+        self._failed_pins.queue.end_pause(cid)
         self._damage.unchecked.pop(cid, None)
 
-    def note_idle(self, cid: bytes) -> None:
+    def _note_idle(self, cid: bytes) -> None:
         """Verify a suspect copy now, because its pin is finished. After a failed check, its pause applies."""
         if cid not in self._damage.unchecked:
             self._verify_suspect(cid)
@@ -219,7 +257,7 @@ class Healer:
             self._forget(cid)
             self._damage.unread.discard(cid)
         if result.has_healed:
-            self._on_healed(cid)
+            self._scheduler.retry(cid)
         elif result.has_marked:
             if result.heals:
                 self._request(cid, result.began_at)
@@ -283,7 +321,7 @@ class Healer:
         is_wanted = self._share.wanted(cid) is not None
         if not (is_wanted or self._owned_pins.must_release(cid, is_moved=cid in self._share.state)):
             if mark.error:
-                self.note_change(cid)
+                self._note_change(cid)
                 await self._damage.give_up(cid)
             elif self._clock() - mark.since > _SUSPECT_KEPT_S * NANOSECONDS_PER_S:
                 await self._damage.clear(cid)
@@ -379,7 +417,7 @@ class Healer:
         return await self._heal_blocks(cid, attempt, fault) if fault else ""
 
     async def _heal_blocks(self, cid: bytes, attempt: _Attempt, fault: Fault) -> str | None:
-        search = BlockSearch(self.sources, self._ipfs, self._share.state.get(cid))
+        search = BlockSearch(self._sources, self._ipfs, self._share.state.get(cid))
         for number in range(_MAX_ROUNDS):
             if fault.flaw is Flaw.ALTERED and attempt.replacement_error:
                 # The walk still stores the missing blocks, which other holders may need.
@@ -452,7 +490,7 @@ class Healer:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._report_long_run)
             with suppress(RaftError):  # This peer is shut down.
-                search = BlockSearch(self.sources, self._ipfs, None)
+                search = BlockSearch(self._sources, self._ipfs, None)
                 error = await self._altered.replace(search, self._verifier.forget_all)
             nursery.cancel_scope.cancel()
         for cid in cids:

@@ -20,15 +20,17 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Awaitable, Callable, Collection, Container, Sequence
 from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass, field
 from functools import partial
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple
 
 import trio
 
 from node.pinset.stored_state import look_up, pages_of, reader_of
+from node.tracker.daemon_state import DaemonState
+from node.tracker.integrity.healer import Healer
 from node.tracker.integrity.scrub_record import NEVER, UNSYNCED_S, Outcome, ScrubRecord
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.limits import PAGE_PINS
@@ -37,7 +39,7 @@ from node.tracker.ownership.pinset_histories import AFTER_ALL_CIDS, PinsetHistor
 from node.tracker.pinning.operation import Operation
 from node.tracker.pinning.operation_queue import Operations
 from node.tracker.share import Share
-from node.tracker.verification import DAEMON_DIED, NO_PIN, Finding, Verifies
+from node.tracker.verification import DAEMON_DIED, NO_PIN, Finding
 from node.work.backoff import Backoff
 from node.work.batches import batched
 from node.work.pace import Pace
@@ -71,14 +73,6 @@ _RECHECK_INTERVAL_S: Final = 720 * 3600.0
 """If the scrub is off, a recheck has the pace of an overdue round with this interval."""
 
 
-class _Tracker(Verifies, Protocol):
-    """The part of ``IPFSTracker`` that the scrub uses."""
-
-    damage: DamageMarks
-
-    async def status(self, cid: bytes) -> PinInfo: ...
-
-
 class ScrubProgress(NamedTuple):
     """How far the scrub is."""
 
@@ -109,22 +103,24 @@ class _Batch:
 class Scrub:
     """The scrub of one tracker."""
 
-    _tracker: _Tracker
+    _healer: Healer
+    _damage: DamageMarks
     _histories: PinsetHistories
     _share: Share
     _operations: Operations
+    _daemon: DaemonState
     _: KW_ONLY
     interval_s: float
     """0 turns the scrub off."""
-    running: Callable[[], Sequence[Operation]]
-    """Returns the workers' operations."""
-    outage: Callable[[], str]
+    running: Collection[Operation]
+    """The workers' operations at any moment."""
+    status: Callable[[bytes], Awaitable[PinInfo]]
     clock: Callable[[], int]
     pace: Callable[[], Pace]
 
     def __post_init__(self) -> None:
         self._round_s = ROUND_FRACTION * (self.interval_s or _RECHECK_INTERVAL_S)
-        self._recheck = self._tracker.damage.recheck
+        self._recheck = self._damage.recheck
         self._record: ScrubRecord | None = None
         self._size_pins = 1
         self._batches: set[_Batch] = set()
@@ -145,6 +141,7 @@ class Scrub:
             "scrub", self._check_next, interval_s=0, has_failed_work=self._has_unchecked
         )
         self.tasks = (checks, self._searcher) if self.interval_s else (checks,)
+        self._daemon.stopped.listen(self._note_stop)
 
     @property
     def _is_on(self) -> bool:
@@ -163,7 +160,7 @@ class Scrub:
     def _has_unchecked(self) -> bool:
         return bool((progress := self.progress) and progress.unchecked)
 
-    def note_stop(self) -> None:
+    def _note_stop(self) -> None:
         """Note that the IPFS daemon may have stopped."""
         self._stops += 1
         now_s = self.clock() / NANOSECONDS_PER_S
@@ -208,7 +205,7 @@ class Scrub:
             self._searched_stops = stops
         if self._stops == stops:
             self._suspect_since_s = math.inf
-            await record.age_stored([each.cid for each in self.running()][:PAGE_PINS])
+            await record.age_stored([each.cid for each in self.running][:PAGE_PINS])
 
     async def _search_unrecorded(self, record: ScrubRecord) -> None:
         since_s, pace = self._suspect_since_s, self.pace()
@@ -244,7 +241,7 @@ class Scrub:
 
     async def _plan(self, record: ScrubRecord) -> _Batch | float:
         """Return the batch that may begin now, or else the seconds to wait."""
-        if self.outage() or self._tracker.damage.deaths.is_resting:
+        if self._daemon.outage or self._damage.deaths.is_resting:
             return _PAUSE_S
         await self._follow_recheck(record)
         await self._record_unread(record)
@@ -269,14 +266,14 @@ class Scrub:
     async def _record_unread(self, record: ScrubRecord) -> None:
         """Schedule a retry of each failed check, including those that the scrub did not start."""
         if self.interval_s:
-            unread = self._tracker.damage.unread
+            unread = self._damage.unread
             for page in batched(sorted(unread), PAGE_PINS):
                 await record.note_failed(page)
                 unread.difference_update(page)
 
     async def _follow_recheck(self, record: ScrubRecord) -> None:
         if self._recheck.is_due:
-            self.note_stop()  # This voids the results of the running batches.
+            self._note_stop()  # This voids the results of the running batches.
             await record.void_checks()
             await self._recheck.begin()
             logger.info("a block may be lost, so the scrub checks all copies again")
@@ -311,7 +308,7 @@ class Scrub:
         """Return a batch for the first of ``cids``."""
         batch, operations = _Batch(), self._operations.among(cids)
         reading = {cid for each in self._batches for cid in each.pending}
-        damaged = {cid for cid, mark in self._tracker.damage.among(cids).items() if mark.error}
+        damaged = {cid for cid, mark in self._damage.among(cids).items() if mark.error}
         for cid in cids:
             operation = operations.get(cid)
             if cid not in ours or cid in damaged:
@@ -365,7 +362,7 @@ class Scrub:
         """Add the results for ``cids`` to ``outcome``, and return the pins that are still being read."""
         if not cids:
             return []
-        verify = self._tracker.verify
+        verify = self._healer.verify
         age_s = trio.current_time() - began
         results = await verify(cids, max_age_s=age_s, wait_s=ANSWER_S, heals=False)
         if damaged := [cid for cid in cids if results[cid].finding is Finding.DAMAGED]:
@@ -405,7 +402,7 @@ class Scrub:
         """
         if reason.startswith(DAEMON_DIED):
             return True
-        status = (await self._tracker.status(cid)).status
+        status = (await self.status(cid)).status
         if reason == NO_PIN:
             return status != TrackerStatus.UNEXPECTEDLY_UNPINNED
         return not status & (TrackerStatus.PINNED | TrackerStatus.PIN_ERROR)

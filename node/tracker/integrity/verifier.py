@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import math
 from collections import OrderedDict
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -29,6 +29,7 @@ from node.tracker.integrity.crash_guard import CrashGuard
 from node.tracker.ownership.damage_marks import DamageMarks
 from node.tracker.share import Share
 from node.tracker.verification import DAMAGED, NO_PIN, Finding, Verification
+from node.work.notice import Notice
 from node.work.queue import LongJobs, WorkQueue
 from pinstate.pin import PinMode
 from raft_over_libp2p.errors import StorageError
@@ -86,7 +87,7 @@ class Verifier:
     """Runs verifications on request. The caller gets each error as a result, and decides about a retry."""
 
     def __init__(self, ipfs: IPFSDaemon, share: Share, damage: DamageMarks) -> None:
-        self.on_result: Callable[[bytes, Result], None] = lambda _cid, _result: None
+        self.finished: Notice[bytes, Result] = Notice()
         self.guard = CrashGuard(ipfs, damage.deaths)
         self._ipfs = ipfs
         self._share = share
@@ -246,7 +247,7 @@ class Verifier:
         if job.must_repeat:
             self._add(cid, heals=job.heals)
         if result.has_healed or not job.is_void:
-            self.on_result(cid, result)
+            self.finished.send(cid, result)
 
     async def _verify(self, job: _Job, result: Result) -> None:
         cid, damage = job.cid, self._damage

@@ -40,6 +40,7 @@ from node.tracker.ownership.damage_marks import DamageMarks
 from node.tracker.ownership.pin_record import Entry, PinRecord
 from node.tracker.ownership.pinset_histories import PinsetHistories, mode_of
 from node.tracker.scratch import CidTable
+from node.work.notice import Notice
 from pinstate.cid import cid_text
 from pinstate.pin import DEPTH_OF_MODE, Pin, PinMode
 from pinstate.state import PinState
@@ -71,8 +72,8 @@ class OwnedPins:
     def __post_init__(self) -> None:
         self._holds, self._borrowed = self.histories.holds, self.histories.borrowed
         self.gate = self._ipfs.gate
-        self.on_change: Callable[[bytes], None] = lambda _cid: None
-        """Called with a CID whose pin on the daemon was made or removed."""
+        self.changed: Notice[bytes] = Notice()
+        """Sent with a CID whose pin on the daemon was made or removed."""
         self.made: OrderedDict[bytes, None] = OrderedDict()
         """Recent pins that the daemon did not have before. It has just found each of their blocks."""
         self._locks: WeakValueDictionary[bytes, trio.Lock] = WeakValueDictionary()
@@ -197,7 +198,7 @@ class OwnedPins:
             self.made[cid] = None
         if len(self.made) > _MAX_MADE_PINS:
             self.made.popitem(last=False)
-        self.on_change(cid)
+        self.changed.send(cid)
 
     def note_write(self, cid: bytes) -> None:
         """Note a write of the pin of ``cid``. The pin that an upload has made for that write stays new."""
@@ -334,7 +335,7 @@ class OwnedPins:
         for cid in cids:
             self.made.pop(cid, None)
             self._unmade.discard(cid)
-            self.on_change(cid)
+            self.changed.send(cid)
             await self.damage.give_up(cid)
         await self._record.remove(*cids)
 

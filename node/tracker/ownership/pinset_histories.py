@@ -26,6 +26,7 @@ from node.pinset.stored_state import look_up
 from node.tracker.ownership.borrowed_pins import BorrowedPins
 from node.tracker.ownership.pin_record import Entry, PinRecord
 from node.tracker.ownership.size_record import SizeRecord
+from node.work.notice import Notice
 from pinstate.pin import Pin, PinMode
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NoState, StorageError
@@ -66,8 +67,8 @@ class PinsetHistories:
             lambda: self.record, self._pinset, self._consensus.peer_id, self._review
         )
         self.sizes = SizeRecord(lambda: self.record)
-        self.on_found: Callable[[Sequence[bytes]], None] = lambda _cids: None
-        """Called with pins of the daemon that the record may have lacked until now."""
+        self.found: Notice[Sequence[bytes]] = Notice()
+        """Sent with pins of the daemon that the record may have lacked until now."""
         self._open_record: PinRecord | None = None
         self._is_entering = trio.Lock()
         self._first_fork_id = ""
@@ -140,7 +141,7 @@ class PinsetHistories:
 
     async def _add_found(self, cids: Sequence[bytes]) -> None:
         await self.record.add_found(cids)
-        self.on_found(cids)
+        self.found.send(cids)
 
     async def search_forgotten(self, cids: Sequence[bytes]) -> None:
         """Record those of a page of the daemon's pins that this peer had removed, and that have its name.
@@ -197,7 +198,7 @@ class PinsetHistories:
             if after == last:
                 break
             await trio.lowlevel.checkpoint()
-        self.on_found(await self.borrowed.add(sorted(cid for cid in unrecorded if cid in listed)))
+        self.found.send(await self.borrowed.add(sorted(cid for cid in unrecorded if cid in listed)))
 
     async def release_first_pinset(self) -> None:
         """Let the recorded pins of the first pinset join now, because the daemon cannot be compared.

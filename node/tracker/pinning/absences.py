@@ -35,6 +35,7 @@ from node.consensus import Consensus
 from node.pinset.holders import stays_holder
 from node.pinset.scratch_tables import marks
 from node.pinset.stored_state import look_up
+from node.tracker.daemon_state import DaemonState
 from node.tracker.limits import PAGE_PINS
 from node.tracker.ownership.pinset_histories import PinsetHistories
 from node.tracker.share import Share
@@ -42,6 +43,7 @@ from node.work.batches import batched
 from node.work.worker import Worker
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.pin import NANOSECONDS_PER_S, Pin
+from pinstate.state import PinState
 from raft_over_libp2p.errors import RaftError, StorageError
 
 BRIEF_S: Final = 15.0
@@ -64,7 +66,7 @@ class Absences:
     _consensus: Consensus
     _histories: PinsetHistories
     _share: Share
-    _outage: Callable[[], str]
+    _daemon: DaemonState
     _clock: Callable[[], int]
 
     def __post_init__(self) -> None:
@@ -83,7 +85,7 @@ class Absences:
     @property
     def present_s(self) -> float:
         """The time since the latest absence. It is 0 during one."""
-        is_present = self._is_in_sync() and not self._outage()
+        is_present = self._is_in_sync() and not self._daemon.outage
         return abs(self._now() - self._returned_at) if is_present else 0
 
     @property
@@ -106,10 +108,15 @@ class Absences:
         if self._share.wanted(cid) is None:
             self._set(cid, is_ceded=True)
 
+    def review_kept(self, cid: bytes) -> None:
+        """Review a copy that this peer has pinned or adopted for other holders."""
+        self._share.review(cid)
+        self.cede(cid)
+
     # -- following the pinset
 
-    def follow(self, ops: Sequence[LogOp] | None) -> None:
-        """Note the next writes, or with None that some were missed. Call this before the share has them."""
+    def follow(self, before: PinState, ops: Sequence[LogOp] | None) -> None:
+        """Note the writes that have changed the pinset ``before``, or with None that some were missed."""
         if not self._histories.has_entered.is_set():
             return  # This peer replays its log.
         if ops is None:
@@ -126,7 +133,7 @@ class Absences:
                     if self._stays(pin):
                         if self._unsaved.get(pin.cid, pin.cid in ceded):
                             self._set(pin.cid, is_ceded=False)
-                    elif self._cedes(latest.get(pin.cid) or self._share.state.get(pin.cid), pin):
+                    elif self._cedes(latest.get(pin.cid) or before.get(pin.cid), pin):
                         self._set(pin.cid, is_ceded=True)
                     latest[pin.cid] = pin
         except StorageError:
@@ -157,7 +164,7 @@ class Absences:
 
     async def _check(self) -> None:
         with suppress(RaftError):  # An absence is no failure of this task.
-            if self._outage():
+            if self._daemon.outage:
                 return
             if not self._is_in_sync():
                 await self._consensus.wait_for_sync(timeout_s=limits.TRACKER_SYNC_S)

@@ -44,12 +44,12 @@ class BlockPulls:
 
     _ipfs: IPFSDaemon
     _share: Share
+    _sources: BlockSources
     _scratch: Path
     _on_arrival: Callable[[bytes, bool], None]
     """Called with a CID whose pin must start again, and with whether blocks came."""
 
     def __post_init__(self) -> None:
-        self.sources: BlockSources | None = None
         self._queue = WorkQueue(
             "block-pulls",
             self._pull,
@@ -71,19 +71,17 @@ class BlockPulls:
     @property
     def member_count(self) -> int:
         """The number of members, including this peer."""
-        return len(self.sources.in_order([])) if self.sources else 1
+        return len(self._sources.in_order([]))
 
     def reaches_all_members(self) -> bool:
         """Tell whether each other member hands out its blocks. A Go member does not."""
-        sources = self.sources
-        return sources is not None and all(
-            member == sources.own or sources.hands_out(member) for member in sources.in_order([])
-        )
+        sources = self._sources
+        return all(each == sources.own or sources.hands_out(each) for each in sources.in_order([]))
 
     def note_wait(self, cid: bytes, *, has_late_root: bool, waited_s: float) -> None:
         """Note that the pin of ``cid`` has got no block for ``waited_s``."""
         is_cut_off = has_late_root and trio.current_time() - self._helped_at < _CUT_OFF_S
-        is_possible = self.sources and not self._ipfs.is_store and cid not in self._whole
+        is_possible = not self._ipfs.is_store and cid not in self._whole
         is_stalled = is_cut_off or waited_s >= limits.STALLED_PIN_S
         if is_possible and is_stalled and cid not in self._queue:  # A running pull is enough.
             self._queue.add(cid)
@@ -112,7 +110,7 @@ class BlockPulls:
         if not roots:
             return 0
         count = 0
-        search = BlockSearch(self.sources, self._ipfs, self._share.wanted(roots[0]))
+        search = BlockSearch(self._sources, self._ipfs, self._share.wanted(roots[0]))
         async with aclosing(search.find(roots)) as found:
             async for blocks in found:
                 pins = {block: pin for block in blocks if (pin := self._share.wanted(block.cid))}
@@ -150,7 +148,7 @@ class BlockPulls:
         lost = self._lost.get(cid)
         try:
             async with aclosing(BlockList(self._scratch)) as blocks:
-                search = BlockSearch(self.sources, self._ipfs, pin)
+                search = BlockSearch(self._sources, self._ipfs, pin)
                 walk = self._walk(search, blocks, is_recursive=bool(pin.max_depth))
                 self._walks[cid] = walk
                 await blocks.add([lost or cid])

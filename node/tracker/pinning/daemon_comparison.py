@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import logging
 from bisect import bisect_right
-from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
+from collections.abc import Collection, Container, Iterator, Mapping, Sequence
 from contextlib import aclosing, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -32,6 +32,7 @@ from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
 from node.pinset.scratch_tables import ScratchFailed
 from node.pinset.stored_state import reader_of, reading
+from node.tracker.daemon_state import DaemonState
 from node.tracker.interface import TrackerStatus
 from node.tracker.ownership.pinset_histories import AFTER_ALL_CIDS, PinsetHistories
 from node.tracker.pinning.daemon_pin_list import DaemonPinList
@@ -84,11 +85,11 @@ class DaemonComparisons:
     _share: Share
     _operations: Operations
     _scheduler: Scheduler
+    _daemon: DaemonState
     _scratch: Path
-    _on_loss: Callable[[StorageError], None]
 
     def __post_init__(self) -> None:
-        self._new_table = partial(CidTable, self._scratch, self._on_loss)
+        self._new_table = partial(CidTable, self._scratch, self._daemon.report_loss)
         self.lost = self._new_table()
         """The pins of this peer that the daemon lacks, and that have no operation."""
         self._doubts = 1
@@ -101,6 +102,10 @@ class DaemonComparisons:
         self.tasks = (
             Worker("ipfs-comparison", self._run_next, errors=(), interval_s=0, retry=no_pause),
         )
+        self._operations.planned.listen(self._touch)
+        self._operations.succeeded.listen(self._touch)
+        self._daemon.stopped.listen(self.doubt)
+        self._daemon.table_lost.listen(self._abort)
 
     @property
     def is_known(self) -> bool:
@@ -116,14 +121,14 @@ class DaemonComparisons:
         """Note that the daemon or the pinset may have changed in an unknown way."""
         self._doubts += 1
 
-    def touch(self, cid: bytes) -> None:
+    def _touch(self, cid: bytes) -> None:
         """Note that ``cid`` was planned anew, or that its operation has ended."""
         self.lost.discard(cid)
         if self._running is not None:
             self._running.touched.add([cid])
             self._running.lost.discard(cid)
 
-    def abort(self, error: StorageError) -> None:
+    def _abort(self, error: StorageError) -> None:
         """Let the running comparison fail."""
         if self._running is not None:
             self._running.error = error
@@ -176,7 +181,7 @@ class DaemonComparisons:
                 comparison.ended.set()
         except (IPFSError, StorageError) as error:
             if isinstance(error, ScratchFailed):
-                self._on_loss(error)
+                self._daemon.report_loss(error)
             # Its frames refer to the comparison. That cycle would hold their pinset for a long time.
             clear_frames(error.__traceback__)
             comparison.error = error

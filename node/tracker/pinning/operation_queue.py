@@ -29,6 +29,7 @@ from node.tracker import limits
 from node.tracker.interface import TrackerStatus
 from node.tracker.pinning.operation import Operation
 from node.tracker.scratch import Scratch
+from node.work.notice import Notice
 from node.work.worker import Worker
 from pinstate.pin_protobuf import decode_pin, encode_pin
 from raft_over_libp2p.errors import StorageError
@@ -55,6 +56,11 @@ class Operations:
     """All operations that are queued, run or have failed."""
 
     def __init__(self, scratch: Path, on_loss: Callable[[StorageError], None]) -> None:
+        self.planned: Notice[bytes] = Notice()
+        """Sent with each CID that is planned anew, even if it needs no operation."""
+        self.succeeded: Notice[bytes] = Notice()
+        self.pin_failed: Notice[bytes] = Notice()
+        """Sent with the CID of a pin that the daemon has refused, or that got no more blocks."""
         self._in_memory: dict[bytes, Operation] = {}
         self._sorted: list[bytes] = []
         """The keys of ``_in_memory``."""
@@ -235,8 +241,8 @@ class OperationQueue:
     """
 
     def __init__(self, operations: Operations, name: str) -> None:
-        self.on_empty: Callable[[], None] = lambda: None
-        """Called when a worker has taken or finds no more operations."""
+        self.emptied: Notice[[]] = Notice()
+        """Sent when a worker has taken or finds no more operations."""
         self.is_paused = True
         self._operations = operations
         self._lane_by_priority = {True: name + _PRIORITY, False: name}
@@ -304,13 +310,13 @@ class OperationQueue:
     async def take(self, most: int) -> list[Operation]:
         """Wait for an operation, and remove up to ``most`` from the queue."""
         while self.is_paused or (operation := self._next()) is None:
-            self.on_empty()
+            self.emptied.send()
             await self.wait()
         taken = [operation]
         while len(taken) < most and (operation := self._next()):
             taken.append(operation)
         if not self:
-            self.on_empty()
+            self.emptied.send()
         return taken
 
     def _next(self) -> Operation | None:

@@ -68,7 +68,8 @@ class PinBatches:
         self._hurries_until = self._ended_at = self._vain_until = -math.inf
         self._unbatched_pins = 0
         """The number of queued pins that will be pinned one by one, because a batch has stalled."""
-        self._to_workers.on_empty = self._absent.on_empty = self._offer_backlog
+        self._to_workers.emptied.listen(self._offer_backlog)
+        self._absent.emptied.listen(self._offer_backlog)
         self.tasks = (
             self.queue.worker("pin-batches", self._run_next),
             self._absent.worker("fetch-batches", self._fetch_next, limits.CONCURRENT_FETCHES),

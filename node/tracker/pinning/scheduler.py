@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -21,10 +21,12 @@ from typing import Final
 import trio
 
 from node import limits
+from node.blocks.sources import BlockSources
 from node.config.settings import TrackerConfig
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon, NoProviderError
 from node.ipfs.disk import lacks_space
+from node.tracker.daemon_state import DaemonState
 from node.tracker.interface import TrackerStatus
 from node.tracker.limits import PAGE_PINS
 from node.tracker.ownership.owned_pins import OwnedPins
@@ -36,7 +38,7 @@ from node.tracker.pinning.operation_queue import OperationQueue, Operations
 from node.tracker.pinning.pin_batches import PinBatches
 from node.tracker.pinning.single_pin import fetch_and_pin
 from node.tracker.pinning.unpin_batches import UnpinBatches
-from node.tracker.pinning.unpin_evidence import UnpinEvidence
+from node.tracker.pinning.unpin_evidence import UnpinEvidence, WaitingUnpins
 from node.tracker.share import Share
 from node.work.batches import batched
 from node.work.queue import QUICK_RETRY, WorkQueue
@@ -68,19 +70,14 @@ class Scheduler:
     _config: TrackerConfig
     _share: Share
     _operations: Operations
-    _: KW_ONLY
-    scratch: Path
-    touch: Callable[[bytes], None]
-    """Called with each CID that is planned anew, or whose operation has ended."""
-    report_outage: Callable[[Exception], None]
-    clock: Callable[[], int]
+    _daemon: DaemonState
+    _sources: BlockSources
+    _scratch: Path
+    _clock: Callable[[], int]
 
     def __post_init__(self) -> None:
         owned_pins, ipfs, config = self._owned_pins, self._ipfs, self._config
-        share, operations = self._share, self._operations
-        self.on_success: Callable[[bytes], None] = lambda _cid: None
-        self.on_failure: Callable[[bytes], None] = lambda _cid: None
-        """Called with the CID of a pin that the daemon has refused, or that got no more blocks."""
+        share, operations, report_outage = self._share, self._operations, self._daemon.report_outage
         self.running: set[Operation] = set()
         self._queue = OperationQueue(operations, "fetch")
         self._slow_queue = OperationQueue(operations, "slow")
@@ -94,12 +91,14 @@ class Scheduler:
             batch_keys=PAGE_PINS,
         )
         """Pins that fetched nothing. They fail after ``pin_timeout``, also while they wait for a worker."""
-        self.pulls = BlockPulls(ipfs, share, self.scratch, self._start_again)
+        self.pulls = BlockPulls(ipfs, share, self._sources, self._scratch, self._start_again)
         self._unpin_batches = UnpinBatches(
-            owned_pins, share, operations, self._unpin_queue, self._end, self.report_outage
+            owned_pins, share, operations, self._unpin_queue, self._end, report_outage
         )
         released = self._unpin_queue if ipfs.is_store else self._unpin_batches.queue
-        self.evidence = UnpinEvidence(owned_pins, operations, released.put)
+        # A holder that does not answer must not delay removals, so the moved pins wait apart.
+        self._removed_pins = WaitingUnpins("removed-pins", operations, released)
+        self.moved_pins = WaitingUnpins("moved-pins", operations, released)
         self.pin_batches = PinBatches(
             owned_pins,
             ipfs,
@@ -109,9 +108,9 @@ class Scheduler:
             self._end,
             self._await_roots,
             self.pulls.reaches_all_members,
-            self.report_outage,
+            report_outage,
         )
-        self.roots = MissingRoots(ipfs, operations, self.pulls, self._note_root, self.report_outage)
+        self.roots = MissingRoots(ipfs, operations, self.pulls, self._note_root, report_outage)
         ipfs.disk.on_room = self._retry_refused
         self._pin_queues = (
             *self.pin_batches.queues,
@@ -128,11 +127,13 @@ class Scheduler:
             *self.roots.tasks,
             self._stalled,
             *self.pulls.tasks,
-            *self.evidence.tasks,
+            UnpinEvidence(self._removed_pins, owned_pins, limits.RECORD_PAGE_PINS),
             *self._unpin_batches.tasks,
             self._worker("unpins", self._unpin_queue, limits.CONCURRENT_UNPINS),
         )
         """These tasks run no operation before the first :meth:`resume`."""
+        self._daemon.stopped.listen(self.pause)
+        share.unwanted.listen(partial(self.plan, pin=None))
 
     @property
     def queue_length(self) -> int:
@@ -173,7 +174,7 @@ class Scheduler:
     def _plan(
         self, cid: bytes, pin: Pin | None, old: Operation | None, *, keeps_error: bool = False
     ) -> None:
-        self.touch(cid)
+        self._operations.planned.send(cid)
         if old is not None:
             if pin is None or (old.pin and _task(old.pin) != _task(pin)):
                 self.pulls.discard(cid)
@@ -197,7 +198,7 @@ class Scheduler:
                 )
                 self._operations.add(new)
                 pause_s = QUICK_RETRY.first_s if old and old.must_repeat else 0
-                self.evidence.put(new, after_s=pause_s)
+                (self.moved_pins if moved else self._removed_pins).put(new, after_s=pause_s)
         else:
             self._plan_pin(cid, pin, old, keeps_error=keeps_error)
 
@@ -239,14 +240,14 @@ class Scheduler:
         )
 
     def _oldest_with_priority(self) -> float:
-        return self.clock() - self._config.priority_pin_max_age_s * NANOSECONDS_PER_S
+        return self._clock() - self._config.priority_pin_max_age_s * NANOSECONDS_PER_S
 
     def _forget(self, operation: Operation) -> None:
         self._operations.remove(operation)
         for queue in self._pin_queues if operation.is_pin else self._unpin_queues:
             queue.discard(operation)
         if not operation.is_pin:
-            self.evidence.discard(operation)
+            (self.moved_pins if operation.moved else self._removed_pins).discard(operation)
 
     def _enqueue(self, operation: Operation, pin: Pin) -> None:
         config = self._config
@@ -273,6 +274,12 @@ class Scheduler:
             return False
         self._renew(operation)
         return True
+
+    def retry(self, cid: bytes) -> None:
+        """Repeat the pin of a damaged or healed copy, if it has failed or has stalled."""
+        operation = self._operations.get(cid)
+        if operation and not self.restart(cid) and operation.needs_retry:
+            self.plan(cid, self._share.wanted(cid))
 
     async def _retry_refused(self) -> None:
         """Queue the operations that a full disk has failed. Other failed ones keep their pauses."""
@@ -356,12 +363,12 @@ class Scheduler:
                 elif not await self._unpin_batches.unpin([operation]):
                     operation.interrupt()
             except IPFSUnavailable as error:
-                self.report_outage(error)
+                self._daemon.report_outage(error)
                 self._note_outage(operation)
             except (IPFSError, RaftError) as error:
                 operation.fail(str(error))
                 if pin is not None:
-                    self.on_failure(cid)
+                    self._operations.pin_failed.send(cid)
         self.running.remove(operation)
         if has_root or operation.must_repeat:
             self._end(operation)
@@ -389,8 +396,7 @@ class Scheduler:
         else:
             self._operations.remove(operation)
             self.pulls.discard(operation.cid)
-            self.touch(operation.cid)
-            self.on_success(operation.cid)
+            self._operations.succeeded.send(operation.cid)
 
     async def _pin(self, operation: Operation, pin: Pin) -> bool:
         """Make one attempt. Return False if the daemon lacks the root block."""

@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
-from functools import partial
 from typing import Final, Protocol, TypeAlias
 
 import trio
@@ -23,9 +22,11 @@ import trio
 from node import limits
 from node.errors import IPFSUnavailable
 from node.tracker import limits as tracker_limits
+from node.tracker.daemon_state import DaemonState
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.pinning.operation import Operation
 from node.tracker.pinning.operation_queue import OperationQueue, Operations
+from node.work.notice import Notice
 from node.work.queue import QUICK_RETRY, WorkQueue
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import RaftError, StorageError
@@ -51,94 +52,84 @@ class Witnesses(Protocol):
         ...
 
 
-class _Waiting(WorkQueue[bytes]):
-    """A queue of removed or of moved pins. Beyond its limit, they rotate between memory and disk."""
+class WaitingUnpins:
+    """The removed or the moved pins that lack their evidence. Beyond a limit, they take turns on disk."""
 
-    def __init__(
-        self,
-        name: str,
-        operations: Operations,
-        check: Callable[[_Waiting, list[bytes]], Awaitable[None]],
-        batch_pins: int,
-    ) -> None:
-        # A removed key keeps its place until its job ends.
-        max_keys = tracker_limits.QUEUE_MEMORY_PINS + batch_pins
-        super().__init__(name, partial(check, self), max_keys=max_keys, batch_keys=batch_pins)
+    def __init__(self, name: str, operations: Operations, released: OperationQueue) -> None:
+        self.name = name
         self.in_memory: dict[bytes, Operation] = {}
+        self.entered: Notice[bytes, float] = Notice()
+        """Sent with each CID that enters ``in_memory``, and with the seconds until its first check."""
+        self.left: Notice[bytes] = Notice()
+        self.released = released
+        """The queue for the unpins that have their evidence."""
         self._overflow = OperationQueue(operations, name)
 
-    @property
-    def queue_length(self) -> int:
+    def __len__(self) -> int:
         return len(self.in_memory) + len(self._overflow)
 
-    def put(self, operation: Operation, after_s: float = 0) -> None:
-        if len(self.in_memory) < tracker_limits.QUEUE_MEMORY_PINS:
-            self.in_memory[operation.cid] = operation
-            self.add(operation.cid, after_s=after_s)
-        else:
-            self._overflow.put(operation)
-
-    def remove(self, operation: Operation, *, next_after_s: float = 0) -> None:
-        self._overflow.discard(operation)
-        if self.in_memory.pop(operation.cid, None):
-            self.discard(operation.cid)
-            for successor in self._overflow.take_parked(1) or self._overflow.take_oldest(1):
-                self.put(successor, next_after_s)
-
-    def end_turn(self, operation: Operation) -> None:
-        if self._overflow and self.in_memory.get(operation.cid) is operation:
-            # A pin on disk has no backoff. Without this pause, the rotation would never slow down.
-            pause_s = _PAUSE_FRACTION * (trio.current_time() - operation.moved_time)
-            self.remove(operation, next_after_s=min(pause_s, QUICK_RETRY.longest_s))
-            self.put(operation)
-
-
-class UnpinEvidence:
-    """The unpins that wait for their evidence."""
-
-    def __init__(
-        self, owned_pins: OwnedPins, operations: Operations, release: Callable[[Operation], None]
-    ) -> None:
-        """``release`` is called with each operation that may run."""
-        self.ipfs_id = ""
-        """This peer's IPFS daemon. A member that shares it holds no other copy."""
-        self._owned_pins = owned_pins
-        self.holders: Witnesses | None = None
-        self.take_back: TakesBack | None = None
-        self._release = release
-        # A holder that does not answer must not delay removals.
-        self._removed = _Waiting("removed-pins", operations, self._check, limits.RECORD_PAGE_PINS)
-        self._moved = _Waiting("moved-pins", operations, self._check, limits.BACKGROUND_BATCH_PINS)
-        self.tasks = (self._removed, self._moved)
-
-    def put(self, operation: Operation, *, after_s: float = 0) -> None:
-        """Look for the evidence for ``operation``.
+    def put(self, operation: Operation, *, after_s: float) -> None:
+        """Let ``operation`` wait for its evidence.
 
         In a burst of moved pins, the holders first get time to store them. The pins of each second are
         then asked about together.
         """
-        if operation.moved and self._moved.queue_length >= tracker_limits.BURST_MOVED_PINS:
+        if operation.moved and len(self) >= tracker_limits.BURST_MOVED_PINS:
             now = trio.current_time()
             after_s = max(after_s, math.ceil(now + tracker_limits.BURST_RELEASE_S) - now)
-        (self._moved if operation.moved else self._removed).put(operation, after_s)
+        self._admit(operation, after_s)
 
-    def discard(self, operation: Operation) -> None:
+    def _admit(self, operation: Operation, after_s: float = 0) -> None:
+        if len(self.in_memory) < tracker_limits.QUEUE_MEMORY_PINS:
+            self.in_memory[operation.cid] = operation
+            self.entered.send(operation.cid, after_s)
+        else:
+            self._overflow.put(operation)
+
+    def discard(self, operation: Operation, *, next_after_s: float = 0) -> None:
         """Forget ``operation``, if it waits here."""
-        (self._moved if operation.moved else self._removed).remove(operation)
+        self._overflow.discard(operation)
+        if self.in_memory.pop(operation.cid, None):
+            self.left.send(operation.cid)
+            for successor in self._overflow.take_parked(1) or self._overflow.take_oldest(1):
+                self._admit(successor, next_after_s)
 
-    async def _check(self, waiting: _Waiting, cids: list[bytes]) -> None:
+    def end_turn(self, operation: Operation) -> None:
+        """Give the place of ``operation`` in memory to another unpin, if one waits for it."""
+        if self._overflow and self.in_memory.get(operation.cid) is operation:
+            # A pin on disk has no backoff. Without this pause, the rotation would never slow down.
+            pause_s = _PAUSE_FRACTION * (trio.current_time() - operation.moved_time)
+            self.discard(operation, next_after_s=min(pause_s, QUICK_RETRY.longest_s))
+            self._admit(operation)
+
+
+class UnpinEvidence(WorkQueue[bytes]):
+    """Releases the removed pins after a sync. Build it before the first unpin waits."""
+
+    def __init__(self, waiting: WaitingUnpins, owned_pins: OwnedPins, batch_pins: int) -> None:
+        # A removed key keeps its place until its job ends.
+        max_keys = tracker_limits.QUEUE_MEMORY_PINS + batch_pins
+        super().__init__(waiting.name, self._check, max_keys=max_keys, batch_keys=batch_pins)
+        self._waiting = waiting
+        self._owned_pins = owned_pins
+        waiting.entered.listen(self._check_after)
+        waiting.left.listen(self.discard)
+
+    @property
+    def queue_length(self) -> int:
+        return len(self._waiting)
+
+    def _check_after(self, cid: bytes, after_s: float) -> None:
+        self.add(cid, after_s=after_s)
+
+    async def _check(self, cids: list[bytes]) -> None:
         """Release those of ``cids`` that have their evidence. Rest if the holders have confirmed none."""
-        if waiting is self._moved:  # The evidence would be too old after the wait.
-            await self._owned_pins.gate.until_copies_may_go()
+        waiting = self._waiting
         operations = [operation for cid in cids if (operation := waiting.in_memory.get(cid))]
-        moved = [operation.moved for operation in operations if operation.moved]
-        pause_s = limits.BACKGROUND_PAUSE_S if moved else 0
+        pause_s = limits.BACKGROUND_PAUSE_S if any(each.moved for each in operations) else 0
         try:
             await self._owned_pins.histories.sync()
-            await self._owned_pins.histories.join(*moved)
-            staying = dict(await self.take_back(moved)) if self.take_back and moved else {}
-            staying |= await self._give_back(_open(waiting, operations, staying))
-            stored = await self._stored_elsewhere(_open(waiting, operations, staying))
+            staying, stored = await self._examine(operations)
             for operation in operations:
                 cid = operation.cid
                 if waiting.in_memory.get(cid) is not operation:
@@ -146,19 +137,23 @@ class UnpinEvidence:
                 is_kept = self._owned_pins.is_kept(cid)
                 operation.error = _FOR_UPLOAD if is_kept else staying.get(cid, "")
                 if not is_kept and (operation.moved is None or cid in stored):
-                    waiting.remove(operation)
+                    waiting.discard(operation)
                     operation.confirmed_time = trio.current_time()
-                    self._release(operation)
+                    waiting.released.put(operation)
                     pause_s = 0
                 elif operation.moved:
                     waiting.end_turn(operation)
-                waiting.retry(cid)
+                self.retry(cid)
         except (RaftError, IPFSUnavailable) as error:
             for operation in operations:
                 operation.error = str(error)
             await trio.sleep(limits.BACKGROUND_PAUSE_S)  # The next batch would fail, too.
             raise
         await trio.sleep(pause_s)
+
+    async def _examine(self, unpins: Sequence[Operation]) -> tuple[dict[bytes, str], set[bytes]]:
+        """Return why some copies must stay, by CID, and the CIDs that enough holders have verified."""
+        return await self._give_back(self._open(unpins)), set()
 
     async def _give_back(self, operations: Sequence[Operation]) -> dict[bytes, str]:
         """End the operations of borrowed pins. Return why that has failed, by CID."""
@@ -170,18 +165,51 @@ class UnpinEvidence:
             return dict.fromkeys(cids, str(error))
         return {}
 
+    def _open(self, unpins: Sequence[Operation], staying: Container[bytes] = ()) -> list[Operation]:
+        """Return those of ``unpins`` that still wait, and whose copies need not stay."""
+        in_memory = self._waiting.in_memory
+        return [o for o in unpins if o.cid not in staying and in_memory.get(o.cid) is o]
+
+
+class MoveEvidence(UnpinEvidence):
+    """Releases the moved pins that their holders have verified.
+
+    ``holders`` and ``take_back`` use the tracker, so this task is built after it. A check needs the open
+    record and a pinset that has been in sync. So pass this task to ``IPFSTracker.run``, which provides both.
+    """
+
+    def __init__(
+        self,
+        waiting: WaitingUnpins,
+        owned_pins: OwnedPins,
+        daemon: DaemonState,
+        holders: Witnesses,
+        take_back: TakesBack | None,
+    ) -> None:
+        """``take_back`` is None on a peer that must not write to the pinset."""
+        super().__init__(waiting, owned_pins, limits.BACKGROUND_BATCH_PINS)
+        self._daemon = daemon
+        self._holders = holders
+        self._take_back = take_back
+
+    async def _check(self, cids: list[bytes]) -> None:
+        # No copy may go shortly before a collection, and evidence would be too old after that wait.
+        await self._owned_pins.gate.until_copies_may_go()
+        await super()._check(cids)
+
+    async def _examine(self, unpins: Sequence[Operation]) -> tuple[dict[bytes, str], set[bytes]]:
+        moved = [operation.moved for operation in unpins if operation.moved]
+        await self._owned_pins.histories.join(*moved)
+        staying = dict(await self._take_back(moved)) if self._take_back and moved else {}
+        staying |= await self._give_back(self._open(unpins, staying))
+        return staying, await self._stored_elsewhere(self._open(unpins, staying))
+
     async def _stored_elsewhere(self, operations: Sequence[Operation]) -> set[bytes]:
         # A verification would only slow down an upload that still runs.
         pins = [o.moved for o in operations if o.moved and not self._owned_pins.is_kept(o.cid)]
-        if not pins or self.holders is None or not self.ipfs_id:
+        ipfs_id = self._daemon.identity.id  # A member that shares this daemon holds no other copy.
+        if not pins or not ipfs_id:
             return set()
         began = {operation.cid: operation.moved_time for operation in operations}
-        copies = await self.holders.verified(pins, began, apart_from=self.ipfs_id)
+        copies = await self._holders.verified(pins, began, apart_from=ipfs_id)
         return {p.cid for p in pins if len(copies[p.cid]) >= max(1, p.replication_factor_min)}
-
-
-def _open(
-    waiting: _Waiting, operations: Sequence[Operation], staying: Container[bytes]
-) -> list[Operation]:
-    """Return those of ``operations`` that still wait, and whose copies need not stay."""
-    return [o for o in operations if o.cid not in staying and waiting.in_memory.get(o.cid) is o]

@@ -365,14 +365,16 @@ async def test_collection_ends_no_pause_and_has_no_other_member_verify(cluster: 
         spy(IPFSTracker, "_retry") as retries,
         spy(Healer, "retry_all") as all_healings,
         spy(Healer, "_request") as healings,
-        spy(IPFSTracker, "verify") as verifications,
+        spy(Healer, "verify") as verifications,
     ):
         await leave_garbage(member)
         await trio.sleep(WITHIN_S)
 
     assert ([], True) == (watch.collections, dead.text in obstacle_of(member))
     assert (0, 0, 0) == (retries.call_count, all_healings.call_count, healings.call_count)
-    assert other.backend.tracker not in [call.args[0] for call in verifications.call_args_list]
+    assert other.backend.tracker._healer not in [
+        call.args[0] for call in verifications.call_args_list
+    ]
 
 
 @scenario(size=3, **_CALM)

@@ -470,13 +470,14 @@ async def test_moved_operators_pin_waits_for_no_holder(cluster: Cluster) -> None
     first, second, offsite = cluster.machines
     [file] = await stored_by_operator(cluster, "recursive", 1)
     witnesses = create_autospec(Holders, instance=True)
-    offsite.backend.tracker.rely_on(witnesses, offsite.backend.content.take_back.decide)
+    offsite.backend.content.holders.verified = witnesses.verified
 
     await pin(first, file.cid, first, second)
 
     await until(lambda: not borrowed(offsite))
     assert offsite.backend.tracker._operations.get(file.cid) is None
-    witnesses.verified.assert_not_called()
+    # Other parts share these holders. Only the evidence for an unpin passes ``apart_from``.
+    assert [] == [call for call in witnesses.verified.call_args_list if "apart_from" in call.kwargs]
 
 
 @pytest.mark.long

@@ -327,7 +327,7 @@ FAULTS = (
     _fault(
         "healing needs a connection between the Kubos",
         "tracker.integrity.healer:Healer._heal_blocks",
-        "BlockSearch(self.sources,",
+        "BlockSearch(self._sources,",
         "BlockSearch(None,",
         "copies heal",
         world=_healing(

@@ -95,9 +95,14 @@ async def holder(
     for other in others:
         members.add(other)
     tracker = IPFSTracker(
-        consensus, daemon, CONFIG, peername="a", record=folder / "pins", inline=True
+        consensus,
+        daemon,
+        members.sources,
+        CONFIG,
+        peername="a",
+        record=folder / "pins",
+        inline=True,
     )
-    tracker.heal_from(members.sources)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(tracker.run)
         await trio.sleep(0.5)

@@ -12,10 +12,12 @@ from types import SimpleNamespace
 import trio
 
 from keys.peer_id import PeerID
+from node.blocks.sources import BlockSources
 from node.config.settings import TrackerConfig
 from node.consensus.history import History
 from node.tracker.interface import ANY_ERROR, PinInfo, TrackerStatus
 from node.tracker.ownership.pin_record import PinRecord
+from node.tracker.pinning.unpin_evidence import MoveEvidence, TakesBack
 from node.tracker.tracker import IPFSTracker
 from pinstate.log_op import LogOp
 from pinstate.pin import Pin
@@ -34,6 +36,11 @@ CONFIG = TrackerConfig(
     priority_pin_max_age_s=86400,
     priority_pin_max_retries=5,
 )
+
+
+def no_sources() -> BlockSources:
+    """Return the sources of blocks in a cluster of one member."""
+    return BlockSources(OWN, list, None)
 
 
 def pin(name: object, **changes: object) -> Pin:
@@ -152,8 +159,10 @@ class Peer:
     has_ended: trio.Event = field(default_factory=trio.Event)
     """Set when the tracker has ended by itself."""
 
-    async def run(self) -> None:
-        await self.tracker.run()
+    async def run(self, take_back: TakesBack | None = None, asks_holders: bool = True) -> None:
+        own = self.tracker
+        evidence = MoveEvidence(own.moved_pins, own.owned_pins, own.daemon, self.holders, take_back)
+        await (own.run(evidence) if asks_holders else own.run())
         self.has_ended.set()
 
     async def until(self, condition: Callable[[], bool]) -> None:
@@ -197,6 +206,8 @@ async def running(
     ipfs: StockedKubo | None = None,
     config: TrackerConfig = CONFIG,
     history: History = HISTORY,
+    take_back: TakesBack | None = None,
+    asks_holders: bool = True,
     **ipfs_config: object,
 ) -> AsyncIterator[Peer]:
     """Run a tracker whose pinset has ``pins``. ``ipfs`` is the state of an earlier daemon."""
@@ -208,14 +219,14 @@ async def running(
         tracker = IPFSTracker(
             consensus,
             client,
+            no_sources(),
             config,
             peername="a",
             record=folder / "pinned",
             inline=True,
         )
-        tracker.rely_on(holders)
         peer = Peer(consensus, kubo, tracker, holders, nursery)
-        nursery.start_soon(peer.run)
+        nursery.start_soon(peer.run, take_back, asks_holders)
         yield peer
         nursery.cancel_scope.cancel()
 

@@ -17,7 +17,7 @@ from node.tracker.tracker import IPFSTracker
 from pinstate.cid import parse_cid
 from pinstate.pin import Pin, PinMode
 from tests.support.kubo.client import CONFIG as IPFS_CONFIG
-from tests.support.node.tracker_rig import CONFIG, FakeConsensus, pin
+from tests.support.node.tracker_rig import CONFIG, FakeConsensus, no_sources, pin
 from tests.support.processes.go_build import build_ipfs
 from tests.support.processes.kubo import Kubo
 from tests.support.waiting import eventually
@@ -40,7 +40,9 @@ async def tracking(kubo: Kubo, folder: Path) -> AsyncIterator[tuple[FakeConsensu
     consensus = FakeConsensus()
     consensus.is_ready.set()
     async with IPFSDaemon.open(config) as ipfs, trio.open_nursery() as nursery:
-        tracker = IPFSTracker(consensus, ipfs, CONFIG, peername="a", record=folder / "pinned")
+        tracker = IPFSTracker(
+            consensus, ipfs, no_sources(), CONFIG, peername="a", record=folder / "pinned"
+        )
         nursery.start_soon(tracker.run)
         yield consensus, tracker
         nursery.cancel_scope.cancel()

@@ -33,6 +33,7 @@ from tests.support.node.tracker_rig import (
     FakeHolders,
     Peer,
     cid,
+    no_sources,
     on_other_peer,
     pin,
 )
@@ -86,9 +87,14 @@ async def running(folder: Path, store: SlowStore) -> AsyncIterator[Peer]:
         consensus, holders = FakeConsensus(PinState()), FakeHolders()
         consensus.is_ready.set()
         tracker = IPFSTracker(
-            consensus, connector, CONFIG, peername="a", record=folder / "pins", inline=True
+            consensus,
+            connector,
+            no_sources(),
+            CONFIG,
+            peername="a",
+            record=folder / "pins",
+            inline=True,
         )
-        tracker.rely_on(holders)
         peer = Peer(consensus, None, tracker, holders)
         nursery.start_soon(peer.run)
         await peer.until_idle()

@@ -348,7 +348,7 @@ async def test_size_of_a_copy_that_is_lost_before_it_is_recorded_does_not_count(
         kubo.damage(ROOT, "missing")
         kubo.restart()
         for _ in range(60):  # Other pins put off the recording.
-            peer.tracker.sizes.note_change(LEAVES[0])
+            peer.tracker.sizes._note_change(LEAVES[0])
             await trio.sleep(1)
         assert SizeTotals(0, 0, 1, 0) == peer.tracker.sizes.totals
 

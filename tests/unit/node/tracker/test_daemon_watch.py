@@ -33,7 +33,7 @@ async def test_cancelled_pin_is_no_restart(tmp_path, autojump_clock):
     async with running(tmp_path) as peer:
         await peer.until_idle()
         stops = []
-        peer.tracker._watch.on_stop.append(lambda: stops.append(trio.current_time()))
+        peer.tracker.daemon.stopped.listen(lambda: stops.append(trio.current_time()))
         peer.ipfs.missing.add(cid("a"))
         peer.consensus.pin(pin("a"))
         await trio.sleep(10)
@@ -108,7 +108,7 @@ async def test_proxy_that_closes_connections_after_some_idle_seconds_causes_few_
     async with running(tmp_path) as peer:
         await peer.until_idle()
         stops, idle_s = [], 0
-        peer.tracker._watch.on_stop.append(lambda: stops.append(trio.current_time()))
+        peer.tracker.daemon.stopped.listen(lambda: stops.append(trio.current_time()))
         for _ in range(170):
             peer.ipfs.commands.clear()
             await trio.sleep(1)

@@ -29,6 +29,7 @@ from tests.support.node.tracker_rig import (
     OWN,
     FakeConsensus,
     cid,
+    no_sources,
     on_other_peer,
     pin,
     recorded,
@@ -626,7 +627,7 @@ async def test_record_that_cannot_be_opened_ends_the_tracker(tmp_path: Path) -> 
     (tmp_path / "pinned").mkdir()
     async with stocked_kubo() as (_, client):
         tracker = IPFSTracker(
-            FakeConsensus(), client, CONFIG, peername="a", record=tmp_path / "pinned"
+            FakeConsensus(), client, no_sources(), CONFIG, peername="a", record=tmp_path / "pinned"
         )
 
         with pytest.raises(StorageError, match="cannot read"):

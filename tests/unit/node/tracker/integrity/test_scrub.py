@@ -22,6 +22,7 @@ from node.tracker.pinning.operation import Operation
 from node.tracker.pinning.operation_queue import Operations
 from node.tracker.share import Share
 from node.tracker.verification import Finding, Verification
+from node.work.notice import Notice
 from node.work.pace import Pace
 from pinstate.log_op import LogOp
 from pinstate.pin import Pin, PinMode
@@ -91,16 +92,20 @@ class Machine:
             await self.damage.open(self.record, can_verify=True)
             histories = SimpleNamespace(record=self.record, has_entered=trio.Event())
             histories.has_entered.set()
-            self._share = Share(OWN, SimpleNamespace(is_configured=True), self._catch_up)
+            self._share = Share(OWN, SimpleNamespace(is_configured=True))
+            self._share.catch_up = self._catch_up
+            self.stopped = Notice()
             self.operations = Operations(self.folder, pytest.fail)
             scrub = Scrub(
                 self,
+                self.damage,
                 histories,
                 self._share,
                 self.operations,
+                self,
                 interval_s=interval_s,
-                running=lambda: self.fetching,
-                outage=lambda: self.outage,
+                running=self.fetching,
+                status=self.status,
                 clock=self.clock,
                 pace=lambda: Pace(SimpleNamespace(applied_index=0)),
             )
@@ -392,12 +397,12 @@ async def test_stop_of_the_daemon_makes_suspects_of_all_that_was_stored_lately(
     tmp_path, autojump_clock
 ) -> None:
     machine = await settled(tmp_path)
-    async with machine.running(720 * HOUR_S) as scrub:
+    async with machine.running(720 * HOUR_S):
         machine.pin_now("pinned by the operator long ago")
         await machine.store(machine.pin_now("long ago"), cid(1))
-        machine.fetching = [Operation(cid(1), is_pin=True)]
+        machine.fetching += [Operation(cid(1), is_pin=True)]
         await trio.sleep(600)
-        machine.fetching = []
+        machine.fetching.clear()
         await trio.sleep(20)
         await machine.record.write("INSERT INTO damaged VALUES (?, 0, 'torn')", (cid(2),))
         await machine.record.write("DELETE FROM damaged", ())
@@ -407,7 +412,7 @@ async def test_stop_of_the_daemon_makes_suspects_of_all_that_was_stored_lately(
         await machine.store(new := machine.pin_now("new"))
         of_operator = machine.pin_now("pinned by the operator")
         machine.outage = "down"
-        scrub.note_stop()
+        machine.stopped.send()
         await trio.sleep(1000)
         assert [] == machine.reads
         machine.outage = ""
@@ -474,11 +479,11 @@ async def test_result_from_before_a_stop_does_not_clear_a_suspect(tmp_path, auto
     machine = await settled(tmp_path)
     last = max(map(cid, range(20)))  # The walk gets there only after the test.
     machine.read_s[last] = 150  # The scrub stops waiting for it after 90 s.
-    async with machine.running(1000) as scrub:
+    async with machine.running(1000):
         await machine.store(last)
-        scrub.note_stop()
+        machine.stopped.send()
         await trio.sleep(149)
-        scrub.note_stop()
+        machine.stopped.send()
         await trio.sleep(200)
 
     assert 2 == len(machine.times_of(last))

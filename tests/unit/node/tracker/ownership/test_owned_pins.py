@@ -289,7 +289,7 @@ async def test_copy_that_is_removed_during_a_status_request_is_not_called_pinned
             await peer.until(lambda: not peer.ipfs.pinned)
             await peer.until_idle()
             peer.consensus.pin(pin("a"))
-            peer.tracker._catch_up()
+            peer.tracker._share.catch_up()
             return held
 
         monkeypatch.setattr(peer.tracker._ipfs, "held", outdated_answer)

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from node.tracker.daemon_state import DaemonState
 from node.tracker.ownership.pin_record import PinRecord
 from node.tracker.pinning.absences import BRIEF_S, SETTLE_S, Absences
 from node.tracker.share import Share
@@ -29,10 +30,10 @@ class Peer:
     def __init__(self, record: PinRecord) -> None:
         self.peer_id, self.raft = OWN, SimpleNamespace(is_in_sync=True)
         self.slept_s = 1000
-        self.share = Share(OWN, SimpleNamespace(is_configured=True), lambda: None)
+        self.share = Share(OWN, SimpleNamespace(is_configured=True))
         histories = SimpleNamespace(record=record, has_entered=trio.Event())
         histories.has_entered.set()
-        self.absences = Absences(self, histories, self.share, str, self.clock)
+        self.absences = Absences(self, histories, self.share, DaemonState(None), self.clock)
 
     def status(self) -> SimpleNamespace:
         return SimpleNamespace(links={})
@@ -49,7 +50,7 @@ class Peer:
             allocations=((OWN if stays else OTHER).multihash,),
             timestamp=self.clock() if by_user else self.share.state.get(CID).timestamp,
         )
-        self.absences.follow([LogOp.pin(pin)] if is_seen else None)
+        self.absences.follow(self.share.state, [LogOp.pin(pin)] if is_seen else None)
         self.share.state = self.share.state.apply([LogOp.pin(pin)])
 
     async def may_take_back(self) -> bool:

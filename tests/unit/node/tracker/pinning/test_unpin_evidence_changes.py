@@ -144,8 +144,7 @@ async def test_copy_that_this_peer_may_take_back_stays(tmp_path, autojump_clock)
     async def take_back(_pins) -> dict[bytes, str]:
         return {A: "this peer may take it back"}
 
-    async with running(tmp_path, HERE, pin("b")) as peer:
-        peer.tracker.rely_on(peer.holders, take_back)
+    async with running(tmp_path, HERE, pin("b"), take_back=take_back) as peer:
         await peer.until_idle()
         peer.consensus.pin(MOVED, on_other_peer(pin("b")))
         await settle()
@@ -154,8 +153,7 @@ async def test_copy_that_this_peer_may_take_back_stays(tmp_path, autojump_clock)
 
 
 async def test_moved_copy_stays_while_no_holder_can_be_asked(tmp_path, autojump_clock) -> None:
-    async with running(tmp_path, HERE) as peer:
-        peer.tracker.rely_on(None)
+    async with running(tmp_path, HERE, asks_holders=False) as peer:
         await peer.until_idle()
         peer.consensus.pin(MOVED)
         await settle()

@@ -1,0 +1,40 @@
+"""Keeps what all parts of the tracker know about the IPFS daemon."""
+
+from __future__ import annotations
+
+from node.ipfs.daemon import IPFSDaemon
+from node.rpc.peer_description import IPFSDescription
+from node.work.notice import Notice
+from raft_over_libp2p.errors import StorageError
+
+
+class DaemonState:
+    """The daemon's identity and its outage. Any part may report an outage, and ``DaemonWatch`` ends it."""
+
+    def __init__(self, ipfs: IPFSDaemon) -> None:
+        self.identity = IPFSDescription()
+        self.outage = ""
+        """Why nothing can be stored at the moment."""
+        self.stopped: Notice[[]] = Notice()
+        """Sent when the daemon may have stopped: at each error of an outage, and after a restart."""
+        self.table_lost: Notice[StorageError] = Notice()
+        self._ipfs = ipfs
+
+    def note_identity(self, identity: IPFSDescription) -> None:
+        """Remember the daemon's latest description of itself."""
+        self.identity = identity
+
+    def show_outage(self, reason: str) -> None:
+        """Let the statuses show ``reason``, or no outage if it is empty. This stops no work."""
+        self.outage = reason
+
+    def report_outage(self, error: Exception) -> None:
+        """Begin no operation until the daemon answers again."""
+        self.outage = str(error)
+        self._ipfs.recent.forget()
+        self.stopped.send()
+
+    def report_loss(self, error: StorageError) -> None:
+        """Treat the loss of a scratch table as an outage. The comparison after it finds the lost work."""
+        self.report_outage(error)
+        self.table_lost.send(error)
