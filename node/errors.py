@@ -66,6 +66,7 @@ class ConfigError(NodeError):
         """``source`` is a file, the environment or a command; ``key`` may be empty."""
         self.source = source
         self.key = key
+        self.problem = problem
         super().__init__(f"{source}: {key}: {problem}" if key else f"{source}: {problem}")
 
 
@@ -76,12 +77,14 @@ class FolderError(NodeError):
 
 
 class Cause(Flag):
-    """Why work on content failed, as far as a decision depends on that.
+    """Why something failed, as far as a decision depends on that.
 
     An error can have several causes: a damaged copy may be unhealable because its disk is full.
-    ``node.rpc.causes`` finds them in the texts of Kubo and of other members.
+    ``node.rpc.causes`` finds them in the texts of Kubo and of other members, and ``node.api.errors``
+    in those of a peer's HTTP API.
     """
 
+    # -- of a member
     DAMAGED = auto()
     UNHEALABLE = auto()
     """The pin needs another holder."""
@@ -100,6 +103,13 @@ class Cause(Flag):
     """The member accepts blocks again after its garbage collection."""
     TAKES_NO_BLOCKS = auto()
     """The member's store fetches content by itself."""
+    NO_CONNECTION = auto()
+    SLOW_RAFT_DISK = auto()
+    """The leader has seen that the member stores entries late."""
+    FULL_IPFS_DISK = auto()
+    """The member's own diagnosis. In contrast, ``NO_SPACE`` is any refused write, on any disk."""
+
+    # -- of Kubo or a store
     NO_SPACE = auto()
     JOURNAL_FAILED = auto()
     """A write to the journal of Kubo's LevelDB failed. Kubo then changes no pin until it restarts."""
@@ -113,17 +123,28 @@ class Cause(Flag):
     BLOCK_MISSING = auto()
     BLOCK_ALTERED = auto()
 
+    # -- of a peer's HTTP API
+    NOT_IN_PINSET = auto()
+    BAD_FACTORS = auto()
+    TOO_MANY_READS = auto()
+    GO_LEADER = auto()
+    """A linearisable read failed only because the leader is a Go peer."""
+
 
 NO_CAUSE: Final = Cause(0)
 
 
-class IPFSError(Exception):
-    """The IPFS daemon answered with an error. The message is for an operator."""
+class CausedError(Exception):
+    """An error with a message for an operator, and with ``causes`` for the program."""
 
     def __init__(self, message: str = "", causes: Cause = NO_CAUSE) -> None:
         """Decisions read only ``causes``, so pass them on when you wrap an error."""
         self.causes = causes
         super().__init__(message)
+
+
+class IPFSError(CausedError):
+    """The IPFS daemon answered with an error."""
 
 
 class IPFSUnavailable(IPFSError):

@@ -28,7 +28,6 @@ from node.api.errors import (
     NotFound,
     Unsupported,
     WaitFailed,
-    is_go_leader_refusal,
 )
 from node.api.events import Event
 from node.api.pin_query import (
@@ -47,6 +46,7 @@ from node.api.upload import Upload, parts_of
 from node.api.upload_stream import Streamed
 from node.api.usage_results import Usage
 from node.api.waiting import FIRST_POLL_S, LAG_S, PART_TYPES, Waiter
+from node.errors import Cause
 from pinstate.cid import cid_text, parse_cid
 from pinstate.pin import Pin, PinMode, PinType
 
@@ -612,5 +612,5 @@ def _ignoring_go_leader() -> Iterator[None]:
     try:
         yield
     except NotDone as error:
-        if not is_go_leader_refusal(error.status, str(error)):
+        if Cause.GO_LEADER not in error.causes:
             raise

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from node.errors import ExitCode, NodeError
+from node.errors import NO_CAUSE, Cause, ExitCode, NodeError
 from raft_over_libp2p import errors as raft_errors
 
 if TYPE_CHECKING:
@@ -29,12 +29,20 @@ _NOT_FOUND: Final = 404
 _MISDIRECTED: Final = 421
 """The cursor of a search is from another daemon. So a client tries the next one."""
 _UNAVAILABLE: Final = 503
-_GO_LEADER: Final = "does not support linearisable reads of its followers"
-"""The end of the message of ``ReadIndexUnsupported``. Released daemons give no other sign of it."""
+_TEXTS: Final = {
+    Cause.NOT_IN_PINSET: "not part of the pinset",
+    Cause.BAD_FACTORS: "replication_factor",
+    Cause.TOO_MANY_READS: "too many reads of content at once",
+    Cause.GO_LEADER: "does not support linearisable reads of its followers",
+}
+"""Parts of messages. Go peers and released daemons give no other sign of these causes."""
 
 
 class ClusterError(NodeError):
     """Base class of the errors that calls of a peer or a client raise."""
+
+    causes: Cause = NO_CAUSE
+    """What the daemon's message says, for the client's own retries. The values may change in any release."""
 
     def __init__(self, message: str, exit_code: ExitCode | None = None, *, status: int = 0) -> None:
         self.status = status
@@ -81,18 +89,25 @@ class WaitFailed(ClusterError):
 
 def error_of(status: int, outcome: str, message: str) -> ClusterError:
     """Return the error for the fields of an error response (``node.http.errors``)."""
+    causes = causes_in_response(message)
+    error = _error_for(status, outcome, message, causes)
+    error.causes = causes
+    return error
+
+
+def causes_in_response(message: str) -> Cause:
+    """Decode the message of an error response."""
+    return Cause(sum(cause.value for cause, text in _TEXTS.items() if text in message))
+
+
+def _error_for(status: int, outcome: str, message: str, causes: Cause) -> ClusterError:
     if outcome == "unknown":
         return OutcomeUnknown(message, status=status)
     if outcome == "no-leader":
         return Unavailable(message, ExitCode.NO_LEADER, status=status)
-    if is_go_leader_refusal(status, message):
+    if status == _UNAVAILABLE and Cause.GO_LEADER in causes:
         return NotDone(message, status=status)  # Neither time nor another Python daemon helps.
     if status in _INVALID_STATUSES:
         return InvalidRequest(message, status=status)
     kinds = {_NOT_FOUND: NotFound, _MISDIRECTED: Unavailable, _UNAVAILABLE: Unavailable}
     return kinds.get(status, NotDone)(message, status=status)
-
-
-def is_go_leader_refusal(status: int, message: str) -> bool:
-    """Tell whether a linearisable read failed only because the leader is a Go peer."""
-    return status == _UNAVAILABLE and message.endswith(_GO_LEADER)

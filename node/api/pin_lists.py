@@ -17,16 +17,22 @@ from http import HTTPStatus
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from node import limits
-from node.api.errors import ClusterError, NotDone, NotFound, OutcomeUnknown, error_of
+from node.api.errors import (
+    ClusterError,
+    NotDone,
+    NotFound,
+    OutcomeUnknown,
+    causes_in_response,
+    error_of,
+)
 from node.api.pin_query import EXPIRE_IN, PinFields, query_of
-from node.errors import ExitCode
+from node.errors import Cause, ExitCode
 
 Sender: TypeAlias = Callable[[Sequence[PinFields]], AsyncGenerator[ClusterError | None, None]]
 """Sends a group once, and yields the error of each pin, or None. A raised error concerns all further pins."""
 
 RETRIED: Final = frozenset({ExitCode.OUTCOME_UNKNOWN, ExitCode.NO_LEADER})
 """A pin is sent again after an error with one of these exit codes, which an election causes."""
-_NOT_PINNED: Final = "not part of the pinset"
 _OUTCOMES: Final = ("not-done", "no-leader", "unknown")
 
 
@@ -83,13 +89,14 @@ def failure_in_list(line: Mapping[str, Any]) -> ClusterError | None:
     if not line.get("error"):
         return None
     outcome, message = line.get("outcome", "not-done"), str(line["error"])
-    status = HTTPStatus.NOT_FOUND if _NOT_PINNED in message else HTTPStatus.OK
+    is_absent = Cause.NOT_IN_PINSET in causes_in_response(message)
+    status = HTTPStatus.NOT_FOUND if is_absent else HTTPStatus.OK
     return error_of(status, outcome if outcome in _OUTCOMES else "unknown", message)
 
 
 def is_not_pinned(error: ClusterError) -> bool:
     """Tell whether a removal failed only because the pinset lacks the CID."""
-    return isinstance(error, NotFound) and _NOT_PINNED in str(error)
+    return isinstance(error, NotFound) and Cause.NOT_IN_PINSET in error.causes
 
 
 async def change_group(

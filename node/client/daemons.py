@@ -296,6 +296,8 @@ class Daemons:
         texts = [str(e) if url in str(e) else f"{url}: {e}" for url, e in failures.items()]
         message = "; ".join(texts) if len(texts) > 1 else str(chosen)
         chosen.args = (message + self._advice.get(type(chosen), ""),)
+        for error in errors:  # A read is worth repeating if any of the daemons was only busy.
+            chosen.causes |= error.causes
         return chosen
 
 

@@ -25,7 +25,6 @@ from node.api.content_request import (
     FILE,
     FOLDER,
     SYMLINK,
-    TOO_MANY_READS,
     ContentHead,
     ContentRequest,
 )
@@ -33,6 +32,7 @@ from node.api.errors import Unavailable, Unsupported
 from node.client.answers import CONNECTION_ERRORS, Answer, reason
 from node.client.connections import Queue
 from node.client.daemons import Call, Daemons
+from node.errors import Cause
 
 _CAR_TYPE: Final = "application/vnd.ipld.car"
 
@@ -84,7 +84,7 @@ class HTTPContent(ContentCalls):
                 left_s = deadline - self._now() - limits.CLIENT_RETRY_S
                 if transfer.done_bytes > before_bytes:
                     breach, left_s = error, head_s
-                elif TOO_MANY_READS in str(error) and left_s > 0:
+                elif Cause.TOO_MANY_READS in error.causes and left_s > 0:
                     breach = error
                     await self._sleep(limits.CLIENT_RETRY_S)
                 elif breach is None:

@@ -14,7 +14,7 @@ from node.api.pin_lists import Sent, change_group, failure_in_list, is_path, req
 from node.api.pin_query import EXPIRE_IN, PinFields, completed_fields, factors_in, query_of
 from node.client.answers import Answer, Unreachable
 from node.client.daemons import MARGIN_S, Call, Daemons, pin_path
-from node.errors import ExitCode
+from node.errors import Cause, ExitCode
 
 _NO_LISTS: Final = frozenset({404, 405})
 """Answers of a Go peer, which accepts one pin at a time."""
@@ -124,7 +124,7 @@ async def with_factors_for_go(daemons: Daemons, fields: PinFields, timeout_s: fl
             Call("POST", pin_path(_EMPTY_CID), query, timeout_s=timeout_s), object_of
         )
     except ClusterError as error:  # The real request reports any other problem.
-        if "replication_factor" in str(error):
+        if Cause.BAD_FACTORS in error.causes:
             return fields | completed_fields(fields, (-1, -1))
     return fields
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from node.errors import ConfigError, ExitCode, NodeError
+from node.errors import ConfigError
 
 _MAX_LISTED: Final = 100
 
@@ -17,8 +17,8 @@ class ConfigErrors(ConfigError):
     """Several configuration errors, one per line. ``source`` and ``key`` come from the first error."""
 
     def __init__(self, reasons: Sequence[ConfigError]) -> None:
-        self.source, self.key = reasons[0].source, reasons[0].key
-        NodeError.__init__(self, "\n".join(_limited(list(map(str, reasons)))), ExitCode.USAGE)
+        first, others = reasons[0], _limited(list(map(str, reasons)))[1:]
+        super().__init__(first.source, first.key, "\n".join([first.problem, *others]))
 
 
 @dataclass(slots=True)

@@ -209,5 +209,4 @@ def _as_argument_error(settings: Mapping[str, JSONValue]) -> Iterator[None]:
     except ConfigError as error:
         if error.key not in settings and error.source != "init":
             raise
-        problem = str(error).partition(f"{error.key}: ")[2]
-        raise ConfigError(_SOURCE, _ARGUMENTS.get(error.key, error.key), problem) from error
+        raise ConfigError(_SOURCE, _ARGUMENTS.get(error.key, error.key), error.problem) from error

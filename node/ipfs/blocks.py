@@ -55,6 +55,11 @@ class RemovedBlock:
     cid: bytes = b""
     error: str = ""
 
+    @property
+    def is_count(self) -> bool:
+        """Whether this item ends a truncated list. Go's message has no field for that but ``error``."""
+        return self.error.endswith(" more blocks are not listed")
+
 
 class BlockCommands(Commands):
     """The part of ``IPFSDaemon`` that knows no pins."""

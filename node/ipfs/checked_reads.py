@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 import msgspec
 import trio
 
-from node.errors import IPFSError, IPFSUnavailable
+from node.errors import Cause, IPFSError, IPFSUnavailable
 from node.ipfs import hashes
 from node.ipfs.blocks import BlockCommands, codec_and_multihash
 from node.ipfs.commands import suppress_unless_outage
@@ -21,14 +21,8 @@ from pinstate.cid import cid_text
 
 MAX_CHECKED_BYTES: Final = 32 * 1024 * 1024
 """The largest block that a walk reads. IPFS daemons cannot exchange a block of over 4 MiB."""
-WRONG_HASH: Final = "block in storage has different hash than requested"
 _STEPS_AT_ONCE: Final = 512
 """Other tasks run after this many items of a block are decoded."""
-# The later alternatives are the errors of a block that `ipfs add --nocopy` left in a file.
-_MISSING: Final = re.compile(
-    r"ipld: could not find|block was not found locally|^open .*: no such file or directory$"
-)
-_ALTERED: Final = re.compile(f"{WRONG_HASH}|^data in file did not match|^(unexpected )?EOF$")
 # Go's texts for EIO, and for EBADMSG and EUCLEAN, with which file systems report a wrong checksum.
 IO_ERROR: Final = re.compile(r"(^|: )(input/output error|bad message|structure needs cleaning)$")
 _REREADS: Final = 2
@@ -77,7 +71,7 @@ class CheckedReads(BlockCommands):
             except IPFSUnavailable:
                 raise
             except IPFSError as error:
-                if not (IO_ERROR.search(str(error)) and await self._can_read_other_than(cid)):
+                if not (Cause.IO_ERROR in error.causes and await self._can_read_other_than(cid)):
                     raise
         return Flaw.UNREADABLE
 
@@ -114,9 +108,9 @@ class CheckedReads(BlockCommands):
         except IPFSUnavailable:
             raise
         except IPFSError as error:
-            if _MISSING.search(str(error)):
+            if Cause.BLOCK_MISSING in error.causes:
                 return Flaw.MISSING
-            if _ALTERED.search(str(error)):
+            if Cause.BLOCK_ALTERED in error.causes:
                 return Flaw.ALTERED
             raise
         return data if await self.is_intact(cid, data) else Flaw.ALTERED

@@ -25,7 +25,7 @@ from keys.peer_id import PeerID
 from node import limits
 from node.config.peer_multiaddr import with_one_peer_id
 from node.config.settings import IPFSConfig
-from node.errors import IPFSError, IPFSUnavailable
+from node.errors import Cause, IPFSError, IPFSUnavailable
 from node.ipfs.blocks import RemovedBlock, RepoStat
 from node.ipfs.commands import checked, http_client, ignore, short_question
 from node.ipfs.dag_pb import DAG_PB, Kind, Link, Node, UnixFS, encode_node
@@ -35,7 +35,7 @@ from node.ipfs.integrity import Flaw, IntegrityCommands
 from node.ipfs.pin_gate import PinGate
 from node.ipfs.recent import RecentAnswers
 from node.kubo.supervisor import ManagedKubo
-from node.rpc.causes import ipfs_error
+from node.rpc.causes import causes_in, ipfs_error
 from node.rpc.peer_description import IPFSDescription
 from pinstate import base32
 from pinstate.cid import cid_text, cid_texts, parse_cid
@@ -356,7 +356,7 @@ class IPFSDaemon(IntegrityCommands):
         try:
             await self._ask("pin/rm", query, ignore, timeout_s=self._config.unpin_timeout_s)
         except IPFSError as error:
-            if len(cids) > 1 or not _says_not_pinned(error):
+            if len(cids) > 1 or Cause.NOT_PINNED not in error.causes:
                 raise
         else:
             self.activity.unpinned(len(cids))
@@ -389,7 +389,7 @@ class IPFSDaemon(IntegrityCommands):
         try:
             names = await self._ask("pin/ls", query, partial(_read_names, texts))
         except IPFSError as error:
-            if not _says_not_pinned(error):
+            if Cause.NOT_PINNED not in error.causes:
                 raise
             return {}
         return {
@@ -435,9 +435,9 @@ class IPFSDaemon(IntegrityCommands):
             )
         except IPFSUnavailable as closed:  # A proxy may close the connection after any answer.
             raise IPFSError(f"not all questions were answered: {closed}") from closed
-        for error in map(IPFSError, filter(None, errors)):
-            if not _says_not_pinned(error):
-                raise error
+        for error in filter(None, errors):
+            if not causes_in(error, Cause.NOT_PINNED):
+                raise ipfs_error(error)
         return {text for text, error in zip(texts, errors, strict=False) if not error}
 
     async def pin_pages(
@@ -532,7 +532,3 @@ def _read_identity(answer: dict[str, Any]) -> IPFSDescription:
         with suppress(MultiaddrError, ValueError):  # A protocol that other peers may not know, too.
             known.append(with_one_peer_id(str(Multiaddr(address))))
     return IPFSDescription(id=str(PeerID.parse(answer["ID"])), addresses=tuple(known))
-
-
-def _says_not_pinned(error: IPFSError) -> bool:
-    return "not pinned" in str(error)

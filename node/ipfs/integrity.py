@@ -12,10 +12,11 @@ from typing import Final
 import trio
 
 from node.errors import IPFSError
-from node.ipfs.checked_reads import WRONG_HASH, Fault, Flaw
+from node.ipfs.checked_reads import Fault, Flaw
 from node.ipfs.commands import checked
 from node.ipfs.dag_pb import linked_bytes
 from node.ipfs.walk import Leaves, WalkCommands
+from node.rpc.causes import WRONG_HASH
 from pinstate.cid import cid_texts, parse_cid
 
 __all__ = ["ALTERED_ADVICE", "Fault", "Flaw", "IntegrityCommands"]

@@ -26,6 +26,11 @@ class PeerGarbage:
     error: str = ""
     """Why garbage collection failed."""
 
+    @property
+    def is_refused(self) -> bool:
+        """Whether a guard of the member has stopped the collection. Go's message has only the text."""
+        return self.error.startswith("refused, because")
+
 
 def encode_garbage(garbage: PeerGarbage) -> bytes:
     """Encode the reply of ``Cluster.RepoGCLocal``. Like Go, omit empty fields except the list."""

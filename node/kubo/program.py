@@ -27,6 +27,10 @@ _OWN_KUBO: Final = (
 )
 
 
+class _NoInstaller(OSError):
+    """The package py-rattler is missing."""
+
+
 def find_program(folder: Path) -> Path | None:
     """Return a recent ``ipfs`` from the PATH, else the one that was installed into ``folder``."""
     on_path = shutil.which("ipfs")
@@ -53,7 +57,7 @@ def install_program(folder: Path, tell: Callable[[str], None]) -> Path:
         publish(packages / "bin/ipfs", folder / "ipfs")  # Kubo needs no other file.
     except OSError as error:
         remedy = "Check the network and the disk"
-        if "No module named 'rattler'" in str(error):
+        if isinstance(error, _NoInstaller):
             remedy = "Install the Python package py-rattler"
         raise NodeError(
             f"cannot install Kubo from conda-forge. {remedy} and try again, or {_OWN_KUBO}. "
@@ -73,7 +77,8 @@ def download(specs: Sequence[str], folder: Path) -> None:
         [sys.executable, "-P", script, str(os.getpid()), folder, *specs], timeout_s=INSTALL_S
     )
     if code:
-        raise OSError(" ".join(output.split()) or f"the installer has ended with code {code}")
+        kind = _NoInstaller if "No module named 'rattler'" in output else OSError
+        raise kind(" ".join(output.split()) or f"the installer has ended with code {code}")
 
 
 @contextmanager

@@ -358,7 +358,7 @@ def _write(
         config = load_config(new, {})
     except ConfigError as error:
         # Name only the setting: the user does not know the temporary file.
-        problem = str(error).partition(f"{error.key}: ")[2].replace(str(new.service_json), "init")
+        problem = error.problem.replace(str(new.service_json), "init")
         raise ConfigError("init", error.key, problem) from error
     if (peer.ipfs_network or IPFS_NETWORK in peer.settings) and not config.ipfs.managed:
         raise ConfigError("init", IPFS_NETWORK, "applies only to a managed Kubo (--ipfs managed)")

@@ -19,6 +19,7 @@ from node import limits
 from node.consensus.interface import pinset_of
 from node.consensus.services import VERSION
 from node.consensus.topology import Topology
+from node.errors import Cause
 from node.monitoring.balance_advice import balance_notes
 from node.monitoring.block_checks import checked_members, checks_view, notes_of
 from node.monitoring.condition_monitor import IS_JOINING
@@ -40,7 +41,7 @@ from node.monitoring.peer_report import NOT_READY, longest_round_trip_s, member_
 from node.monitoring.pinset_overview import pinset_problems, pinset_views
 from node.monitoring.raft_monitor import RaftMonitor
 from node.monitoring.relayed import relayed_notes, relayed_views
-from node.monitoring.slow_disks import SEEMS_SLOW, SLOW_S, describe_slow
+from node.monitoring.slow_disks import SLOW_S, describe_slow
 from node.monitoring.space_advice import LIMIT_REACHED, LIMIT_REACHED_IN_0_4
 from node.monitoring.survival import spread_notes
 from node.monitoring.task_status import failing_tasks, task_problems
@@ -52,9 +53,11 @@ from node.monitoring.unconnected import (
     unconnected_problems,
 )
 from node.monitoring.write_history import WriteHistory
+from node.rpc.causes import causes_in
 from node.rpc.client import RpcClient
 from node.rpc.errors import RemoteError, RpcError
 from node.rpc.methods import PEER_REPORT
+from node.rpc.peer_description import SilentPeer
 from node.rpc.peer_report import (
     MAX_BYTES,
     ContentReport,
@@ -86,7 +89,6 @@ _Answers: TypeAlias = Mapping[PeerID, PeerReport | None]
 """The reports of the peers that answered; None of a Go peer."""
 _Role: TypeAlias = Literal["leader", "voter", "learner", "nonvoter"]
 
-_ELECTING: Final = "no leader: the voters are electing one"
 _ROLES: Final[Mapping[Suffrage, _Role]] = {
     Suffrage.VOTER: "voter",
     Suffrage.STAGING: "learner",
@@ -248,6 +250,7 @@ class Overview:
             is_removed=self._raft_monitor.is_removed,
             is_excluded=is_excluded,
             is_loading=core.is_loading,
+            can_elect=not status.obstacle,
         )
         reported = *_gc_obstacles(members, answers), *task_problems(body, answers)
         body["problems"] += [_with_names(text, members) for text in reported]
@@ -265,8 +268,7 @@ class Overview:
         elif leader is None and not core.configuration.has(core.server_id) and self.is_joining():
             body["problems"] = [IS_JOINING]
         elif status.obstacle:
-            others = [each for each in body["problems"] if each != _ELECTING]
-            body["problems"] = [*_with_names(status.obstacle, members).split(". "), *others]
+            body["problems"][:0] = _with_names(status.obstacle, members).split(". ")
         body["problems"][:0] = filter(None, [self.conflict()])
         # Without a leader, use what this peer measured when it led.
         round_trip_s = led.round_trip_s if led else longest_round_trip_s(status)
@@ -357,6 +359,7 @@ class Overview:
         version = version_of(report, described) if peer in answers else MemberVersion()
         # The leader counts acknowledged entries, which say nothing about the pinset of such a member.
         lag = None if not_ready else seen
+        seems_slow = Cause.SLOW_RAFT_DISK in causes_in(problem)  # The leader sends only a text.
         return MemberView(
             id=server.id,
             name=self._directory.name_of(peer),
@@ -375,7 +378,7 @@ class Overview:
             is_draining=content.is_draining if content else None,
             clock_offset_s=self.content.clock_offsets_s().get(peer),
             is_disk_low=report.disk.is_low if report and report.disk else None,
-            is_disk_slow=bool(report and report.slow_write_s) or problem.startswith(SEEMS_SLOW),
+            is_disk_slow=bool(report and report.slow_write_s) or seems_slow,
             disk_free_bytes=disk.free_bytes if disk else None,
             implementation=version.implementation,
             version=version.version,
@@ -420,7 +423,7 @@ class Overview:
         if why_full := content.why_full if content else self.content.space.why_full(peer):
             return "full", LIMIT_REACHED if why_full == LIMIT_REACHED_IN_0_4 else why_full
         # A Go member describes itself only after its IPFS daemon has answered.
-        if report is None and "did not answer in time" in self._directory.latest(peer).error:
+        if report is None and isinstance(self._directory.latest(peer), SilentPeer):
             return None, "it did not describe itself in time; check whether its IPFS daemon hangs"
         return ("ok" if ipfs.id else None), ""
 
@@ -514,12 +517,18 @@ def _advice(status: RaftStatus) -> str:
 
 
 def problems_of(
-    body: OverviewBody, *, is_removed: bool, is_excluded: bool, is_loading: bool = False
+    body: OverviewBody,
+    *,
+    is_removed: bool,
+    is_excluded: bool,
+    is_loading: bool = False,
+    can_elect: bool = True,
 ) -> list[str]:
     """Return one sentence for each problem, the most likely cause first.
 
     ``is_excluded`` tells that other peers do not accept this peer as a member, although its log says
-    that it is one. ``is_loading`` tells that this peer still loads its pinset.
+    that it is one. ``is_loading`` tells that this peer still loads its pinset. Without ``can_elect``, the
+    caller names what prevents an election.
     """
     if not body["members"]:
         return ["this peer is in no cluster yet; run `raft-node peers add` on a member"]
@@ -536,14 +545,13 @@ def problems_of(
     problems = [*pinset_problems(body), *(f"{each['name']}: {each['problem']}" for each in members)]
     names = {each["id"]: each["name"] for each in body["members"]}
     problems += unconnected_problems(body.get("unconnected", []), names)
-    if body["leader"] is None:
-        has_quorum = body["may_fail"] >= 0
+    if body["leader"] is None and body["may_fail"] < 0:
         problems.append(
-            _ELECTING
-            if has_quorum
-            else f"no leader: {body['quorum']} voters must reach each other. Check the network and "
+            f"no leader: {body['quorum']} voters must reach each other. Check the network and "
             "their daemons"
         )
+    elif body["leader"] is None and can_elect:
+        problems.append("no leader: the voters are electing one")
     problems += [
         f"{each['name']}: {describe_low(each.get('disk_free_bytes'))}"
         for each in body["members"]

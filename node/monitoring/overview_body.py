@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import Literal, NotRequired, TypeAlias, TypedDict
 
+from node.errors import Cause
+from node.rpc.causes import causes_in
+
 Verdict: TypeAlias = Literal["safe", "pending", "unknown", "degraded", "missing"]
 
 
@@ -205,3 +208,8 @@ class OverviewBody(TypedDict):
     problems: list[str]
     notes: NotRequired[list[str]]
     events: list[EventView]
+
+
+def problem_causes(member: MemberView) -> Cause:
+    """Return the causes of the problem that is shown for ``member``. A report has only its text."""
+    return causes_in(member["problem"])

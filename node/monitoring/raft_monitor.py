@@ -12,7 +12,6 @@ import trio
 
 from node.monitoring.events import Events
 from pinstate.state import PinState
-from raft_over_libp2p.core.disk_pace import DISK_STALLED
 from raft_over_libp2p.core.ready import (
     Alarm,
     ConfigurationChanged,
@@ -95,7 +94,7 @@ class RaftMonitor:
             case TransferEnded(error=""):
                 self._was_transferred = True
             case Alarm(message=message):
-                self._was_disk_stalled |= message == DISK_STALLED
+                self._was_disk_stalled |= observation.is_disk_stalled
                 self._events.add("warning", "raft", message)
             case Removed(index):
                 self.is_removed = True

@@ -16,7 +16,6 @@ from raft_over_libp2p.types import ServerID
 
 SLOW_S: Final = 0.5
 """A disk counts as slow if a write to the log takes this long."""
-SEEMS_SLOW: Final = "the disk seems slow"
 _LOG_AFTER_S: Final = 1.0
 _RECOVERED_S: Final = 30.0
 
@@ -31,7 +30,7 @@ def describe_slow(write_s: float) -> str:
 def late_members(core: CoreStatus) -> dict[ServerID, str]:
     """Return the problem of each member that answers this leader's heartbeats, but stores entries late."""
     return {
-        each.peer: f"{SEEMS_SLOW}: storing entries takes {each.disk_write_s:.1f} s or more"
+        each.peer: f"the disk seems slow: storing entries takes {each.disk_write_s:.1f} s or more"
         for each in core.peers
         if each.disk_write_s >= SLOW_S
     }

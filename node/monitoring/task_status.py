@@ -8,8 +8,8 @@ from typing import Literal, TypedDict
 import trio
 
 from keys.peer_id import PeerID
-from node.ipfs.disk import DISK_IS_FULL
-from node.monitoring.overview_body import MemberView, OverviewBody
+from node.errors import Cause
+from node.monitoring.overview_body import MemberView, OverviewBody, problem_causes
 from node.rpc.peer_report import FailingTasks, PeerReport
 from node.work.task import BackgroundTask
 
@@ -69,5 +69,5 @@ def _cannot_work(member: MemberView) -> bool:
         or member.get("not_ready") is not None
         or member["disk"] == "full"
         or member["ipfs"] == "down"
-        or member["problem"].startswith(DISK_IS_FULL)
+        or Cause.FULL_IPFS_DISK in problem_causes(member)
     )

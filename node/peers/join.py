@@ -28,7 +28,7 @@ from keys.peer_id import PeerID
 from node import limits
 from node.config.peer_multiaddr import split_peer_address
 from node.consensus_config import ConsensusConfig
-from node.errors import NodeError
+from node.errors import Cause, NodeError
 from node.peers.removal_proof import is_removed, non_voters_of
 from node.rpc.client import RpcClient
 from node.rpc.error_codes import decode_error
@@ -218,12 +218,7 @@ class Joiner:
             else:
                 return
         await self._connect_to_all(description)
-        try:
-            await self._ask_to_add(peer, description, "")
-        except _NotAdded as error:
-            if "cannot connect" not in str(error):
-                raise
-            raise AttemptFailed(f"{error}. {_BOTH_BEHIND_NAT}") from error
+        await self._ask_to_add(peer, description, "")
 
     async def _ask_to_add(self, peer: PeerID, description: PeerDescription, own: str) -> None:
         """Ask ``peer`` to add this peer at the address ``own``, or over an open connection if it is ""."""
@@ -269,6 +264,8 @@ class Joiner:
         except RemoteError as error:
             cause = decode_error(str(error))
             failure = _NotAdded if isinstance(cause, PeerNotAdded) else AttemptFailed
+            if failure is _NotAdded and not own and Cause.NO_CONNECTION in error.causes:
+                raise AttemptFailed(f"{peer} answered: {cause}. {_BOTH_BEHIND_NAT}") from error
             raise failure(f"{peer} answered: {cause}") from error
         except RpcError as error:
             raise AttemptFailed(f"{peer}: {error}") from error

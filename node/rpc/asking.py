@@ -9,10 +9,10 @@ import trio
 
 from keys.peer_id import PeerID
 from node.rpc.client import RpcClient
-from node.rpc.errors import CALL_FAILED, RpcError
+from node.rpc.errors import CALL_FAILED, CallTimedOut, RpcError
 from node.rpc.limits import DESCRIBE_S
 from node.rpc.methods import CLUSTER_ID, CLUSTER_PEERS
-from node.rpc.peer_description import PeerDescription
+from node.rpc.peer_description import PeerDescription, SilentPeer
 from raft_over_libp2p.raft.single_error import single_error
 
 K = TypeVar("K")
@@ -61,7 +61,8 @@ async def ask_description(
     try:
         return await CLUSTER_ID.call(client, peer, is_brief, timeout_s=timeout_s)
     except RpcError as error:
-        return PeerDescription(id=str(peer), error=str(error))
+        kind = SilentPeer if isinstance(error, CallTimedOut) else PeerDescription
+        return kind(id=str(peer), error=str(error))
 
 
 async def ask_members(client: RpcClient, peer: str) -> Sequence[str]:

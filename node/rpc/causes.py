@@ -1,4 +1,4 @@
-"""Decodes the text of an error about content into its causes.
+"""Decodes the text of an error from Kubo, a store or a member into its causes.
 
 Kubo answers every error with status 500, and the messages between members have only a text for an error.
 A member also passes on the text of its Kubo or its store, so one table serves all of these sources.
@@ -8,6 +8,7 @@ Decode a text where it enters this process. An error that this process raises na
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from typing import Final
 
 from node.errors import NO_CAUSE, Cause, IPFSError
@@ -31,6 +32,9 @@ _TEXTS: Final = {
     Cause.NO_DAEMON: "this peer has no IPFS daemon",
     Cause.COLLECTING: "the IPFS daemon is collecting its garbage",
     Cause.TAKES_NO_BLOCKS: "this member's store takes no blocks",
+    Cause.NO_CONNECTION: "cannot connect",
+    Cause.SLOW_RAFT_DISK: "^the disk seems slow",
+    Cause.FULL_IPFS_DISK: "^the IPFS disk is full",
     # The other texts are those of Kubo, or of its operating system.
     Cause.NO_SPACE: "(?i)no space left on device|quota exceeded|not enough space on the disk|disk is full",
     Cause.JOURNAL_FAILED: r"datastore[/\\]\d+\.log: ",
@@ -47,6 +51,7 @@ _TEXTS: Final = {
 _PATTERNS: Final = {cause: re.compile(text) for cause, text in _TEXTS.items()}
 
 
+@lru_cache  # During an outage, a member reports the same text for each of its pins.
 def causes_in(text: str, *wanted: Cause) -> Cause:
     """Return the causes that ``text`` states. A loop over many texts saves time with ``wanted``."""
     causes = NO_CAUSE

@@ -10,7 +10,13 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 import trio
 
 from keys.peer_id import PeerID
-from node.rpc.errors import CallNotSent, CallOutcomeUnknown, MethodMissing, RemoteError
+from node.rpc.errors import (
+    CallNotSent,
+    CallOutcomeUnknown,
+    CallTimedOut,
+    MethodMissing,
+    RemoteError,
+)
 from node.rpc.iteration import closing
 from node.rpc.limits import (
     MAX_CONCURRENT_CALLS_OUT,
@@ -119,7 +125,7 @@ class RpcClient:
                     return reply
             finally:
                 await _end(stream, is_answered=is_answered)
-        raise CallOutcomeUnknown(f"{peer} did not answer in time")
+        raise CallTimedOut(f"{peer} did not answer in time")
 
     @asynccontextmanager
     async def stream(
@@ -230,7 +236,7 @@ class _Replies:
             if header != self._usual_header:
                 _check_header(header)
             return await read_object(self._stream, self._reader)
-        raise CallOutcomeUnknown(f"{self._peer} did not answer in time")
+        raise CallTimedOut(f"{self._peer} did not answer in time")
 
 
 @contextmanager

@@ -6,7 +6,7 @@ from typing import Final
 
 import trio
 
-from node.errors import NO_CAUSE, Cause, IPFSError
+from node.errors import NO_CAUSE, Cause, CausedError, IPFSError
 from node.rpc.causes import causes_in
 from node.rpc.wire import ErrorType
 from raft_over_libp2p.errors import RaftError
@@ -15,7 +15,7 @@ NOT_FOUND: Final = ("rpc: can't find service ", "rpc: can't find method ")
 """The prefixes of gorpc's errors for a missing method. ``ErrorType.SERVER`` also covers bad requests."""
 
 
-class RpcError(Exception):
+class RpcError(CausedError):
     """A call to another peer failed."""
 
 
@@ -25,6 +25,10 @@ class CallNotSent(RpcError):
 
 class CallOutcomeUnknown(RpcError):
     """The request may have arrived, but no readable answer came."""
+
+
+class CallTimedOut(CallOutcomeUnknown):
+    """The request was sent, and the stream stayed open without an answer."""
 
 
 class RemoteError(RpcError):
@@ -37,8 +41,7 @@ class RemoteError(RpcError):
 
     def __init__(self, text: str, error_type: ErrorType) -> None:
         self.error_type = error_type
-        self.causes = causes_in(text)
-        super().__init__(text)
+        super().__init__(text, causes_in(text))
 
 
 class MethodMissing(RemoteError):
@@ -51,7 +54,7 @@ CALL_FAILED: Final = (RpcError, IPFSError, RaftError, trio.TooSlowError)
 
 def causes_of(error: BaseException | None) -> Cause:
     """Return the causes of ``error``, whether this peer or another member has raised it."""
-    return error.causes if isinstance(error, IPFSError | RemoteError) else NO_CAUSE
+    return error.causes if isinstance(error, CausedError) else NO_CAUSE
 
 
 def reason_of(error: Exception) -> str:

@@ -58,6 +58,10 @@ class PeerDescription:
     peername: str = ""
 
 
+class SilentPeer(PeerDescription):
+    """A peer that got the request for its description, and did not answer in time."""
+
+
 Describe: TypeAlias = Callable[[PeerID], Awaitable[PeerDescription]]
 """Returns the description of any peer, this one included."""
 

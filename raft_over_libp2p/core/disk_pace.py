@@ -17,8 +17,6 @@ STALL_TIMEOUTS: Final = 7
 
 An entry that begins a segment of the log waits for four syncs, and each may take 1.5 timeouts."""
 DISK_STALLED: Final = "this server stops leading: its disk is far slower than those of the others"
-DISK_HANGS: Final = "its disk hangs"
-"""The answer to a heartbeat whose term cannot be stored."""
 MAX_STRETCH: Final = 10
 """A slow disk lengthens a time limit to at most so many election timeouts."""
 _RECENT_S: Final = 30.0

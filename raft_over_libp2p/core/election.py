@@ -18,7 +18,6 @@ from raft_over_libp2p.core.quorum import majority
 from raft_over_libp2p.core.ready import Removed
 from raft_over_libp2p.core.state import PendingCall, State
 from raft_over_libp2p.core.voting import is_saving_vote_for_rival
-from raft_over_libp2p.errors import GO_UNKNOWN_COMMAND
 from raft_over_libp2p.types import NO_TERM, ServerID, Term
 
 _ROUNDS_UNTIL_GIVEN_UP: Final = 3
@@ -191,9 +190,7 @@ class Candidate:
             asked = state.term
         else:
             # hashicorp/raft before 1.7 does not support pre-votes. That is not a refusal.
-            is_unknown = isinstance(response, ErrorResponse) and (
-                GO_UNKNOWN_COMMAND in response.error
-            )
+            is_unknown = isinstance(response, ErrorResponse) and response.is_unknown_request
             return self._count(call.peer, granted=is_unknown and self.phase is Phase.PRE_VOTE)
         if response.term > asked:
             self.newer_term = response.term

@@ -11,7 +11,7 @@ from typing import Final
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.config import RaftConfig
-from raft_over_libp2p.core.disk_pace import DISK_HANGS, DISK_STALLED
+from raft_over_libp2p.core.disk_pace import DISK_STALLED
 from raft_over_libp2p.core.membership import PlacedConfiguration
 from raft_over_libp2p.core.membership_change import (
     ChangeKind,
@@ -19,7 +19,6 @@ from raft_over_libp2p.core.membership_change import (
     next_configuration,
 )
 from raft_over_libp2p.core.messages import (
-    LATER_SNAPSHOT_NEEDED,
     AppendEntriesRequest,
     AppendEntriesResponse,
     ErrorResponse,
@@ -376,7 +375,8 @@ class Leader:
         peer.is_installing = False
         if not isinstance(response, InstallSnapshotResponse):
             text = response.error if isinstance(response, ErrorResponse) else "another RPC's answer"
-            if text.startswith(LATER_SNAPSHOT_NEEDED) and self._state.applied_index > call.index:
+            needs_later = isinstance(response, ErrorResponse) and response.needs_later_snapshot
+            if needs_later and self._state.applied_index > call.index:
                 # The same snapshot would be refused forever (rule 11).
                 peer.snapshot_floor = max(peer.snapshot_floor, call.index)
             peer.on_snapshot_refused(text)
@@ -453,8 +453,8 @@ class Leader:
         peer = call.peer
         peer.heartbeats_inflight -= 1
         if not isinstance(response, AppendEntriesResponse):
-            if isinstance(response, ErrorResponse) and response.error == DISK_HANGS:
-                peer.note_failure(DISK_HANGS)
+            if isinstance(response, ErrorResponse) and response.is_disk_hanging:
+                peer.note_failure(response.error)
             if self.peers.get(peer.id) is peer:  # A full disk may have cost it the commit index.
                 peer.owe_commit_again()
             return
@@ -552,7 +552,7 @@ class Leader:
         wait_s = _TIMEOUTS_FOR_SUCCESSOR * state.config.election_timeout_s
         if late_s < 0 or (late_s < wait_s and not self.successor()):
             return False
-        state.alarm(None, DISK_STALLED)
+        state.alarm(None, DISK_STALLED, is_disk_stalled=True)
         return True
 
     def rearm(self) -> None:

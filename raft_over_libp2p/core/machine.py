@@ -28,7 +28,6 @@ from typing import Any, Final
 from raft_over_libp2p import limits
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.core import follower, forks, voting
-from raft_over_libp2p.core.disk_pace import DISK_HANGS
 from raft_over_libp2p.core.election import (
     Candidate,
     Outcome,
@@ -56,6 +55,7 @@ from raft_over_libp2p.core.interfaces import ConfigurationCodec, InitialState, L
 from raft_over_libp2p.core.leader import Leader, TimeoutNowCall
 from raft_over_libp2p.core.membership_change import MembershipChange
 from raft_over_libp2p.core.messages import (
+    DISK_HANGS,
     AppendEntriesRequest,
     AppendEntriesResponse,
     ErrorResponse,

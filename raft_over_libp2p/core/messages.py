@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
+from raft_over_libp2p.errors import GO_UNKNOWN_COMMAND
 from raft_over_libp2p.types import Configuration, Index, LogEntry, LogPosition, ServerID, Term
 
 
@@ -118,15 +119,35 @@ class InstallSnapshotResponse:
     is_loading: bool = False
 
 
+DISK_HANGS: Final = "its disk hangs"
+"""The answer to a heartbeat whose term cannot be stored."""
 LATER_SNAPSHOT_NEEDED: Final = "later-snapshot-needed"
 """Start of the error of a server that needs a later snapshot (mixed-cluster rule 11)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ErrorResponse:
-    """The receiver could not process the request (hashicorp/raft ``rpcErr``)."""
+    """The receiver could not process the request (hashicorp/raft ``rpcErr``).
+
+    The wire has only a text. The properties decode the texts on which the core acts.
+    """
 
     error: str
+
+    @property
+    def is_unknown_request(self) -> bool:
+        """Whether the receiver does not know this type of request."""
+        return GO_UNKNOWN_COMMAND in self.error
+
+    @property
+    def needs_later_snapshot(self) -> bool:
+        """Whether the receiver would refuse the same snapshot again."""
+        return self.error.startswith(LATER_SNAPSHOT_NEEDED)
+
+    @property
+    def is_disk_hanging(self) -> bool:
+        """Whether the receiver refuses heartbeats because a write does not end."""
+        return self.error == DISK_HANGS
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

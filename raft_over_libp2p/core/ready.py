@@ -201,6 +201,8 @@ class Alarm:
 
     peer: ServerID | None
     message: str
+    is_disk_stalled: bool = field(default=False, compare=False, repr=False)
+    """Whether this server stops leading because of its slow disk."""
 
 
 @dataclass(frozen=True, slots=True)

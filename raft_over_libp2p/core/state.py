@@ -296,12 +296,12 @@ class State:
         else:
             self.held_replies.hold(call, response, write, upto)
 
-    def alarm(self, peer: ServerID | None, message: str) -> bool:
+    def alarm(self, peer: ServerID | None, message: str, *, is_disk_stalled: bool = False) -> bool:
         """Report ``message`` to the operator, once per term. Return whether it was reported now."""
         if (peer, message) in self._alarmed or len(self._alarmed) >= _MAX_ALARMS_PER_TERM:
             return False
         self._alarmed.add((peer, message))
-        self.ready.observations.append(Alarm(peer, message))
+        self.ready.observations.append(Alarm(peer, message, is_disk_stalled))
         return True
 
     def observe_configuration(self) -> None:

@@ -162,6 +162,7 @@ class TCPTransport(ITransport):
         self._connections: set[TCPConnection] = set()
         self.resolver = Resolver()
         self.secret_warnings = SecretWarnings()
+        self.listen_errno: int | None = None
         self.listen_failure = ""
         """Why the last attempt to listen failed. py-libp2p does not pass this on."""
 
@@ -274,6 +275,7 @@ class TCPListener(IListener):
             )
         except OSError as error:
             self._transport.listen_failure = _reason(error)
+            self._transport.listen_errno = error.errno
             raise OpenConnectionError(f"{maddr}: {_reason(error)}") from error
         self._sockets = list(sockets)
         self.background_nursery.start_soon(self._accept_all)

@@ -354,12 +354,12 @@ class _LaneStream:
                 except StreamRefused as error:
                     reason = str(error)
                     self._refuse(error)
-                is_hung_up = reason == _CLOSED_WITHOUT_RESPONSE and not reader.buffered_bytes
+                is_hung_up = reason is None and not reader.buffered_bytes
                 # From now on, new calls are for the next stream.
                 self._is_writing = False
                 self._direct = None
                 # Fail the calls before the reset, which may take time.
-                self._fail_all(reason, is_hung_up=is_hung_up)
+                self._fail_all(reason or _CLOSED_WITHOUT_RESPONSE, is_hung_up=is_hung_up)
                 await stream.reset()
                 nursery.cancel_scope.cancel()
         finally:
@@ -413,8 +413,8 @@ class _LaneStream:
                 scope.cancel()
                 return
 
-    async def _read_all(self, stream: RaftStream, reader: ResponseReader) -> str:
-        """Read responses until the stream ends, and return the reason for that.
+    async def _read_all(self, stream: RaftStream, reader: ResponseReader) -> str | None:
+        """Read responses until the stream ends. Return the failure, or None if the peer has closed it.
 
         Raises:
             StreamRefused: the peer does not support the protocol.
@@ -425,7 +425,7 @@ class _LaneStream:
         self._owner.timed_out()
         return "timed out waiting for a response"
 
-    async def _read_responses(self, stream: RaftStream, reader: ResponseReader) -> str:
+    async def _read_responses(self, stream: RaftStream, reader: ResponseReader) -> str | None:
         while True:
             try:
                 data = await stream.read()
@@ -437,7 +437,7 @@ class _LaneStream:
             except RemoteProtocolError:  # It is in ``reader.failure``.
                 responses = []
             if not data:
-                return _CLOSED_WITHOUT_RESPONSE
+                return None
             self._deliver_all(responses)
             if reader.failure is not None:
                 return f"the response of the peer is invalid: {reader.failure}"

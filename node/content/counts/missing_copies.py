@@ -10,10 +10,12 @@ from collections.abc import Iterable, Iterator, Reversible, Sequence
 from typing import Final, NamedTuple
 
 from node.content.members.member_trackers import SILENCE_PER_PIN_S
-from node.content.placement.copy_rules import FAILED, FETCHING, is_outage, is_unhealable
+from node.content.placement.copy_rules import FAILED, FETCHING, is_outage
 from node.content.status.status_table import Reports, StatusTable
 from node.content.status.survey_result import Surveyed
 from node.content.status.survey_round import Plan
+from node.errors import Cause
+from node.rpc.causes import causes_in
 from node.tracker.interface import TrackerStatus
 from node.work.batches import batched
 
@@ -83,5 +85,5 @@ class MissingCopies:
             if status != _PINNED and not is_unknown:
                 members |= 1 << number
                 fetching |= 1 << number if status & _FETCHING and not error else 0
-            needs_holder |= is_unhealable(error)
+            needs_holder |= bool(error and causes_in(error, Cause.UNHEALABLE))
         return Lack(cid, members, fetching, needs_holder)

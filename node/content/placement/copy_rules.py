@@ -10,10 +10,9 @@ from dataclasses import replace
 from typing import Final, TypeVar
 
 from node import limits
-from node.consensus.loading import NOT_LOADED
-from node.ipfs.checked_reads import IO_ERROR
+from node.errors import Cause
 from node.tracker.interface import ANY_ERROR, PinInfo, TrackerStatus
-from node.tracker.verification import UNHEALABLE, Finding, Verification
+from node.tracker.verification import Finding, Verification
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 
 _Member = TypeVar("_Member", bound=Hashable)
@@ -22,10 +21,6 @@ FAILED: Final = ANY_ERROR | TrackerStatus.UNEXPECTEDLY_UNPINNED
 """The statuses that are errors."""
 FETCHING: Final = TrackerStatus.PIN_QUEUED | TrackerStatus.PINNING
 UNPINNING: Final = TrackerStatus.UNPIN_QUEUED | TrackerStatus.UNPINNING | TrackerStatus.UNPIN_ERROR
-_DENIED: Final = "blocked and cannot be provided"
-"""Kubo's error for a CID on its denylist. Go peers and release 0.3 report it as CLUSTER_ERROR."""
-_GO_PIN_FAILED: Final = "IPFS error (pin/add?"
-"""Begins the error of a Go peer whose Kubo has refused a pin. Kubo's own text ends it."""
 
 # -- one report
 
@@ -73,22 +68,12 @@ def is_without_ipfs(report: PinInfo) -> bool:
 
 def is_outage(report: PinInfo) -> bool:
     """Tell whether the member's IPFS daemon fails for all pins, and not only for a CID on its denylist."""
-    return report.status is TrackerStatus.CLUSTER_ERROR and _DENIED not in report.error
-
-
-def is_unhealable(error: str) -> bool:
-    """Tell whether a holder's ``error`` shows that the pin needs another holder.
-
-    A Go peer heals nothing, so its pin fails again and again at a block that the disk cannot read.
-    """
-    if error.startswith(_GO_PIN_FAILED):
-        return bool(IO_ERROR.search(error))
-    return error.startswith(UNHEALABLE)
+    return report.status is TrackerStatus.CLUSTER_ERROR and Cause.DENIED not in report.causes
 
 
 def as_holder_of(pin: Pin, report: PinInfo) -> PinInfo:
     """Return the ``report`` of a holder of ``pin``, with PIN_QUEUED if it has not applied ``pin`` yet."""
-    if report.status is TrackerStatus.CLUSTER_ERROR and report.error == NOT_LOADED:
+    if report.status is TrackerStatus.CLUSTER_ERROR and Cause.NOT_LOADED in report.causes:
         return replace(report, status=TrackerStatus.PIN_QUEUED, error="")
     is_outdated = report.status is TrackerStatus.PINNED and not is_version_of(
         report.pin, pin.replace(allocations=())

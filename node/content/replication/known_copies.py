@@ -17,10 +17,10 @@ from typing import Final
 
 from node.consensus import Consensus
 from node.content.members.holders import Holders, Inquiry
-from node.content.placement.copy_rules import is_unhealable
 from node.content.replication.budget import Budget
 from node.content.status.survey_result import Survey
 from node.content.status.surveyor import Surveyor
+from node.errors import Cause
 from node.pinset.holders import is_holder
 from node.pinset.scratch_tables import ScratchFailed
 from node.tracker.interface import PinInfo
@@ -86,7 +86,7 @@ class KnownCopies:
 
     def unhealable(self, pin: Pin) -> list[bytes]:
         """Return those members of :meth:`lacks` that cannot heal their damaged copy."""
-        return [peer for peer, info in self.lacks(pin).items() if is_unhealable(info.error)]
+        return [peer for peer, info in self.lacks(pin).items() if Cause.UNHEALABLE in info.causes]
 
     def _surveyed(self, pin: Pin) -> frozenset[bytes]:
         """Return the members that store ``pin`` by the survey, if they are its holders."""

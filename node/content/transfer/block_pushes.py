@@ -37,16 +37,14 @@ from node.content.counts.copy_counts import CopyCounts
 from node.content.members.member_trackers import MemberTrackers, silence_s
 from node.content.placement.allocation import nearest_peers
 from node.content.transfer.delivery import Delivery, TooFewCopies
-from node.errors import IPFSError
+from node.errors import Cause, IPFSError
 from node.ipfs.daemon import IPFSDaemon
-from node.ipfs.store import TAKES_NO_BLOCKS
 from node.peers.directory import Directory
-from node.rpc.errors import CALL_FAILED, MethodMissing, reason_of
+from node.rpc.errors import CALL_FAILED, MethodMissing, causes_of, reason_of
 from node.tracker.interface import TrackerStatus
 from node.tracker.limits import PAGE_PINS
 from node.tracker.ownership.owned_pins import covers
 from node.tracker.tracker import IPFSTracker
-from node.tracker.verification import DAMAGED
 from node.work.backoff import Backoff
 from node.work.queue import LongJobs, WorkQueue
 from node.work.task import TaskFailed
@@ -191,7 +189,8 @@ class BlockPushes:
 
     def _fail_unless_normal(self, peer: PeerID, what: str, error: Exception) -> None:
         are_up = all(self._directory.latest(each).ipfs.id for each in (self._own, peer))
-        if are_up and not isinstance(error, MethodMissing) and TAKES_NO_BLOCKS not in str(error):
+        is_normal = isinstance(error, MethodMissing) or Cause.TAKES_NO_BLOCKS in causes_of(error)
+        if are_up and not is_normal:
             raise TaskFailed(
                 f"{self._directory.name_of(peer)} {what}: {reason_of(error)}"
             ) from error
@@ -285,7 +284,7 @@ class BlockPushes:
             await self._trackers.recover(peer, cid)
             lack.is_sent, lack.has_failed = is_sent_now, False
         except (TooFewCopies, *CALL_FAILED) as error:
-            if not (await self._trackers.status(self._own, cid)).error.startswith(DAMAGED):
+            if Cause.DAMAGED not in (await self._trackers.status(self._own, cid)).causes:
                 self._fail_unless_normal(peer, f"did not get {cid_text(cid)}", error)
         finally:
             holder.pushes -= 1

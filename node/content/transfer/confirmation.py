@@ -24,11 +24,11 @@ from node.content.members.member_trackers import MemberTrackers
 from node.content.members.status_service import Settled
 from node.content.placement.copy_rules import is_copy, is_verified
 from node.content.transfer.delivery import Delivery, GaveUp, Recipient, TooFewCopies
-from node.ipfs.pin_gate import COLLECTING
+from node.errors import Cause
 from node.rpc.errors import CALL_FAILED, reason_of
 from node.rpc.methods import PIN_TRACKER_STATUSES
 from node.tracker.interface import QUEUED, PinInfo, TrackerStatus
-from node.tracker.verification import DAMAGED, Finding, Verification
+from node.tracker.verification import Finding, Verification
 from node.work.backoff import Backoff
 from node.work.call_groups import CallGroups
 from pinstate.pin import Pin
@@ -60,7 +60,7 @@ async def send_after_collection(send: Callable[[], Awaitable[None]], wait_s: flo
             await send()
         except (GaveUp, TooFewCopies) as error:
             give_up_at = min(give_up_at, trio.current_time() + wait_s)
-            if COLLECTING not in str(error) or trio.current_time() >= give_up_at:
+            if Cause.COLLECTING not in error.causes or trio.current_time() >= give_up_at:
                 raise
         else:
             return
@@ -165,7 +165,7 @@ class Confirmation:
         if is_listed and (holder.is_verified or is_read or not report.must_verify):
             return True
         is_first = holder.verification is None
-        if is_listed or holder.is_verifying or report.info.error.startswith(DAMAGED):
+        if is_listed or holder.is_verifying or Cause.DAMAGED in report.info.causes:
             await self._verify(holder)
         # After a verification, the status must be read again, unless the holder cannot verify at all.
         found = holder.verification if is_first else None

@@ -11,9 +11,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import aclosing, nullcontext, suppress
 from dataclasses import dataclass
-from functools import partial
+from functools import partial, reduce
 from itertools import groupby
-from operator import attrgetter
+from operator import attrgetter, or_
 from typing import Final
 
 import trio
@@ -25,12 +25,12 @@ from node.blocks.sending import BLOCK_S, Parcel, send_parcels
 from node.blocks.upload_content import AlteredBlock, Block, UploadContent
 from node.content.members.member_trackers import MemberTrackers
 from node.content.placement.copy_rules import distinct, needed_everywhere
-from node.errors import IPFSError
+from node.errors import NO_CAUSE, Cause, CausedError, IPFSError
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.store import TAKES_NO_BLOCKS
 from node.peers.directory import Directory
 from node.rpc.client import RpcClient
-from node.rpc.errors import CALL_FAILED, RemoteError, RpcError, reason_of
+from node.rpc.errors import CALL_FAILED, RemoteError, RpcError, causes_of, reason_of
 from node.rpc.methods import BLOCK_STREAM, PIN_TRACKER_STATUSES
 from node.work.backoff import Backoff
 from node.work.call_groups import CallGroups
@@ -50,16 +50,16 @@ _PROBE_PAUSES_S: Final = (0.0, 0.05, 0.15)
 """Before each attempt to reach a member. One broken connection does not show that it is down."""
 
 
-class TooFewCopies(Exception):
+class TooFewCopies(CausedError):
     """Too few holders have the content. The message gives the reason of each one that failed."""
 
-    def __init__(self, message: str, failed: Collection[bytes]) -> None:
+    def __init__(self, message: str, failed: Collection[bytes], causes: Cause = NO_CAUSE) -> None:
         self.failed = frozenset(failed)
         """The multihashes of these holders."""
-        super().__init__(message)
+        super().__init__(message, causes)
 
 
-class GaveUp(Exception):
+class GaveUp(CausedError):
     """A holder does not get the content; the message says why."""
 
 
@@ -199,6 +199,7 @@ class Delivery:
             raise TooFewCopies(
                 "; ".join([f"{len(done)} of {copies()} needed holders got the content", *reasons]),
                 [peer.multihash for peer in failed],
+                reduce(or_, map(causes_of, failed.values()), NO_CAUSE),
             )
         return done
 
@@ -288,10 +289,10 @@ class Delivery:
                     await send([parcel])
             except RpcError as error:
                 await self.probe(holder)
-                if TAKES_NO_BLOCKS in str(error):
-                    raise _TakesNoBlocks(TAKES_NO_BLOCKS) from error
+                if Cause.TAKES_NO_BLOCKS in error.causes:
+                    raise _TakesNoBlocks(TAKES_NO_BLOCKS, error.causes) from error
                 if isinstance(error, RemoteError) or trio.current_time() >= give_up_at:
-                    raise GaveUp(reason_of(error)) from error
+                    raise GaveUp(reason_of(error), error.causes) from error
             else:
                 return
             await trio.sleep(pause_s)

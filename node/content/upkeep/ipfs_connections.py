@@ -10,7 +10,7 @@ import trio
 
 from node import limits
 from node.consensus import Consensus
-from node.errors import IPFSError
+from node.errors import Cause, IPFSError
 from node.ipfs.daemon import IPFSDaemon
 from node.peers.directory import Directory
 from node.rpc.asking import ask_all
@@ -20,8 +20,6 @@ from node.work.worker import Worker
 logger = logging.getLogger(__name__)
 
 _PAUSES: Final = Backoff(limits.FIRST_SWARM_CONNECT_PAUSE_S, limits.SWARM_CONNECT_INTERVAL_S)
-_OFFLINE: Final = "online mode"
-"""Kubo's error contains this text if Kubo runs with ``--offline``."""
 
 
 def ipfs_connections(consensus: Consensus, directory: Directory, ipfs: IPFSDaemon) -> Worker:
@@ -55,7 +53,7 @@ async def _connect_all(ipfs: IPFSDaemon, daemons: Mapping[str, Sequence[str]]) -
     try:
         connected = {str(peer) for peer in await ipfs.swarm_peers()}
     except IPFSError as error:
-        if _OFFLINE in str(error):
+        if Cause.OFFLINE in error.causes:
             return
         raise
 

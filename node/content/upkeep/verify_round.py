@@ -27,7 +27,7 @@ from node.content.members.member_trackers import MemberTrackers
 from node.content.placement.copy_rules import FETCHING, as_holder_of, is_without_ipfs
 from node.content.placement.orphaned_pins import Orphans
 from node.content.status.shards import needed_parts
-from node.errors import IPFSError
+from node.errors import Cause, IPFSError
 from node.ipfs.daemon import IPFSDaemon
 from node.pinset.holders import is_holder
 from node.pinset.stored_state import look_up, pages_of
@@ -35,7 +35,7 @@ from node.rpc.asking import call_each
 from node.rpc.errors import CALL_FAILED, MethodMissing, reason_of
 from node.rpc.verify import MAX_VERIFY_PINS
 from node.tracker.interface import PinInfo, TrackerStatus
-from node.tracker.verification import DAMAGED, NO_PIN, Finding, Verification
+from node.tracker.verification import Finding, Verification
 from node.work.batches import batched
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
@@ -290,9 +290,10 @@ class VerifyRound:
 
 def _condition_of(info: PinInfo, verification: Verification) -> Condition:
     """Judge a copy that is not reported as stored. A denylist or a read error may hide a whole one."""
-    if info.error.startswith(DAMAGED):
+    if Cause.DAMAGED in info.causes:
         return Condition.DAMAGED
-    has_failed = verification.finding is Finding.NOT_CHECKED and verification.reason != NO_PIN
+    has_pin = Cause.NO_PIN not in verification.causes
+    has_failed = verification.finding is Finding.NOT_CHECKED and has_pin
     return Condition.NOT_CHECKED if has_failed else Condition.MISSING
 
 

@@ -17,6 +17,7 @@ from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.store import TAKES_NO_BLOCKS
 from node.peers.directory import Directory
+from node.rpc.causes import ipfs_error
 from node.rpc.peer_description import IPFSDescription
 from raft_over_libp2p.errors import InconsistentState
 from tests.scenarios.content.steps import stored, stored_on
@@ -162,7 +163,7 @@ async def test_source_whose_kubo_runs_offline_pushes(cluster: Cluster) -> None:
     old, _, go = cluster.machines
     [file] = await stored_on(old, 1)
 
-    with patch.object(IPFSDaemon, "swarm_peers", side_effect=IPFSError("must run in online mode")):
+    with patch.object(IPFSDaemon, "swarm_peers", side_effect=ipfs_error("must run in online mode")):
         await pin(old, file.cid, go)
         await trio.sleep(200)
 

@@ -16,7 +16,8 @@ from node.ipfs.daemon import RepoStat
 from node.ipfs.repo_info import encode_repo_stat
 from node.monitoring.ipfs_space import IPFSSpace
 from node.monitoring.space_advice import DISK_FULL, INFERRED_DISK_FULL, LIMIT_REACHED
-from node.rpc.errors import RemoteError
+from node.rpc.asking import ask_description
+from node.rpc.errors import CallTimedOut, RemoteError
 from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.peer_report import ContentReport, PeerReport, SpaceReport, encode_report
 from node.rpc.wire import ErrorType, encode_bytes
@@ -258,7 +259,8 @@ async def test_members_that_share_an_ipfs_daemon_are_named_and_not_safe(monkeypa
 
 
 async def test_go_member_that_does_not_describe_itself_is_a_problem(monkeypatch) -> None:
-    silent = PeerDescription(id=B, error=f"{B} did not answer in time")
+    timeout = CallTimedOut(f"{B} did not answer in time")
+    silent = await ask_description(Client({(OTHER, "Cluster.ID"): timeout}), OTHER)
     monkeypatch.setattr(FakeDirectory, "latest", lambda *_: silent)
 
     assert "node-b: it did not describe itself" in str((await gathered())["problems"])

@@ -11,6 +11,7 @@ from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.content.upkeep.pin_retries import RETRY_PAUSE_FACTOR
 from node.errors import IPFSError, IPFSUnavailable
+from node.rpc.causes import ipfs_error
 from node.rpc.peer_description import IPFSDescription
 from node.tracker.interface import TrackerStatus
 from pinstate.pin import Pin
@@ -130,8 +131,8 @@ async def test_ipfs_daemons_are_connected_when_the_own_one_is_back(autojump_cloc
 @pytest.mark.parametrize(
     ("error", "has_daemon", "fails"),
     [
-        (IPFSError("forbidden"), True, True),
-        (IPFSError("this action must be run in online mode"), True, False),
+        (ipfs_error("forbidden"), True, True),
+        (ipfs_error("this action must be run in online mode"), True, False),
         (IPFSError("this peer has no IPFS daemon"), False, False),
         (None, True, False),
     ],
