@@ -8,15 +8,11 @@ store it in another way: it passes its own ``PinTracker`` to ``node.member.Membe
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
-from dataclasses import dataclass, field
 from typing import Final, Protocol, runtime_checkable
 
-from keys.peer_id import PeerID
-from node.errors import Cause
-from node.rpc.causes import causes_in
 from node.rpc.pin_status import CLOCK_CID as CLOCK_CID  # noqa: PLC0414 - re-exported
+from node.rpc.pin_status import PinInfo as PinInfo  # noqa: PLC0414 - re-exported
 from node.rpc.pin_status import TrackerStatus as TrackerStatus  # noqa: PLC0414 - re-exported
-from pinstate.pin import Pin
 
 ANY_ERROR: Final = TrackerStatus.CLUSTER_ERROR | TrackerStatus.PIN_ERROR | TrackerStatus.UNPIN_ERROR
 """The filter ``error`` of IPFS Cluster's API."""
@@ -24,37 +20,6 @@ USUAL: Final = TrackerStatus.PINNED | TrackerStatus.REMOTE | TrackerStatus.SHARD
 """The statuses that follow from a pin alone, if nothing is left to do for it."""
 QUEUED: Final = TrackerStatus.PIN_QUEUED | TrackerStatus.UNPIN_QUEUED
 """The filter ``queued`` of IPFS Cluster's API."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PinInfo:
-    """The status of one CID on one peer (``api.PinInfo`` in IPFS Cluster). Times are as in ``Pin``."""
-
-    cid: bytes
-    status: TrackerStatus
-    since: int
-    """When the status began."""
-    peer: PeerID
-    peername: str = ""
-    ipfs_id: str = ""
-    ipfs_addresses: tuple[str, ...] = ()
-    error: str = ""
-    attempts: int = 0
-    is_priority: bool = False
-    blocks: int = 0
-    """Blocks that an unfinished pin has fetched so far. Go peers neither send nor receive this."""
-    pin: Pin = field(default_factory=Pin)
-    """The pin in the cluster's pinset. Only its name, allocations, origins, timestamp and metadata are
-    sent between peers. ``Pin()`` if the CID is not in the pinset."""
-
-    @property
-    def causes(self) -> Cause:
-        """The causes of ``error``.
-
-        Members and programs' own trackers give only the text. Decoding it for each status would slow
-        down listings, which need no cause, so it is decoded on demand.
-        """
-        return causes_in(self.error)
 
 
 class PinTracker(Protocol):

@@ -27,10 +27,10 @@ from node.rpc.methods import (
     SWARM_PEERS,
 )
 from node.rpc.peer_description import PeerDescription
+from node.rpc.pin_status import decode_pin_info, encode_pin_info
 from node.rpc.remote_method import Method
 from node.rpc.streaming import StreamingMethod
 from node.tracker.interface import PinInfo, PinTracker, TrackerStatus
-from node.tracker.pin_info import decode_pin_info, encode_pin_info
 
 _A = TypeVar("_A")
 _R = TypeVar("_R")

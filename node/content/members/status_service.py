@@ -21,11 +21,10 @@ from node.content.members.go_services import in_time
 from node.rpc.codecs import CID, Codec
 from node.rpc.limits import MAX_RPC_MESSAGE_BYTES
 from node.rpc.methods import PIN_TRACKER_SETTLED, PIN_TRACKER_STATUSES
-from node.rpc.pin_status import with_flag
+from node.rpc.pin_status import KNOWN_STATUSES, decode_pin_info, encode_pin_info, with_flag
 from node.rpc.remote_method import Method
 from node.rpc.statuses import STATUSES_REPLY, StatusesReply, StatusesRequest, StatusRow
 from node.tracker.interface import PinInfo, PinTracker, TellsStatuses, TrackerStatus
-from node.tracker.pin_info import KNOWN_STATUSES, decode_pin_info, encode_pin_info
 from node.tracker.verification import Verifies
 from node.work.backoff import Backoff
 from pinstate import go_msgpack

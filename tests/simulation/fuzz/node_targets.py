@@ -39,14 +39,13 @@ from node.peers.discovery import MemberFinder, _Announcements
 from node.rpc import wire
 from node.rpc.methods import CLUSTER_ID
 from node.rpc.peer_description import encode_description
-from node.rpc.pin_status import with_flag
+from node.rpc.pin_status import decode_pin_info, encode_pin_info, with_flag
 from node.rpc.server import RpcServer
 from node.swarm.addresses import Peerstore, SwarmAddresses
 from node.swarm.delimited import delimited
 from node.swarm.dht import DHT, addresses_in
 from node.swarm.floodsub import Floodsub
 from node.swarm.mdns import decode_txt, encode_txt
-from node.tracker.pin_info import decode_pin_info, encode_pin_info
 from raft_over_libp2p.errors import FrameTooLarge, MalformedMessage
 from raft_over_libp2p.host import limits as swarm_limits
 from raft_over_libp2p.host.errors import DialFailed

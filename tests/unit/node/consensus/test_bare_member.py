@@ -29,12 +29,12 @@ from node.rpc.client import RpcClient
 from node.rpc.errors import CallNotSent, RemoteError
 from node.rpc.methods import CLUSTER_ID, PEER_REPORT
 from node.rpc.peer_description import PeerDescription, encode_description
+from node.rpc.pin_status import decode_pin_info
 from node.rpc.server import RpcServer
 from node.rpc.unusual import ANSWER, QUESTION, Closing, Question
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID, ErrorType, ServiceID, encode_bytes
 from node.swarm.stream_host import SwarmStreams
 from node.tracker.interface import PinInfo, TrackerStatus
-from node.tracker.pin_info import decode_pin_info
 from pinstate import go_msgpack
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin, PinType

@@ -12,10 +12,10 @@ from node.content.placement.allocation import CannotAllocate, NotEnoughPeers
 from node.errors import IPFSUnavailable
 from node.rpc.client import RpcClient
 from node.rpc.errors import CallNotSent, CallOutcomeUnknown, RemoteError
+from node.rpc.pin_status import encode_pin_info
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID, ErrorType
 from node.tracker.interface import TrackerStatus
-from node.tracker.pin_info import encode_pin_info
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode
 from pinstate.state import PinState

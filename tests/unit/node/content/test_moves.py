@@ -13,10 +13,10 @@ from node.content.cluster_pins import PinConflict
 from node.content.placement.copy_rules import is_version_of
 from node.content.placement.cordon import Cordon
 from node.rpc.client import RpcClient
+from node.rpc.pin_status import encode_pin_info
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
 from node.tracker.interface import PinInfo, TrackerStatus
-from node.tracker.pin_info import encode_pin_info
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
 from pinstate.state import PinState

@@ -20,9 +20,9 @@ from node.rpc.asking import ask_description
 from node.rpc.errors import CallTimedOut, RemoteError
 from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.peer_report import ContentReport, PeerReport, SpaceReport, encode_report
+from node.rpc.pin_status import encode_pin_info
 from node.rpc.wire import ErrorType, encode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
-from node.tracker.pin_info import encode_pin_info
 from pinstate.cid import raw_sha256_cid
 from tests.support.kubo.stocked import stocked_kubo
 from tests.support.node.cluster_fakes import Client

@@ -15,11 +15,11 @@ from node.ipfs.daemon import _read_identity
 from node.maintenance.folder_setup import NewPeer, create_folder
 from node.rpc.methods import CLUSTER_ID
 from node.rpc.peer_description import PeerDescription, encode_description
+from node.rpc.pin_status import _read_addresses
 from node.swarm.addresses import SwarmAddresses
 from node.swarm.cluster_names import with_peer_ids
 from node.swarm.own_addresses import own_addresses
 from node.swarm.peerstore import Peerstore
-from node.tracker.pin_info import _read_addresses
 from raft_over_libp2p.host.host import open_swarm
 from tests.support.node.fakes import A, B, FakeConsensus, api_client
 from tests.support.raft.zone import Zone

@@ -9,8 +9,8 @@ import pytest
 import trio
 
 from node.content.members.member_trackers import MemberTrackers
+from node.rpc.pin_status import encode_pin_info
 from node.tracker.interface import PinInfo, TrackerStatus
-from node.tracker.pin_info import encode_pin_info
 from pinstate.pin import NANOSECONDS_PER_S
 from raft_over_libp2p.errors import ProposalRefused
 from tests.support.node.cluster_fakes import OTHER, OWN, THIRD, Member

@@ -21,10 +21,10 @@ from node.rpc.client import RpcClient
 from node.rpc.errors import CallOutcomeUnknown, RemoteError
 from node.rpc.methods import CLUSTER_ID, PIN_TRACKER_STATUS, PIN_TRACKER_STATUS_ALL, REPO_GC_LOCAL
 from node.rpc.peer_description import PeerDescription
+from node.rpc.pin_status import decode_pin_info
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID, ObjectReader, encode_bytes, encode_object
 from node.tracker.interface import PinInfo, TrackerStatus
-from node.tracker.pin_info import decode_pin_info
 from pinstate.cid import raw_sha256_cid
 from tests.support.node.fake_content import FakeContent
 from tests.support.node.memory_streams import MemoryStream, MemorySwarm, pair

@@ -16,6 +16,7 @@ from node.content.members.verify_service import verify_method
 from node.errors import IPFSError
 from node.rpc.errors import CallNotSent, CallOutcomeUnknown, RemoteError
 from node.rpc.limits import MAX_RPC_MESSAGE_BYTES
+from node.rpc.pin_status import encode_pin_info
 from node.rpc.statuses import MAX_STATUS_PINS, STATUSES_REPLY, STATUSES_REQUEST, StatusesRequest
 from node.rpc.verify import (
     MAX_VERIFY_PINS,
@@ -26,7 +27,6 @@ from node.rpc.verify import (
 )
 from node.rpc.wire import ErrorType, encode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
-from node.tracker.pin_info import encode_pin_info
 from node.tracker.verification import Finding
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin

@@ -10,10 +10,10 @@ import trio
 
 from node.content.members.status_service import SETTLE_S, SETTLED, own_statuses, status_methods
 from node.rpc.methods import PIN_TRACKER_STATUSES
+from node.rpc.pin_status import decode_pin_info
 from node.rpc.statuses import STATUSES_REQUEST, StatusesRequest
 from node.rpc.wire import encode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
-from node.tracker.pin_info import decode_pin_info
 from pinstate.cid import raw_sha256_cid
 from raft_over_libp2p.errors import ProposalRefused
 from tests.support.node.cluster_fakes import OTHER, OWN, Tracker

@@ -28,8 +28,8 @@ from node.content.replication.progress import (
     TOO_FEW,
 )
 from node.http.rest.app import build_app
+from node.rpc.pin_status import encode_pin_info
 from node.tracker.interface import PinInfo, TrackerStatus
-from node.tracker.pin_info import encode_pin_info
 from node.tracker.verification import DAMAGED, UNHEALABLE, Finding
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin, PinType

@@ -8,9 +8,9 @@ from node.content.placement.copy_rules import FAILED, FETCHING
 from node.errors import IPFSError
 from node.rpc.errors import CallNotSent, RemoteError
 from node.rpc.peer_description import IPFSDescription
+from node.rpc.pin_status import encode_pin_info
 from node.rpc.wire import ErrorType
 from node.tracker.interface import ANY_ERROR, PinInfo, TrackerStatus
-from node.tracker.pin_info import encode_pin_info
 from pinstate import go_msgpack
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType

@@ -14,9 +14,9 @@ from keys.peer_id import PeerID
 from node.consensus.services import member_streams
 from node.content.status.pinset_check import PinsetCheck
 from node.rpc.errors import CallOutcomeUnknown, RemoteError
+from node.rpc.pin_status import encode_pin_info
 from node.rpc.wire import ErrorType, ServiceID
 from node.tracker.interface import PinInfo, TrackerStatus
-from node.tracker.pin_info import encode_pin_info
 from pinstate.cid import parse_cid, raw_sha256_cid
 from pinstate.pin import Pin
 from pinstate.state import PinState

@@ -9,8 +9,8 @@ from keys.peer_id import PeerID
 from node.ipfs.daemon import RemovedBlock, RepoStat
 from node.ipfs.repo_info import REPO_GC, REPO_SIZE, PeerGarbage, encode_garbage, encode_repo_stat
 from node.rpc.limits import MAX_IPFS_ADDRESSES
+from node.rpc.pin_status import decode_pin_info, encode_pin_info
 from node.tracker.interface import PinInfo, TrackerStatus
-from node.tracker.pin_info import decode_pin_info, encode_pin_info
 from pinstate.cid import parse_cid, raw_sha256_cid
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 from raft_over_libp2p.errors import MalformedMessage
