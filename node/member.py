@@ -1,10 +1,18 @@
-"""Connects the parts of one peer to each other, and runs them."""
+"""Builds the parts of one peer in the order of their needs, and runs them.
+
+Each part gets what it uses as arguments, so it can use only the parts that stand before it. Do not reach a
+later part through a lambda, or by setting an attribute afterwards: the earlier part would be incomplete for a
+while, and a forgotten line would switch off a guard without an error. If two parts need each other, move what
+they share into a small object that is built before both.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from operator import attrgetter
+from typing import Final, Protocol
 
 import trio
 
@@ -19,10 +27,12 @@ from node.consensus.digests import digests_method
 from node.consensus.policy import policy_of
 from node.consensus.services import VERSION, member_methods, member_streams
 from node.content.members.go_services import ContentServices
+from node.content.members.member_space import MemberSpace
 from node.content.members.member_trackers import MemberTrackers
 from node.content.members.status_service import status_methods
 from node.content.members.survey_service import unusual_stream
 from node.content.members.verify_service import verify_method
+from node.content.moves import current_candidates
 from node.content.parts import ContentParts
 from node.content.placement.cordon import Cordon
 from node.content.placement.custom_allocator import CustomAllocator
@@ -33,14 +43,10 @@ from node.http.backend import Backend
 from node.http.server.http_stream import HTTP_PROTOCOL, HTTPStream
 from node.http.server.server import APIServer
 from node.ipfs.daemon import IPFSDaemon
-from node.monitoring.block_checks import checks_report
 from node.monitoring.condition_monitor import ConditionMonitor
 from node.monitoring.content_overview import ContentSources
 from node.monitoring.digest_check import DigestCheck
-from node.monitoring.disk_space import DiskSpace
 from node.monitoring.events import Events
-from node.monitoring.ipfs_space import REFRESH_S, IPFSSpace
-from node.monitoring.managed_kubo import kubo_report
 from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import RaftMonitor
 from node.monitoring.reachability import silent_members
@@ -57,9 +63,10 @@ from node.peers.leader_placement import LeaderPlacement
 from node.peers.places import Places
 from node.peers.transfer import LeadershipTransfer
 from node.rpc.client import RpcClient
-from node.rpc.peer_report import ChecksReport
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
+from node.space.disk_space import DiskSpace
+from node.space.ipfs_space import IPFSSpace
 from node.swarm.addresses import SwarmAddresses
 from node.swarm.dht import DHT
 from node.swarm.floodsub import Floodsub
@@ -67,7 +74,7 @@ from node.swarm.mdns import discover
 from node.swarm.stream_host import SwarmStreams
 from node.tracker.interface import PinTracker
 from node.tracker.ownership.temporary_pins import TemporaryPins
-from node.tracker.pinning.unpin_evidence import MoveEvidence
+from node.tracker.parts import parts_of
 from node.tracker.tracker import IPFSTracker
 from node.work.task import BackgroundTask, run_all
 from raft_over_libp2p.errors import ProposalRefused
@@ -83,7 +90,7 @@ class Member:
     protocols it serves.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0915 - one statement for each part
         self,
         swarm: PeerSwarm,
         addresses: SwarmAddresses,
@@ -97,292 +104,215 @@ class Member:
         allocator: Allocator | None = None,
     ) -> None:
         """``tracker`` stores the content; by default it is pinned on the daemon ``ipfs``."""
-        self._swarm = swarm
-        self._addresses = addresses
-        self._consensus = consensus
-        self._ipfs = ipfs
-        ipfs.scratch_folder = config.folder.path
-        self._config = config
-        self._events = events
-        self._workers: list[BackgroundTask] = []
-        """The tasks of the parts that have no ``run`` of their own."""
-        self._streams = SwarmStreams(
-            swarm.host, swarm.dial, dial_timeout_s=config.consensus.dial_timeout_s
-        )
-        self.client = RpcClient(self._streams)
-        self._relay = partial(relay_report, swarm)
-        consensus.set_client(self.client)
-        consensus.set_relay_report(self._relay)
-        self._build_peers()
-        events.names = self._directory
-        self.founders = self._founders() if config.founders else None
-        self._build_tracker(tracker)
-        self._build_placement(identity)
-        self._build_content(allocator)
-        self._build_monitoring()
-        self.backend = self._backend()
-        self._serve_rpc()
+        own, folder, peername = consensus.peer_id, config.folder, config.cluster.peername
+        dial_timeout_s = config.consensus.dial_timeout_s
 
-    def _build_peers(self) -> None:
-        consensus, addresses, config = self._consensus, self._addresses, self._config.cluster
-        self._directory = Directory(
-            consensus, addresses, self.client, self._ipfs, peername=config.peername, version=VERSION
+        # Calls to the other members, their names, and their addresses.
+        self._streams = streams = SwarmStreams(
+            swarm.host, swarm.dial, dial_timeout_s=dial_timeout_s
         )
-        dht = DHT(self._swarm, self._streams, consensus.peers)
-        self._finder = MemberFinder(consensus, addresses, dht)
-        self._leader_placement = LeaderPlacement(
+        self.client = client = RpcClient(streams)
+        relay = partial(relay_report, swarm)
+        consensus.set_client(client)
+        consensus.set_relay_report(relay)
+        directory = Directory(
+            consensus, addresses, client, ipfs, peername=peername, version=VERSION
+        )
+        self.events = events = Events(directory, earlier=events)
+        finder = MemberFinder(consensus, addresses, DHT(swarm, streams, consensus.peers))
+        leader_placement = LeaderPlacement(
             consensus,
-            self.client,
+            client,
             silent_members=lambda: silent_members(consensus.status()),
-            name_of=self._directory.name_of,
-            report=partial(self._events.add, "warning", "raft"),
-            relay=self._relay,
+            name_of=directory.name_of,
+            report=partial(events.add, "warning", "raft"),
+            relay=relay,
         )
-        self._workers += AddressSync(
+        address_sync = AddressSync(
             consensus,
             addresses,
-            self.client,
-            is_explicit=bool(config.announce_multiaddrs),
-            report=partial(self._events.add, "info", "member"),
-        ).tasks
-
-    def _build_tracker(self, tracker: PinTracker | None) -> None:
-        consensus, ipfs, config = self._consensus, self._ipfs, self._config
-        record = config.folder.store_pins if ipfs.is_store else config.folder.ipfs_pins
-        self._sources = sources = BlockSources(consensus.peer_id, consensus.peers, self.client)
-        self._tracker = tracker = tracker or IPFSTracker(
-            consensus,
-            ipfs,
-            sources,
-            config.tracker,
-            peername=config.cluster.peername,
-            record=record,
+            client,
+            is_explicit=bool(config.cluster.announce_multiaddrs),
+            report=partial(events.add, "info", "member"),
         )
-        self._trackers = MemberTrackers(consensus, tracker, self.client, ipfs)
-        self._owned_pins = owned = tracker.owned_pins if isinstance(tracker, IPFSTracker) else None
-        self._temporary_pins = TemporaryPins(consensus, owned, ipfs) if owned else None
-        self._workers += self._temporary_pins.tasks if self._temporary_pins else ()
+        self.founders: Founders | None = None
+        if config.founders:
+            self.founders = Founders(
+                consensus,
+                Places(RealFileSystem(), config.data_folder, config.founders),
+                FounderCalls(swarm, client, dial_timeout_s),
+                addresses,
+                lambda level, text: events.add(level, "member", text),
+            )
 
-    def _build_placement(self, identity: Identity) -> None:
-        consensus, config = self._consensus, self._config
-        self._floodsub = Floodsub(
-            self._streams,
+        # What this peer stores, and how much space it has.
+        sources = BlockSources(own, consensus.peers, client)
+        record = folder.store_pins if ipfs.is_store else folder.ipfs_pins
+        tracker = tracker or IPFSTracker(
+            consensus, ipfs, sources, config.tracker, peername=peername, record=record
+        )
+        parts = parts_of(tracker)
+        space = IPFSSpace(ipfs, parts, folder.path / _FULL_DISK_FILE)
+        disk = DiskSpace(consensus, (folder.path, config.data_folder))
+
+        # Which members can take a pin.
+        floodsub = Floodsub(
+            streams,
             identity,
             TOPIC,
             consensus.peers,
-            is_voter=self._is_voter,
+            is_voter=partial(_is_voter, consensus),
             # A metric lasts two intervals, so a late one still comes in time.
             overdue_s=4 / 3 * publishing_interval_s(config.metrics),
         )
-        self._monitor = MetricStore(self._floodsub, consensus.peers, config.metrics)
-        tracker = self._tracker
-        self._space = space = IPFSSpace(
-            consensus.peer_id,
-            self._trackers,
-            self._ipfs,
-            flag=config.folder.path / _FULL_DISK_FILE,
-            totals=lambda: tracker.sizes.totals if isinstance(tracker, IPFSTracker) else None,
-            unstored_pins=lambda: tracker.failures[0] + len(tracker.pinning),
-            collects=self._collects_garbage,
+        monitor = MetricStore(floodsub, consensus.peers, config.metrics)
+        rank = allocator and CustomAllocator(allocator, monitor, directory.name_of).rank
+        candidates = partial(
+            current_candidates, consensus.peers, monitor, config.metrics.allocate_by, rank
         )
-        informer = Informer(
-            self._monitor,
-            self._floodsub,
-            self._ipfs.recent.identity,
-            partial(space.own_stat, REFRESH_S),
-            lambda: self._tracker.queue_length,
-            config.metrics,
-            peer_id=consensus.peer_id,
-            peername=config.cluster.peername,
-            is_closed=lambda: space.is_disk_full or self._cordon.is_draining,
-            is_full=self._is_full,
-            is_measured=lambda: space.is_measured,
-        )
-        space.on_change = informer.note_space
-        self._cordon = Cordon(
-            consensus.peer_id,
-            self.client,
-            config.folder.draining,
-            withdraw=informer.withdraw,
-            able=lambda: self._content.moves.candidates().able,
+        cordon = Cordon(
+            own,
+            client,
+            folder.draining,
+            candidates=candidates,
             lifetime_s=config.metrics.disk_metric_ttl_s,
         )
-        self._workers += *informer.tasks, *self._space.tasks
+        informer = Informer(
+            monitor,
+            floodsub,
+            ipfs.recent,
+            space,
+            tracker,
+            cordon,
+            config.metrics,
+            peer_id=own,
+            peername=peername,
+        )
 
-    def _build_content(self, allocator: Allocator | None) -> None:
-        consensus, config, name_of = self._consensus, self._config, self._directory.name_of
-        self._content: ContentParts = ContentParts(
+        # Who holds what, in the whole cluster.
+        trackers = MemberTrackers(consensus, tracker, client, space)
+        owned_pins = parts.owned_pins
+        temporary_pins = TemporaryPins(consensus, owned_pins, ipfs) if owned_pins else None
+        content = ContentParts(
             consensus,
-            self._directory,
-            self._monitor,
-            self.client,
-            self._trackers,
-            self._ipfs,
-            self._cordon,
+            directory,
+            monitor,
+            client,
+            trackers,
+            ipfs,
+            cordon,
             config.cluster,
-            allocate_by=config.metrics.allocate_by,
-            rank=allocator and CustomAllocator(allocator, self._monitor, name_of).rank,
-            scratch=config.folder.path,
-            absences=self._tracker.absences if isinstance(self._tracker, IPFSTracker) else None,
-            owned_pins=self._owned_pins,
-            temporary_pins=self._temporary_pins,
+            space=space,
+            parts=parts,
+            candidates=candidates,
+            temporary_pins=temporary_pins,
+            scratch=folder.path,
         )
-        self._held_blocks = HeldBlocks(
-            consensus, self._ipfs, self._sources, self._trackers, name_of
-        )
-        self._evidence: list[MoveEvidence] = []
-        self._run_tracker = self._tracker.run
-        if isinstance(own := self._tracker, IPFSTracker):
-            holders, take_back = self._content.holders, self._content.take_back
-            decide = take_back.decide if take_back else None
-            evidence = MoveEvidence(own.moved_pins, own.owned_pins, own.daemon, holders, decide)
-            self._evidence.append(evidence)
-            self._run_tracker = partial(own.run, evidence)
+        held_blocks = HeldBlocks(consensus, ipfs, sources, trackers, directory.name_of)
 
-    def _build_monitoring(self) -> None:
-        consensus, config, events = self._consensus, self._config, self._events
+        # How this peer and its cluster are doing.
         absence = AbsenceNote(RealFileSystem(), config.data_folder)
-        disk = DiskSpace(consensus, (config.folder.path, config.data_folder))
-        digests = DigestCheck(consensus, self.client, events)
-        self._history = WriteHistory(consensus)
-        self._raft_monitor = RaftMonitor(
+        digests = DigestCheck(consensus, client, events)
+        history = WriteHistory(consensus)
+        raft_monitor = RaftMonitor(
             events, heartbeat_timeout_s=config.consensus.raft.heartbeat_timeout_s
         )
         conditions = ConditionMonitor(
-            consensus,
-            self._addresses,
-            events,
-            is_removed=lambda: self._raft_monitor.is_removed,
-            outage=lambda: self._tracker.outage,
-            is_joining=lambda: absence.exists,
-            disk=disk.report,
+            consensus, addresses, events, raft_monitor, tracker, absence, disk
         )
-        content = ContentSources(
-            space=self._space,
-            counts=lambda: self._content.counter.counts,
-            leftovers=lambda: self._owned_pins.leftover_count if self._owned_pins else None,
-            is_draining=lambda: self._cordon.is_draining,
-            clock_offsets_s=lambda: self._content.clocks.offsets_s,
-            checks=self._checks,
-            ipfs_error=lambda: self._ipfs.recent.error or self._tracker.outage,
-            gc_obstacle=lambda: self._content.collector.obstacle,
-            kubo=partial(kubo_report, self._ipfs.kubo),
-            refresh_counts=self._content.counter.refresh,
-            repair_after_s=None if config.cluster.follower_mode else config.cluster.repair_after_s,
+        watches = Watches(consensus, content.status, directory)
+        workers = _tasks_of(
+            address_sync, temporary_pins, informer, space, disk, digests, history, conditions
         )
-        self._overview = Overview(
+        tasks = workers + _tasks_of(parts, self.founders, content, monitor, held_blocks, watches)
+        tasks += [ipfs.kubo.task] if ipfs.kubo else []
+        overview = Overview(
             consensus,
-            self._directory,
-            self._tracker,
-            self.client,
-            self._raft_monitor,
+            directory,
+            tracker,
+            client,
+            raft_monitor,
             events,
-            self._history,
-            has_ipfs=self._ipfs.is_configured,
-            content=content,
+            history,
+            MemberSpace(trackers),
+            has_ipfs=ipfs.is_configured,
+            content=ContentSources(content, space, ipfs, parts, cordon, config.cluster),
             disk=disk.report,
-            is_joining=lambda: absence.exists,
-            conflict=lambda: self.founders.conflict if self.founders else "",
+            absence=absence,
+            founders=self.founders,
             pinsets=digests.reports,
-            relay=self._relay,
-            member_tasks=self._tasks,
+            relay=relay,
+            member_tasks=sorted(tasks, key=attrgetter("name")),
         )
-        self._workers += *disk.tasks, *digests.tasks, *self._history.tasks, *conditions.tasks
 
-    def _backend(self) -> Backend:
-        consensus, content = self._consensus, self._content
-        return Backend(
+        # What clients may ask for.
+        self.backend = Backend(
             consensus=consensus,
-            directory=self._directory,
-            leadership=LeadershipTransfer(consensus, self.client),
-            rpc=self.client,
+            directory=directory,
+            leadership=LeadershipTransfer(consensus, client),
+            rpc=client,
             pins=content.pins,
             content=content,
-            trackers=self._trackers,
-            tracker=self._tracker,
-            owned_pins=self._owned_pins,
-            cordon=self._cordon,
-            ipfs=self._ipfs,
-            held_blocks=self._held_blocks,
-            monitor=self._monitor,
-            overview=self._overview,
-            watches=Watches(consensus, content.status, self._directory),
-            history=self._history,
-            config=self._config.api,
-            scratch_folder=self._config.folder.path,
-            is_removed=lambda: self._raft_monitor.is_removed,
+            trackers=trackers,
+            tracker=tracker,
+            owned_pins=owned_pins,
+            cordon=cordon,
+            ipfs=ipfs,
+            held_blocks=held_blocks,
+            monitor=monitor,
+            overview=overview,
+            watches=watches,
+            history=history,
+            config=config.api,
+            scratch_folder=folder.path,
+            raft_monitor=raft_monitor,
         )
 
-    def _tasks(self) -> list[BackgroundTask]:
-        """Return the background tasks of all parts, sorted by name."""
-        tasks = [
-            *(self._tracker.tasks if isinstance(self._tracker, IPFSTracker) else ()),
-            *(self.founders.tasks if self.founders else ()),
-            *([self._ipfs.kubo.task] if self._ipfs.kubo else ()),
-            *self._evidence,
-            *self._content.tasks,
-            *self._monitor.tasks,
-            *self._held_blocks.tasks,
-            *self.backend.watches.tasks,
-            *self._workers,
-        ]
-        return sorted(tasks, key=lambda task: task.name)
-
-    def _founders(self) -> Founders:
-        return Founders(
-            self._consensus,
-            Places(RealFileSystem(), self._config.data_folder, self._config.founders),
-            FounderCalls(self._swarm, self.client, self._config.consensus.dial_timeout_s),
-            self._addresses,
-            lambda level, text: self._events.add(level, "member", text),
-        )
-
-    def _is_voter(self) -> bool:
-        with suppress(ProposalRefused):  # Messages still arrive after consensus has stopped.
-            raft = self._consensus.raft
-            return raft.configuration().is_voter(raft.server_id)
-        return False
-
-    def _checks(self) -> ChecksReport | None:
-        tracker, ipfs = self._tracker, self._ipfs
-        if isinstance(tracker, IPFSTracker) and ipfs.is_configured and ipfs.can_verify:
-            return checks_report(tracker.damage, tracker.scrub)
-        return None
-
-    def _is_full(self) -> bool:
-        """Tell whether a lack of space is the only reason why this peer takes no new pins."""
-        return self._space.is_full and not (self._cordon.is_draining or self._ipfs.recent.error)
-
-    def _collects_garbage(self) -> bool:
-        return self._content.collector.will_collect
-
-    def _serve_rpc(self) -> None:
-        consensus, tracker, describe = self._consensus, self._tracker, self._directory.describe_peer
-        content = ContentServices(tracker, self._ipfs, self._directory)
+        # What the other members may ask for.
+        services = ContentServices(tracker, ipfs, directory, space)
         methods = (
-            member_methods(
-                consensus, self._swarm, self._addresses, describe, self._config.consensus
-            )
-            | self._directory.methods()
-            | content.methods()
-            | block_methods(self._ipfs, tracker.guard if isinstance(tracker, IPFSTracker) else None)
+            member_methods(consensus, swarm, addresses, directory.describe_peer, config.consensus)
+            | directory.methods()
+            | services.methods()
+            | block_methods(ipfs, parts.guard)
             | status_methods(consensus, tracker)
             | verify_method(tracker)
-            | self._cordon.methods()
-            | self._overview.methods()
-            | self._content.counter.methods()
-            | self._content.sizes.methods()
-            | self._content.stored_sizes.methods()
+            | cordon.methods()
+            | overview.methods()
+            | content.counter.methods()
+            | content.sizes.methods()
+            | content.stored_sizes.methods()
             | digests_method(consensus)
             | (self.founders.methods() if self.founders else {})
         )
-        streams = (
-            content.streams()
-            | self._content.garbage.streams()
+        streaming = (
+            services.streams()
+            | content.garbage.streams()
             | unusual_stream(consensus, tracker)
             | member_streams(consensus)
         )
-        self._streams.serve(PROTOCOL_ID, RpcServer(methods, policy_of(consensus), streams).handle)
+        streams.serve(PROTOCOL_ID, RpcServer(methods, policy_of(consensus), streaming).handle)
+
+        # What runs in the background.
+        self._runs: list[Callable[[], Awaitable[None]]] = [
+            directory.keep_up_to_date,
+            finder.run,
+            leader_placement.run,
+            floodsub.run,
+            monitor.run,
+            partial(tracker.run, *content.evidence),
+            partial(run_all, workers),
+            held_blocks.run,
+            watches.run,
+            content.run,
+            partial(raft_monitor.run, consensus.raft),
+        ]
+        if self.founders:
+            self._runs.append(self.founders.run)
+            if self.founders.is_new and ipfs.is_configured:
+                self._runs.append(content.restore.run)
+        if config.cluster.mdns_interval_s:
+            self._runs.append(partial(_discover, addresses, finder))
 
     def serve_http(self, api: APIServer) -> None:
         """Serve ``api`` over libp2p, too."""
@@ -400,24 +330,26 @@ class Member:
 
         """
         async with trio.open_nursery() as nursery:
-            await nursery.start(self._events.run)
-            nursery.start_soon(self._directory.keep_up_to_date)
-            nursery.start_soon(self._finder.run)
-            if self.founders:
-                nursery.start_soon(self.founders.run)
-                if self.founders.is_new and self._ipfs.is_configured:
-                    nursery.start_soon(self._content.restore.run)
-            nursery.start_soon(self._leader_placement.run)
-            if self._config.cluster.mdns_interval_s:
-                listening = self._addresses.listening()
-                nursery.start_soon(
-                    discover, self._addresses.own_lines(), listening, self._finder.announced
-                )
-            nursery.start_soon(self._floodsub.run)
-            nursery.start_soon(self._monitor.run)
-            nursery.start_soon(self._run_tracker)
-            nursery.start_soon(run_all, self._workers)
-            nursery.start_soon(self._held_blocks.run)
-            nursery.start_soon(self.backend.watches.run)
-            nursery.start_soon(self._content.run)
-            nursery.start_soon(self._raft_monitor.run, self._consensus.raft)
+            await nursery.start(self.events.run)
+            for run in self._runs:
+                nursery.start_soon(run)
+
+
+class _HasTasks(Protocol):
+    @property
+    def tasks(self) -> Sequence[BackgroundTask]: ...
+
+
+def _tasks_of(*parts: _HasTasks | None) -> list[BackgroundTask]:
+    return [task for part in parts if part is not None for task in part.tasks]
+
+
+def _is_voter(consensus: Consensus) -> bool:
+    with suppress(ProposalRefused):  # Messages still arrive after consensus has stopped.
+        return consensus.raft.configuration().is_voter(consensus.raft.server_id)
+    return False
+
+
+async def _discover(addresses: SwarmAddresses, finder: MemberFinder) -> None:
+    # The swarm listens only after the member is built, so the constructor would announce no address.
+    await discover(addresses.own_lines(), addresses.listening(), finder.announced)

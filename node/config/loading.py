@@ -102,7 +102,7 @@ def load_config(
         pinning_service=_api_config("pinsvcapi", folder, service, tables),
         proxy=_api_config("ipfsproxy", folder, service, tables),
         proxy_target=proxy_target(tables),
-        ipfs=_ipfs_config(tables["ipfs_connector", "ipfshttp"], kubo),
+        ipfs=_ipfs_config(folder, tables["ipfs_connector", "ipfshttp"], kubo),
         tracker=TrackerConfig(
             **_same_names(TrackerConfig, tables["pin_tracker", "stateless"]),
             scrub_interval_s=own["scrub_interval"],
@@ -253,9 +253,9 @@ def _is_set(service: ServiceJSON, environ: Mapping[str, str], key: str) -> bool:
     return service.table(RAFT_NODE.path).get(key) not in (None, "") or bool(environ.get(variable))
 
 
-def _ipfs_config(table: _Values, kubo: KuboConfig | None) -> IPFSConfig:
-    values = _same_names(IPFSConfig, table)
-    return IPFSConfig(**values, node_multiaddr=table["node_multiaddress"], managed=kubo)
+def _ipfs_config(folder: Folder, table: _Values, kubo: KuboConfig | None) -> IPFSConfig:
+    values = _same_names(IPFSConfig, table) | {"node_multiaddr": table["node_multiaddress"]}
+    return IPFSConfig(**values, managed=kubo, scratch_folder=folder.path)
 
 
 def _metrics_config(service: ServiceJSON, tables: _Tables) -> MetricsConfig:

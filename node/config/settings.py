@@ -108,6 +108,8 @@ class IPFSConfig:
     auth_secret: str = field(default="", repr=False)
     """This peer's ``AuthSecret`` in the daemon's ``API.Authorizations``."""
     managed: KuboConfig | None = None
+    scratch_folder: Path | None = None
+    """The folder for the block list of a large DAG. None stands for the system's temporary folder."""
 
     @property
     def summary(self) -> str:

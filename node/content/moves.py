@@ -21,20 +21,51 @@ from typing import Final
 
 import trio
 
+from keys.peer_id import PeerID
 from node import limits
 from node.consensus import Consensus
 from node.content.members.holders import Holders
-from node.content.placement.allocation import CannotAllocate, Metrics, Rank, choose_allocations
+from node.content.placement.allocation import (
+    FREE_SPACE,
+    CannotAllocate,
+    Metrics,
+    Rank,
+    choose_allocations,
+    weighed,
+)
 from node.content.placement.copy_rules import needed_to_drop
 from node.content.placement.metric_store import Metric, MetricStore
 from node.content.placement.pin_placement import has_surplus
 from node.content.placement.planner import Candidates
-from node.content.placement.room import FREE_SPACE, Room
 from node.pinset.holders import is_holder
+from node.space.room import Room
 from pinstate.pin import Pin
 
 _BETWEEN_GROUPS_S: Final = 0.1
 """For a Go member to apply the entries so far. A follower learns of a commit after about 50 ms."""
+
+
+def current_candidates(
+    peers: Callable[[], Sequence[PeerID]],
+    monitor: MetricStore,
+    allocate_by: Sequence[str],
+    rank: Rank | None,
+) -> Candidates:
+    """Return the members, and the metrics ``allocate_by``, which each needs to hold content."""
+    metrics = {
+        name: {peer.multihash: metric for peer, metric in monitor.latest(name).items()}
+        for name in allocate_by
+    }
+    groups = {
+        name: {peer.multihash: metric for peer, metric in monitor.groups(name).items()}
+        for name in takewhile(lambda name: name.startswith("tag:"), allocate_by)
+    }
+    full = monitor.full_peers()
+    for name, peer in product(metrics, full):
+        empty = Metric(name=name, peer=peer, value="", expires=0)
+        metrics[name][peer.multihash] = groups.get(name, {}).get(peer.multihash, empty)
+    members = frozenset(peer.multihash for peer in peers())
+    return Candidates(members, metrics, rank, groups, frozenset(peer.multihash for peer in full))
 
 
 @dataclass(eq=False, repr=False)
@@ -42,11 +73,9 @@ class Moves:
     """Chooses and changes the holders of pins."""
 
     _consensus: Consensus
-    _monitor: MetricStore
     _holders: Holders
-    _allocate_by: Sequence[str]
-    """The metrics that a peer needs to be allocated content."""
-    _rank: Rank | None = None
+    candidates: Callable[[], Candidates]
+    """Returns the :func:`current_candidates`."""
     _may_go_lead: Callable[[], bool] = bool
     """Returns False only if the Raft leader is known to run this release."""
 
@@ -54,23 +83,6 @@ class Moves:
         self._new_pins = Room()
         """The pins that this peer has allocated to each member since that told its free space."""
         self._free_space: Mapping[bytes, Metric] = {}
-
-    def candidates(self) -> Candidates:
-        """Return the members, and the latest metrics that decide which of them can hold content."""
-        metrics = {
-            name: {peer.multihash: metric for peer, metric in self._monitor.latest(name).items()}
-            for name in self._allocate_by
-        }
-        groups = {
-            name: {peer.multihash: metric for peer, metric in self._monitor.groups(name).items()}
-            for name in takewhile(lambda name: name.startswith("tag:"), self._allocate_by)
-        }
-        full = self._monitor.full_peers()
-        for name, peer in product(metrics, full):
-            empty = Metric(name=name, peer=peer, value="", expires=0)
-            metrics[name][peer.multihash] = groups.get(name, {}).get(peer.multihash, empty)
-        members, full_members = frozenset(self._members()), frozenset(p.multihash for p in full)
-        return Candidates(members, metrics, self._rank, groups, full_members)
 
     def allocate(
         self, pin: Pin, stored: Pin | None, *, excluded: Collection[bytes] = ()
@@ -90,7 +102,7 @@ class Moves:
         current = given or [p for p in (stored and stored.allocations) or () if p in members]
         closed = {peer for peer in candidates.full if not (stored and is_holder(peer, stored))}
         excluded = closed.union(excluded)
-        chosen = choose_allocations(pin, current, metrics, excluded=excluded, rank=self._rank)
+        chosen = choose_allocations(pin, current, metrics, excluded=excluded, rank=candidates.rank)
         if len(chosen) > pin.replication_factor_max:  # Those that cannot hold content are to leave.
             able = (candidates.able | candidates.full).intersection(members) - excluded
             chosen = tuple(peer for peer in chosen if peer in able)
@@ -104,7 +116,7 @@ class Moves:
         for member, metric in self._free_space.items():
             if metric is not earlier.get(member):
                 del self._new_pins.unsized_pins[member]
-        return self._new_pins.weighed(metrics)
+        return weighed(metrics, self._new_pins)
 
     def with_old_holders(self, pin: Pin, stored: Pin | None) -> tuple[bytes, ...]:
         """Return the allocations of ``pin``, followed by the other members that hold ``stored``."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
@@ -23,9 +23,9 @@ from node.content.members.member_trackers import MemberTrackers
 from node.content.members.pin_sizes import PinSizes
 from node.content.members.stored_sizes import StoredSizes
 from node.content.moves import Moves
-from node.content.placement.allocation import Rank
 from node.content.placement.cordon import Cordon
 from node.content.placement.metric_store import MetricStore
+from node.content.placement.planner import Candidates
 from node.content.replication.automatic_repair import AutomaticRepair
 from node.content.replication.drain import Drain
 from node.content.replication.drain_verification import DrainVerification
@@ -43,7 +43,6 @@ from node.content.sweeper import Sweeper
 from node.content.transfer.block_pushes import BlockPushes
 from node.content.transfer.delivery import Delivery
 from node.content.transfer.uploads import Uploads
-from node.content.upkeep.automatic_collection import AutomaticCollection
 from node.content.upkeep.expiry import Expiry
 from node.content.upkeep.garbage_collection import GarbageCollection
 from node.content.upkeep.ipfs_connections import ipfs_connections
@@ -52,10 +51,10 @@ from node.ipfs.daemon import IPFSDaemon
 from node.peers.directory import Directory
 from node.rpc.client import RpcClient
 from node.rpc.errors import CALL_FAILED
-from node.tracker.ownership.owned_pins import OwnedPins
+from node.space.automatic_collection import AutomaticCollection
+from node.space.ipfs_space import IPFSSpace
 from node.tracker.ownership.temporary_pins import TemporaryPins
-from node.tracker.pinning.absences import Absences
-from node.tracker.tracker import IPFSTracker
+from node.tracker.parts import TrackerParts
 from node.work.call_groups import CallGroups
 from node.work.task import BackgroundTask, run_all
 
@@ -74,23 +73,21 @@ class ContentParts:
         cordon: Cordon,
         config: ClusterConfig,
         *,
-        allocate_by: Sequence[str],
-        rank: Rank | None = None,
-        owned_pins: OwnedPins | None = None,
+        space: IPFSSpace,
+        parts: TrackerParts,
+        candidates: Callable[[], Candidates],
         temporary_pins: TemporaryPins | None = None,
-        absences: Absences | None = None,
         scratch: Path | None = None,
         clock: Callable[[], int] = time.time_ns,
     ) -> None:
-        """``allocate_by`` and ``rank`` are for ``Moves``. ``scratch`` is the peer's folder."""
-        tracker, may_write = trackers.own_tracker, not config.follower_mode
+        """``scratch`` is the peer's folder."""
+        owned_pins, may_write = parts.owned_pins, not config.follower_mode
         interval_s = config.state_sync_interval_s
 
         self.holders = holders = Holders(consensus, trackers)
         self.clocks = Clocks(consensus, trackers, clock=clock)
-        self.sizes = PinSizes(consensus, client, ipfs)
-        own_sizes = tracker.sizes if isinstance(tracker, IPFSTracker) else None
-        self.stored_sizes = stored_sizes = StoredSizes(consensus, client, own_sizes)
+        self.sizes = PinSizes(consensus, client, ipfs, space)
+        self.stored_sizes = stored_sizes = StoredSizes(consensus, client, parts.sizes)
         self.surveyor = surveyor = Surveyor(
             consensus, directory, trackers, folder=scratch, clock=clock
         )
@@ -106,14 +103,14 @@ class ContentParts:
                 return leader is None
             return directory.latest(PeerID.parse(leader)).version != VERSION
 
-        self.moves = moves = Moves(consensus, monitor, holders, allocate_by, rank, may_go_lead)
+        self.moves = moves = Moves(consensus, holders, candidates, may_go_lead)
         self.counter = CopyCounter(
             consensus,
             trackers,
             client,
             scratch=scratch,
             repair_queue=queue,
-            candidates=moves.candidates,
+            candidates=candidates,
         )
 
         self.pins = pins = ClusterPins(
@@ -123,8 +120,9 @@ class ContentParts:
         self.collector = AutomaticCollection(
             consensus,
             directory,
-            monitor,
-            trackers,
+            monitor.full_peers,
+            space,
+            owned_pins,
             ipfs,
             self.garbage,
             watermark=config.gc_watermark,
@@ -139,7 +137,8 @@ class ContentParts:
             ipfs,
             directory,
             delivery,
-            lambda: self.counter.counts,
+            self.counter,
+            parts.kills_daemon,
             config.pin_recover_interval_s,
         )
 
@@ -154,12 +153,22 @@ class ContentParts:
         repins = may_write and not config.disable_repinning
         self.repinning = Repinning(consensus, pins, reconciler, sweeper, is_enabled=repins)
         repairs = may_write and bool(config.repair_after_s)
-        self.restore = PeerRestore(consensus, pins, reconciler, sweeper, tracker, repairs=repairs)
+        self.restore = PeerRestore(
+            consensus, pins, reconciler, sweeper, parts.tracker, repairs=repairs
+        )
         self.take_back: TakeBack | None = None
-        if may_write and owned_pins and absences:
+        if may_write and owned_pins and parts.absences:
             self.take_back = TakeBack(
-                consensus.peer_id, reconciler, absences, owned_pins, ipfs, cordon, self.counter
+                consensus.peer_id,
+                reconciler,
+                parts.absences,
+                owned_pins,
+                ipfs,
+                cordon,
+                self.counter,
             )
+        self.evidence = parts.evidence(holders, self.take_back.decide if self.take_back else None)
+        """The tracker runs these tasks, because they need its record to be open."""
 
         self._unfinished_moves: UnfinishedMoves | None = None
         self._workers = [
@@ -167,7 +176,7 @@ class ContentParts:
             *pushes.tasks,
             *self.collector.tasks,
             *self.repinning.tasks,
-            pin_retries(consensus, tracker, config.pin_recover_interval_s),
+            pin_retries(consensus, parts, config.pin_recover_interval_s),
             ipfs_connections(consensus, directory, ipfs),
         ]
         if queue is not None:
@@ -181,10 +190,10 @@ class ContentParts:
     @property
     def tasks(self) -> tuple[BackgroundTask, ...]:
         """The background tasks of all parts."""
-        return *self._workers, *self.counter.tasks, *self.restore.tasks
+        return *self._workers, *self.counter.tasks, *self.restore.tasks, *self.evidence
 
     async def run(self) -> None:
-        """Run the parts until cancelled, except ``restore``."""
+        """Run the parts until cancelled, except ``restore`` and ``evidence``."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.call_groups.run)
             nursery.start_soon(self.counter.run)

@@ -143,13 +143,13 @@ async def run_peer(
                     addresses,
                     consensus,
                     member.client,
-                    events,
+                    member.events,
                     note,
                     member.founders,
                     join_patience_s=join_patience_s,
                 )
                 running = RunningPeer(
-                    peer, member.backend, addresses, events, servers, membership, clone_check
+                    peer, member.backend, addresses, member.events, servers, membership, clone_check
                 )
                 async with _serve(running, member, swarm):
                     yield running

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -23,6 +22,7 @@ if TYPE_CHECKING:
     from node.content.transfer.reads import HeldBlocks
     from node.ipfs.daemon import IPFSDaemon
     from node.monitoring.overview import Overview
+    from node.monitoring.raft_monitor import RaftMonitor
     from node.monitoring.watches import Watches
     from node.monitoring.write_history import WriteHistory
     from node.peers.directory import Directory
@@ -57,8 +57,7 @@ class Backend:
     config: APIConfig
     scratch_folder: Path
     """Takes temporary files that can be as large as the pinset."""
-    is_removed: Callable[[], bool]
-    """Tells whether this peer was removed from its cluster."""
+    raft_monitor: RaftMonitor
 
     async def pin_options(self, query: QueryParams, timeout_s: float | None = None) -> Pin:
         """Return the options in ``query``, with an expiry that does not depend on this peer's clock.

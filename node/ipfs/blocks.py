@@ -8,8 +8,6 @@ from collections.abc import (
     AsyncGenerator,
     AsyncIterable,
     AsyncIterator,
-    Awaitable,
-    Callable,
     Mapping,
     Sequence,
 )
@@ -47,6 +45,16 @@ class RepoStat:
     size_bytes: int
     max_bytes: int
 
+    @property
+    def free_bytes(self) -> int:
+        """The space below the limit. It can be negative, because Kubo does not enforce the limit."""
+        return self.max_bytes - self.size_bytes
+
+    @property
+    def is_at_limit(self) -> bool:
+        """Whether the repository has reached its limit."""
+        return self.free_bytes <= 0
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RemovedBlock:
@@ -63,9 +71,6 @@ class RemovedBlock:
 
 class BlockCommands(Commands):
     """The part of ``IPFSDaemon`` that knows no pins."""
-
-    shared_stat: Callable[[], Awaitable[RepoStat]] | None = None
-    """Returns the result of the task that measures the repository, if there is such a task."""
 
     # -- content
 
@@ -256,11 +261,11 @@ class BlockCommands(Commands):
     # -- the repository and the swarm
 
     async def repo_stat(self) -> RepoStat:
-        """Return the size of the repository. It may be a second old, or older if the daemon is slow."""
-        return await (self.shared_stat or self.measure_repo)()
+        """Ask the daemon for the size of the repository.
 
-    async def measure_repo(self) -> RepoStat:
-        """Ask the daemon for the size of the repository. That takes long on some datastores."""
+        Some datastores take many seconds for that, and concurrent questions would pile up. So only
+        ``IPFSSpace`` calls this method, and the other parts of a member share its result.
+        """
         return await self._ask(
             "repo/stat",
             {"size-only": "true"},

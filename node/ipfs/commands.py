@@ -19,7 +19,9 @@ from node.ipfs.activity import Activity
 from node.ipfs.dialer import route_to
 from node.ipfs.disk import Disk, WatchedClient
 from node.ipfs.http_client import HTTPClient, Query
+from node.kubo.health import Health
 from node.kubo.supervisor import ManagedKubo
+from node.work.notice import Notice
 
 T = TypeVar("T")
 
@@ -33,9 +35,16 @@ class Commands:
     answers with an error.
     """
 
-    def __init__(self, http: HTTPClient, config: IPFSConfig) -> None:
+    def __init__(
+        self, http: HTTPClient, config: IPFSConfig, kubo: ManagedKubo | None = None
+    ) -> None:
         self.activity = Activity()
-        self.disk = Disk()
+        self.kubo = kubo
+        """The supervisor of the daemon, if this peer runs it."""
+        self.health = kubo.health if kubo else Health()
+        self.disk = Disk(self.health)
+        self.sized = Notice[[bytes, int]]()
+        """A check has read, or the daemon has pinned, the whole DAG with this root and size in bytes."""
         self.address = config.node_multiaddr
         self.is_private = bool(config.managed and config.managed.is_private)
         """Whether the daemon may contact only the daemons of members."""

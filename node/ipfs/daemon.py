@@ -34,6 +34,7 @@ from node.ipfs.http_client import HTTPClient, Query
 from node.ipfs.integrity import Flaw, IntegrityCommands
 from node.ipfs.pin_gate import PinGate
 from node.ipfs.recent import RecentAnswers
+from node.kubo.health import Health
 from node.kubo.supervisor import ManagedKubo
 from node.rpc.causes import causes_in, ipfs_error
 from node.rpc.peer_description import IPFSDescription
@@ -107,8 +108,6 @@ class IPFSDaemon(IntegrityCommands):
 
     is_store = False
     """True if a program's own store holds the pins (``node.ipfs.store``). It has no direct pins."""
-    kubo: ManagedKubo | None = None
-    """The supervisor of the daemon, if this peer runs it."""
 
     @classmethod
     @asynccontextmanager
@@ -118,14 +117,14 @@ class IPFSDaemon(IntegrityCommands):
         """Use the daemon at ``config.node_multiaddr`` until the block ends. It need not run yet."""
         http = http_client(config.node_multiaddr, config.auth_secret, kubo)
         try:
-            daemon = cls(http, config)
-            daemon._report_to(kubo)
-            yield daemon
+            yield cls(http, config, kubo)
         finally:
             http.close()
 
-    def __init__(self, http: HTTPClient, config: IPFSConfig) -> None:
-        super().__init__(http, config)
+    def __init__(
+        self, http: HTTPClient, config: IPFSConfig, kubo: ManagedKubo | None = None
+    ) -> None:
+        super().__init__(http, config, kubo)
         self.is_configured = bool(config.node_multiaddr)
         """False if this peer has no IPFS daemon."""
         self.has_daemon = self.is_configured
@@ -135,7 +134,8 @@ class IPFSDaemon(IntegrityCommands):
         self.repogc_timeout_s = config.repogc_timeout_s
         self.gate = PinGate(self._pass_pin_lock, self._request_timeout_s)
         """Must be closed during ``collect_garbage`` and ``remove_block``."""
-        self.recent = RecentAnswers(self)
+        # The check of a store says nothing about the Kubo beside it, so it must not cause a restart.
+        self.recent = RecentAnswers(self, Health() if self.is_store else self.health)
         """The daemon's cached responses, which the periodic checks share."""
         self.tells_names = True
         """False if :meth:`identity` found a daemon that is too old for the names of pins."""
@@ -143,15 +143,6 @@ class IPFSDaemon(IntegrityCommands):
         """Kubo's minor version, such as 42 for 0.42.0, as :meth:`identity` last found it."""
         self._pin_counts = dict.fromkeys(PinMode, math.inf)
         """About how many pins the daemon has. This decides only how it is asked."""
-
-    def _report_to(self, kubo: ManagedKubo | None) -> None:
-        """Let the supervisor ``kubo`` see when the daemon needs a restart."""
-        self.kubo = kubo
-        if kubo:
-            # The health check of a store says nothing about the Kubo beside it.
-            kubo.is_silent = lambda: bool(self.recent.error) and not self.is_store
-            kubo.needs_restart = lambda: self.disk.needs_restart
-            kubo.on_start = self.disk.note_restart
 
     # -- pins
 
@@ -260,7 +251,7 @@ class IPFSDaemon(IntegrityCommands):
         if not is_pinned:
             raise IPFSError("the IPFS daemon ended the pin without a result")
         if size_bytes > 0 and query["recursive"] == "true":
-            self.on_size(cid, size_bytes)
+            self.sized.send(cid, size_bytes)
 
     async def pin_present(self, cids: Sequence[bytes], *, name: str) -> list[bytes]:
         """Pin ``cids`` recursively in one call, and return those that the daemon's answer names.
@@ -316,15 +307,13 @@ class IPFSDaemon(IntegrityCommands):
             if current:
                 whole(current)
 
-    async def why_stalled(self) -> str:
+    def why_stalled(self) -> str:
         """Explain a pin that made no progress for ``pin_timeout_s``."""
         reason = f"no block arrived for {self.pin_timeout_s:g} s; "
         if self.disk.is_full:
             return f"{reason}{DISK_IS_FULL}, or {self._no_provider()}"
-        with suppress(IPFSError), short_question():
-            repo = await self.repo_stat()
-            if repo.size_bytes >= repo.max_bytes:
-                reason += "the IPFS daemon is full, or "
+        if self.disk.is_at_limit:
+            reason += "the IPFS daemon is full, or "
         return reason + self._no_provider()
 
     def _no_provider(self) -> str:

@@ -7,13 +7,15 @@ fetched. Only ``refs`` hides that cause, and the pin that follows shows it.
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterable, AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from typing import Any, Final
 
 from node.errors import IPFSError
 from node.ipfs.http_client import Exchange, HTTPClient, Query
+from node.kubo.health import Health
 from node.rpc.iteration import closing
+from node.work.notice import Notice
 
 PROBE_BYTES: Final = 4_000_000
 """A full disk counts as free again when it has taken this many new bytes."""
@@ -36,40 +38,51 @@ def lacks_space(error: str) -> bool:
 class Disk:
     """What the commands have shown about the disk of one daemon or store. ``IPFSSpace`` acts on it."""
 
-    def __init__(self) -> None:
+    def __init__(self, health: Health) -> None:
+        self._health = health
         self.is_full = False
         """Set by a refused write. Only a successful probe clears it."""
-        self.needs_restart = False
-        """Whether the daemon refuses all pins and unpins until its next start, even with free space."""
         self.has_grown = False
         """Whether a command may have stored blocks since the latest measurement."""
         self.wants_probe = False
         self.collections = 0
         """The number of garbage collections that have ended."""
-        self.on_change: Callable[[], None] = lambda: None
-        """Called after a command has changed one of the fields above."""
-        self.on_room: Callable[[], Awaitable[None]] | None = None
-        """Retries the refused work. It is called after a successful probe."""
+        self.changed = Notice[[]]()
+        """A measurement or a probe may have become due, or the disk has room again."""
+        self.is_at_limit = False
+        """Whether the latest measurement has found the repository at its limit."""
+        health.started.listen(self.hurry)
 
     def note_error(self, error: str, request: str = "") -> bool:
         """Note the ``error`` of a command, and tell whether it is a refusal for lack of space."""
         if not lacks_space(error) or lacks_space(request):  # An error may quote its request.
             return False
-        self.is_full = True
-        self.needs_restart |= bool(_JOURNAL.search(error))
-        self.on_change()
+        self._health.needs_restart |= bool(_JOURNAL.search(error))
+        self.set_full(is_full=True)
         return True
 
-    def note_restart(self) -> None:
-        """Note that this peer has restarted the daemon."""
-        self.needs_restart = False
-        self.hurry()
+    def set_full(self, *, is_full: bool) -> None:
+        """Note a refused write, or a successful probe."""
+        self.is_full = is_full
+        self.changed.send()
+
+    def begin_measurement(self) -> None:
+        """Note that the size is being asked for. The answer may lack any later write."""
+        self.has_grown = False
+
+    def end_measurement(self, *, is_at_limit: bool) -> None:
+        """Note the answer, with which the daemon's client explains a stalled pin."""
+        self.is_at_limit = is_at_limit
+
+    def begin_probe(self) -> None:
+        """Note that the probe for which :meth:`hurry` has asked is being made."""
+        self.wants_probe = False
 
     def hurry(self) -> None:
         """Have a full disk probed soon, because somebody may have freed space."""
         if self.is_full:
             self.wants_probe = True
-            self.on_change()
+            self.changed.send()
 
     @contextmanager
     def watching(self, command: str, query: Query) -> Iterator[None]:
@@ -82,14 +95,14 @@ class Disk:
             raise
         else:
             if command in {"pin/add", "pin/rm"}:  # A proxy may have hidden the restart.
-                self.needs_restart = False
+                self._health.needs_restart = False
         finally:
             if command == "repo/gc":
                 self.collections += 1
-                self.on_change()
+                self.changed.send()
             elif command in _WRITES and not self.has_grown:
                 self.has_grown = True
-                self.on_change()
+                self.changed.send()
 
 
 class WatchedClient:

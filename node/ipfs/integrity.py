@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing, suppress
 from functools import cached_property
 from typing import Final
@@ -39,8 +39,6 @@ class IntegrityCommands(WalkCommands):
 
     can_verify = True
     """False if :meth:`find_fault` must not be called."""
-    on_size: Callable[[bytes, int], None] = staticmethod(lambda _root, _size_bytes: None)
-    """Called with the size of each whole DAG that a check has read, or that the daemon has pinned."""
 
     async def find_fault(self, root: bytes, *, is_recursive: bool) -> Fault | None:
         """Read all blocks that a pin of ``root`` covers, and return the first faulty one.
@@ -57,14 +55,14 @@ class IntegrityCommands(WalkCommands):
                 if not is_recursive:
                     return None
                 size_bytes += len(found)
-        self.on_size(root, size_bytes)
+        self.sized.send(root, size_bytes)
         return None
 
     async def whole_among(self, roots: Sequence[bytes]) -> set[bytes]:
         """Return those of ``roots`` that are small and whole. Use :meth:`find_fault` for the others."""
         sizes = await self.sizes_of_small(roots)
         for root, size_bytes in sizes.items():
-            self.on_size(root, size_bytes)
+            self.sized.send(root, size_bytes)
         return set(sizes)
 
     async def sizes_of_small(self, roots: Sequence[bytes]) -> dict[bytes, int]:

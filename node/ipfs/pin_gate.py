@@ -30,6 +30,7 @@ import trio
 
 from node.errors import NO_CAUSE, Cause, IPFSError
 from node.ipfs.awaited_pins import AwaitedPins
+from node.work.notice import Notice
 
 T = TypeVar("T")
 
@@ -120,8 +121,8 @@ class PinGate:
         """How long an upload waits for a collection."""
         self.leavings = Leavings(0)
         """What may have left garbage since the last collection."""
-        self.on_unpin: Callable[[], None] = lambda: None
-        """Called before and after this peer removes pins."""
+        self.unpins = Notice[[]]()
+        """Sent before and after this peer removes pins."""
         self.awaited_pins = AwaitedPins()
         self._turn = trio.Semaphore(1)
         self._pins, self._uploads = _Lane[trio.CancelScope](), _Lane[object]()
@@ -239,7 +240,7 @@ class PinGate:
 
     def _note_unpin(self, leavings: Leavings) -> None:
         self.leavings |= leavings
-        self.on_unpin()
+        self.unpins.send()
 
     @property
     def keeps_copies(self) -> bool:

@@ -17,8 +17,8 @@ from typing import Final, Protocol
 
 import trio
 
-from node import limits
 from node.errors import IPFSError
+from node.kubo.health import Health
 from node.rpc.peer_description import IPFSDescription
 from node.work.backoff import Backoff
 
@@ -27,7 +27,6 @@ MAX_IDENTITY_AGE_S: Final = 15.0
 _WARM_PERIODS: Final = Backoff(60.0, 86_400.0)
 """How long the cache is bypassed after a connection closed without an outage.
 The period doubles each time."""
-TOO_SLOW: Final = f"the IPFS daemon did not answer within {limits.IPFS_PROBE_S:g} s"
 
 
 class _Daemon(Protocol):
@@ -43,21 +42,15 @@ class _Daemon(Protocol):
 class RecentAnswers:
     """Caches the result of ``IPFSDaemon.identity``. Errors pass through."""
 
-    def __init__(self, ipfs: _Daemon) -> None:
+    def __init__(self, ipfs: _Daemon, health: Health) -> None:
         self._ipfs = ipfs
         self._identity = IPFSDescription()
         self._identified_at = self._answered_at = -math.inf
         self._restarts = 0
         """``IPFSDaemon.restarts`` when the daemon last described itself."""
-        self._unanswered_since = math.inf
-        self._error = ""
+        self.health = health
+        """Has the result of the latest check."""
         self._warm_periods, self._warm_until = iter(_WARM_PERIODS), -math.inf
-
-    @property
-    def error(self) -> str:
-        """Why the latest check has failed or is overdue; empty otherwise."""
-        is_overdue = trio.current_time() - self._unanswered_since > limits.IPFS_PROBE_S
-        return self._error or (TOO_SLOW if is_overdue else "")
 
     def forget(self) -> None:
         """Let the next :meth:`identity` ask the daemon."""
@@ -76,16 +69,17 @@ class RecentAnswers:
             await trio.lowlevel.checkpoint()
             return self._identity
         self.forget()
-        self._unanswered_since = min(self._unanswered_since, now)
+        self.health.begin_check()
         try:
             self._identity = await ipfs.identity()
         except IPFSError as error:
-            self._error = str(error)
+            self.health.end_check(error)
             raise
-        if ipfs.restarts != self._restarts and not self._error and now >= self._warm_until:
+        if ipfs.restarts != self._restarts and not self.health.failure and now >= self._warm_until:
             self._warm_until = now + next(self._warm_periods)
         self._identified_at = self._answered_at = trio.current_time()
-        self._restarts, self._unanswered_since, self._error = ipfs.restarts, math.inf, ""
+        self._restarts = ipfs.restarts
+        self.health.end_check(None)
         return self._identity
 
     def note_answer(self) -> None:

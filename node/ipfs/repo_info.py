@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Final
 
 from keys.peer_id import PeerID
@@ -14,6 +14,9 @@ from node.rpc.methods import REPO_GC_LOCAL, REPO_STAT
 from node.rpc.remote_method import RemoteMethod
 from node.rpc.wire import decode_object, encode_object, read_text, without_empty
 from pinstate import go_msgpack
+
+REFUSED: Final = "refused, because"
+"""The start of the error of a ``Refusal``. On the wire, nothing else tells it from a failure."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,6 +35,14 @@ class PeerGarbage:
         return self.error.startswith("refused, because")
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Refusal(PeerGarbage):
+    """The result of a member that has deleted nothing, because that might destroy pinned content."""
+
+    pins: Mapping[bytes, str] = field(default_factory=dict)
+    """Why the content of each CID is in danger."""
+
+
 def encode_garbage(garbage: PeerGarbage) -> bytes:
     """Encode the reply of ``Cluster.RepoGCLocal``. Like Go, omit empty fields except the list."""
     fields = {
@@ -47,7 +58,8 @@ def _parse_garbage(data: bytes) -> PeerGarbage:
     """Decode the reply of ``Cluster.RepoGCLocal``; unknown fields are ignored."""
     fields = _fields(go_msgpack.unpack_first(data), b"p", b"pn", b"k", b"e")
     removed = (_fields(block, b"k", b"e") for block in go_msgpack.read_list(fields.get(b"k")) or ())
-    return PeerGarbage(
+    error = read_text(fields.get(b"e"))
+    return (Refusal if error.startswith(REFUSED) else PeerGarbage)(
         peer=PeerID.from_bytes(go_msgpack.read_bytes(fields.get(b"p"))),
         peername=read_text(fields.get(b"pn")),
         removed=tuple(
@@ -57,7 +69,7 @@ def _parse_garbage(data: bytes) -> PeerGarbage:
             )
             for block in removed
         ),
-        error=read_text(fields.get(b"e")),
+        error=error,
     )
 
 

@@ -99,8 +99,7 @@ class StoreConnector(IPFSDaemon):
         """Use ``store`` for the member ``own`` until the block ends."""
         http = http_client(config.node_multiaddr, config.auth_secret, kubo)
         async with trio.open_nursery() as calls:
-            connector = cls(http, config, store, own, calls)
-            connector._report_to(kubo)
+            connector = cls(http, config, store, own, calls, kubo)
             try:
                 yield connector
             finally:
@@ -115,8 +114,9 @@ class StoreConnector(IPFSDaemon):
         store: ContentStore | AsyncContentStore,
         own: PeerID,
         calls: trio.Nursery,
+        kubo: ManagedKubo | None = None,
     ) -> None:
-        super().__init__(http, config)
+        super().__init__(http, config, kubo)
         self.is_configured, self.tells_names = True, False
         self.can_verify = can_verify(store)
         self._store = _InThreads(store) if isinstance(store, ContentStore) else store
@@ -136,7 +136,7 @@ class StoreConnector(IPFSDaemon):
         with self.activity.pinning(PinMode.RECURSIVE):
             with trio.move_on_after(self.pin_timeout_s):
                 return await self._change(cid, is_pin=True, tick=lambda: progress(0))
-            raise NoProviderError(await self.why_stalled())
+            raise NoProviderError(self.why_stalled())
 
     async def unpin(self, *cids: bytes) -> None:
         [cid] = cids  # A store gets no batches.
@@ -148,7 +148,7 @@ class StoreConnector(IPFSDaemon):
     def is_changing(self, cid: bytes) -> bool:
         return cid in self._changes
 
-    async def why_stalled(self) -> str:
+    def why_stalled(self) -> str:
         return f"the store has not finished the pin in {self.pin_timeout_s:g} s, and still tries"
 
     async def _change(self, cid: bytes, *, is_pin: bool, tick: Callable[[], None]) -> None:
@@ -259,7 +259,7 @@ class StoreConnector(IPFSDaemon):
             raise IPFSError("the store pinned or unpinned it meanwhile")
         return None if is_whole else Fault(root, Flaw.UNKNOWN)
 
-    async def measure_repo(self) -> RepoStat:
+    async def repo_stat(self) -> RepoStat:
         async def read() -> int:
             return min(max(0, int(await self._store.free_bytes())), 2**63 - 1)
 
@@ -267,12 +267,12 @@ class StoreConnector(IPFSDaemon):
 
     async def probe_disk(self) -> list[bytes]:
         # A store takes no blocks, so its own count of the free space decides.
-        if (await self.measure_repo()).max_bytes < disk.PROBE_BYTES:
+        if (await self.repo_stat()).max_bytes < disk.PROBE_BYTES:
             raise IPFSError(disk.DISK_IS_FULL, Cause.NO_SPACE)
         return await super().probe_disk() if self.has_daemon else []
 
     async def identity(self) -> IPFSDescription:
-        await self.measure_repo()  # The tracker notices an outage by an error of this method.
+        await self.repo_stat()  # The tracker notices an outage by an error of this method.
         return IPFSDescription(id=self._id)
 
     async def put_blocks(self, blocks: Sequence[tuple[bytes, bytes]]) -> None:

@@ -15,7 +15,6 @@ from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from enum import Enum, auto
-from pathlib import Path
 from typing import Final, NamedTuple
 
 from node.errors import IPFSError, IPFSUnavailable
@@ -56,9 +55,6 @@ class Visit(NamedTuple):
 class WalkCommands(CheckedReads):
     """The part of ``IPFSDaemon`` that reads whole DAGs."""
 
-    scratch_folder: Path | None = None
-    """The folder for the block list of a large DAG. The default is the system's temporary folder."""
-
     async def walk(
         self, root: bytes, leaves: Leaves, *, fetch_s: float = 0
     ) -> AsyncGenerator[Visit]:
@@ -83,7 +79,7 @@ class WalkCommands(CheckedReads):
                     found = await reader.check(cid, body)
                     yield Visit(cid, found)
                     if isinstance(found, bytes) and (links := await self.links_in(cid, found)):
-                        below = below or BlockList(self.scratch_folder)
+                        below = below or BlockList(self._config.scratch_folder)
                         await below.add(links)
                 page = page[len(bodies) :] or (below.take(_PAGE_BLOCKS) if below else [])
         except ScratchFailed as error:

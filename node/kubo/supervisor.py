@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import math
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Final
 
@@ -13,6 +13,7 @@ import trio
 
 from node.config.settings import KuboConfig
 from node.errors import IPFSUnavailable, NodeError
+from node.kubo.health import Health
 from node.kubo.process import KuboProcess, connect
 from node.kubo.repository import check_user, maintain, prepare_start, set_up
 from node.kubo.reserve import has_room_for_start
@@ -60,11 +61,7 @@ class ManagedKubo:
         self.is_ready = False
         self.last_error = ""
         """Why Kubo has last ended or failed to start."""
-        self.is_silent: Callable[[], bool] = bool
-        """Tells whether Kubo has failed its latest health check."""
-        self.needs_restart: Callable[[], bool] = bool
-        """Tells whether Kubo refuses all pins because its disk was full."""
-        self.on_start: Callable[[], None] = lambda: None
+        self.health = Health()
         self._process: KuboProcess | None = None
         self._has_tried = trio.Event()
         self._answered_at = 0.0
@@ -86,7 +83,8 @@ class ManagedKubo:
             if self._process is None:
                 self._process = await self._start()
                 self._answered_at = trio.current_time()
-                self.on_start()
+                self.health.needs_restart = False
+                self.health.started.send()
             error = await self._watch(self._process)
         except (NodeError, OSError) as failure:
             error = str(failure)
@@ -119,11 +117,11 @@ class ManagedKubo:
                 await run_in_thread(maintain, repository)
                 self.is_ready = True
                 self._has_tried.set()
-            if self.is_ready and not self.is_silent():
+            if self.is_ready and not self.health.error:
                 self._answered_at = now
             if now - self._answered_at >= SILENCE_S:
                 return f"it did not answer for {SILENCE_S:g} s"
-            if self.needs_restart() and await run_in_thread(has_room_for_start, repository):
+            if self.health.needs_restart and await run_in_thread(has_room_for_start, repository):
                 return "it refused all pins after its disk was full"
             with trio.move_on_after(_CHECK_S):
                 if end := await process.read():

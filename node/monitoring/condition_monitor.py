@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 import trio
 
-from node.monitoring.disk_space import describe_low
 from node.monitoring.events import Events
+from node.monitoring.raft_monitor import RaftMonitor
 from node.monitoring.reachability import is_reachable
 from node.monitoring.slow_disks import SlowDiskLog
-from node.rpc.peer_report import DiskReport
+from node.peers.absence_note import AbsenceNote
+from node.space.disk_space import DiskSpace, describe_low
+from node.tracker.interface import PinTracker
 from node.work.worker import Worker
 from raft_over_libp2p.raft.status import RaftStatus
 from raft_over_libp2p.types import ServerID
@@ -37,12 +38,10 @@ class ConditionMonitor:
     _consensus: Consensus
     _addresses: SwarmAddresses
     _events: Events
-    _: KW_ONLY
-    is_removed: Callable[[], bool]
-    outage: Callable[[], str]
-    """Returns why no content can be pinned at the moment, or an empty text."""
-    is_joining: Callable[[], bool] = lambda: False
-    disk: Callable[[], DiskReport] = lambda: DiskReport(is_full=False)
+    _raft_monitor: RaftMonitor
+    _tracker: PinTracker
+    _absence: AbsenceNote
+    _disk: DiskSpace
 
     def __post_init__(self) -> None:
         self._was_disk_full = self._was_disk_low = self._was_refusing = False
@@ -64,12 +63,12 @@ class ConditionMonitor:
         if status.has_lost_state and not self._had_lost_state:
             self._events.add("error", "raft", status.obstacle)
         self._had_lost_state = status.has_lost_state
-        if not self.is_removed() and not status.has_lost_state:
+        if not self._raft_monitor.is_removed and not status.has_lost_state:
             self._check_members(status)
             self._check_leader(status)
 
     def _check_disk(self, status: RaftStatus) -> None:
-        disk = self.disk()
+        disk = self._disk.report()
         is_full = disk.is_full or status.is_disk_full
         if status.is_disk_full and not self._was_refusing:
             self._events.add(
@@ -89,7 +88,7 @@ class ConditionMonitor:
         self._was_refusing = status.is_disk_full
 
     def _check_ipfs(self) -> None:
-        outage = self.outage()
+        outage = self._tracker.outage
         if self._had_ipfs and outage:
             self._events.add("warning", "ipfs", f"no content is pinned at the moment: {outage}")
         elif outage == "" and not self._had_ipfs:
@@ -138,7 +137,7 @@ class ConditionMonitor:
         if status.obstacle:
             return status.obstacle
         if not configuration.has(own):
-            if self.is_joining():
+            if self._absence.exists:
                 return IS_JOINING
             address = next(iter(self._addresses.own_lines()), "MULTIADDR")
             state = (

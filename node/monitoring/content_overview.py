@@ -2,45 +2,64 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 import trio
 from msgspec import UNSET
 
-from keys.peer_id import PeerID
+from node.config.settings import ClusterConfig
 from node.content.counts.copy_counts import CopyCounts
+from node.content.parts import ContentParts
+from node.content.placement.cordon import Cordon
+from node.ipfs.daemon import IPFSDaemon
+from node.ipfs.disk import DISK_IS_FULL
 from node.limits import OVERVIEW_CALL_S
 from node.monitoring.block_checks import (
     check_doubts,
     check_problems,
     checked_members,
+    checks_report,
     copies_are,
     pins_without_source,
     repairs_by_itself,
 )
-from node.monitoring.ipfs_space import IPFSSpace
+from node.monitoring.managed_kubo import kubo_report
 from node.monitoring.overview_body import CopiesView, MemberView, OverviewBody, Verdict
-from node.monitoring.space_advice import limit_problems
 from node.monitoring.survival import survival_view
-from node.rpc.peer_report import ChecksReport, KuboReport
+from node.rpc.peer_report import ChecksReport, ContentReport
+from node.space.ipfs_space import IPFSSpace
+from node.tracker.parts import TrackerParts
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, slots=True)
 class ContentSources:
-    """Where the overview and the metrics read facts about content. The defaults know nothing."""
+    """Where the overview and the metrics read facts about content."""
 
+    parts: ContentParts
     space: IPFSSpace
-    counts: Callable[[], CopyCounts | None] = lambda: None
-    leftovers: Callable[[], int | None] = lambda: None
-    is_draining: Callable[[], bool] = lambda: False
-    clock_offsets_s: Callable[[], Mapping[PeerID, float]] = dict
-    checks: Callable[[], ChecksReport | None] = lambda: None
-    repair_after_s: float | None = None
-    ipfs_error: Callable[[], str] = str
-    gc_obstacle: Callable[[], str] = str
-    kubo: Callable[[], KuboReport | None] = lambda: None
-    refresh_counts: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
+    _ipfs: IPFSDaemon
+    _tracker: TrackerParts
+    _cordon: Cordon
+    _config: ClusterConfig
+
+    def report(self) -> ContentReport:
+        """Return what this member tells about its own content."""
+        ipfs, owned_pins, scrub = self._ipfs, self._tracker.owned_pins, self._tracker.scrub
+        can_check = ipfs.is_configured and ipfs.can_verify
+        return ContentReport(
+            why_full=self.space.why_full(collects=self.parts.collector.will_collect),
+            leftovers=owned_pins.leftover_count if owned_pins else None,
+            is_draining=self._cordon.is_draining,
+            checks=checks_report(owned_pins.damage, scrub)
+            if can_check and owned_pins and scrub
+            else None,
+            repair_after_s=None if self._config.follower_mode else self._config.repair_after_s,
+            space=self.space.report(),
+            ipfs_error=ipfs.recent.health.error or self._tracker.tracker.outage,
+            gc_obstacle=self.parts.collector.obstacle,
+            kubo=kubo_report(ipfs.kubo),
+        )
 
     async def refresh(self) -> None:
         """Refresh the IPFS space and the copy counts, which are rarely measured between status requests.
@@ -49,7 +68,7 @@ class ContentSources:
         """
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.space.refresh)
-            nursery.start_soon(self.refresh_counts)
+            nursery.start_soon(self.parts.counter.refresh)
 
 
 def copies_view(
@@ -193,7 +212,7 @@ def _shared_daemons(body: OverviewBody) -> Iterator[str]:
 
 def content_problems(body: OverviewBody) -> Iterator[str]:
     """Yield a sentence for wrong limits, damage, shared daemons, missing copies, clocks and leftovers."""
-    yield from limit_problems(body)
+    yield from _limit_problems(body)
     yield from check_problems(body)
     for shared in _shared_daemons(body):
         yield f"{shared}, which is one copy; give each its own"
@@ -216,6 +235,14 @@ def content_problems(body: OverviewBody) -> Iterator[str]:
         if count := member.get("leftovers"):
             pins = "pin" if count == 1 else "pins"
             yield f"{member['name']}: {count} leftover {pins}; run `raft-node pin leftovers` there"
+
+
+def _limit_problems(body: OverviewBody) -> Iterator[str]:
+    """Yield a sentence for each member whose disk is full below its limit."""
+    for member in body["members"]:
+        is_below = (member.get("used_bytes") or 0) < (member.get("limit_bytes") or 0)
+        if is_below and member["problem"].startswith(DISK_IS_FULL):
+            yield f"{member['name']}: set Kubo's Datastore.StorageMax to a size that fits its disk"
 
 
 def _pins_have(count: int) -> str:

@@ -56,12 +56,22 @@ class Names(Protocol):
 class Events:
     """Keeps the latest events in memory, and writes each to the log."""
 
-    def __init__(self, *, clock: Callable[[], int] = time.time_ns) -> None:
-        """``clock`` returns nanoseconds since 1970 UTC."""
-        self.names: Names | None = None
-        """Without it, events show IDs."""
+    def __init__(
+        self,
+        names: Names | None = None,
+        earlier: Events | None = None,
+        *,
+        clock: Callable[[], int] = time.time_ns,
+    ) -> None:
+        """Without ``names``, events show IDs. ``clock`` returns nanoseconds since 1970 UTC.
+
+        A peer has events before it can know any name, such as the warnings at its start. They must not be
+        lost, so this object shares the list of the ``earlier`` one.
+        """
+        self._names = names
         self._clock = clock
-        self._latest: deque[Event] = deque(maxlen=limits.MAX_EVENTS)
+        self.kept: deque[Event] = earlier.kept if earlier else deque(maxlen=limits.MAX_EVENTS)
+        """The latest events, with IDs in place of names."""
         self._unlogged: list[Event] = []
         self._is_name_wanted: trio.Event | None = None
         """None unless :meth:`run` runs."""
@@ -69,7 +79,7 @@ class Events:
     def add(self, level: Level, component: str, text: str) -> None:
         """Keep an event that happened now, and write it to the log of ``component``."""
         event = Event(self._clock(), level, component, text)
-        self._latest.append(event)
+        self.kept.append(event)
         self._unlogged.append(event)
         may_wait = level == "info" and len(self._unlogged) < limits.MAX_EVENTS
         if may_wait and self._is_name_wanted is not None and self._missing_names():
@@ -79,25 +89,25 @@ class Events:
 
     def latest(self, count: int = limits.MAX_EVENTS) -> Sequence[Event]:
         """Return the latest ``count`` events, newest last."""
-        events = tuple(self._latest)[-count:]
+        events = tuple(self.kept)[-count:]
         return tuple(replace(event, text=self.with_names(event.text)) for event in events)
 
     def with_names(self, text: str) -> str:
         """Replace the IDs of members in ``text`` with their names."""
         with suppress(ProposalRefused):
-            return self.names.with_names(text) if self.names else text
+            return self._names.with_names(text) if self._names else text
         return text
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Ask for the names that the log waits for, until cancelled."""
         task_status.started()
         try:
-            while self.names:
+            while self._names:
                 self._is_name_wanted = trio.Event()
                 await self._is_name_wanted.wait()
                 with trio.move_on_after(NAME_WAIT_S):
                     while missing := self._missing_names():
-                        await self.names.learn_names(missing)
+                        await self._names.learn_names(missing)
                 self._write_log()
         finally:
             self._is_name_wanted = None
@@ -105,7 +115,7 @@ class Events:
 
     def _missing_names(self) -> list[PeerID]:
         with suppress(ProposalRefused):
-            unnamed = self.names.unnamed() if self.names else ()
+            unnamed = self._names.unnamed() if self._names else ()
             return [peer for peer in unnamed if any(str(peer) in e.text for e in self._unlogged)]
         return []
 

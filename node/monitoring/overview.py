@@ -19,12 +19,12 @@ from node import limits
 from node.consensus.interface import pinset_of
 from node.consensus.services import VERSION
 from node.consensus.topology import Topology
+from node.content.members.member_space import MemberSpace
 from node.errors import Cause
 from node.monitoring.balance_advice import balance_notes
 from node.monitoring.block_checks import checked_members, checks_view, notes_of
 from node.monitoring.condition_monitor import IS_JOINING
 from node.monitoring.content_overview import ContentSources, content_problems, copies_view
-from node.monitoring.disk_space import describe_low
 from node.monitoring.events import Event, Events
 from node.monitoring.managed_kubo import kubo_notes
 from node.monitoring.member_version import MemberVersion, version_of
@@ -42,7 +42,6 @@ from node.monitoring.pinset_overview import pinset_problems, pinset_views
 from node.monitoring.raft_monitor import RaftMonitor
 from node.monitoring.relayed import relayed_notes, relayed_views
 from node.monitoring.slow_disks import SLOW_S, describe_slow
-from node.monitoring.space_advice import LIMIT_REACHED, LIMIT_REACHED_IN_0_4
 from node.monitoring.survival import spread_notes
 from node.monitoring.task_status import failing_tasks, task_problems
 from node.monitoring.timeout_advice import lease_advice, timeout_advice
@@ -53,6 +52,8 @@ from node.monitoring.unconnected import (
     unconnected_problems,
 )
 from node.monitoring.write_history import WriteHistory
+from node.peers.absence_note import AbsenceNote
+from node.peers.founders import Founders
 from node.rpc.causes import causes_in
 from node.rpc.client import RpcClient
 from node.rpc.errors import RemoteError, RpcError
@@ -71,6 +72,8 @@ from node.rpc.peer_report import (
 )
 from node.rpc.remote_method import Method
 from node.rpc.wire import ErrorType
+from node.space.advice import LIMIT_REACHED, LIMIT_REACHED_IN_0_4
+from node.space.disk_space import describe_low
 from node.tracker.interface import PinTracker
 from node.work.task import BackgroundTask
 from pinstate.cid import cid_text
@@ -107,17 +110,17 @@ class Overview:
     _raft_monitor: RaftMonitor
     _events: Events
     _history: WriteHistory
+    _other_space: MemberSpace
     _: KW_ONLY
     has_ipfs: bool
     content: ContentSources
     disk: Callable[[], DiskReport]
-    is_joining: Callable[[], bool] = lambda: False
-    """Tells whether this peer asks to be added."""
-    conflict: Callable[[], str] = str
-    """Returns a problem if the list of founders leads to another cluster."""
+    absence: AbsenceNote
+    """It exists while this peer asks to be added."""
+    founders: Founders | None
     pinsets: Callable[[], Mapping[str, PinsetReport]] = dict
     relay: Callable[[], RelayReport] = RelayReport
-    member_tasks: Callable[[], Sequence[BackgroundTask]] = tuple
+    member_tasks: Sequence[BackgroundTask] = ()
 
     def methods(self) -> dict[str, Method]:
         """Return the RPC method that other peers call."""
@@ -139,23 +142,12 @@ class Overview:
                 members=member_reports(status),
                 round_trip_s=longest_round_trip_s(status),
             )
-        content = ContentReport(
-            why_full=self.content.space.why_full(self._consensus.peer_id),
-            leftovers=self.content.leftovers(),
-            is_draining=self.content.is_draining(),
-            checks=self.content.checks(),
-            repair_after_s=self.content.repair_after_s,
-            space=self.content.space.report(self._consensus.peer_id),
-            ipfs_error=self.content.ipfs_error(),
-            gc_obstacle=self.content.gc_obstacle(),
-            kubo=self.content.kubo(),
-        )
         write_s, lease_s = status.core.disk_write_s, status.config.leader_lease_timeout_s
         return PeerReport(
             has_ipfs=self.has_ipfs,
             is_disk_full=status.is_disk_full,
             leader=leader,
-            content=content,
+            content=self.content.report(),
             links=link_report(status),
             version=VERSION,
             disk=self.disk(),
@@ -163,7 +155,7 @@ class Overview:
             names=self._directory.names(),
             relay=self.relay(),
             not_ready=why_not_ready(status.core),
-            failing_tasks=failing_tasks(self.member_tasks()),
+            failing_tasks=failing_tasks(self.member_tasks),
             slow_write_s=write_s if write_s >= SLOW_S else None,
             expired_lease_s=lease_s if self._raft_monitor.has_lease_expired else None,
         )
@@ -225,10 +217,10 @@ class Overview:
             if each and each.content and each.content.checks
         }
         body["copies"] = copies_view(
-            self.content.counts(), body, self._consensus.raft.applied_index, checks
+            self.content.parts.counter.counts, body, self._consensus.raft.applied_index, checks
         )
         body["notes"] = [*notes_of(body), *spread_notes(body["copies"]), *relayed_notes(body)]
-        body["notes"] += balance_notes(members, self.content.counts())
+        body["notes"] += balance_notes(members, self.content.parts.counter.counts)
         body["notes"] += kubo_notes(members, answers)
         body["notes"] += [
             note
@@ -265,11 +257,11 @@ class Overview:
             ]
         elif status.obstacle and core.last_index <= 1:
             body["problems"] = [status.obstacle]  # The other problems of a founder follow from it.
-        elif leader is None and not core.configuration.has(core.server_id) and self.is_joining():
+        elif leader is None and not core.configuration.has(core.server_id) and self.absence.exists:
             body["problems"] = [IS_JOINING]
         elif status.obstacle:
             body["problems"][:0] = _with_names(status.obstacle, members).split(". ")
-        body["problems"][:0] = filter(None, [self.conflict()])
+        body["problems"][:0] = filter(None, [self.founders.conflict] if self.founders else [])
         # Without a leader, use what this peer measured when it led.
         round_trip_s = led.round_trip_s if led else longest_round_trip_s(status)
         body["problems"] += timeout_advice(round_trip_s, status.config)
@@ -306,7 +298,7 @@ class Overview:
             content = report.content if report else None
             space = content.space if content else None
             if space is None or (space.used_bytes is not None and _limit_bytes(space) is None):
-                await self.content.space.check(peer, reads_errors=content is None)
+                await self._other_space.check(peer, reads_errors=content is None)
 
         # Another task dials the members. To do it here, too, would delay every overview.
         links = self._consensus.status().links
@@ -376,7 +368,7 @@ class Overview:
             last_failure_s=seen.last_failure_s if seen else None,
             leftovers=content.leftovers if content else None,
             is_draining=content.is_draining if content else None,
-            clock_offset_s=self.content.clock_offsets_s().get(peer),
+            clock_offset_s=self.content.parts.clocks.offsets_s.get(peer),
             is_disk_low=report.disk.is_low if report and report.disk else None,
             is_disk_slow=bool(report and report.slow_write_s) or seems_slow,
             disk_free_bytes=disk.free_bytes if disk else None,
@@ -398,11 +390,11 @@ class Overview:
     def _space(self, peer: PeerID, content: ContentReport | None) -> SpaceReport:
         if space := content.space if content else None:
             if space.used_bytes is not None and _limit_bytes(space) is None:
-                return replace(space, limit_bytes=self.content.space.report(peer).limit_bytes)
+                return replace(space, limit_bytes=self._other_space.report(peer).limit_bytes)
             return replace(space, limit_bytes=_limit_bytes(space))
         # A store has the ID of its member. Before the member has described itself, it may be a store.
         is_store = self._directory.latest(peer).ipfs.id in {str(peer), ""}
-        return self.content.space.report(peer, is_store=is_store)
+        return self._other_space.report(peer, is_store=is_store)
 
     def _pin_name(self, cid: str) -> str:
         with suppress(RaftError):
@@ -420,7 +412,7 @@ class Overview:
         content = report.content if report else None
         if error := (content and content.ipfs_error) or ipfs.error:
             return "down", error
-        if why_full := content.why_full if content else self.content.space.why_full(peer):
+        if why_full := content.why_full if content else self._other_space.why_full(peer):
             return "full", LIMIT_REACHED if why_full == LIMIT_REACHED_IN_0_4 else why_full
         # A Go member describes itself only after its IPFS daemon has answered.
         if report is None and isinstance(self._directory.latest(peer), SilentPeer):

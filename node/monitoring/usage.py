@@ -52,7 +52,7 @@ async def gather_usage(overview: Overview, sizes: StoredSizes, consensus: Consen
     async with trio.open_nursery() as nursery:
         nursery.start_soon(find_largest)
         body = await overview.gather()
-    counts = overview.content.counts()
+    counts = overview.content.parts.counter.counts
     for view in body["members"]:
         if counts and counts.allocated is not UNSET and view.get("unsized_pins") is None:
             view["unsized_pins"] = counts.allocated.get(view["id"])  # It has told no size at all.

@@ -19,7 +19,7 @@ from node import limits
 from node.consensus.services import description_of
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
-from node.ipfs.recent import TOO_SLOW
+from node.kubo.health import TOO_SLOW
 from node.rpc.asking import ask_description, call_each
 from node.rpc.client import RpcClient
 from node.rpc.methods import CLUSTER_ID

@@ -93,6 +93,7 @@ class IPFSTracker:
         )
         watch = DaemonWatch(consensus, ipfs, histories, comparisons, daemon, scheduler)
         verifier = Verifier(ipfs, share, self.damage)
+        self.retry_refused = scheduler.retry_refused
         self.guard = verifier.guard
         self._healer = healer = Healer(
             owned, ipfs, share, verifier, operations, daemon, sources, scratch, scheduler, clock
@@ -111,7 +112,7 @@ class IPFSTracker:
             pace=lambda: Pace(consensus.raft),
         )
         self.sizes = CopySizes(ipfs, owned, share, operations, verifier.guard, daemon)
-        ipfs.on_size = self.sizes.note_size
+        ipfs.sized.listen(self.sizes.note_size)
         share.changed.listen(self._follow)
         daemon.stopped.listen(owned.made.clear)
         self._opened = AsyncExitStack()

@@ -30,6 +30,7 @@ from node.rpc.peer_description import PeerDescription
 from node.rpc.pin_status import decode_pin_info, encode_pin_info
 from node.rpc.remote_method import Method
 from node.rpc.streaming import StreamingMethod
+from node.space.ipfs_space import IPFSSpace
 from node.tracker.interface import PinInfo, PinTracker, TrackerStatus
 
 _A = TypeVar("_A")
@@ -45,10 +46,13 @@ RECOVER_ALL: Final = RECOVER_ALL_LOCAL.with_codecs(NO_ARGUMENT, _INFO)
 class ContentServices:
     """The methods of IPFS Cluster's ``PinTracker`` and ``IPFSConnector``, and related ones of ``Cluster``."""
 
-    def __init__(self, tracker: PinTracker, ipfs: IPFSDaemon, directory: Directory) -> None:
+    def __init__(
+        self, tracker: PinTracker, ipfs: IPFSDaemon, directory: Directory, space: IPFSSpace
+    ) -> None:
         self._tracker = tracker
         self._ipfs = ipfs
         self._directory = directory
+        self._space = space
 
     def methods(self) -> dict[str, Method]:
         """Return the methods with one argument and one reply."""
@@ -57,7 +61,7 @@ class ContentServices:
             | RECOVER.handler(in_time(self._recover))
             | RECOVER_LOCAL.with_codecs(CID, _INFO).handler(in_time(self._recover))
             | SWARM_PEERS.handler(in_time(lambda _: self._ipfs.swarm_peers()))
-            | REPO_SIZE.handler(in_time(lambda _: self._ipfs.repo_stat()))
+            | REPO_SIZE.handler(in_time(lambda _: self._space.repo_stat()))
         )
 
     def streams(self) -> dict[str, StreamingMethod]:

@@ -17,7 +17,7 @@ from node.content.members.go_services import RECOVER, RECOVER_ALL, STATUS, STATU
 from node.content.members.status_service import Settled, own_statuses, statuses_in
 from node.content.members.survey_service import ListsUnusual, list_unusual
 from node.content.members.verify_service import verify
-from node.ipfs.daemon import IPFSDaemon, RepoStat
+from node.ipfs.daemon import RepoStat
 from node.ipfs.repo_info import REPO_SIZE
 from node.rpc.asking import ask_all, call_each
 from node.rpc.client import RpcClient
@@ -28,6 +28,7 @@ from node.rpc.remote_method import RemoteMethod
 from node.rpc.statuses import MAX_STATUS_PINS, StatusesRequest
 from node.rpc.unusual import Answer, Question
 from node.rpc.verify import MAX_AGE_S, MAX_VERIFY_PINS, VerifyRequest
+from node.space.ipfs_space import IPFSSpace
 from node.tracker.interface import CLOCK_CID, PinInfo, PinTracker, TrackerStatus
 from node.tracker.verification import Finding, Verification
 from node.work.batches import batched
@@ -67,9 +68,9 @@ class MemberTrackers:
     """
 
     def __init__(
-        self, consensus: Consensus, tracker: PinTracker, client: RpcClient, ipfs: IPFSDaemon
+        self, consensus: Consensus, tracker: PinTracker, client: RpcClient, space: IPFSSpace
     ) -> None:
-        self._ipfs = ipfs
+        self._space = space
         self._consensus = consensus
         self._own = consensus.peer_id
         self.own_tracker = tracker
@@ -146,7 +147,7 @@ class MemberTrackers:
     async def repo_stat(self, peer: PeerID, *, timeout_s: float = limits.STATUS_S) -> RepoStat:
         """Return the size of the repository of ``peer``. ``timeout_s`` applies to other members."""
         if peer == self._own:
-            return await self._ipfs.repo_stat()
+            return await self._space.repo_stat()
         return await REPO_SIZE.call(self._client, peer, None, timeout_s=timeout_s)
 
     async def verifications(

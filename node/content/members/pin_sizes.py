@@ -30,6 +30,7 @@ from node.rpc.client import RpcClient
 from node.rpc.errors import CALL_FAILED
 from node.rpc.pin_size import PIN_SIZE, SIZE_S, PinSize
 from node.rpc.remote_method import Method
+from node.space.ipfs_space import IPFSSpace
 from node.unixfs.blocks import Blocks, Walk
 from node.unixfs.dag import Dag, Item
 from pinstate.cid import parse_cid, raw_sha256_cid
@@ -46,10 +47,13 @@ _EMPTY: Final = frozenset({raw_sha256_cid(b""), parse_cid("bafkqaaa")})
 class PinSizes:
     """Asks holders for the sizes of pins, and answers such questions."""
 
-    def __init__(self, consensus: Consensus, client: RpcClient, ipfs: IPFSDaemon) -> None:
+    def __init__(
+        self, consensus: Consensus, client: RpcClient, ipfs: IPFSDaemon, space: IPFSSpace
+    ) -> None:
         self._consensus = consensus
         self._client = client
         self._ipfs = ipfs
+        self._space = space
         self._reads = trio.Semaphore(_READS_AT_ONCE)
         self._known: dict[bytes, PinSize] = {}
         """The size of a CID never changes."""
@@ -103,7 +107,7 @@ class PinSizes:
             root = await Dag(Blocks(self._stored)).decode(cid, data)
         size_bytes = _stated_bytes(root, len(data))
         if size_bytes is not None and size_bytes > MAX_BLOCK_BYTES:
-            repo = await self._ipfs.repo_stat()
+            repo = await self._space.repo_stat()
             if size_bytes > min(max(repo.size_bytes, repo.max_bytes), 2**53):
                 size_bytes = None
         return PinSize(kind=root.kind, size_bytes=size_bytes, has_links=bool(root.node.links))

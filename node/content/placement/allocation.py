@@ -16,14 +16,18 @@ from __future__ import annotations
 import hashlib
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
 from itertools import chain, zip_longest
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 
+from node.space.room import Room
 from pinstate.pin import Pin
 
 if TYPE_CHECKING:
     from node.content.placement.metric_store import Metric
 
+FREE_SPACE: Final = "freespace"
+"""The metric whose weight is the free space in bytes."""
 Metrics: TypeAlias = Mapping[str, Mapping[bytes, "Metric"]]
 """The latest metrics of the members: by name, most important first, and by the peer's multihash."""
 Rank: TypeAlias = Callable[[Pin, Sequence[bytes], Sequence[bytes]], Sequence[bytes]]
@@ -41,6 +45,17 @@ class NotEnoughPeers(CannotAllocate):
 def able_peers(metrics: Metrics) -> set[bytes]:
     """Return the members that take new pins."""
     return set.intersection(*map(set, metrics.values()))
+
+
+def weighed(metrics: Metrics, room: Room) -> Metrics:
+    """Return ``metrics`` with the space that ``room`` has left as the weight of ``FREE_SPACE``."""
+    if FREE_SPACE not in metrics:
+        return metrics
+    left = {}
+    for member, metric in metrics[FREE_SPACE].items():
+        weight = room.weight(member, metric.weight)
+        left[member] = metric if weight == metric.weight else replace(metric, weight=weight)
+    return {**metrics, FREE_SPACE: left}
 
 
 def choose_allocations(

@@ -23,7 +23,7 @@ from functools import cached_property
 from typing import Final
 
 from node.content.placement.planner import Candidates
-from node.content.placement.room import Room
+from node.space.room import Room
 from pinstate.pin import Pin
 
 TOLERANCE: Final = 0.1

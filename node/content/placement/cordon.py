@@ -16,11 +16,13 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.content.placement.planner import Candidates
 from node.rpc.asking import ask_all, successes
 from node.rpc.client import RpcClient
 from node.rpc.errors import MethodMissing, RpcError
 from node.rpc.methods import ALLOCATES, FORGET_DRAIN, MISSED_DRAIN, SET_DRAINING
 from node.rpc.remote_method import Method
+from node.work.notice import Notice
 from raft_over_libp2p.errors import StorageError
 
 MISSED_DRAIN_S: Final = 86_400.0
@@ -37,15 +39,14 @@ class Cordon:
     _flag: Path
     """This file exists while this peer is drained."""
     _: KW_ONLY
-    withdraw: Callable[[], object]
-    """Takes back this peer's metrics."""
-    able: Callable[[], Collection[bytes]]
-    """Returns the multihashes of the members to which this peer would allocate a pin."""
+    candidates: Callable[[], Candidates]
     lifetime_s: float
     """How long a member counts metrics whose withdrawal it has missed, or does not understand."""
 
     def __post_init__(self) -> None:
         self.is_draining = self._flag.exists()
+        self.closed = Notice[[]]()
+        """This peer has begun to drain."""
         self._untold_at: dict[PeerID, float] = {}
         """When this peer last failed to tell each member about its drain."""
         self._has_missed_drain, self._asked_at = False, -math.inf
@@ -57,7 +58,7 @@ class Cordon:
             self._store(is_draining=bool(is_draining))
 
         async def serve_allocates(_caller: PeerID, peer: bytes) -> int:
-            return int(peer in self.able())
+            return int(peer in self.candidates().able)
 
         async def serve_missed(caller: PeerID, _: None) -> int:
             age_s = trio.current_time() - self._untold_at.get(caller, -math.inf)
@@ -96,7 +97,7 @@ class Cordon:
     async def allocates(self, member: PeerID, peer: PeerID) -> bool | None:
         """Tell whether ``member`` would allocate new pins to ``peer``. Return None if the request fails."""
         if member == self._own:
-            return peer.multihash in self.able()
+            return peer.multihash in self.candidates().able
         with suppress(RpcError):
             reply = await ALLOCATES.call(
                 self._client, member, peer.multihash, timeout_s=limits.CONFIRM_S
@@ -132,4 +133,4 @@ class Cordon:
             raise StorageError(f"cannot change {self._flag}: {error}") from error
         self.is_draining = is_draining
         if is_draining:
-            self.withdraw()
+            self.closed.send()

@@ -15,11 +15,15 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.config.settings import MetricsConfig
+from node.content.placement.cordon import Cordon
 from node.content.placement.metric_store import PING, WITHDRAWN, Metric, MetricStore
 from node.errors import IPFSError
 from node.ipfs.daemon import RepoStat
+from node.ipfs.recent import RecentAnswers
 from node.rpc.peer_description import IPFSDescription
+from node.space.ipfs_space import REFRESH_S, IPFSSpace
 from node.swarm.floodsub import Floodsub
+from node.tracker.interface import PinTracker
 from node.work.worker import Worker
 from pinstate.pin import NANOSECONDS_PER_S
 
@@ -45,25 +49,20 @@ class Informer:
     """Tells the members that this peer runs, and whether it can store content.
 
     Content is allocated only to peers with current metrics. Without an answer of the IPFS daemon,
-    and while it ``is_closed`` to new pins, this peer publishes nothing but its ping. At the limit of its
+    and while it drains or its disk is full, this peer publishes nothing but its ping. At the limit of its
     repository, this peer publishes no disk metric.
     """
 
     _monitor: MetricStore
     _floodsub: Floodsub
-    _identity: Callable[[], Awaitable[IPFSDescription]]
-    _repo_stat: Callable[[], Awaitable[RepoStat]]
-    _queue_length: Callable[[], int]
-    """Returns the length of the pin tracker's queue."""
+    _recent: RecentAnswers
+    _space: IPFSSpace
+    _tracker: PinTracker
+    _cordon: Cordon
     _config: MetricsConfig
     _: KW_ONLY
     peer_id: PeerID
     peername: str
-    is_closed: Callable[[], bool] = bool
-    is_full: Callable[[], bool] = bool
-    """Tells whether only a lack of space keeps new pins away. The ping then says ``ipfs_full``."""
-    is_measured: Callable[[], bool] = bool
-    """Tells whether ``_repo_stat`` has a result. That of a slow daemon comes after a publication."""
     clock: Callable[[], int] = time.time_ns
 
     def __post_init__(self) -> None:
@@ -76,6 +75,15 @@ class Informer:
         self._due_at, self._next_subscriber = -math.inf, trio.Event()
         pause_s = limits.MIN_METRICS_INTERVAL_S
         self.tasks = (Worker("informer", self._publish_when_due, interval_s=pause_s),)
+        self._space.changed.listen(self._note_space)
+        self._cordon.closed.listen(self._close)
+
+    def _is_closed(self) -> bool:
+        return self._space.is_disk_full or self._cordon.is_draining
+
+    def _is_full(self) -> bool:
+        """Tell whether only a lack of space keeps new pins away. The ping then says ``ipfs_full``."""
+        return self._space.is_full and not (self._cordon.is_draining or self._recent.health.error)
 
     async def _publish_when_due(self) -> None:
         """Publish after the interval, for a new subscriber, or when the state of this peer changes."""
@@ -88,19 +96,20 @@ class Informer:
         await self._publish_all()
 
     def _has_changed(self) -> bool:
-        state = self.is_closed(), self.is_full(), self.is_measured()
+        # A slow daemon tells its size only after a publication, which then lacked the disk metric.
+        state = self._is_closed(), self._is_full(), self._space.is_measured
         return state != (self._was_closed, self._was_full, self._was_measured)
 
-    def note_space(self) -> None:
+    def _note_space(self) -> None:
         """Tell the members now if this peer has become full. New room is published within a second."""
-        if self.is_full() and not self._was_full:
+        if self._is_full() and not self._was_full:
             self._publish_ping()  # It comes first, so that the members know why the metrics go.
             self._withdraw(_DISK_METRICS)
-        if self.is_closed():
-            self.withdraw()
+        if self._is_closed():
+            self._close()
 
-    def withdraw(self) -> None:
-        """Withdraw all metrics but the ping now. Call this when ``is_closed`` has become true."""
+    def _close(self) -> None:
+        """Withdraw all metrics but the ping now."""
         self._withdraw(list(self._offers))
         self._was_closed = True
 
@@ -111,19 +120,19 @@ class Informer:
 
     async def _publish_all(self) -> None:
         config = self._config
-        self._last_identity = await self._ask(self._identity) or self._last_identity
+        self._last_identity = await self._ask(self._recent.identity) or self._last_identity
         self._publish_ping()
-        repo = await self._ask(self._repo_stat)
-        self._was_closed, self._was_measured = self.is_closed(), self.is_measured()
+        repo = await self._ask(lambda: self._space.repo_stat(REFRESH_S))
+        self._was_closed, self._was_measured = self._is_closed(), self._space.is_measured
         if self._was_closed:
-            self.withdraw()
+            self._close()
         if repo is None or self._was_closed:
             return
         if "tags" in config.informers:
             for tag, value in config.tags.items():
                 self._publish(f"tag:{tag}", value, config.tags_metric_ttl_s, is_partitionable=True)
         if "pinqueue" in config.informers:
-            queued = self._queue_length()
+            queued = self._tracker.queue_length
             weight = -(queued // (config.pinqueue_weight_bucket_size or 1))
             self._publish("pinqueue", str(queued), config.pinqueue_metric_ttl_s, weight=weight)
         if "disk" in config.informers:
@@ -131,9 +140,9 @@ class Informer:
             self._publish_disk(repo)
 
     def _publish_disk(self, repo: RepoStat) -> None:
-        used, free = repo.size_bytes, repo.max_bytes - repo.size_bytes
+        used, free = repo.size_bytes, repo.free_bytes
         lifetime_s = self._config.disk_metric_ttl_s
-        if free <= 0:
+        if repo.is_at_limit:
             self._withdraw(_DISK_METRICS)
         elif self._config.disk_metric_type == "reposize":
             self._publish("reposize", str(used), lifetime_s, weight=-used)
@@ -152,7 +161,7 @@ class Informer:
 
     def _publish_ping(self) -> None:
         """Publish the names and addresses that IPFS Cluster puts into a ping. Go ignores ``ipfs_full``."""
-        ipfs, self._was_full = self._last_identity, self.is_full()
+        ipfs, self._was_full = self._last_identity, self._is_full()
         fields = {
             "peer_name": self.peername,
             "ipfs_id": ipfs.id,

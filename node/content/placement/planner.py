@@ -23,9 +23,10 @@ from node.content.placement.allocation import (
     able_peers,
     best_candidates,
     crowding,
+    weighed,
 )
 from node.content.placement.copy_rules import needed_copies
-from node.content.placement.room import Room
+from node.space.room import Room
 from pinstate.pin import Pin
 
 
@@ -56,7 +57,7 @@ class Candidates:
     def within(self, room: Room, size_bytes: int | None) -> Candidates:
         """Return the candidates for a pin of this size, with the space that ``room`` has left."""
         cramped = frozenset(member for member in self.members if not room.fits(member, size_bytes))
-        return replace(self, metrics=room.weighed(self.metrics), cramped=cramped)
+        return replace(self, metrics=weighed(self.metrics, room), cramped=cramped)
 
     def keeps_spread(self, holders: Sequence[bytes], source: bytes, target: bytes) -> bool:
         """Tell whether ``target`` would share its group with no more ``holders`` than ``source`` does."""

@@ -19,11 +19,12 @@ from keys.peer_id import PeerID
 from node.consensus import Consensus
 from node.content.members.member_trackers import MemberTrackers
 from node.content.members.stored_sizes import StoredSizes
+from node.content.placement.allocation import FREE_SPACE
 from node.content.placement.planner import Candidates, Plan
-from node.content.placement.room import FREE_SPACE, Room
 from node.ipfs.blocks import RepoStat
 from node.rpc.asking import ask_all
 from node.rpc.stored_sizes import MAX_MEASURING_S
+from node.space.room import Room
 from pinstate.pin import Pin
 
 REPO_STAT_S: Final = 1.0

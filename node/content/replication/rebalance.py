@@ -164,7 +164,7 @@ class Rebalance:
                 progress.warn(f"{name} takes no part, because it {reason}")
                 continue
             taking_part[peer.multihash] = repo = repos[peer]
-            if peer.multihash in full and repo.size_bytes < repo.max_bytes:
+            if peer.multihash in full and not repo.is_at_limit:
                 progress.warn(
                     f"the disk of {name} is full; lower its StorageMax, which decides its share"
                 )
@@ -182,7 +182,7 @@ class Rebalance:
         # Go and older releases do not announce that they are full, so compare their size with their limit.
         is_full = peer.multihash in candidates.full
         if self._directory.latest(peer).version != self._directory.version:
-            is_full |= repo.size_bytes >= repo.max_bytes
+            is_full |= repo.is_at_limit
         return "" if is_full or peer.multihash in candidates.able else "takes no new pins"
 
 

@@ -19,11 +19,11 @@ from node.content.members.stored_sizes import StoredSizes
 from node.content.placement.balance import Balance
 from node.content.placement.pin_placement import has_surplus
 from node.content.placement.planner import Candidates
-from node.content.placement.room import Room
 from node.content.replication.progress import BATCH_PINS, Progress
 from node.ipfs.blocks import RepoStat
 from node.pinset.scratch_tables import ScratchTables
 from node.pinset.stored_state import look_up, reading
+from node.space.room import Room
 from node.work.pace import Pace
 from pinstate.pin import Pin
 from pinstate.state import PinState

@@ -33,7 +33,7 @@ from node.blocks.upload_content import UploadContent
 from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.consensus.services import VERSION
-from node.content.counts.copy_counts import CopyCounts
+from node.content.counts.counter import CopyCounter
 from node.content.members.member_trackers import MemberTrackers, silence_s
 from node.content.placement.allocation import nearest_peers
 from node.content.transfer.delivery import Delivery, TooFewCopies
@@ -44,7 +44,6 @@ from node.rpc.errors import CALL_FAILED, MethodMissing, causes_of, reason_of
 from node.tracker.interface import TrackerStatus
 from node.tracker.limits import PAGE_PINS
 from node.tracker.ownership.owned_pins import covers
-from node.tracker.tracker import IPFSTracker
 from node.work.backoff import Backoff
 from node.work.queue import LongJobs, WorkQueue
 from node.work.task import TaskFailed
@@ -119,7 +118,8 @@ class BlockPushes:
     _ipfs: IPFSDaemon
     _directory: Directory
     _delivery_of: Callable[[UploadContent], Delivery]
-    _counts: Callable[[], CopyCounts | None]
+    _counter: CopyCounter
+    _kills_daemon: Callable[[bytes], bool]
     _longest_pause_s: float = _RETRY.longest_s
 
     def __post_init__(self) -> None:
@@ -167,7 +167,7 @@ class BlockPushes:
         return min(pause_s, _LACKING_LOOK_S) if holder.lacks else pause_s
 
     def _may_lack(self, peer: PeerID) -> bool:
-        counts = self._counts()
+        counts = self._counter.counts
         return (
             counts is None
             or counts.lacking is None
@@ -257,10 +257,6 @@ class BlockPushes:
                 continue
             if lack.since <= stalled_at and (lack.has_failed or (is_stalled and not lack.is_sent)):
                 self._pushes.add((peer, cid))
-
-    def _kills_daemon(self, cid: bytes) -> bool:
-        tracker = self._trackers.own_tracker
-        return isinstance(tracker, IPFSTracker) and tracker.damage.deaths.is_stopped(cid)
 
     async def _push(self, keys: list[tuple[PeerID, bytes]]) -> None:
         """Send the blocks, and have the pin retried. If it has failed since the last push, only retry it.

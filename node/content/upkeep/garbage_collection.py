@@ -4,17 +4,11 @@ The member that gets the request decides for all, with one survey. Invariants:
 
 1. It decides with a pinset that has every write that was acknowledged before the request.
 2. The holders first retry their lost and failed pins, and verify their copies for a limited time.
-3. A pin is *exposed* if no holder reports a copy, or if one reports damage. An unpinned block on any member
-   may then be the only good one. A damaged copy protects nothing, because Kubo takes an emptied block
-   for a node without links, and deletes the blocks below it.
-4. A member without a copy of an exposed pin collects only if it certainly has no block of that pin. Only
-   a pin of one block allows that proof. Without the root, nobody knows which blocks belong to a DAG.
-5. A holder does not collect while a pin whose root block it has is queued or being fetched.
-6. A member that cannot tell which blocks it has, or which pins it lacks, counts as having these blocks.
-7. Memory is bounded. If too many pins are exposed to look at each, no member collects.
+3. This module only gathers facts. ``node.space.collection_rules`` decides whether they allow a collection.
+4. Memory is bounded: see ``MAX_EXPOSED_PINS`` and ``MAX_RESTORING_PINS``.
 
-With ``force``, lost pins are still restored if that is possible, but invariants 3 to 7 do not apply.
-In any case, each member protects its own running pins and uploads: see ``GarbageCollection.pins_paused``.
+With ``force``, lost pins are still restored if that is possible. In any case, each member protects its own
+running pins and uploads: see ``GarbageCollection.pins_paused``.
 
 An *unattended* collection keeps all invariants but the second. Nobody retries a failed pin for it, and only
 the collecting member verifies its copies. The survey still restores lost pins.
@@ -27,9 +21,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
-from functools import partial
-from itertools import islice
-from typing import Final, NamedTuple
+from typing import Final
 
 import trio
 
@@ -39,34 +31,28 @@ from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.consensus.loading import until_loaded
 from node.content.members.member_trackers import MemberTrackers
-from node.content.placement.copy_rules import (
-    FETCHING,
-    as_holder_of,
-    is_without_ipfs,
-    with_failure_shown,
-)
+from node.content.placement.copy_rules import as_holder_of, is_without_ipfs, with_failure_shown
 from node.content.status.survey_result import Survey
 from node.content.status.surveyor import Surveyor
-from node.errors import IPFSError
+from node.errors import Cause, IPFSError
 from node.ipfs.awaited_pins import AWAITED_S, Upload
 from node.ipfs.daemon import IPFSDaemon, RemovedBlock
 from node.ipfs.pin_gate import DaemonBusy
-from node.ipfs.repo_info import REPO_GC, REPO_GC_UNLESS, PeerGarbage
+from node.ipfs.repo_info import REFUSED, REPO_GC, REPO_GC_UNLESS, PeerGarbage, Refusal
 from node.peers.directory import Directory
 from node.pinset.holders import is_holder
 from node.pinset.stored_state import look_up, pages_of, reading
 from node.rpc.asking import ask_all
 from node.rpc.client import RpcClient
-from node.rpc.errors import MethodMissing, reason_of
+from node.rpc.errors import MethodMissing, causes_of, reason_of
 from node.rpc.iteration import closing
 from node.rpc.limits import MAX_LISTED_GARBAGE
 from node.rpc.streaming import StreamingMethod
+from node.space.collection_rules import Facts, Obstacle, Reason, Risk, obstacle_to, risk_of
 from node.tracker.interface import PinInfo, TrackerStatus
-from node.tracker.ownership.temporary_pins import is_one_block
-from node.tracker.verification import DAMAGED, Finding
+from node.tracker.verification import Finding
 from node.work.backoff import Backoff
 from node.work.batches import batched
-from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
 from pinstate.pin_protobuf import decode_pin
 from raft_over_libp2p.errors import RaftError
@@ -92,46 +78,31 @@ GO_COMMIT_S: Final = 30.0
 """How long other uploads are held for the pin of an upload through Go. Then the collection is put off."""
 _BATCH_PINS: Final = 32
 _PAUSES: Final = Backoff(0.1, 2.0)
-_NAMED_PINS: Final = 5
-_LOST: Final = TrackerStatus.UNEXPECTEDLY_UNPINNED
-_NO_DAEMON: Final = "this peer has no IPFS daemon"
-_REFUSED: Final = "refused, because"
-_FORCE: Final = "`raft-node ipfs gc --force` collects anyway"
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Refusal(PeerGarbage):
-    """The result of a member that has deleted nothing, because that might destroy pinned content."""
-
-    pins: Mapping[bytes, str] = field(default_factory=dict)
-    """Why the content of each CID is in danger."""
-
-
-class _Risk(NamedTuple):
-    """A pin that a collection could harm."""
-
-    pin: Pin
-    reason: str
-    members: frozenset[PeerID]
-    """The members on which a collection could harm it."""
-    is_exposed: bool
-
-    @property
-    def forbids_collection(self) -> bool:
-        """Whether no member can prove that it lacks all blocks of the pin."""
-        return self.is_exposed and not is_one_block(self.pin)
 
 
 @dataclass(slots=True)
 class _Risks:
     """What one survey has found."""
 
-    by_cid: dict[bytes, _Risk] = field(default_factory=dict)
+    by_cid: dict[bytes, Risk] = field(default_factory=dict)
     failures: dict[PeerID, str] = field(default_factory=dict)
     """Why members did not tell which pins they lack."""
     without_ipfs: set[PeerID] = field(default_factory=set)
     has_more_exposed: bool = False
     has_more_restoring: bool = False
+    error: RaftError | None = None
+    """Why there was no survey."""
+
+    def facts(self, peer: PeerID, *, is_forced: bool = False) -> Facts:
+        """Return the findings that concern a collection on ``peer``."""
+        return Facts(
+            is_forced=is_forced,
+            survey_error=self.error,
+            has_daemon=peer not in self.without_ipfs,
+            failure=self.failures.get(peer, ""),
+            risks={cid: risk for cid, risk in self.by_cid.items() if peer in risk.members},
+            has_more_exposed=self.has_more_exposed,
+        )
 
 
 @dataclass(eq=False, repr=False)
@@ -151,22 +122,19 @@ class GarbageCollection:
         Returns a result for each member. It has an error if the member failed, or is a ``Refusal``.
         """
         members = [self._consensus.peer_id] if is_local else self._consensus.peers()
-        risks = _Risks()
         try:
             risks = await self._prepare(is_local=is_local, verifies=not force)
         except RaftError as error:
-            if not force:
-                reason = f"the pins could not be checked ({error})"
-                return [self._refusal(peer, reason) for peer in sorted(members)]
+            risks = _Risks(error=error)
 
         def failure(peer: PeerID, error: Exception) -> PeerGarbage:
-            has_nothing = isinstance(error, MethodMissing) or _NO_DAEMON in str(error)
+            has_nothing = isinstance(error, MethodMissing) or Cause.NO_DAEMON in causes_of(error)
             return self._result(
                 peer, error="" if has_nothing and not is_local else reason_of(error)
             )
 
         found = await ask_all(
-            sorted(members), partial(self._collect, risks=_Risks() if force else risks)
+            sorted(members), lambda peer: self._collect(peer, risks.facts(peer, is_forced=force))
         )
         return [
             failure(p, each) if isinstance(each, Exception) else each for p, each in found.items()
@@ -181,21 +149,21 @@ class GarbageCollection:
         own, until = self._consensus.peer_id, trio.current_time() + patience_s
         async with self._ipfs.gate.uploads_held(patience_s=patience_s, commit_s=COMMIT_S):
             while self._go_uploads():
-                if reason := self.late_upload():
-                    return self._refusal(own, reason)
+                if obstacle := obstacle_to(Facts(late_upload=self.late_upload())):
+                    return self._refusal(own, obstacle)
                 await trio.sleep(_PAUSES.first_s)
             await self._consensus.wait_for_sync(timeout_s=limits.TRACKER_SYNC_S)
             surveyed_at = trio.current_time()
             risks = await self._find_risks(surveyed_at + SETTLE_S, settle_s=SETTLE_S, member=own)
             if not any(risk.is_exposed for risk in risks.by_cid.values()):
                 await self._settle(risks, until, patience_s)
-            is_refused = any(risk.forbids_collection for risk in risks.by_cid.values())
+            is_refused = obstacle_to(Facts(risks=risks.facts(own).risks))
             if not is_refused and trio.current_time() > surveyed_at + LAST_SETTLE_S:
                 # Meanwhile a user may have pinned content of which only this daemon has the blocks.
                 await self._consensus.wait_for_sync(timeout_s=limits.TRACKER_SYNC_S)
                 until = trio.current_time() + LAST_SETTLE_S
                 risks = await self._find_risks(until, settle_s=LAST_SETTLE_S, member=own)
-            return await self._collect(own, risks)
+            return await self._collect(own, risks.facts(own))
 
     def late_upload(self) -> str:
         """Describe an upload through Go that has had no pin for ``GO_COMMIT_S``, or return nothing."""
@@ -302,21 +270,21 @@ class GarbageCollection:
                     break
         return risks
 
-    def _suspects(self, survey: Survey) -> Iterator[_Risk | None]:
+    def _suspects(self, survey: Survey) -> Iterator[Risk | None]:
         """Yield the risks that remain if only proven silence counts, and None for other pins."""
         proven = {m.peer for m in survey.members if m.is_proven and not m.failure}
         has_storage = any(member.has_ipfs for member in survey.members)
 
-        def risk_of(pin: Pin, infos: Mapping[PeerID, PinInfo]) -> _Risk | None:
+        def told_risk(pin: Pin, infos: Mapping[PeerID, PinInfo]) -> Risk | None:
             told = {
                 peer: info
                 for peer, info in infos.items()
                 if peer in proven or info.status is not TrackerStatus.PINNED
             }
-            return self._risk_of(pin, told)
+            return risk_of(pin, told, self._consensus.peers())
 
         for info in survey.reported():
-            yield risk_of(info.pin, info.peers) if info.cid in survey.state else None
+            yield told_risk(info.pin, info.peers) if info.cid in survey.state else None
         if has_storage and len(proven) == len(survey.members):
             return
         for page in survey.state.pages():
@@ -327,23 +295,9 @@ class GarbageCollection:
                     for m in survey.members
                 )
                 is_known = has_copy or survey.table.get(cid)
-                yield None if is_known else self._risk_of(pin, {})
+                yield None if is_known else told_risk(pin, {})
 
-    def _risk_of(self, pin: Pin, infos: Mapping[PeerID, PinInfo]) -> _Risk | None:
-        """Apply invariants 3 and 5 to the statuses of ``pin``."""
-        if pin.type == PinType.META:  # Its parts are pins, too.
-            return None
-        held = {peer: info for peer, info in infos.items() if is_holder(peer, pin)}
-        copies = {peer for peer, info in held.items() if info.status is TrackerStatus.PINNED}
-        is_damaged = any(info.error.startswith(DAMAGED) for info in held.values())
-        if is_damaged or not copies:
-            reason = "a copy is damaged" if is_damaged else "no holder reports a copy"
-            return _Risk(pin, reason, frozenset(self._consensus.peers()) - copies, is_exposed=True)
-        if restoring := [peer for peer, info in held.items() if info.status & (FETCHING | _LOST)]:
-            return _Risk(pin, "it waits to be stored here", frozenset(restoring), is_exposed=False)
-        return None
-
-    async def _ask(self, cids: Sequence[bytes], risks: _Risks) -> list[_Risk]:
+    async def _ask(self, cids: Sequence[bytes], risks: _Risks) -> list[Risk]:
         """Ask the holders about the current pins of a batch of ``cids``, and return the risks."""
         await until_loaded(self._consensus, cids)
         await look_up(pinset_of(self._consensus), cids)
@@ -363,7 +317,8 @@ class GarbageCollection:
         for peer, error in (await ask_all(asked, ask)).items():
             if error is not None:
                 risks.failures[peer] = reason_of(error) or type(error).__name__
-        return [risk for cid, pin in pins.items() if (risk := self._risk_of(pin, infos[cid]))]
+        members = self._consensus.peers()
+        return [risk for cid, pin in pins.items() if (risk := risk_of(pin, infos[cid], members))]
 
     async def _settle(self, risks: _Risks, until: float, settle_s: float) -> None:
         """Wait while the ``risks`` get fewer, with at most ``settle_s`` between two changes."""
@@ -379,28 +334,18 @@ class GarbageCollection:
 
     # -- collecting
 
-    async def _collect(self, peer: PeerID, risks: _Risks) -> PeerGarbage:
-        """Have ``peer`` collect, unless ``risks`` forbid it. Raises one of ``CALL_FAILED``."""
-        if peer in risks.without_ipfs:
-            raise IPFSError(_NO_DAEMON)
-        if failure := risks.failures.get(peer):
-            return self._result(peer, error=f"nothing was collected: {failure}")
-        own = {cid: risk for cid, risk in risks.by_cid.items() if peer in risk.members}
-        blocking = [cid for cid, r in own.items() if r.forbids_collection]
-        if risks.has_more_exposed:
-            blocking = list(own)
-        elif not blocking:
-            result = await self._collect_unless(peer, list(own))
-            if isinstance(result, PeerGarbage):
-                if result.error.startswith(_REFUSED):
-                    return Refusal(peer=peer, peername=result.peername, error=result.error)
-                return replace(result, peer=peer)
-            blocking = result
-        pins = {cid: own[cid].reason for cid in blocking if cid in own}
-        named = [cid_text(cid) for cid in islice(pins, _NAMED_PINS)]
-        if len(pins) > len(named) or risks.has_more_exposed:
-            named.append("and more")
-        return self._refusal(peer, f"it may have blocks that pins need ({', '.join(named)})", pins)
+    async def _collect(self, peer: PeerID, facts: Facts) -> PeerGarbage:
+        """Have ``peer`` collect, unless ``facts`` or its blocks forbid it. Raises one of ``CALL_FAILED``."""
+        if obstacle := obstacle_to(facts):
+            return self._refusal(peer, obstacle)
+        # Only the member can tell which root blocks it has, and a block can arrive at any time. So the
+        # member gets the roots as a condition, which it checks while its pins are paused.
+        result = await self._collect_unless(peer, [] if facts.is_forced else list(facts.risks))
+        if isinstance(result, PeerGarbage):
+            return replace(result, peer=peer)
+        if obstacle := obstacle_to(replace(facts, present=set(result))):
+            return self._refusal(peer, obstacle)
+        raise IPFSError("nothing was collected: the member named no block that it was asked about")
 
     async def _collect_unless(self, peer: PeerID, cids: list[bytes]) -> PeerGarbage | list[bytes]:
         """Return those of the blocks ``cids`` that ``peer`` may have. If there is none, it collects."""
@@ -423,7 +368,8 @@ class GarbageCollection:
                 with self._ipfs.gate.collecting():
                     return self._result(own, removed=await removed_blocks(self._ipfs))
         except DaemonBusy as error:
-            return self._result(own, error=f"{_REFUSED} {error}")
+            peername = self._directory.latest(own).peername
+            return Refusal(peer=own, peername=peername, error=f"{REFUSED} {error}")
 
     @asynccontextmanager
     async def pins_paused(self) -> AsyncIterator[None]:
@@ -438,10 +384,10 @@ class GarbageCollection:
         async with self._ipfs.gate.closed(waits_for_uploads=True):
             if paused := self._ipfs.gate.unfinished:
                 failed = {info.cid for info in self._trackers.own_tracker.pinning if info.error}
-                if begun := await self._present_among([c for c in paused if c not in failed]):
+                begun = await self._present_among([cid for cid in paused if cid not in failed])
+                if obstacle := obstacle_to(Facts(begun=begun)):
                     raise DaemonBusy(
-                        f"{cid_text(begun[0])} is being pinned; "
-                        "try again when that pin is stored, has failed or is removed"
+                        f"{obstacle.text}; try again when that pin is stored, has failed or is removed"
                     )
             yield
 
@@ -455,13 +401,16 @@ class GarbageCollection:
         peername = self._directory.latest(peer).peername
         return PeerGarbage(peer=peer, peername=peername, removed=removed, error=error)
 
-    def _refusal(
-        self, peer: PeerID, reason: str, pins: Mapping[bytes, str] | None = None
-    ) -> Refusal:
+    def _refusal(self, peer: PeerID, obstacle: Obstacle) -> PeerGarbage:
+        """Return the result of a member that may not collect. Raise ``IPFSError`` if it has no daemon."""
+        if obstacle.reason is Reason.NO_DAEMON:
+            raise IPFSError("this peer has no IPFS daemon", Cause.NO_DAEMON)
+        if obstacle.reason is Reason.SILENT_MEMBER:
+            return self._result(peer, error=f"nothing was collected: {obstacle.text}")
         peername = self._directory.latest(peer).peername
-        error = f"{_REFUSED} {reason}; {_FORCE}"
+        error = f"{REFUSED} {obstacle.text}; `raft-node ipfs gc --force` collects anyway"
         logger.warning("garbage collection on %s: %s", peername or peer, error)
-        return Refusal(peer=peer, peername=peername, error=error, pins=pins or {})
+        return Refusal(peer=peer, peername=peername, error=error, pins=obstacle.pins)
 
     # -- calls of other members
 

@@ -10,8 +10,7 @@ import trio
 from node import limits
 from node.consensus import Consensus
 from node.consensus.interface import pinset_of
-from node.tracker.interface import PinTracker
-from node.tracker.tracker import IPFSTracker
+from node.tracker.parts import TrackerParts
 from node.work.backoff import Backoff
 from node.work.worker import Worker
 from pinstate.cid import cid_text
@@ -25,13 +24,12 @@ _LISTED_PIN_S: Final = 0.0001
 """The most that one pin adds to that duration."""
 
 
-def pin_retries(consensus: Consensus, tracker: PinTracker, interval_s: float) -> Worker:
-    """Return the worker that has ``tracker`` retry its failed pins every ``interval_s``."""
+def pin_retries(consensus: Consensus, parts: TrackerParts, interval_s: float) -> Worker:
+    """Return the worker that has the tracker retry its failed pins every ``interval_s``."""
 
     async def retry_all() -> float:
         started = trio.current_time()
-        retry = tracker.retry_failed if isinstance(tracker, IPFSTracker) else tracker.recover_all
-        async for info in retry():
+        async for info in parts.retry_failed():
             logger.debug("retrying %s", cid_text(info.cid))
         # A small pinset is slow only by chance, which must not delay the next retry.
         took_s = min(trio.current_time() - started, len(pinset_of(consensus)) * _LISTED_PIN_S)

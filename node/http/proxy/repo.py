@@ -11,7 +11,7 @@ from starlette.types import ASGIApp
 
 from keys.peer_id import PeerID
 from node import limits
-from node.content.upkeep.garbage_collection import UNLISTED, Refusal
+from node.content.upkeep.garbage_collection import UNLISTED
 from node.errors import IPFSError
 from node.http.backend import Backend
 from node.http.errors import APIError
@@ -19,6 +19,7 @@ from node.http.json_objects import JSONObject, Lines, json_response
 from node.http.proxy.command import Command
 from node.http.proxy.replies import streamed
 from node.ipfs.daemon import RepoStat
+from node.ipfs.repo_info import Refusal
 from node.rpc.asking import ask_all, successes
 from node.work.batches import batched
 from pinstate.cid import cid_text

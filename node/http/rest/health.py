@@ -10,14 +10,13 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 from node.content.placement.metric_store import Metric
-from node.content.upkeep.garbage_collection import Refusal
 from node.http.backend import Backend
 from node.http.errors import APIError
 from node.http.json_objects import JSONObject, json_response
 from node.http.rest.connection_graph import connection_graph
 from node.http.rest.pin_status import asks_only_this_peer
 from node.http.rest.ready import content_obstacle, find_obstacle, kubo_obstacle
-from node.ipfs.repo_info import PeerGarbage
+from node.ipfs.repo_info import PeerGarbage, Refusal
 from pinstate.cid import cid_text
 from pinstate.pin_json import time_text
 
@@ -48,7 +47,7 @@ class HealthHandlers:
         with_content = _flag(request, "content")
         obstacle = await find_obstacle(
             self._backend.consensus,
-            is_removed=self._backend.is_removed(),
+            is_removed=self._backend.raft_monitor.is_removed,
             is_disk_full=self._backend.overview.disk().is_full,
         )
         obstacle = obstacle or kubo_obstacle(self._backend)

@@ -25,13 +25,12 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from keys.peer_id import PeerID
 from node.api.sizes import NO_LIMIT_BYTES
+from node.content.counts.copy_counts import CopyCounts
 from node.http.backend import Backend
-from node.monitoring.content_overview import ContentSources
 from node.monitoring.reachability import is_reachable, reachable_voters
 from node.monitoring.task_status import TaskStatus, task_status
-from node.rpc.peer_report import ChecksReport, DiskReport, PinsetReport, SpaceReport
+from node.rpc.peer_report import ChecksReport, ContentReport, DiskReport, PinsetReport, SpaceReport
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.errors import InconsistentState, NoState
 from raft_over_libp2p.raft.metrics import BOUNDS_S, Durations, RaftMetrics
@@ -82,6 +81,7 @@ class MetricsHandlers:
         """Return all metrics with their current values, in Prometheus' text format."""
         pins = _pins(self._consensus, self._tracker)
         status = self._consensus.status()
+        content = self._overview.content.report()
         families = _Families(
             [
                 *_totals(self._consensus.metrics()),
@@ -90,10 +90,10 @@ class MetricsHandlers:
                 *pins,
                 *_disk(self._overview.disk()),
                 *_pinsets(self._overview.pinsets()),
-                *_content(self._overview.content, self._consensus.peer_id),
-                *_space(self._overview.content.space.report(self._consensus.peer_id)),
-                *_checks(self._overview.content.checks()),
-                *_tasks(map(task_status, self._overview.member_tasks())),
+                *_content(content, self._overview.content.parts.counter.counts),
+                *_space(self._overview.content.space.report()),
+                *_checks(content.checks),
+                *_tasks(map(task_status, self._overview.member_tasks)),
                 *self._process.collect(),
             ]
         )
@@ -261,8 +261,7 @@ def _tasks(tasks: Iterable[TaskStatus]) -> Iterable[Metric]:
     return families
 
 
-def _content(content: ContentSources, own: PeerID) -> Iterator[Metric]:
-    counts = content.counts()
+def _content(content: ContentReport, counts: CopyCounts | None) -> Iterator[Metric]:
     for name, text, value in (
         (
             "copies_are_stale",
@@ -277,12 +276,12 @@ def _content(content: ContentSources, own: PeerID) -> Iterator[Metric]:
         (
             "ipfs_is_full",
             "1 if this peer's IPFS daemon reached StorageMax, or has a full disk.",
-            bool(content.space.why_full(own)),
+            bool(content.why_full),
         ),
         (
             "pins_leftover",
             "Pins of an earlier history on this peer's IPFS daemon.",
-            content.leftovers(),
+            content.leftovers,
         ),
     ):
         if value is not None:

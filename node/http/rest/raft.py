@@ -34,7 +34,7 @@ class RaftHandlers:
         self._directory = backend.directory
         self._tracker = backend.tracker
         self._overview = backend.overview
-        self._is_removed = backend.is_removed
+        self._raft_monitor = backend.raft_monitor
 
     def routes(self) -> list[Route]:
         return [
@@ -72,7 +72,7 @@ class RaftHandlers:
         body = status_body(
             replace(self._consensus.status(), is_disk_full=self._overview.disk().is_full),
             peername=own.peername,
-            is_removed=self._is_removed(),
+            is_removed=self._raft_monitor.is_removed,
             pins=pins,
             digest=digest,
             state_error=problem,
@@ -81,6 +81,6 @@ class RaftHandlers:
             queued_pins=self._tracker.queue_length,
             failed_pins=self._tracker.failures,
             search_error=search_error,
-            tasks=list(map(task_status, self._overview.member_tasks())),
+            tasks=list(map(task_status, self._overview.member_tasks)),
         )
         return JSONResponse(body, headers=freshness_headers(self._consensus.status().core))

@@ -55,7 +55,7 @@ async def find_obstacle(
 
 def kubo_obstacle(backend: Backend) -> Obstacle | None:
     """Return an obstacle while the peer's managed Kubo does not answer."""
-    if (kubo := backend.ipfs.kubo) and (not kubo.is_ready or kubo.is_silent()):
+    if (kubo := backend.ipfs.kubo) and (not kubo.is_ready or kubo.health.error):
         return Obstacle("no-ipfs", "the managed Kubo is not ready; see `raft-node status`")
     return None
 

@@ -111,7 +111,6 @@ class Scheduler:
             report_outage,
         )
         self.roots = MissingRoots(ipfs, operations, self.pulls, self._note_root, report_outage)
-        ipfs.disk.on_room = self._retry_refused
         self._pin_queues = (
             *self.pin_batches.queues,
             self._queue,
@@ -281,7 +280,7 @@ class Scheduler:
         if operation and not self.restart(cid) and operation.needs_retry:
             self.plan(cid, self._share.wanted(cid))
 
-    async def _retry_refused(self) -> None:
+    async def retry_refused(self) -> None:
         """Queue the operations that a full disk has failed. Other failed ones keep their pauses."""
         self.roots.retry_refused()
         turn = -1
@@ -409,7 +408,7 @@ class Scheduler:
         except NoProviderError:
             operation.daemon_stops = 0
             if not self.pulls.is_arriving(pin.cid):
-                operation.error = await self._ipfs.why_stalled()
+                operation.error = self._ipfs.why_stalled()
                 self._operations.save(operation)
                 if operation.blocks:
                     operation.is_slow = operation.is_incomplete = True
@@ -442,7 +441,7 @@ class Scheduler:
             self._stalled.add(operation.cid, after_s=self._ipfs.pin_timeout_s)
 
     async def _time_out(self, cids: list[bytes]) -> None:
-        reason = await self._ipfs.why_stalled()
+        reason = self._ipfs.why_stalled()
         too_old = trio.current_time() - self._ipfs.pin_timeout_s
         left_s = self._ipfs.pin_timeout_s - self._ipfs.gate.open_for_s
         operations = self._operations.among(cids)

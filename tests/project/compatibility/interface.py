@@ -65,6 +65,9 @@ DOCUMENTED: Final = (
 )
 """The other import paths in documents and examples."""
 
+_NEVER_EXISTED: Final = ("node.member.Member.names", "node.member.Member.scratch_folder")
+"""The fixtures list these by mistake. ``_members`` counts each attribute that a constructor sets, and the
+released ``Member`` set these two on its arguments. Reading them from a ``Member`` has always failed."""
 _PROTOCOL_METHODS: Final = re.compile(r"__(a?(enter|exit|iter|next)|call|contains|getitem|len)__")
 _PYTHON_LINE: Final = re.compile(r"(async )?([\w.]+)(?:\((.*)\))?")
 
@@ -86,9 +89,9 @@ def describe() -> list[str]:
 
 def broken(lines: Iterable[str]) -> list[str]:
     """Return the ``lines`` on which a program can no longer rely."""
-    of_daemon = _daemon_lines()
+    skipped = {*_daemon_lines(), *_NEVER_EXISTED}
     with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
-        return [line for line in lines if line not in of_daemon and not _holds_in_python(line)]
+        return [line for line in lines if line not in skipped and not _holds_in_python(line)]
 
 
 def _members(cls: type) -> list[str]:

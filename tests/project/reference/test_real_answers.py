@@ -20,10 +20,10 @@ from keys.identity import Identity
 from node.api.events import EventsMissed, event_to_json
 from node.content.replication.progress import Progress
 from node.content.status.pinset_check import Difference
-from node.content.upkeep.garbage_collection import Refusal
 from node.errors import IPFSError
 from node.http.rest import check, health, moves
 from node.ipfs.daemon import RemovedBlock
+from node.ipfs.repo_info import Refusal
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
 from pinstate.pin import Pin, PinType
 from raft_over_libp2p.errors import NoLeader

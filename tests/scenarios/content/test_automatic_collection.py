@@ -14,12 +14,12 @@ import trio
 from node.blocks.sending import Parcel, send_parcels
 from node.content.placement.metric_store import MetricStore
 from node.content.status.surveyor import Surveyor
-from node.content.upkeep import automatic_collection
-from node.content.upkeep.automatic_collection import QUIET_S
 from node.content.upkeep.garbage_collection import GarbageCollection
 from node.errors import IPFSError
 from node.ipfs import awaited_pins
 from node.ipfs.repo_info import encode_block
+from node.space import automatic_collection
+from node.space.automatic_collection import QUIET_S
 from node.tracker.integrity.healer import Healer
 from node.tracker.tracker import IPFSTracker
 from node.work.backoff import Backoff

@@ -25,7 +25,7 @@ def with_kubo(*, size: int = 1, scrub_interval_s: int = DAY_S, **profile: object
 
 
 def tracker_of(machine: Machine) -> IPFSTracker:
-    return machine.process.member._tracker
+    return machine.process.member.backend.tracker
 
 
 def leaf_of(file: File) -> bytes:

@@ -10,7 +10,7 @@ import trio
 
 from node.content.counts.counter import IDLE_PAUSE_S, LIST_PAUSE_S
 from node.ipfs.recent import SIGN_OF_LIFE_S
-from node.monitoring.ipfs_space import CHECK_S
+from node.space.ipfs_space import CHECK_S
 from pinstate.cid import cid_text
 from tests.simulation.content.cluster import Cluster
 from tests.simulation.content.journal import BLOCKS

@@ -71,7 +71,7 @@ def _calm(*steps: str, **fields: object) -> dict[str, object]:
     return _brief(**empty | {"calm_steps": steps, "calm_factors": (1,)} | fields)
 
 
-_COLLECTION = "content.upkeep.automatic_collection:AutomaticCollection"
+_COLLECTION = "space.automatic_collection:AutomaticCollection"
 
 FAULTS = (
     # Unpin only on evidence.
@@ -398,7 +398,7 @@ FAULTS = (
     ),
     _fault(
         "the garbage collection ignores pins without a copy",
-        "content.upkeep.garbage_collection:GarbageCollection._risk_of",
+        "space.collection_rules:risk_of",
         "if is_damaged or not copies:",
         "if False:",
         "our garbage collection keeps the last block",
@@ -535,7 +535,7 @@ FAULTS = (
     ),
     _fault(
         "a drain forgets what is on its way",
-        "content.placement.room:Room.left_bytes",
+        "space.room:Room.left_bytes",
         " - self.booked_bytes[member]",
         "",
         space_checks.LIMIT,
@@ -543,7 +543,7 @@ FAULTS = (
     ),
     _fault(
         "a refused probe counts as room",
-        "monitoring.disk_probe:DiskProbe._write",
+        "space.disk_probe:DiskProbe._write",
         "return False",
         "return True",
         space_checks.FULL,
@@ -576,8 +576,8 @@ FAULTS = (
     _fault(
         "an automatic collection has no guard",
         "content.upkeep.garbage_collection:GarbageCollection.collect_unattended",
-        "self._collect(own, risks)",
-        "self._collect(own, _Risks())",
+        "self._collect(own, risks.facts(own))",
+        "self._collect(own, Facts())",
         "our garbage collection keeps the last block",
         world=_healing(
             "pin_rare_file",

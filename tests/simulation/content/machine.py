@@ -64,6 +64,7 @@ class Process:
         self._config = replace(
             cluster.config,
             folder=Folder(machine.folder),
+            ipfs=replace(cluster.config.ipfs, scratch_folder=machine.folder),
             cluster=replace(
                 cluster.config.cluster,
                 peername=str(machine),

@@ -16,6 +16,7 @@ from node.content.cluster_pins import ClusterPins
 from node.content.members.member_trackers import MemberTrackers
 from node.content.members.status_service import Settled, reply_with
 from node.content.members.verify_service import verify
+from node.content.moves import current_candidates
 from node.content.parts import ContentParts
 from node.content.placement.metric_store import Metric
 from node.errors import IPFSError
@@ -31,6 +32,7 @@ from node.rpc.stored_sizes import STORED_SIZES, SizesReply
 from node.rpc.verify import VERIFY_REPLY, VERIFY_REQUEST
 from node.rpc.wire import ErrorType, ServiceID, decode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
+from node.tracker.parts import TrackerParts
 from node.tracker.pin_info import encode_pin_info
 from node.tracker.verification import NO_PIN, Finding, Verification
 from pinstate.cid import raw_sha256_cid
@@ -458,7 +460,17 @@ class Member:
     def trackers(self) -> MemberTrackers:
         return MemberTrackers(self.consensus, self.tracker, self.client, self.ipfs)
 
-    def content(self, *, cordon=None, settings=(), **options) -> ContentParts:
+    def content(
+        self,
+        *,
+        cordon=None,
+        settings=(),
+        allocate_by=("freespace",),
+        rank=None,
+        owned_pins=None,
+        absences=None,
+        **options,
+    ) -> ContentParts:
         """Return new parts. ``settings`` are fields of ``ClusterConfig``."""
         config = {
             "state_sync_interval_s": 300.0,
@@ -477,7 +489,16 @@ class Member:
             self.ipfs,
             cordon,
             SimpleNamespace(**config | dict(settings)),
-            **{"allocate_by": ("freespace",), "clock": partial(self._time_at, OWN)} | options,
+            parts=TrackerParts(
+                tracker=self.tracker,
+                retry_failed=getattr(self.tracker, "recover_all", None),
+                owned_pins=owned_pins,
+                absences=absences,
+            ),
+            candidates=partial(
+                current_candidates, self.consensus.peers, self.monitor, allocate_by, rank
+            ),
+            **{"space": self.ipfs, "clock": partial(self._time_at, OWN)} | options,
         )
 
     def pins(self) -> ClusterPins:

@@ -20,7 +20,6 @@ from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
 from node.tracker.interface import PinInfo, TrackerStatus
-from node.tracker.tracker import IPFSTracker
 from node.tracker.verification import DAMAGED, Finding, Verification
 from node.work.task import run_all
 from pinstate.cid import raw_sha256_cid
@@ -71,18 +70,13 @@ class _Directory(cluster_fakes.Directory):
 
 
 @dataclass
-class Tracker(survey_rig.Tracker, IPFSTracker):
-    """Reports each of its pins as stored, until a test reports something else.
-
-    This class inherits from ``IPFSTracker`` only because automatic collection requires that type.
-    """
+class Tracker(survey_rig.Tracker):
+    """Reports each of its pins as stored, until a test reports something else."""
 
     errors: dict[bytes, str] = field(default_factory=dict)
     damage_found_at: dict[bytes, float] = field(default_factory=dict)
     """The time from which a verification finds each CID damaged. Only that finding changes the status."""
     has_ipfs: bool = True
-    sizes = SimpleNamespace(totals=None)
-    owned_pins = SimpleNamespace(has_ever_unpinned=trio.lowlevel.checkpoint)
 
     def report(self, cid: bytes, status: TrackerStatus, error: str = "") -> None:
         self.special[cid], self.errors[cid] = status, error
@@ -101,8 +95,8 @@ class Tracker(survey_rig.Tracker, IPFSTracker):
     def pinning(self) -> list[PinInfo]:
         return self._infos(TrackerStatus.PINNING)
 
-    async def statuses_at_once(self, _cids: object) -> list[PinInfo]:
-        return []
+    def has_made(self, _cid: bytes) -> bool:
+        return False
 
     def recover_all(self) -> AsyncIterator[PinInfo]:
         return self.status_all(TrackerStatus.PIN_ERROR)
@@ -135,8 +129,12 @@ class Member:
             client=self.client,
             tracker=self.tracker,
             ipfs=self.ipfs,
-        ).content(settings={"gc_watermark": watermark})
-        services = ContentServices(self.tracker, self.ipfs, self.directory)
+        ).content(
+            settings={"gc_watermark": watermark},
+            space=SimpleNamespace(repo_stat=self.ipfs.repo_stat, totals=None),
+            owned_pins=SimpleNamespace(has_ever_unpinned=trio.lowlevel.checkpoint),
+        )
+        services = ContentServices(self.tracker, self.ipfs, self.directory, self.ipfs)
         methods, streams = services.methods(), services.streams()
         if peer in go:
             streams |= REPO_GC.stream_handler(self._collect_as_go)

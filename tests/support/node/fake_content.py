@@ -43,7 +43,7 @@ class FakeContent:
         return PinGate(trio.lowlevel.checkpoint, upload_wait_s=1)
 
     def services(self) -> ContentServices:
-        return ContentServices(self, self, self)  # type: ignore[arg-type]
+        return ContentServices(self, self, self, self)  # type: ignore[arg-type]
 
     async def status(self, cid: bytes) -> PinInfo:
         for info in self.statuses:

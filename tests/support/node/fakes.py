@@ -19,6 +19,7 @@ from keys.peer_id import PeerID
 from node.config import Folder, ServiceJSON, load_config
 from node.config.settings import APIConfig
 from node.content.cluster_pins import NotPinned
+from node.content.members.member_space import MemberSpace
 from node.content.members.member_trackers import MemberTrackers
 from node.content.members.survey_service import report_of
 from node.content.placement.allocation import NotEnoughPeers
@@ -39,22 +40,23 @@ from node.http.backend import Backend
 from node.http.pinning_service import build_pinning_service
 from node.http.rest.app import build_app
 from node.ipfs.activity import Activity
-from node.ipfs.daemon import RemovedBlock
+from node.ipfs.daemon import IPFSDaemon, RemovedBlock
 from node.ipfs.disk import Disk
 from node.ipfs.pin_gate import PinGate
 from node.ipfs.repo_info import PeerGarbage
-from node.monitoring.content_overview import ContentSources
+from node.kubo.health import Health
 from node.monitoring.events import Events
-from node.monitoring.ipfs_space import IPFSSpace
 from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import Election
 from node.monitoring.write_history import WriteHistory
 from node.pinset.scanning import ScanningIndex
 from node.rpc.errors import CallNotSent
 from node.rpc.peer_description import IPFSDescription, PeerDescription
-from node.rpc.peer_report import DiskReport
+from node.rpc.peer_report import ContentReport, DiskReport
 from node.rpc.pin_size import PinSize
+from node.space.ipfs_space import IPFSSpace
 from node.tracker.interface import PinInfo, TrackerStatus
+from node.tracker.parts import TrackerParts
 from pinstate.cid import parse_cid
 from pinstate.log_op import LogOp, OpCodec
 from pinstate.pin import Pin
@@ -454,7 +456,7 @@ class FakeIPFS:
     is_configured = True
     kubo = None
     address = ""
-    disk: Disk = field(default_factory=Disk)
+    disk: Disk = field(default_factory=lambda: Disk(Health()))
     activity: Activity = field(default_factory=Activity)
     gate: PinGate = field(default_factory=lambda: PinGate(trio.lowlevel.checkpoint, 1))
     resolved: dict[str, bytes] = field(default_factory=dict)
@@ -582,16 +584,42 @@ class FakeRaftMonitor:
         return Election(since, "node-c transferred its leadership")
 
 
-class UnmeasuredSpace(IPFSSpace):
-    """Asks no IPFS daemon."""
-
-    def __init__(self) -> None:
-        super().__init__(None, None, SimpleNamespace(is_configured=False))  # type: ignore[arg-type]
+class UnaskedMembers(MemberSpace):
+    """Asks no member for its space."""
 
     async def check(self, *_: object, **__: object) -> None:
         pass
 
-    refresh = check
+
+def space_of(ipfs: IPFSDaemon, flag: Path | None = None) -> IPFSSpace:
+    """Return the measurement of ``ipfs`` for a member whose tracker is idle."""
+    return IPFSSpace(ipfs, TrackerParts(tracker=FakeTracker(), retry_failed=None), flag)
+
+
+class FakeContent:
+    """Stands for ``ContentSources``. Each of ``fields`` returns a field of the report."""
+
+    def __init__(
+        self, space=None, counts=lambda: None, clock_offsets_s=dict, repair_after_s=None, **fields
+    ) -> None:
+        self.space = space or space_of(SimpleNamespace(is_configured=False, disk=Disk(Health())))
+        self.refresh = self.space.refresh
+        self._counts, self._offsets_s = counts, clock_offsets_s
+        self.fields = {"repair_after_s": lambda: repair_after_s, **fields}
+
+    @property
+    def parts(self) -> object:
+        counter = SimpleNamespace(counts=self._counts())
+        return SimpleNamespace(counter=counter, clocks=SimpleNamespace(offsets_s=self._offsets_s()))
+
+    def report(self) -> ContentReport:
+        report = ContentReport(
+            why_full=self.space.why_full(),
+            leftovers=None,
+            is_draining=False,
+            space=self.space.report(),
+        )
+        return replace(report, **{name: read() for name, read in self.fields.items()})
 
 
 class FakeDrain:
@@ -609,7 +637,7 @@ def fake_overview(
     *,
     raft_monitor: object = None,
     events: Events | None = None,
-    space: IPFSSpace | None = None,
+    other_space: MemberSpace | None = None,
     **content: object,
 ) -> Overview:
     """Return the overview of a peer. By default it has won an election if it leads."""
@@ -621,8 +649,11 @@ def fake_overview(
         raft_monitor or FakeRaftMonitor(consensus),  # type: ignore[arg-type]
         events or Events(),
         WriteHistory(consensus),  # type: ignore[arg-type]
+        other_space or UnaskedMembers(None),
         has_ipfs=True,
-        content=ContentSources(space=space or UnmeasuredSpace(), **content),  # type: ignore[arg-type]
+        absence=SimpleNamespace(exists=False),
+        founders=None,
+        content=FakeContent(**content),  # type: ignore[arg-type]
         disk=lambda: DiskReport(is_full=consensus.status().is_disk_full),
     )
 
@@ -655,7 +686,7 @@ def fake_backend(consensus: FakeConsensus, config: APIConfig, **parts: object) -
         "scratch_folder": Path(tempfile.gettempdir()),
         "ipfs": FakeIPFS(),
         "monitor": FakeMonitor(),
-        "is_removed": lambda: consensus.is_removed,
+        "raft_monitor": FakeRaftMonitor(consensus),
     }
     if content := parts.pop("content", None):
         defaults |= {name: part for name, part in vars(content).items() if name in defaults}

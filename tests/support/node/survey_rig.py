@@ -167,7 +167,7 @@ async def surveying(
         cluster = Cluster(world)
         for number, consensus in enumerate([world.leader, *world.followers]):
             host, tracker = world.swarm.host(consensus.peer_id), Tracker(consensus)
-            services = ContentServices(tracker, None, None)
+            services = ContentServices(tracker, None, None, None)
             streams = {} if number in earlier else unusual_stream(consensus, tracker)
             server = RpcServer(
                 services.methods() | consensus_methods(consensus),

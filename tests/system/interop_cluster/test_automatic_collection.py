@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from node.content.upkeep.automatic_collection import QUIET_S
+from node.space.automatic_collection import QUIET_S
 from tests.support.processes.cluster import open_cluster
 from tests.support.processes.daemons import Daemon
 

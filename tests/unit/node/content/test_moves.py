@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -255,8 +256,11 @@ async def test_parts_of_a_sharded_file_cannot_be_changed(autojump_clock, kind) -
 
 
 def cordon_of(peer: PeerID, client: RpcClient | None, flag: Path, able: set[bytes]) -> Cordon:
-    withdraw = partial(able.discard, peer.multihash)
-    return Cordon(peer, client, flag, withdraw=withdraw, able=able.copy, lifetime_s=30)
+    cordon = Cordon(
+        peer, client, flag, candidates=lambda: SimpleNamespace(able=able), lifetime_s=30
+    )
+    cordon.closed.listen(partial(able.discard, peer.multihash))
+    return cordon
 
 
 async def test_member_stays_drained_after_a_restart(tmp_path, nursery, autojump_clock) -> None:

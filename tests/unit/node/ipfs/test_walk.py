@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from contextlib import aclosing
+from dataclasses import replace
 
 import pytest
 
@@ -107,7 +108,7 @@ async def test_links_of_an_unknown_codec_need_a_whole_answer_about_an_intact_cop
 async def test_walk_without_room_for_its_list_fails(tmp_path, monkeypatch) -> None:
     monkeypatch.setattr(scratch_tables, "MAX_MEMORY_BYTES", 0)
     ipfs = Proxy(*LEAVES, ROOT).ipfs
-    ipfs.scratch_folder = tmp_path / "absent"
+    ipfs._config = replace(ipfs._config, scratch_folder=tmp_path / "absent")
     with pytest.raises(IPFSError, match="temporary table"):
         await ipfs.find_fault(ROOT.cid, is_recursive=True)
 

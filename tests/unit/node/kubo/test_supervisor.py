@@ -74,14 +74,17 @@ async def test_kubo_is_restarted_only_for_a_cause_and_with_growing_pauses(
         runs.append(Run(faults.pop(0), dice))
         return runs[-1]
 
+    class Health(supervisor.Health):
+        error = property(lambda _: runs[-1].has("hang"))
+        needs_restart = property(lambda _: runs[-1].has("full disk"), lambda *_: None)
+
+    monkeypatch.setattr(supervisor, "Health", Health)
     monkeypatch.setattr(supervisor.KuboProcess, "start", start)
     monkeypatch.setattr(
         supervisor, "has_room_for_start", lambda _: trio.current_time() >= runs[-1].room_at
     )
     async with ManagedKubo.open(config_of(tmp_path)) as kubo:
         assert min(runs[0].ready_at, runs[0].stopped_at, FIRST_START_S) == trio.current_time()
-        kubo.is_silent = lambda: runs[-1].has("hang")
-        kubo.needs_restart = lambda: runs[-1].has("full disk")
         await eventually(lambda: not faults, within_s=20000, every_s=100)
         await trio.sleep(2 * SILENCE_S)
         assert kubo.is_ready

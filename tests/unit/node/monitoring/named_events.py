@@ -16,6 +16,4 @@ def named_events(names: Mapping[PeerID, str]) -> Events:
             text = re.sub(f"(?<!/){peer}", name, text)
         return text
 
-    events = Events()
-    events.names = SimpleNamespace(with_names=with_names)
-    return events
+    return Events(SimpleNamespace(with_names=with_names))

@@ -6,12 +6,14 @@ import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
+from types import SimpleNamespace
 
 import pytest
 import trio
 
 from node.consensus import Consensus
 from node.monitoring.condition_monitor import ConditionMonitor
+from node.rpc.peer_report import DiskReport
 from node.work.task import run_all
 from raft_over_libp2p.raft.status import RaftStatus
 from tests.support.node.world import PEERS, a_world, three_peers
@@ -43,8 +45,10 @@ async def a_monitor(peer: Peer) -> AsyncIterator[list[tuple[str, str, str]]]:
         peer,  # type: ignore[arg-type]
         peer,  # type: ignore[arg-type]
         events,
-        is_removed=lambda: False,
-        outage=lambda: peer.outage,
+        SimpleNamespace(is_removed=False),
+        peer,
+        SimpleNamespace(exists=False),
+        SimpleNamespace(report=lambda: DiskReport(is_full=False)),
     )
     async with trio.open_nursery() as nursery:
         nursery.start_soon(run_all, monitor.tasks)

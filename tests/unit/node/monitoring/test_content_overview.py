@@ -4,24 +4,23 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 import trio
 
 from node.cli.overview import print_overview
 from node.content.counts.copy_counts import CopyCounts, GroupCounts
+from node.content.members.member_space import MemberSpace
 from node.content.members.member_trackers import MemberTrackers
 from node.ipfs.daemon import RepoStat
 from node.ipfs.repo_info import encode_repo_stat
-from node.monitoring.ipfs_space import IPFSSpace
-from node.monitoring.space_advice import DISK_FULL, INFERRED_DISK_FULL, LIMIT_REACHED
 from node.rpc.asking import ask_description
 from node.rpc.errors import CallTimedOut, RemoteError
 from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.peer_report import ContentReport, PeerReport, SpaceReport, encode_report
 from node.rpc.pin_status import encode_pin_info
 from node.rpc.wire import ErrorType, encode_bytes
+from node.space.advice import DISK_FULL, INFERRED_DISK_FULL, LIMIT_REACHED
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import raw_sha256_cid
 from tests.support.kubo.stocked import stocked_kubo
@@ -32,10 +31,10 @@ from tests.support.node.fakes import (
     C,
     FakeConsensus,
     FakeDirectory,
+    space_of,
 )
 from tests.unit.node.monitoring.overview_rig import OTHER, OWN, counts_with, gathered, metrics_with
 
-NO_IPFS = SimpleNamespace(is_configured=False)
 SPACES = [
     (9, "no provider", ""),
     (10, "no provider", LIMIT_REACHED),
@@ -122,9 +121,9 @@ async def test_own_full_ipfs_daemon_is_shown(
 ) -> None:
     async with stocked_kubo() as (kubo, ipfs), trio.open_nursery() as nursery:
         kubo.overhead_bytes, kubo.limit_bytes, ipfs.disk.is_full = size_bytes, 10, is_disk_full
-        space = IPFSSpace(OWN, None, ipfs)
+        space = space_of(ipfs)
         nursery.start_soon(space.tasks[0].run)
-        await ipfs.repo_stat()
+        await space.repo_stat()
 
         body = await gathered(space=space)
         metrics = await metrics_with(tmp_path, space=space)
@@ -179,9 +178,7 @@ async def test_member_that_reports_no_space_is_asked_for_it(
     other = (
         await gathered(
             client,
-            space=IPFSSpace(
-                OWN, MemberTrackers(FakeConsensus(peer_id=OWN), None, client, None), NO_IPFS
-            ),
+            other_space=MemberSpace(MemberTrackers(FakeConsensus(peer_id=OWN), None, client, None)),
         )
     )["members"][1]
 
@@ -204,9 +201,9 @@ async def test_member_of_release_0_4_shows_its_limit(space: dict, limit_bytes: i
     client = Client({(OTHER, "Cluster.Report"): encode_bytes(json.dumps(report).encode())})
     stat = RepoStat(size_bytes=12, max_bytes=10)
     client.replies[OTHER, "IPFSConnector.RepoStat"] = encode_repo_stat(stat)
-    asker = IPFSSpace(OWN, MemberTrackers(FakeConsensus(peer_id=OWN), None, client, None), NO_IPFS)
+    asker = MemberSpace(MemberTrackers(FakeConsensus(peer_id=OWN), None, client, None))
 
-    other = (await gathered(client, space=asker))["members"][1]
+    other = (await gathered(client, other_space=asker))["members"][1]
 
     assert (limit_bytes, None) == (other["limit_bytes"], other["pinned_bytes"])
 
@@ -236,12 +233,12 @@ async def test_member_of_release_0_3_shows_its_space_until_the_measurement_is_ol
     )
     stat = RepoStat(size_bytes=4, max_bytes=10)
     client.replies[OTHER, "IPFSConnector.RepoStat"] = encode_repo_stat(stat)
-    space = IPFSSpace(OWN, MemberTrackers(FakeConsensus(peer_id=OWN), None, client, None), NO_IPFS)
+    space = MemberSpace(MemberTrackers(FakeConsensus(peer_id=OWN), None, client, None))
 
-    fresh = (await gathered(client, space=space))["members"][1]
+    fresh = (await gathered(client, other_space=space))["members"][1]
     client.replies[OTHER, "IPFSConnector.RepoStat"] = RemoteError("down", ErrorType.SERVER)
     await trio.sleep(60)
-    old = (await gathered(client, space=space))["members"][1]
+    old = (await gathered(client, other_space=space))["members"][1]
 
     assert (fresh["used_bytes"], fresh["free_bytes"]) == (used_bytes, 6)
     assert fresh["limit_bytes"] == (used_bytes and 10)

@@ -43,10 +43,10 @@ async def test_log_waits_for_name_of_new_member_and_events_keep_it_after_removal
 
     raft = SimpleNamespace(leader=lambda: None)
     consensus = SimpleNamespace(peer_id=members[0], peers=lambda: members, raft=raft)
-    events = Events()
-    events.names = Directory(
+    names = Directory(
         consensus, None, SimpleNamespace(call=call), None, peername="twin", version="1"
     )
+    events = Events(names)
     await nursery.start(events.run)
 
     events.add("info", "member", f"{B} was added at /p2p/{B}")
@@ -57,5 +57,5 @@ async def test_log_waits_for_name_of_new_member_and_events_keep_it_after_removal
     expected = [f"twin (...{B[-6:]}) was added at /p2p/{B}", f"...{C[-6:]} was added"]
     assert caplog.messages == expected
     assert [event.text for event in events.latest()] == expected
-    events.names.add_names({C: "told by another member"})
+    names.add_names({C: "told by another member"})
     assert events.latest()[-1].text == "told by another member was added"

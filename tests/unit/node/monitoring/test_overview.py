@@ -121,7 +121,7 @@ async def test_full_disk_does_not_hide_the_problem_of_the_ipfs_daemon(autojump_c
     async with gathering() as overviews:
         overview = overviews.by_peer[overviews.world.leader.peer_id]
         overview.disk = lambda: DiskReport(is_full=True)
-        overview.content = replace(overview.content, ipfs_error=lambda: "Kubo is down")
+        overview.content.fields["ipfs_error"] = lambda: "Kubo is down"
         body = await overview.gather()
 
     assert body["problems"][0].endswith("it continues by itself. Also, Kubo is down")
@@ -172,7 +172,7 @@ async def test_peer_outside_a_cluster_tells_whether_it_asks_to_be_added(
             raft_monitor=RaftMonitor(events, heartbeat_timeout_s=1.0),
             events=events,
         )
-        overview.is_joining = lambda: is_joining
+        overview.absence.exists = is_joining
         problems = (await overview.gather())["problems"]
 
     assert is_joining == any("asks to be added" in problem for problem in problems)

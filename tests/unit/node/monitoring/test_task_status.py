@@ -10,11 +10,11 @@ import pytest
 
 from node.cli.overview import print_tasks
 from node.http.rest.metrics import MetricsHandlers
-from node.monitoring.space_advice import DISK_FULL, LIMIT_REACHED
 from node.monitoring.task_status import failing_tasks, task_status
 from node.rpc.methods import PEER_REPORT
 from node.rpc.peer_report import ContentReport, FailingTasks, PeerReport, encode_report
 from node.rpc.wire import decode_bytes
+from node.space.advice import DISK_FULL, LIMIT_REACHED
 from raft_over_libp2p.errors import MalformedMessage
 from tests.support.node.cluster_fakes import Client
 from tests.support.node.fakes import A, FakeConsensus, ListingTracker, api_config, fake_backend
@@ -39,7 +39,7 @@ async def test_table_has_a_line_for_each_task_and_escapes_errors(autojump_clock,
 async def test_metrics_have_the_known_values_and_no_error(autojump_clock, tmp_path: Path) -> None:
     good, _, bad = await three_tasks()
     backend = fake_backend(FakeConsensus(), api_config(tmp_path), tracker=ListingTracker())
-    backend.overview.member_tasks = lambda: (good, bad)
+    backend.overview.member_tasks = (good, bad)
 
     lines = MetricsHandlers(backend).text().decode().splitlines()
 

@@ -14,7 +14,7 @@ from pinstate.cid import parse_cid
 from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.errors import InconsistentState
-from tests.support.node.fakes import CID_V0, CID_V1
+from tests.support.node.fakes import CID_V0, CID_V1, FakeContent
 from tests.unit.node.monitoring.usage_views import NO_SIZES, NOTHING, view
 
 
@@ -94,7 +94,7 @@ async def _gather(state: object) -> Any:
         return [(parse_cid(CID_V1), 9), (parse_cid(CID_V0), 5)]
 
     peer = SimpleNamespace(gather=gather, largest=largest, state=state)
-    peer.content = SimpleNamespace(counts=lambda: None)
+    peer.content = FakeContent()
     return await gather_usage(peer, peer, peer)
 
 

@@ -63,7 +63,7 @@ async def counting(*, go_members: int = 0) -> AsyncIterator[Cluster]:
             consensus, host = world.peers[peer], world.swarm.host(peer)
             tracker = Tracker(consensus)
             cluster.trackers.append(tracker)
-            services = ContentServices(tracker, None, None)
+            services = ContentServices(tracker, None, None, None)
             methods = services.methods()
             if peer not in [each.peer_id for each in world.followers[:go_members]]:
                 counter = CopyCounter(

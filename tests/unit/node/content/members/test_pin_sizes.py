@@ -44,7 +44,7 @@ async def _size(
         kubo.add_blocks({cid: stored or block})
         if is_hanging:
             kubo.freeze()
-        [serve] = PinSizes(None, None, daemon).methods().values()
+        [serve] = PinSizes(None, None, daemon, daemon).methods().values()
 
         async def call(peer: PeerID, _method: object, argument: bytes, **_: object) -> bytes:
             if peer == GO:
@@ -52,7 +52,9 @@ async def _size(
             return await serve(OWN, argument)
 
         members = SimpleNamespace(peer_id=OWN, peers=lambda: [OWN, GO, HOLDER])
-        sizes = PinSizes(members, SimpleNamespace(call=call), SimpleNamespace(has_daemon=False))
+        sizes = PinSizes(
+            members, SimpleNamespace(call=call), SimpleNamespace(has_daemon=False), None
+        )
         found = await sizes.of(pin)
     return found.size_bytes
 

@@ -13,7 +13,7 @@ from node.content.placement.allocation import Rank
 from node.content.placement.balance import TOLERANCE, Balance
 from node.content.placement.metric_store import Metric
 from node.content.placement.planner import Candidates
-from node.content.placement.room import Room
+from node.space.room import Room
 from pinstate.pin import Pin
 from tests.support.node.cluster_fakes import OWN
 

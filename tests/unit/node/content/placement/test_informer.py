@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from itertools import pairwise
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -12,6 +13,8 @@ from keys.identity import Identity
 from node.content.placement.informer import Informer
 from node.content.placement.metric_store import WITHDRAWN, Metric
 from node.ipfs.daemon import IPFSDaemon
+from node.kubo.health import Health
+from node.work.notice import Notice
 from node.work.task import run_all
 from pinstate.pin import NANOSECONDS_PER_S
 from tests.support.kubo.client import CONFIG, KuboClient
@@ -32,8 +35,13 @@ class World:
         kubo.overhead_bytes, kubo.limit_bytes = 100, 1000
         self.ipfs = IPFSDaemon(KuboClient(kubo), CONFIG)
         self.queue_length = 0
-        self.is_draining = self.is_full = False
+        self.is_draining = self.is_full = self.is_disk_full = self.is_measured = False
+        self.changed, self.closed = Notice(), Notice()
         self.published: list[Metric] = []
+
+    async def repo_stat(self, _wait_s: float):
+        """Replace ``IPFSSpace.repo_stat``."""
+        return await self.ipfs.repo_stat()
 
     def publish(self, metric: Metric) -> None:
         """Replace ``MetricStore.publish``."""
@@ -44,14 +52,13 @@ class World:
         informer = self.informer = Informer(
             self,
             self.floodsub,
-            self.ipfs.identity,
-            self.ipfs.repo_stat,
-            lambda: self.queue_length,
+            SimpleNamespace(identity=self.ipfs.identity, health=Health()),
+            self,
+            self,
+            self,
             metrics_config(**config),
             peer_id=OWN,
             peername="node0",
-            is_closed=lambda: self.is_draining,
-            is_full=lambda: self.is_full,
             clock=wall_clock,
         )
         self._nursery.start_soon(run_all, informer.tasks)
@@ -130,7 +137,7 @@ async def test_full_peer_says_so_in_its_ping_and_withdraws_its_disk_metric_at_on
     world.names()
     world.is_full, world.kubo.overhead_bytes = True, 1000
 
-    world.informer.note_space()
+    world.changed.send()
 
     ping, disk = world.published
     assert json.loads(ping.value)["ipfs_full"] is True
@@ -253,7 +260,7 @@ async def test_metrics_are_withdrawn_at_once_while_the_ipfs_daemon_hangs(
     world.is_draining = True
     world.kubo.freeze()
 
-    world.informer.withdraw()
+    world.closed.send()
 
     assert dict.fromkeys(ALL[1:], WITHDRAWN) == {m.name: m.expires for m in world.published}
 

@@ -104,7 +104,7 @@ async def repairing(settings: Sequence[float | None] = (AFTER_S,) * 3) -> AsyncI
             own = {"repair_after_s": after_s, "follower_mode": after_s is None}
             parts = cluster.parts[name] = member.content(settings=vars(CONFIG) | own)
             counter = parts.counter
-            services = ContentServices(tracker, member.ipfs, None)
+            services = ContentServices(tracker, member.ipfs, None, member.ipfs)
             methods = consensus_methods(consensus) | services.methods() | counter.methods()
             server = RpcServer(methods, streams=services.streams())
             host.serve(PROTOCOL_ID, server.handle)

@@ -12,10 +12,10 @@ import pytest
 from trio.testing import MockClock
 
 from node.content.placement.replaced_pins import successor_of
-from node.content.upkeep.garbage_collection import UNLISTED, Refusal
+from node.content.upkeep.garbage_collection import UNLISTED
 from node.http.proxy.limits import MAX_ARGUMENTS
 from node.ipfs.daemon import RemovedBlock, RepoStat
-from node.ipfs.repo_info import PeerGarbage
+from node.ipfs.repo_info import PeerGarbage, Refusal
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
 from pinstate.pin import Pin, PinMode
 from pinstate.state import PinState

@@ -17,9 +17,8 @@ from typing import Final
 
 import trio
 
-from node.errors import IPFSError
+from node.errors import Cause, IPFSError
 from node.ipfs.daemon import IPFSDaemon
-from node.ipfs.disk import lacks_space
 from node.work.backoff import Backoff
 
 logger = logging.getLogger(__name__)
@@ -39,7 +38,7 @@ class DiskProbe:
         self._flag = flag
         self._was_full = bool(flag and ipfs.is_configured and flag.exists())
         if self._was_full:
-            ipfs.disk.is_full = True
+            ipfs.disk.set_full(is_full=True)
         self._pause_s = 0.0
         self._paused_at = self._succeeded_at = -math.inf
         self._restarts = 0
@@ -81,7 +80,7 @@ class DiskProbe:
 
     async def run(self) -> bool:
         """Probe the disk, and tell whether it has room. Raises ``IPFSError`` for any other failure."""
-        self._ipfs.disk.wants_probe = False
+        self._ipfs.disk.begin_probe()
         try:
             with trio.move_on_after(_PROBE_S):
                 return await self._may_write() and await self._write()
@@ -91,8 +90,8 @@ class DiskProbe:
 
     async def _may_write(self) -> bool:
         if self._restarts != self._ipfs.restarts:
-            self._restarts, self._ipfs.disk.needs_restart = self._ipfs.restarts, False
-        if self._ipfs.disk.needs_restart:
+            self._restarts, self._ipfs.health.needs_restart = self._ipfs.restarts, False
+        if self._ipfs.health.needs_restart:
             return False
         if len(self._garbage) >= _FREE_PROBES:
             gone = await self._ipfs.absent_among(self._garbage)
@@ -105,7 +104,7 @@ class DiskProbe:
         try:
             self._garbage += await self._ipfs.probe_disk()
         except IPFSError as error:
-            if lacks_space(str(error)):
+            if Cause.NO_SPACE in error.causes:
                 return False
             raise
         self._succeeded_at = trio.current_time()

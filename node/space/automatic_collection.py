@@ -8,7 +8,7 @@ Invariants:
    and after pushes that no pin accounts for. After a collection that freed little, only an unpin counts.
    Unpinned copies of uploads cause a collection when they exceed 1 % of the repository, or after an hour.
    The pauses between collections without an unpin grow.
-3. A collection keeps all guards of ``GarbageCollection``, and ends no pause of a failed pin or of healing.
+3. A collection keeps all guards of ``collection_rules``, and ends no pause of a failed pin or of healing.
 4. No collection begins within ``QUIET_S`` after this peer gave up a moved copy, because the new copy may not
    be on disk yet. The same time passes after a start of this peer, and between two collections.
 5. From shortly after a collection is due until it has ended, this peer keeps its moved copies. So
@@ -25,25 +25,26 @@ from __future__ import annotations
 import logging
 import math
 import secrets
-from collections.abc import Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
-from itertools import islice
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol
 
 import trio
 
+from keys.peer_id import PeerID
 from node.consensus import Consensus
-from node.content.members.member_trackers import MemberTrackers
-from node.content.placement.metric_store import MetricStore
-from node.content.upkeep.garbage_collection import GarbageCollection, Refusal
 from node.ipfs.daemon import IPFSDaemon, RepoStat
 from node.ipfs.pin_gate import Leavings
+from node.ipfs.repo_info import PeerGarbage, Refusal
 from node.peers.directory import Directory
 from node.rpc.errors import CALL_FAILED
 from node.rpc.limits import MAX_LISTED_GARBAGE
-from node.tracker.tracker import IPFSTracker
+from node.space.advice import HELD_BACK, why_held_back
+from node.space.collection_rules import Facts, Reason, obstacle_to
+from node.space.ipfs_space import IPFSSpace
+from node.tracker.ownership.owned_pins import OwnedPins
 from node.work.backoff import Backoff
 from node.work.task import BackgroundTask, TaskFailed
 from node.work.worker import Worker
@@ -85,8 +86,15 @@ _BLOCK_BYTES: Final = 256 * 1024
 _UNPINNED_SHARE: Final = 0.05
 """Pushes count as garbage if the repository exceeds the size of its pins by this share."""
 _UNPINS: Final = Leavings.UNPIN | Leavings.PASSED_UPLOAD
-_NAMED_PINS: Final = 3
-_HELD_BACK: Final = "the automatic garbage collection waits, because"
+
+
+class Collector(Protocol):
+    """Surveys the members, and collects: see ``node.content.upkeep.garbage_collection``."""
+
+    def late_upload(self) -> str: ...
+    async def still_blocking(self, pins: Mapping[bytes, str]) -> dict[bytes, str]: ...
+    async def verify_own_copies(self) -> None: ...
+    async def collect_unattended(self, patience_s: float) -> PeerGarbage: ...
 
 
 @dataclass(eq=False, repr=False)
@@ -95,10 +103,11 @@ class AutomaticCollection:
 
     _consensus: Consensus
     _directory: Directory
-    _monitor: MetricStore
-    _trackers: MemberTrackers
+    _full_peers: Callable[[], Collection[PeerID]]
+    _space: IPFSSpace
+    _owned_pins: OwnedPins | None
     _ipfs: IPFSDaemon
-    _garbage: GarbageCollection
+    _garbage: Collector
     _: KW_ONLY
     watermark: float
     """A percentage of the daemon's ``StorageMax``; 0 for off."""
@@ -124,11 +133,13 @@ class AutomaticCollection:
         """When this task began, or its last collection ended."""
         self._is_marked = True
         """Whether ``marker`` may exist."""
-        self._gate.on_unpin = self._unmark  # The setting may be on again after the next start.
-        tracker = self._trackers.own_tracker
-        has_kubo = self._ipfs.is_configured and not self._ipfs.is_store
-        self._tracker = tracker if has_kubo and isinstance(tracker, IPFSTracker) else None
-        if self.watermark and self._tracker:
+        self._gate.unpins.listen(self._unmark)  # The setting may be on again after the next start.
+        if (
+            self.watermark
+            and self._owned_pins
+            and self._ipfs.is_configured
+            and not self._ipfs.is_store
+        ):
             worker = Worker(
                 "automatic-gc",
                 self._step,
@@ -157,24 +168,20 @@ class AutomaticCollection:
         if not await self._is_due():
             self._forget_attempts()
             return None
-        if sharer := self._sharer():
-            self.obstacle = (
-                f"{_HELD_BACK} {sharer} uses the same IPFS daemon; give each member its own, "
-                "or run `raft-node ipfs gc` while no pin is added or moved"
-            )
-            return _BLOCKED_CHECK_S
-        self._note_blocking(await self._garbage.still_blocking(self._blocking))
-        if self._blocking:
-            return _BLOCKED_CHECK_S
-        if reason := self._garbage.late_upload():
-            self.obstacle = f"{_HELD_BACK} {reason}, but `raft-node ipfs gc` would delete them"
-            return None
+        if not (sharer := self._sharer()):
+            self._note_blocking(await self._garbage.still_blocking(self._blocking))
+        facts = Facts(
+            sharer=sharer, blocking=self._blocking, late_upload=self._garbage.late_upload()
+        )
+        if obstacle := obstacle_to(facts):
+            self.obstacle = why_held_back(obstacle)
+            return None if obstacle.reason is Reason.LATE_UPLOAD else _BLOCKED_CHECK_S
         if trio.current_time() >= self._retry_at:
             await trio.sleep(_random_s(_GATHER_S))
             async with self._gate.copies_kept() as moved_at:
                 await trio.sleep_until(max(moved_at, self._quiet_from or 0) + QUIET_S)
                 await trio.sleep(_random_s(_SPREAD_S))
-                if await self._is_due() and not self._sharer():
+                if await self._is_due() and not obstacle_to(Facts(sharer=self._sharer())):
                     await self._attempt()
         return None
 
@@ -190,15 +197,15 @@ class AutomaticCollection:
         if not (leavings := self._leavings):
             return False
         if trio.current_time() >= self._measure_at:
-            self._stat = await self._trackers.repo_stat(self._consensus.peer_id)
+            self._stat = await self._space.repo_stat()
             self._measure_at = trio.current_time() + MEASURE_S
         if not self._expects_garbage(leavings):
             return False
         is_above = 0 < self._stat.max_bytes * self.watermark <= self._stat.size_bytes * 100
-        return is_above or self._consensus.peer_id in self._monitor.full_peers()
+        return is_above or self._consensus.peer_id in self._full_peers()
 
     def _expects_garbage(self, leavings: Leavings) -> bool:
-        if self._ipfs.disk.needs_restart and self._unprompted_at == math.inf:
+        if self._ipfs.health.needs_restart and self._unprompted_at == math.inf:
             return False  # The unpins since the last collection have failed.
         if not self._have_uploads_added_up():
             leavings &= ~Leavings.PASSED_UPLOAD
@@ -210,7 +217,7 @@ class AutomaticCollection:
         return size_bytes > _LITTLE * self._stat.size_bytes or waited_s >= _SMALL_UPLOADS_S
 
     def _has_unpinned_bytes(self) -> bool:
-        totals = self._tracker.sizes.totals if self._tracker else None
+        totals = self._space.totals
         if totals is None or totals.unsized_pins:
             return False
         return totals.pinned_bytes < (1 - _UNPINNED_SHARE) * self._stat.size_bytes
@@ -227,7 +234,7 @@ class AutomaticCollection:
 
     async def _recall_unpins(self) -> None:
         began = trio.current_time()
-        if self._tracker and await self._tracker.owned_pins.has_ever_unpinned():
+        if self._owned_pins and await self._owned_pins.has_ever_unpinned():
             with suppress(OSError):
                 self._is_marked = bool(self.marker and self.marker.exists())
             if not self._is_marked:
@@ -290,17 +297,12 @@ class AutomaticCollection:
 
     def _note_blocking(self, pins: Mapping[bytes, str]) -> None:
         self._blocking, self.obstacle = pins, ""
-        if pins:
+        if obstacle := obstacle_to(Facts(blocking=pins)):
             self._last_blocker = next(iter(pins))
-            named = [f"{cid_text(cid)} ({pins[cid]})" for cid in islice(pins, _NAMED_PINS)]
-            more = f" and {len(pins) - len(named)} more" if len(pins) > len(named) else ""
-            self.obstacle = (
-                f"{_HELD_BACK} it could delete blocks of {', '.join(named)}{more}; "
-                "`raft-node pin status CID` shows why; use `raft-node pin rm` only for pins you do not need"
-            )
+            self.obstacle = why_held_back(obstacle)
         elif self._blocked_attempts > 1:
             self.obstacle = (
-                f"{_HELD_BACK} its last {self._blocked_attempts} attempts found unfinished pins, such as "
+                f"{HELD_BACK} its last {self._blocked_attempts} attempts found unfinished pins, such as "
                 f"{cid_text(self._last_blocker)}; add no pins until it has run"
             )
 

@@ -9,12 +9,12 @@ from functools import partial
 import pytest
 import trio
 
-from node.content.upkeep.automatic_collection import QUIET_S
 from node.content.upkeep.garbage_collection import COMMIT_S
 from node.ipfs.awaited_pins import MAX_UPLOADS
 from node.ipfs.pin_gate import Leavings
 from node.peers.directory import Directory
 from node.rpc.peer_description import IPFSDescription, PeerDescription
+from node.space.automatic_collection import QUIET_S
 from node.tracker.interface import TrackerStatus
 from pinstate.cid import raw_sha256_cid
 from tests.support.node.cluster_fakes import OTHER, OWN, THIRD, Member

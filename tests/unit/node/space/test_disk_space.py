@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.monitoring.disk_space import DiskSpace
+from node.space.disk_space import DiskSpace
 from node.work.task import TaskFailed
 
 MIB = 2**20

@@ -1,13 +1,14 @@
-"""Tells the operator what to do about a full IPFS daemon or store."""
+"""Tells the operator what to do about a full IPFS daemon or store, and about a collection that waits."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from itertools import islice
 from typing import Final
 
 from node.ipfs.disk import DISK_IS_FULL
-from node.monitoring.overview_body import OverviewBody
 from node.rpc.peer_report import SpaceReport
+from node.space.collection_rules import Obstacle, Reason
+from pinstate.cid import cid_text
 
 _GROW: Final = "add a member and run `raft-node pin rebalance`"
 _SHRINK: Final = "remove pins and run `raft-node ipfs gc`; see `raft-node usage`"
@@ -24,6 +25,8 @@ LIMIT_REACHED_IN_0_4: Final = "IPFS is full; raise Datastore.StorageMax, or remo
 """The advice of release 0.4 and older ones. Removing pins alone frees nothing."""
 INFERRED_DISK_FULL: Final = f"{DISK_IS_FULL}; free space, then `raft-node pin recover`"
 """For a Go member, which does not probe its disk."""
+HELD_BACK: Final = "the automatic garbage collection waits, because"
+_NAMED_PINS: Final = 3
 _MUCH_UNPINNED: Final = 0.1
 """The share of a repository that makes a collection the first step."""
 
@@ -46,9 +49,19 @@ def advice(
     return f"IPFS is full, {_UNPINNED}; {wait}run `raft-node ipfs gc`; see `raft-node usage`"
 
 
-def limit_problems(body: OverviewBody) -> Iterator[str]:
-    """Yield a sentence for each member whose disk is full below its limit."""
-    for member in body["members"]:
-        is_below = (member.get("used_bytes") or 0) < (member.get("limit_bytes") or 0)
-        if is_below and member["problem"].startswith(DISK_IS_FULL):
-            yield f"{member['name']}: set Kubo's Datastore.StorageMax to a size that fits its disk"
+def why_held_back(obstacle: Obstacle) -> str:
+    """Return the problem of a member whose automatic collection is due, but may not begin."""
+    reason, text, pins = obstacle
+    if reason is Reason.SHARED_DAEMON:
+        return (
+            f"{HELD_BACK} {text}; give each member its own, "
+            "or run `raft-node ipfs gc` while no pin is added or moved"
+        )
+    if reason is Reason.LATE_UPLOAD:
+        return f"{HELD_BACK} {text}, but `raft-node ipfs gc` would delete them"
+    named = [f"{cid_text(cid)} ({pins[cid]})" for cid in islice(pins, _NAMED_PINS)]
+    more = f" and {len(pins) - len(named)} more" if len(pins) > len(named) else ""
+    return (
+        f"{HELD_BACK} it could delete blocks of {', '.join(named)}{more}; "
+        "`raft-node pin status CID` shows why; use `raft-node pin rm` only for pins you do not need"
+    )

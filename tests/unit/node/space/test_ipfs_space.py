@@ -18,16 +18,17 @@ from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.disk import DISK_IS_FULL, PROBE_BYTES
 from node.ipfs.store import StoreConnector
-from node.monitoring.disk_probe import PAUSES
-from node.monitoring.ipfs_space import CHECK_S, FRESH_S, PAUSE_FACTOR, IPFSSpace
-from node.monitoring.space_advice import DISK_FULL, LIMIT_REACHED, STORE_FULL, advice
 from node.rpc.peer_report import SpaceReport
+from node.space.advice import DISK_FULL, LIMIT_REACHED, STORE_FULL, advice
+from node.space.disk_probe import PAUSES
+from node.space.ipfs_space import CHECK_S, FRESH_S, PAUSE_FACTOR, IPFSSpace
+from node.tracker.parts import parts_of
 from node.work.task import run_all
 from tests.support.kubo import stocked
 from tests.support.kubo.client import CONFIG
 from tests.support.kubo.scripted import canned
 from tests.support.kubo.stocked import StockedKubo, stocked_kubo
-from tests.support.node.fakes import A
+from tests.support.node.fakes import A, space_of
 from tests.support.node.tracker_rig import pin, running
 
 OWN = PeerID.parse(A)
@@ -46,7 +47,7 @@ async def measured(
     flag: Path | None = None,
 ) -> AsyncIterator[tuple[StockedKubo, IPFSDaemon, IPFSSpace]]:
     async with stocked_kubo() as (kubo, ipfs), trio.open_nursery() as nursery:
-        space = IPFSSpace(OWN, None, ipfs, flag=flag)
+        space = space_of(ipfs, flag)
         nursery.start_soon(run_all, space.tasks)
         yield kubo, ipfs, space
         nursery.cancel_scope.cancel()
@@ -97,7 +98,7 @@ async def test_refused_write_makes_the_member_full(
         with pytest.raises(IPFSError, match=f"^{DISK_IS_FULL}: {NO_SPACE}"):
             await write(ipfs)
 
-        assert DISK_FULL == space.why_full(OWN)
+        assert DISK_FULL == space.why_full()
 
 
 async def test_refusal_inside_a_streamed_answer_makes_the_member_full(autojump_clock) -> None:
@@ -115,7 +116,7 @@ async def test_kubo_whose_journal_has_failed_is_full_until_its_restart(autojump_
         await ipfs.identity()
         ipfs.disk.note_error(JOURNAL_FAILED)
         await trio.sleep(5 * PAUSES.longest_s)
-        assert "restart Kubo" in space.why_full(OWN)
+        assert "restart Kubo" in space.why_full()
 
         kubo.stop()
         await trio.sleep(1)
@@ -153,7 +154,7 @@ async def test_full_disk_is_noticed_beside_a_thousand_dead_pins(tmp_path, autoju
     async with running(tmp_path, *dead) as peer:
         kubo, ipfs = peer.ipfs, peer.tracker._ipfs
         kubo.missing = {each.cid for each in dead}
-        space = IPFSSpace(OWN, None, ipfs)
+        space = IPFSSpace(ipfs, parts_of(peer.tracker))
         peer.nursery.start_soon(run_all, space.tasks)
         await trio.sleep(5)
         kubo.is_full = True
@@ -161,7 +162,7 @@ async def test_full_disk_is_noticed_beside_a_thousand_dead_pins(tmp_path, autoju
 
         await trio.sleep(130)
 
-        assert (1001, DISK_FULL) == (peer.tracker.failures[0], space.why_full(OWN))
+        assert (1001, DISK_FULL) == (peer.tracker.failures[0], space.why_full())
         error = (await peer.tracker.status(dead[-1].cid)).error
         assert f"{DISK_IS_FULL}, or no connected IPFS peer provides it" in error
 
@@ -179,12 +180,12 @@ async def test_disk_stays_full_until_a_probe_succeeds_and_failing_probes_slow_do
         await fill(kubo, ipfs)
 
         await trio.sleep(10 * PAUSES.longest_s)
-        assert (0, 12) == (space.report(OWN).free_bytes, kubo.commands.count("block/put"))
+        assert (0, 12) == (space.report().free_bytes, kubo.commands.count("block/put"))
         assert not space.tasks[0].total_failures
 
         kubo.is_full = False
         await trio.sleep(10 * PAUSES.longest_s)
-        assert ("", 13) == (space.why_full(OWN), kubo.commands.count("block/put"))
+        assert ("", 13) == (space.why_full(), kubo.commands.count("block/put"))
 
 
 @pytest.mark.slow
@@ -192,7 +193,9 @@ async def test_room_retries_only_the_refused_pins(tmp_path, autojump_clock) -> N
     refused, malformed = pin("refused"), pin("malformed")
     async with running(tmp_path) as peer:
         kubo = peer.ipfs
-        peer.nursery.start_soon(run_all, IPFSSpace(OWN, None, peer.tracker._ipfs).tasks)
+        peer.nursery.start_soon(
+            run_all, IPFSSpace(peer.tracker._ipfs, parts_of(peer.tracker)).tasks
+        )
         kubo.is_full, kubo.unpinnable = True, {malformed.cid}
         peer.consensus.pin(refused, malformed)
         await trio.sleep(2)
@@ -207,7 +210,7 @@ async def test_room_retries_only_the_refused_pins(tmp_path, autojump_clock) -> N
 @pytest.mark.slow
 async def test_probe_runs_soon_after_the_recovery_of_one_pin(tmp_path, autojump_clock) -> None:
     async with running(tmp_path) as peer:
-        space = IPFSSpace(OWN, None, peer.tracker._ipfs)
+        space = IPFSSpace(peer.tracker._ipfs, parts_of(peer.tracker))
         peer.nursery.start_soon(run_all, space.tasks)
         peer.ipfs.is_full = True
         peer.consensus.pin(refused := pin("refused"))
@@ -290,12 +293,12 @@ async def test_store_is_full_from_a_refused_pin_until_it_has_free_space(
     store = SimpleNamespace(pin=refuse, free_bytes=free_bytes, verify=None, free=99)
     config = replace(CONFIG, node_multiaddr="")
     async with StoreConnector.open_store(store, config, OWN) as ipfs:
-        space = IPFSSpace(OWN, None, ipfs)
+        space = space_of(ipfs)
         nursery.start_soon(run_all, space.tasks)
         with pytest.raises(IPFSError):
             await ipfs.pin(CID)
         await trio.sleep(100)
-        assert (STORE_FULL, SpaceReport(free_bytes=0)) == (space.why_full(OWN), space.report(OWN))
+        assert (STORE_FULL, SpaceReport(free_bytes=0)) == (space.why_full(), space.report())
 
         store.free = 100
         await trio.sleep(PAUSES.longest_s)
@@ -309,7 +312,7 @@ async def test_store_that_refuses_the_same_pin_gets_it_ever_more_rarely(
     refuse = AsyncMock(side_effect=OSError(errno.ENOSPC, "No space left on device"))
     store = SimpleNamespace(pin=refuse, free_bytes=AsyncMock(return_value=10**9), verify=None)
     async with StoreConnector.open_store(store, replace(CONFIG, node_multiaddr=""), OWN) as ipfs:
-        nursery.start_soon(run_all, IPFSSpace(OWN, None, ipfs).tasks)
+        nursery.start_soon(run_all, space_of(ipfs).tasks)
         with trio.move_on_after(3600):
             while True:
                 if not ipfs.disk.is_full:
@@ -323,23 +326,23 @@ async def test_store_that_refuses_the_same_pin_gets_it_ever_more_rarely(
 
 
 async def test_callers_share_a_size_that_is_at_most_a_second_old(autojump_clock) -> None:
-    async with measured() as (kubo, ipfs, _):
+    async with measured() as (kubo, _, space):
         for tick in range(100):
             kubo.overhead_bytes = tick
-            assert tick - (await ipfs.repo_stat()).size_bytes <= 10 * FRESH_S
+            assert tick - (await space.repo_stat()).size_bytes <= 10 * FRESH_S
             await trio.sleep(0.1)
 
         assert kubo.commands.count("repo/stat") <= 10
 
 
 async def test_size_after_a_collection_is_new_even_if_the_daemon_is_slow(autojump_clock) -> None:
-    async with measured() as (kubo, ipfs, _):
+    async with measured() as (kubo, ipfs, space):
         kubo.script("repo/stat", delay_s=7)
         await trio.sleep(35)
         kubo.overhead_bytes = 1
         assert not [block async for block in ipfs.collect_garbage()]
 
-        assert 1 == (await ipfs.repo_stat()).size_bytes
+        assert 1 == (await space.repo_stat()).size_bytes
 
 
 @pytest.mark.slow
@@ -347,14 +350,14 @@ async def test_size_after_a_collection_is_new_even_if_the_daemon_is_slow(autojum
 async def test_slow_daemon_is_asked_rarely_and_delays_no_caller(
     autojump_clock, stat_s: int
 ) -> None:
-    async with measured() as (kubo, ipfs, space):
+    async with measured() as (kubo, _, space):
         kubo.script("repo/stat", delay_s=stat_s)
-        await ipfs.repo_stat()
+        await space.repo_stat()
         with trio.move_on_after(4 * (1 + PAUSE_FACTOR) * stat_s):
             while True:
                 with trio.fail_after(FRESH_S + 0.1):
-                    await ipfs.repo_stat()
-                assert 10 == space.report(OWN).used_bytes
+                    await space.repo_stat()
+                assert 10 == space.report().used_bytes
                 await trio.sleep(5)
 
         assert kubo.commands.count("repo/stat") <= 6
@@ -364,31 +367,31 @@ async def test_slow_daemon_is_asked_rarely_and_delays_no_caller(
 async def test_daemon_that_stops_is_an_error_at_once_and_none_after_its_start(
     autojump_clock, stat_s: int
 ) -> None:
-    async with measured() as (kubo, ipfs, _):
+    async with measured() as (kubo, _, space):
         kubo.script("repo/stat", delay_s=stat_s)
         await trio.sleep(31)
-        await ipfs.repo_stat()
+        await space.repo_stat()
 
         for _ in range(2):
             kubo.stop()
             await trio.sleep(0.01)
             with trio.fail_after(0.1), pytest.raises(IPFSUnavailable):
-                await ipfs.repo_stat()
+                await space.repo_stat()
             await trio.sleep(2)
 
         kubo.start()
         with trio.fail_after(stat_s + 0.1):
-            assert 10 == (await ipfs.repo_stat()).size_bytes
+            assert 10 == (await space.repo_stat()).size_bytes
 
 
 async def test_daemon_that_hangs_gives_no_size(autojump_clock) -> None:
-    async with measured() as (kubo, ipfs, _):
+    async with measured() as (kubo, ipfs, space):
         await ipfs.recent.identity()
         await trio.sleep(2)
         kubo.freeze()
 
         with pytest.raises(trio.TooSlowError), trio.fail_after(30):
-            await ipfs.repo_stat()
+            await space.repo_stat()
 
 
 async def test_limit_is_noticed_soon_after_a_write(autojump_clock) -> None:
@@ -398,7 +401,8 @@ async def test_limit_is_noticed_soon_after_a_write(autojump_clock) -> None:
         await ipfs.pin(CID, max_depth=-1)
         await trio.sleep(CHECK_S)
 
-        assert LIMIT_REACHED == space.why_full(OWN)
+        assert LIMIT_REACHED == space.why_full()
+        assert "the IPFS daemon is full" in ipfs.why_stalled()
 
 
 # -- advice

@@ -9,14 +9,9 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
-from typing import Final
+from dataclasses import dataclass, field
 
-from node.content.placement.allocation import Metrics
 from node.ipfs.blocks import RepoStat
-
-FREE_SPACE: Final = "freespace"
-"""The metric whose weight is the free space in bytes."""
 
 
 @dataclass(slots=True)
@@ -37,7 +32,7 @@ class Room:
     def measure(self, repos: Mapping[bytes, RepoStat], *, has_all: bool) -> None:
         """Take the free space from ``repos``. With ``has_all``, no other member provides blocks."""
         used_bytes = sum(repo.size_bytes for repo in repos.values())
-        self.free_bytes |= {m: repo.max_bytes - repo.size_bytes for m, repo in repos.items()}
+        self.free_bytes |= {m: repo.free_bytes for m, repo in repos.items()}
         self.roomy = frozenset(m for m in repos if has_all and repos[m].max_bytes > used_bytes)
 
     def left_bytes(self, member: bytes) -> float:
@@ -56,17 +51,11 @@ class Room:
             else:
                 self.booked_bytes[member] += size_bytes
 
-    def weighed(self, metrics: Metrics) -> Metrics:
-        """Return ``metrics`` with the space that is left as the weight of ``FREE_SPACE``.
+    def weight(self, member: bytes, published_bytes: int) -> int:
+        """Return the space that is left, divided by 1 + the member's new pins of unknown size.
 
-        That space is divided by 1 + the member's new pins of unknown size. Each pin goes to the greatest
-        weight, so the members get such pins in proportion to their space.
+        Each pin goes to the greatest weight, so the members get such pins in proportion to their space.
+        ``published_bytes`` is the member's own figure, which counts if its free space was not measured.
         """
-        if FREE_SPACE not in metrics:
-            return metrics
-        weighed = {}
-        for member, metric in metrics[FREE_SPACE].items():
-            left = self.free_bytes.get(member, metric.weight) - self.booked_bytes[member]
-            weight = max(left, 0) // (1 + self.unsized_pins[member])
-            weighed[member] = metric if weight == metric.weight else replace(metric, weight=weight)
-        return {**metrics, FREE_SPACE: weighed}
+        left = self.free_bytes.get(member, published_bytes) - self.booked_bytes[member]
+        return max(left, 0) // (1 + self.unsized_pins[member])
