@@ -5,18 +5,24 @@ IPFS Cluster has no ``/health/live`` and ``/health/ready``. Its ``/health`` is i
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
+from keys.peer_id import PeerID
+from node import limits
 from node.content.placement.metric_store import Metric
 from node.http.backend import Backend
 from node.http.errors import APIError
 from node.http.json_objects import JSONObject, json_response
-from node.http.rest.connection_graph import connection_graph
 from node.http.rest.pin_status import asks_only_this_peer
 from node.http.rest.ready import content_obstacle, find_obstacle, kubo_obstacle
 from node.ipfs.repo_info import PeerGarbage, Refusal
+from node.rpc.asking import ask_all, ask_peers
+from node.rpc.methods import SWARM_PEERS
+from node.rpc.peer_description import PeerDescription
 from pinstate.cid import cid_text
 from pinstate.pin_json import time_text
 
@@ -58,7 +64,7 @@ class HealthHandlers:
         return JSONResponse({"ready": False, **obstacle._asdict()}, status_code=503)
 
     async def _graph(self, _: Request) -> Response:
-        return json_response(await connection_graph(self._backend))
+        return json_response(await _connection_graph(self._backend))
 
     async def _alerts(self, _: Request) -> Response:
         return json_response(
@@ -86,6 +92,61 @@ class HealthHandlers:
     async def _metrics(self, request: Request) -> Response:
         latest = self._monitor.latest(request.path_params["name"])
         return json_response([_metric_to_json(latest[peer]) for peer in sorted(latest)])
+
+
+async def _connection_graph(backend: Backend) -> JSONObject:
+    """Return ``api.ConnectGraph`` of IPFS Cluster. A member that does not answer has no links."""
+    graph = _Graph(backend)
+    members = backend.consensus.peers()
+    await ask_all(members, graph.add)
+    return {
+        "cluster_id": str(backend.consensus.peer_id),
+        "id_to_peername": graph.peernames,
+        "ipfs_links": graph.ipfs_links,
+        "cluster_links": graph.cluster_links,
+        "cluster_trust_links": {str(peer): True for peer in members},
+        "cluster_to_ipfs": graph.ipfs_ids,
+    }
+
+
+class _Graph:
+    """Collects which members, and which of their IPFS daemons, are connected. All peer IDs are texts."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self.peernames: dict[str, str] = {}
+        self.cluster_links: dict[str, list[str]] = {}
+        self.ipfs_ids: dict[str, str] = {}
+        self.ipfs_links: dict[str, list[str]] = {}
+
+    async def add(self, member: PeerID) -> None:
+        """Ask ``member`` for the peers that it reaches."""
+        name = str(member)
+        self.cluster_links[name] = []
+        reached = [peer for peer in await self._peers_of(member) if not peer.error]
+        self.cluster_links[name] = [peer.id for peer in reached if peer.id != name]
+        for peer in reached:
+            if peer.id == name:
+                self.peernames[name] = peer.peername
+                await self._add_ipfs(member, peer.ipfs.id)
+
+    async def _add_ipfs(self, member: PeerID, ipfs_id: str) -> None:
+        if ipfs_id:
+            self.ipfs_ids[str(member)] = ipfs_id
+            self.ipfs_links[ipfs_id] = []
+            self.ipfs_links[ipfs_id] = [str(peer) for peer in await self._ipfs_peers_of(member)]
+
+    async def _peers_of(self, member: PeerID) -> Sequence[PeerDescription]:
+        if member == self._backend.consensus.peer_id:
+            return await self._backend.directory.describe_peers()
+        return await ask_peers(self._backend.rpc, member, timeout_s=limits.GRAPH_CALL_S)
+
+    async def _ipfs_peers_of(self, member: PeerID) -> Sequence[PeerID]:
+        if member == self._backend.consensus.peer_id:
+            return await self._backend.ipfs.swarm_peers()
+        return await SWARM_PEERS.call(
+            self._backend.rpc, member, None, timeout_s=limits.GRAPH_CALL_S
+        )
 
 
 def _flag(request: Request, name: str) -> bool:

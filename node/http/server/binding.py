@@ -1,17 +1,29 @@
-"""Opens, describes and closes the listening sockets of an HTTP server."""
+"""Opens, describes and closes the listening sockets of an HTTP server.
+
+A Unix socket has a file, which a crash leaves behind. These rules hold for that file:
+
+1. A file is removed only if it is a socket that refuses connections. A symbolic link is not followed.
+2. A socket also refuses connections between ``bind`` and ``listen``. So a peer locks the folder during
+   these two calls, and also while it tests and removes a file. Without the lock it removes nothing.
+3. The file has the permissions that the umask leaves, as in Go. A client needs the right to write it.
+"""
 
 from __future__ import annotations
 
+import errno
+import fcntl
 import ipaddress
+import os
 import socket
-from collections.abc import Iterable, Mapping
-from contextlib import suppress
+import time
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
+from stat import S_ISSOCK
 from typing import Final, Self, TypeAlias
 
 from node.config.endpoint import Endpoint, TCPEndpoint, UnixEndpoint, parse_endpoint
-from node.http.server import unix_socket
 from raft_over_libp2p.host.resolver import Resolver
 
 Address: TypeAlias = tuple[str, int | None]
@@ -20,6 +32,8 @@ Hosts: TypeAlias = Mapping[str, str | OSError]
 """The IP address of each multiaddr, or the error of its lookup."""
 
 _BACKLOG: Final = 256
+_LOCK_ATTEMPTS: Final = 100
+_LOCK_PAUSE_S: Final = 0.01
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +58,7 @@ class Binding:
         bound = socket.socket(family, socket.SOCK_STREAM)
         try:
             if isinstance(endpoint, UnixEndpoint):
-                unix_socket.listen_at(bound, Path(endpoint.path), _BACKLOG)
+                _listen_at(bound, Path(endpoint.path), _BACKLOG)
                 return cls(bound, (endpoint.path, None))
             bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             # A tuple of host and port would lose the zone of an IPv6 address.
@@ -67,7 +81,7 @@ class Binding:
         self.socket.close()
         path, port = self.address
         if port is None:
-            unix_socket.remove_closed(Path(path))
+            _remove_closed(Path(path))
 
 
 async def look_up_hosts(multiaddrs: Iterable[str]) -> Hosts:
@@ -89,3 +103,57 @@ def is_local(address: Address) -> bool:
     """Tell whether only this machine can connect to a socket that listens at ``address``."""
     host, port = address
     return port is None or ipaddress.ip_address(host).is_loopback
+
+
+def _listen_at(unbound: socket.socket, path: Path, backlog: int) -> None:
+    """Make ``unbound`` listen at ``path``, in place of a socket that nobody listens on.
+
+    Raises:
+        OSError: the path is taken, or its folder is missing or closed to this user.
+
+    """
+    with _locked(path.parent) as is_locked:
+        with suppress(FileNotFoundError):
+            if not S_ISSOCK(path.lstat().st_mode):
+                raise OSError(errno.EEXIST, "A file that is not a socket has this name")
+        if is_locked and _is_stale(path):
+            path.unlink()
+        unbound.bind(str(path))
+        unbound.listen(backlog)
+
+
+def _remove_closed(path: Path) -> None:
+    """Remove the file of a closed socket, unless another program has taken its name meanwhile."""
+    # If the removal fails, the next start retries it.
+    with _locked(path.parent) as is_locked, suppress(OSError):
+        if is_locked and _is_stale(path):
+            path.unlink()
+
+
+def _is_stale(path: Path) -> bool:
+    if path.is_symlink() or not path.is_socket():
+        return False
+    with socket.socket(socket.AF_UNIX) as probe:
+        probe.setblocking(False)  # noqa: FBT003 - A server with a full backlog would block this.
+        return probe.connect_ex(str(path)) == errno.ECONNREFUSED
+
+
+@contextmanager
+def _locked(folder: Path) -> Iterator[bool]:
+    """Try to lock ``folder`` until the block ends, and yield whether that succeeded."""
+    with ExitStack() as stack:
+        is_locked = False
+        with suppress(OSError):
+            descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+            stack.callback(os.close, descriptor)
+            is_locked = _lock(descriptor)
+        yield is_locked
+
+
+def _lock(descriptor: int) -> bool:
+    for _ in range(_LOCK_ATTEMPTS):
+        with suppress(BlockingIOError):
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            return True
+        time.sleep(_LOCK_PAUSE_S)
+    return False

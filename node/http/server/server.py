@@ -6,9 +6,10 @@ The sockets are bound before the daemon starts anything else, so a busy port is 
 from __future__ import annotations
 
 import logging
+import socket
 import ssl
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field, replace
 from errno import EADDRINUSE
 from functools import partial
@@ -25,7 +26,6 @@ from node.errors import ConfigError, ExitCode, NodeError
 from node.http.errors import RETRY_SOON, APIError, Failure
 from node.http.server.binding import Address, Binding, Hosts, is_local
 from node.http.server.connection import ClientStream, Connection, Scheme
-from node.http.server.listener import BatchListener
 
 _log = logging.getLogger(__name__)
 
@@ -218,6 +218,35 @@ class APIServer:
     async def _answer(self, scope: Scope, receive: Receive, send: Send) -> None:
         scope["state"]["max_connections"] = self.max_connections
         await self._app(scope, receive, send)
+
+
+class BatchListener(trio.abc.Listener[trio.SocketStream]):
+    """A listener that lets other tasks run only between batches of connections.
+
+    trio's own listener lets them run after each connection. On a busy server, the last of 256 new
+    clients would wait for a second.
+    """
+
+    def __init__(self, bound: socket.socket, batch_size: Callable[[], int]) -> None:
+        """``batch_size()`` returns the most connections in the next batch, which has at least one."""
+        self._bound = bound
+        self._listener = trio.SocketListener(trio.socket.from_stdlib_socket(bound))
+        self._batch_size = batch_size
+        self._left = 0
+
+    async def accept(self) -> trio.SocketStream:
+        """Return the next connection."""
+        self._left -= 1
+        if self._left > 0:
+            with suppress(OSError):  # trio's listener waits for a client, or reports the error.
+                return trio.SocketStream(trio.socket.from_stdlib_socket(self._bound.accept()[0]))
+        stream = await self._listener.accept()
+        self._left = self._batch_size()
+        return stream
+
+    async def aclose(self) -> None:
+        """Close the socket."""
+        await self._listener.aclose()
 
 
 def _check_access(config: APIConfig, multiaddr: str, bound: Binding) -> None:

@@ -1,8 +1,9 @@
 """The API's server on real sockets of 127.0.0.1."""
 
+import socket
 import ssl
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 
 import httpx
@@ -11,12 +12,13 @@ import trio
 import trio.testing
 from starlette.requests import Request
 from starlette.types import ASGIApp, Receive, Scope, Send
+from trio.testing import assert_checkpoints, assert_no_checkpoints
 
 from node import limits
 from node.errors import ConfigError
 from node.http.body import BodyStream
 from node.http.rest.app import build_app
-from node.http.server.server import APIServer
+from node.http.server.server import APIServer, BatchListener
 from pinstate.pin import Pin
 from pinstate.state import PinState
 from tests.support.node.certificates import self_signed
@@ -334,3 +336,29 @@ def test_a_certificate_that_cannot_be_read_is_named(tmp_path: Path) -> None:
 
     with pytest.raises(ConfigError, match=r"no.pem: .*No such file"):
         APIServer.bind(config)
+
+
+@pytest.mark.parametrize(
+    ("batch_size", "lets_others_run"), [(3, [True, False, False, True]), (0, [True, True])]
+)
+async def test_other_tasks_run_only_between_batches(
+    batch_size: int, lets_others_run: list[bool]
+) -> None:
+    bound = socket.create_server(("127.0.0.1", 0))
+    async with BatchListener(bound, lambda: batch_size) as listener:
+        with ExitStack() as clients:
+            for _ in lets_others_run:
+                clients.enter_context(socket.create_connection(bound.getsockname()))
+            for expected in lets_others_run:
+                with assert_checkpoints() if expected else assert_no_checkpoints():
+                    stream = await listener.accept()
+                await stream.aclose()
+
+
+async def test_listener_waits_for_a_client_if_a_batch_is_not_full(autojump_clock) -> None:
+    bound = socket.create_server(("127.0.0.1", 0))
+    async with BatchListener(bound, lambda: 3) as listener:
+        with socket.create_connection(bound.getsockname()):
+            await (await listener.accept()).aclose()
+        with pytest.raises(trio.TooSlowError), trio.fail_after(1):
+            await listener.accept()

@@ -19,7 +19,6 @@ import pytest
 from node import AsyncClusterClient, ClusterClient
 from node.config import ServiceJSON
 from node.errors import ConfigError, NodeError
-from node.http.server import unix_socket
 from node.http.server.server import APIServer
 from tests.support.node.certificates import self_signed
 from tests.support.node.cli_runner import Run, serving
@@ -101,7 +100,7 @@ def test_stopping_server_leaves_the_socket_of_its_successor(path: Path) -> None:
 def test_socket_that_another_peer_has_only_bound_stays(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(unix_socket, "_LOCK_PAUSE_S", 0)
+    monkeypatch.setattr("node.http.server.binding._LOCK_PAUSE_S", 0)
     lock = os.open(path.parent, os.O_RDONLY)
     fcntl.flock(lock, fcntl.LOCK_EX)
     with socket.socket(socket.AF_UNIX) as other:
