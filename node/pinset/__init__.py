@@ -4,12 +4,11 @@ A daemon or a ``ClusterPeer`` keeps the pinset in SQLite. A bare ``Consensus`` k
 (``pinstate/state.py``). Both pinsets are immutable, so a listing or a snapshot reads one state while the
 peer applies more entries.
 
-- ``machine.py``: decides at the start whether the database fits the log; holds entries back if the disk is
-  slow or full.
+- ``machine.py``: decides at the start whether the database is intact and fits the log; holds entries back
+  if the disk is slow or full.
 - ``stored_state.py``: a pinset: one version of the database, and the changes since then in memory.
 - ``writer.py``: writes those changes in a thread, about once a second, and gives each pin its ``created``.
 - ``database.py``: the tables; keeps replaced rows while a version needs them; verifies checksums.
-- ``index_check.py``: compares the indexes of a small file with its pins at the start.
 - ``digest.py``: the digest of the stored pins, and its checkpoints by log index;
   ``node/monitoring/digest_check.py`` compares them between members.
 - ``loading.py``: builds a new file from a snapshot.

@@ -32,6 +32,7 @@ from msgspec import structs
 from node.pinset import limits
 from node.pinset.backfill import Backfill
 from node.pinset.database import (
+    WRONG_INDEX,
     Database,
     DatabaseDamaged,
     Position,
@@ -42,12 +43,13 @@ from node.pinset.database import (
 )
 from node.pinset.digest import Checkpoint, is_shared
 from node.pinset.index import DatabaseIndex
-from node.pinset.index_check import check_indexes
 from node.pinset.loading import SUFFIX, load, read_digest
 from node.pinset.lookahead import Lookahead
 from node.pinset.reader import Reader
 from node.pinset.stored_state import StoredPinState
+from node.pinset.terms import terms_of
 from node.pinset.writer import Unwritten, Writer
+from pinstate import pin_pb2
 from pinstate.log_op import LogOp, OpCodec
 from pinstate.snapshot import read_records
 from pinstate.state import PinState
@@ -382,7 +384,24 @@ def _check(database: Database, log_id: str, log: LogStore, start: tuple[Index, T
     if _is_small(database) and (report := database.read("PRAGMA quick_check(1)")[0][0]) != "ok":
         raise database.damaged(" ".join(report.split()))
     if _is_small(database) and database.is_indexed:
-        check_indexes(database)
+        _check_indexes(database)
+
+
+def _check_indexes(database: Database) -> None:
+    """Compare the indexes with the pins, because index entries have no checksums.
+
+    This reads the whole database, so nobody may write it meanwhile. Raises ``StorageError``.
+    """
+    sums = {"times": 0, "terms": 0}
+    with database.rows("SELECT cid, created, crc, value FROM pins") as pins:
+        for cid, created_ms, crc, value in pins:
+            terms = terms_of(pin_pb2.Pin.FromString(database.checked(cid, crc, value)))
+            sums["times"] += hash((created_ms, cid))
+            sums["terms"] += sum([hash((term, created_ms)) for term in terms])
+    for table, expected in sums.items():
+        with database.rows(f"SELECT * FROM {table}") as entries:  # noqa: S608 - a constant
+            if sum(map(hash, entries)) != expected:
+                raise database.damaged(WRONG_INDEX)
 
 
 def _check_digest(database: Database, check_cancelled: Callable[[], None]) -> None:
