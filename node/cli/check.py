@@ -11,10 +11,12 @@ from __future__ import annotations
 
 import json
 import math
+import sqlite3
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import chain, filterfalse, islice
+from contextlib import closing, contextmanager
+from itertools import chain, filterfalse, groupby, islice
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import click
@@ -23,7 +25,6 @@ from node import limits
 from node.api.pin_query import PinFields
 from node.cli.cluster_clock import Clock, cluster_clock
 from node.cli.console import print_json, print_table, progress_bar
-from node.cli.differences import Differences, open_differences
 from node.cli.options import Options, api_options
 from node.cli.pin_list import send
 from node.cli.status import get_status, time_for_pinset_s
@@ -39,6 +40,70 @@ _Members: TypeAlias = Mapping[str, Mapping[str, Any]]
 """The result for each member, by its ID."""
 
 _ONLY_KNOWN_OF_PYTHON_PEERS: Final = "expire_at"
+_DIFFERENCES_SCHEMA: Final = """
+    PRAGMA journal_mode = OFF;
+    CREATE TABLE lines (cid TEXT, peer TEXT, line TEXT, comparison INTEGER, PRIMARY KEY (cid, peer));
+"""
+
+
+class Differences:
+    """The lines of ``GET /raft/check`` that each comparison so far has had.
+
+    All pins may differ, and their lines may not fit in memory. So they are in a temporary database.
+    """
+
+    def __init__(self, database: sqlite3.Connection) -> None:
+        self._database = database
+        self._comparison = 0
+
+    def begin_again(self) -> None:
+        """From now on, only those lines count that are added once more."""
+        self._comparison += 1
+
+    def add(self, line: Mapping[str, Any]) -> None:
+        """Add the difference of one pin at one member."""
+        row = ((line["here"] or line["there"])["cid"], line["peer"], json.dumps(line))
+        if self._comparison:
+            self._database.execute(
+                "UPDATE lines SET comparison = comparison + 1 "
+                "WHERE cid = ? AND peer = ? AND line = ? AND comparison = ?",
+                (*row, self._comparison - 1),
+            )
+        else:
+            self._database.execute("INSERT OR REPLACE INTO lines VALUES (?, ?, ?, 0)", row)
+
+    def count_pins(self) -> int:
+        """Return the number of pins that differ at any member."""
+        return int(self._select("count(DISTINCT cid)").fetchone()[0])
+
+    def count_at(self, peer: str) -> int:
+        """Return the number of pins that differ at the member ``peer``."""
+        return int(self._select("count(*)", "AND peer = ?", peer).fetchone()[0])
+
+    def __iter__(self) -> Iterator[dict[str, Any]]:
+        """Yield the lines in the order of their arrival."""
+        return (json.loads(line) for (line,) in self._select("line", "ORDER BY rowid"))
+
+    def by_pin(self) -> Iterator[list[dict[str, Any]]]:
+        """Yield the lines of each pin."""
+        for _, rows in groupby(self._select("cid, line", "ORDER BY cid"), lambda row: row[0]):
+            yield [json.loads(line) for _, line in rows]
+
+    def _select(self, columns: str, rest: str = "", *values: str) -> sqlite3.Cursor:
+        query = f"SELECT {columns} FROM lines WHERE comparison = ? {rest}"  # noqa: S608 - constants
+        return self._database.execute(query, (self._comparison, *values))
+
+
+@contextmanager
+def _open_differences() -> Iterator[Differences]:
+    """Yield no differences yet. The block raises NodeError if their file cannot be written."""
+    try:
+        # For the empty name, SQLite creates a file without a name as soon as its cache is full.
+        with closing(sqlite3.connect("")) as database:
+            database.executescript(_DIFFERENCES_SCHEMA)
+            yield Differences(database)
+    except sqlite3.Error as error:
+        raise NodeError(f"cannot keep the differences in TMPDIR or /var/tmp: {error}") from error
 
 
 @click.command("check")
@@ -60,7 +125,7 @@ def check_command(options: Options, *, repair: bool, merge: bool) -> None:
     """
     if repair and merge:
         raise click.UsageError("give --repair first, and --merge in a second run")
-    with options.client() as client, open_differences() as found:
+    with options.client() as client, _open_differences() as found:
         members = _compare(client, found)
         if found.count_pins():
             # A member may not have applied the latest writes when it was asked.
