@@ -3,7 +3,7 @@
 - ``component``, ``arguments``, ``interface``: ``Consensus``, the counterpart of IPFS Cluster's component.
 - ``forwarding``: runs an operation on the leader, which may be a Go peer.
 - ``conditional``, ``write_groups``, ``rollback``: changes of pins that depend on the current pinset.
-- ``membership``, ``joining``, ``voters``, ``member_addresses``: change the members and their addresses.
+- ``membership``, ``voters``, ``member_addresses``: change the members and their addresses.
 - ``majority_rule``, ``voter_survey``, ``topology``: refuse a change of voters that would stop the writes.
 - ``history``, ``lineage``, ``digests``: identify a pinset, so that members can compare theirs.
 - ``loading``, ``readiness``: whether this peer can answer about pins, and another one can apply entries.

@@ -12,9 +12,8 @@ from libp2p.peer.id import ID
 
 from keys.peer_id import PeerID
 from node.consensus import Consensus
-from node.consensus.joining import joining_methods
 from node.consensus.policy import policy_of
-from node.consensus.services import consensus_methods
+from node.consensus.services import consensus_methods, joining_methods
 from node.consensus_config import ConsensusConfig
 from node.daemon.interpreter import tune_interpreter
 from node.rpc.server import RpcServer

@@ -12,8 +12,8 @@ from multiaddr import Multiaddr
 
 from keys.peer_id import PeerID
 from node.consensus import Consensus
-from node.consensus.joining import joining_methods
 from node.consensus.policy import policy_of
+from node.consensus.services import joining_methods
 from node.rpc.peer_description import PeerDescription, encode_description
 from node.rpc.remote_method import Method
 from node.rpc.server import RpcServer

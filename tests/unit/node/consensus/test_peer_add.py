@@ -10,8 +10,8 @@ import trio
 from multiaddr import Multiaddr
 
 from keys.peer_id import PeerID
-from node.consensus.joining import peer_add_method
 from node.consensus.policy import policy_of
+from node.consensus.services import peer_add_method
 from node.peers.directory import Directory
 from node.rpc.client import RpcClient
 from node.rpc.errors import RemoteError
