@@ -70,21 +70,27 @@ class Circuits:
     """The relayed connections of one swarm."""
 
     def __init__(
-        self, swarm: Swarm, transport: TCPTransport, dialler: Dialler, nursery: trio.Nursery
+        self, swarm: Swarm, transport: TCPTransport, dialler: Dialler, dial_timeout_s: float
     ) -> None:
-        """Run the tasks in ``nursery``. Circuits are in the private network of ``transport``."""
+        """Circuits are in the private network of ``transport``."""
         self.is_member: Callable[[str], bool] = lambda _: False
         """Tells whom to ask for circuits. A peer that is no member itself asks every connected peer."""
         self.call_protocols: Collection[str] = ()
         """The protocols with one stream for each call. A replaced circuit stays open for such streams."""
-        self.dial_timeout_s = limits.CIRCUIT_DIAL_S
+        self.dial_timeout_s = dial_timeout_s
         """The timeout of a direct dial of a relayed peer. A circuit gets at least ``CIRCUIT_DIAL_S``."""
         self._swarm = swarm
         self._transport = transport
         self._dialler = dialler
-        self._nursery = nursery
+        self._nursery: trio.Nursery
         self._attempts: dict[ID, _Attempt] = {}
         self._handshakes = trio.CapacityLimiter(limits.MAX_CIRCUIT_HANDSHAKES)
+
+    async def run(self, task_status: trio.TaskStatus[None]) -> None:
+        """Run the tasks that dial and replace circuits, until cancelled. Start this before any dial."""
+        async with trio.open_nursery() as self._nursery:
+            task_status.started()
+            await trio.sleep_forever()
 
     @property
     def _circuit_timeout_s(self) -> float:

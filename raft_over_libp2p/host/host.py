@@ -7,7 +7,7 @@ import os
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
-from typing import Any, cast
+from typing import cast
 
 import libp2p.network.connection.swarm_connection as swarm_connection_module
 import trio
@@ -54,24 +54,35 @@ class AnnouncingHost(BasicHost):
     of the protocol as long as the connection lasts.
     """
 
-    circuits: Circuits
-    """Set when the host runs."""
-
-    def __init__(self, network: Swarm, bare: BareProtocols, **options: Any) -> None:  # noqa: ANN401
-        """Use ``network``, whose muxer serves the protocols in ``bare``."""
-        self.advertised: tuple[Multiaddr, ...] = ()
+    def __init__(
+        self,
+        network: Swarm,
+        transport: TCPTransport,
+        *,
+        is_private: bool,
+        advertised: Sequence[Multiaddr] | None,
+        dial_timeout_s: float,
+    ) -> None:
+        """Use ``network``, and give it the muxer and the stream guard of this package."""
+        self.advertised = tuple(advertised or ())
         """The addresses in identify's answer, if not those that the host listens on."""
-        self.hides_listen_addrs = False
+        self.hides_listen_addrs = advertised is not None
         """Whether identify's answer has no address while ``advertised`` is empty."""
-        self.is_private = False
+        self.is_private = is_private
         """Whether only peers with the cluster's secret can connect."""
         self.book = AddressBook()
         self.dialler = Dialler(network, self.book)
         self.relay = Relay(network)
-        self._bare = bare
+        self.circuits = Circuits(network, transport, self.dialler, dial_timeout_s)
+        self._bare = BareProtocols()
+        # py-libp2p ignores a muxer class registered for yamux (upstream fault 12), so replace its negotiator.
+        network.upgrader.muxer_multistream = YamuxMuxer(self._bare)
         self._changed: trio.Event | None = None
         self._is_announced = True
-        super().__init__(network, addrs_factory=self._announced, **options)
+        super().__init__(
+            network, addrs_factory=self._announced, disable_identify_address_discovery=True
+        )
+        network.set_stream_handler(StreamGuard(network.common_stream_handler, guards_program=True))
 
     def _announced(self, listening: Sequence[Multiaddr]) -> list[Multiaddr]:
         return list(self.advertised if self.advertised or self.hides_listen_addrs else listening)
@@ -348,6 +359,7 @@ async def open_swarm(
     *,
     previous_secret: ClusterSecret | None = None,
     max_connections: int = limits.MAX_CONNECTIONS,
+    dial_timeout_s: float = limits.CIRCUIT_DIAL_S,
     announce_multiaddrs: Sequence[Multiaddr] | None = None,
 ) -> AsyncIterator[PeerSwarm]:
     """Run a host with ``identity`` in the private network of ``secret`` until the block ends.
@@ -355,6 +367,8 @@ async def open_swarm(
     Peers that still have only the ``previous_secret`` are in the same network.
 
     Without ``listen_multiaddrs`` the host only dials, until :meth:`PeerSwarm.listen` is called.
+    ``dial_timeout_s`` limits each direct dial that would replace a circuit. A value above the default
+    also gives a circuit more time to open.
     ``announce_multiaddrs`` is deprecated: use :meth:`PeerSwarm.advertise`.
 
     Raises:
@@ -366,12 +380,16 @@ async def open_swarm(
         None if secret is None else secret.reveal(),
         None if previous_secret is None else previous_secret.reveal(),
     )
-    host, swarm = _new_host(identity, transport, max_connections)
-    host.is_private = secret is not None
+    swarm = _new_swarm(identity, transport, max_connections)
+    host = AnnouncingHost(
+        swarm,
+        transport,
+        is_private=secret is not None,
+        advertised=announce_multiaddrs,
+        dial_timeout_s=dial_timeout_s,
+    )
     if announce_multiaddrs is not None:
         warn_deprecated("open_swarm(announce_multiaddrs)", "PeerSwarm.advertise")
-        host.advertised = tuple(announce_multiaddrs)
-        host.hides_listen_addrs = True
     failure: Exception | None = None
     async with AsyncExitStack() as stack:
         stack.enter_context(libp2p_off_stderr())
@@ -379,17 +397,12 @@ async def open_swarm(
         await stack.enter_async_context(host.run(listen_addrs=[]))
         nursery = await stack.enter_async_context(trio.open_nursery())
         nursery.start_soon(host.announce_changes)
-        host.circuits = Circuits(swarm, transport, host.dialler, nursery)
+        await nursery.start(host.circuits.run)
         try:
             # The auto-connector dials every peer in the peerstore, also removed members.
             await swarm.auto_connector.stop()
             peer_swarm = PeerSwarm(
-                host,
-                PeerID.parse(str(host.get_id())),
-                host.book,
-                host.dialler,
-                swarm,
-                transport,
+                host, identity.peer_id, host.book, host.dialler, swarm, transport
             )
             await peer_swarm.listen(listen_multiaddrs)
             yield peer_swarm
@@ -401,9 +414,7 @@ async def open_swarm(
         raise failure
 
 
-def _new_host(
-    identity: Identity, transport: TCPTransport, max_connections: int
-) -> tuple[AnnouncingHost, Swarm]:
+def _new_swarm(identity: Identity, transport: TCPTransport, max_connections: int) -> Swarm:
     key_pair = key_pair_of(identity)
     swarm = new_swarm(
         key_pair=key_pair,
@@ -425,12 +436,7 @@ def _new_host(
     )
     if not isinstance(swarm, Swarm):
         raise TypeError(f"py-libp2p made a {type(swarm).__name__}, not a Swarm")
-    # py-libp2p ignores a muxer class registered for yamux (upstream fault 12), so replace its negotiator.
-    bare = BareProtocols()
-    swarm.upgrader.muxer_multistream = YamuxMuxer(bare)
-    host = AnnouncingHost(swarm, bare, disable_identify_address_discovery=True)
-    swarm.set_stream_handler(StreamGuard(swarm.common_stream_handler, guards_program=True))
-    return host, swarm
+    return swarm
 
 
 async def _listen(swarm: Swarm, transport: TCPTransport, address: Multiaddr) -> None:
