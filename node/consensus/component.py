@@ -207,32 +207,17 @@ class Consensus:
         """
         founders = None if cluster_peers is None else founder_multiaddrs(cluster_peers)
         config = checked("config", config or ConsensusConfig(), ConsensusConfig)
-        consensus = cls(PeerID.of(peer_id), config, addresses or NoAddresses())
-        state = checked("state", state or PinState(), PinState)
-        if database is not None:
-            applied = consensus._membership.apply
-            if isinstance(addresses, SwarmAddresses) and not sync_inline:
-                consensus._peerstore = addresses
-            save = consensus._peerstore.save if consensus._peerstore else lambda: None
-            consensus._database = DatabaseFSM(
-                database, state, applied, is_inline=sync_inline, before_write=save
-            )
+        own, state = PeerID.of(peer_id), checked("state", state or PinState(), PinState)
+        consensus = cls(
+            own, config, addresses or NoAddresses(), state, database, sync_inline=sync_inline
+        )
         with single_error(), damage_alone():
             async with AsyncExitStack() as stack:
                 if consensus._database is not None:
                     stack.push_async_callback(consensus._database.close)
                 nursery = await stack.enter_async_context(trio.open_nursery())
                 await nursery.start(
-                    partial(
-                        consensus._run,
-                        transport,
-                        founders,
-                        data_folder,
-                        state,
-                        fs=fs,
-                        member_file=member_file,
-                        sync_inline=sync_inline,
-                    )
+                    consensus._run, transport, founders, data_folder, fs, member_file
                 )
                 try:
                     yield consensus
@@ -241,13 +226,25 @@ class Consensus:
                         await consensus.shutdown()
 
     def __init__(
-        self, peer_id: PeerID, config: ConsensusConfig, addresses: SwarmAddresses | NoAddresses
+        self,
+        peer_id: PeerID,
+        config: ConsensusConfig,
+        addresses: SwarmAddresses | NoAddresses,
+        state: PinState | None = None,
+        database: Path | None = None,
+        *,
+        sync_inline: bool = False,
     ) -> None:
         self.peer_id = peer_id
         self._config = config
         self._forwarder = Forwarder(config)
-        self._membership = ClusterMembership(self._running_oplog, self._forwarder, addresses)
-        self._voters = Voters(lambda: self.raft, self._forwarder)
+        self._initial_state = state or PinState()
+        self._sync_inline = sync_inline
+        self._relay_report: Callable[[], RelayReport] = RelayReport
+        self._membership = ClusterMembership(
+            self._running_oplog, self._forwarder, addresses, self._relays
+        )
+        self._voters = Voters(lambda: self.raft, self._forwarder, self._relays)
         self._oplog: OpLog[PinState, LogOp] | None = None
         self._cluster_store = ClusterStore("", ServerID(str(peer_id)))
         self._opened_index = 0
@@ -255,6 +252,16 @@ class Consensus:
         self._peerstore: SwarmAddresses | None = None
         """The peer addresses, if a thread saves them.
         That requires a database, whose writer waits until they are saved."""
+        if database is not None:
+            if isinstance(addresses, SwarmAddresses) and not sync_inline:
+                self._peerstore = addresses
+            self._database = DatabaseFSM(
+                database,
+                self._initial_state,
+                self._membership.apply,
+                is_inline=sync_inline,
+                before_write=self._peerstore.save if self._peerstore else lambda: None,
+            )
         self._write_groups: WriteGroups
         self._unstored_pins = UnstoredPins()
         self._tasks: trio.Nursery
@@ -269,11 +276,8 @@ class Consensus:
         transport: Transport,
         founders: Sequence[str] | None,
         data_folder: Path,
-        state: PinState,
-        *,
         fs: FileSystem | None,
         member_file: MemberFile | None,
-        sync_inline: bool,
         task_status: trio.TaskStatus[None],
     ) -> None:
         snapshots = self._config.raft_max_snapshots
@@ -290,9 +294,7 @@ class Consensus:
                     folder.bootstrap(first, GoConfigurationCodec())
                 self._membership.remember_founders(founders or (), self.peer_id)
                 async with (
-                    self._open_oplog(
-                        folder, transport, state, sync_inline=sync_inline
-                    ) as self._oplog,
+                    self._open_oplog(folder, transport) as self._oplog,
                     trio.open_nursery() as nursery,
                 ):
                     self._tasks = nursery
@@ -310,17 +312,17 @@ class Consensus:
             self._stopped.set()
 
     def _open_oplog(
-        self, folder: DataFolder, transport: Transport, state: PinState, *, sync_inline: bool
+        self, folder: DataFolder, transport: Transport
     ) -> AbstractAsyncContextManager[OpLog[PinState, LogOp]]:
         if self._database is not None:
             return self._database.serve(folder, self.history().log_id, transport, self._config.raft)
         return OpLog.open(
             folder=folder,
             transport=transport,
-            state=state,
+            state=self._initial_state,
             codec=OpCodec(),
             config=self._config.raft,
-            sync_inline=sync_inline,
+            sync_inline=self._sync_inline,
             applied=self._membership.apply,
             check=OpCodec().check,
         )
@@ -378,7 +380,10 @@ class Consensus:
 
     def set_relay_report(self, report: Callable[[], RelayReport]) -> None:
         """Tell the check of a removal which circuits this peer uses and carries."""
-        self._membership.relay_report = self._voters.relay_report = report
+        self._relay_report = report
+
+    def _relays(self) -> RelayReport:
+        return self._relay_report()
 
     # -- the pinset
 

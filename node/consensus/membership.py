@@ -87,11 +87,12 @@ class ClusterMembership:
         oplog: Callable[[], OpLog[PinState, LogOp]],
         forwarder: Forwarder,
         addresses: SwarmAddresses | NoAddresses,
+        relay_report: Callable[[], RelayReport],
     ) -> None:
         """``oplog()`` returns the running log, or raises ``ProposalRefused`` after a shutdown."""
         self._oplog = oplog
         self._forwarder = forwarder
-        self.relay_report: Callable[[], RelayReport] = RelayReport
+        self._relay_report = relay_report
         self._addresses = addresses
         self._logged: set[PeerID] = set()
         """The peers with an address in the log."""
@@ -395,7 +396,7 @@ class ClusterMembership:
         async def as_follower(leader: PeerID, left_s: float) -> None:
             client = self._forwarder.client
             await check_removal_as_follower(
-                raft, client, member, leader, self.relay_report, timeout_s=left_s
+                raft, client, member, leader, self._relay_report, timeout_s=left_s
             )
 
         try:
@@ -414,13 +415,13 @@ class ClusterMembership:
         self, member: ServerID, deadline: float, checked: CheckedChange
     ) -> None:
         raft, left_s = self._oplog().raft, deadline - trio.current_time()
-        relays = set(self.relay_report().relayed.values())
+        relays = set(self._relay_report().relayed.values())
         staying = set(raft.configuration().ids) - {member}
         is_needed = member == raft.server_id or not relays <= staying
         if is_needed and self._forwarder.has_client:
             client, kind = self._forwarder.client, ChangeKind.REMOVE_SERVER
             await check_successor(
-                raft, client, kind, member, checked, self.relay_report, timeout_s=left_s
+                raft, client, kind, member, checked, self._relay_report, timeout_s=left_s
             )
 
     async def _remove(

@@ -61,11 +61,16 @@ async def refuse_leader(leader: PeerID, _timeout_s: float) -> NoReturn:
 class Voters:
     """Promotes and demotes members, on any member. Errors are those of ``Consensus``."""
 
-    def __init__(self, raft: Callable[[], Raft[bytes, PinState]], forwarder: Forwarder) -> None:
+    def __init__(
+        self,
+        raft: Callable[[], Raft[bytes, PinState]],
+        forwarder: Forwarder,
+        relay_report: Callable[[], RelayReport],
+    ) -> None:
         """``raft()`` returns the running server, or raises ``ProposalRefused`` after a shutdown."""
         self._raft = raft
         self._forwarder = forwarder
-        self.relay_report: Callable[[], RelayReport] = RelayReport
+        self._relay_report = relay_report
 
     async def promote(
         self, peer: PeerID, *, timeout_s: float | None, forwarded_by: PeerID | None
@@ -126,7 +131,7 @@ class Voters:
                     kind,
                     member,
                     checked,
-                    self.relay_report,
+                    self._relay_report,
                     timeout_s=_left_s(deadline),
                 )
                 voters = sorted(checked.voters, key=lambda voter: (voter not in working, voter))
