@@ -133,11 +133,13 @@ def ipfs_gc(options: Options, *, local: bool, force: bool) -> None:
     rows, pins = [], dict[str, str]()
     for peer_id, peer in sorted(answer["peer_map"].items()):
         keys = peer.get("keys") or []
-        notes = [text for text in (peer.get("error"), *(key.get("error") for key in keys)) if text]
-        unlisted = [match for note in notes if (match := _UNLISTED.fullmatch(note))]
-        removed = sum(not key.get("error") for key in keys) + sum(int(m[1]) for m in unlisted)
-        errors = "; ".join(note for note in notes if not _UNLISTED.fullmatch(note))
-        rows.append((peer.get("peername") or peer_id, str(removed), errors))
+        removed, failures = sum(not key.get("error") for key in keys), []
+        for note in filter(None, (each.get("error") for each in (peer, *keys))):
+            if unlisted := _UNLISTED.fullmatch(note):
+                removed += int(unlisted[1])
+            else:
+                failures.append(note)
+        rows.append((peer.get("peername") or peer_id, str(removed), "; ".join(failures)))
         pins |= {pin["cid"]: pin["reason"] for pin in peer.get("pins", ())}
     if options.is_json:
         print_json(answer)
