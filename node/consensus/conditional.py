@@ -64,8 +64,6 @@ MAX_REQUEST_BYTES: Final = MAX_RPC_MESSAGE_BYTES - 8 * 1024
 OWN_STATE_S: Final = 2.0
 """For a follower to apply the changes after the leader has responded."""
 
-PinChange: TypeAlias = tuple[Pin | None, Pin | None]
-"""The expected pin, or None if it must be absent; and the new pin, or None to remove it."""
 _PinLog: TypeAlias = OpLog[PinState, LogOp]
 _Request: TypeAlias = Annotated[
     list[tuple[bytes, bytes]], msgspec.Meta(max_length=MAX_REQUEST_CHANGES)
