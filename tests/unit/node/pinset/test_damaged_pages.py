@@ -18,10 +18,10 @@ from node.pinset.loading import load
 from node.pinset.scratch_tables import ScratchFailed, ScratchTables
 from node.pinset.search import PinSearch
 from node.pinset.stored_state import StoredPinState
-from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.errors import RaftError
+from tests.support.kubo.stocked import cid
 from tests.support.node.sqlite_damage import SEEDS, Damage, damages, shrink_pages
 from tests.support.node.tracker_rig import running
 from tests.support.node.world import PEERS, a_world
@@ -29,9 +29,7 @@ from tests.unit.node.pinset.database_rig import alone, execute
 
 pytestmark = pytest.mark.slow
 
-PINS = [
-    Pin.of(raw_sha256_cid(b"%d" % n), name=f"pin {n:030}", timestamp=10**18) for n in range(150)
-]
+PINS = [Pin.of(cid(n), name=f"pin {n:030}", timestamp=10**18) for n in range(150)]
 SEARCHES = PinSearch(), PinSearch(name_prefix="pin"), PinSearch(holder=PEERS[0].multihash)
 
 
