@@ -29,13 +29,13 @@ from node.rpc.asking import ask_description, call_each
 from node.rpc.client import RpcClient
 from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.peer_report import ContentReport, PeerReport, why_not_ready
-from node.rpc.pin_status import TrackerStatus, encode_status
+from node.rpc.pin_status import PinInfo, TrackerStatus, encode_pin_info
 from node.rpc.server import RpcServer
 from node.rpc.unusual import Answer, Closing, Opening, Question
 from node.swarm.addresses import SwarmAddresses
 from node.swarm.own_addresses import own_addresses
 from node.swarm.plain_host import PlainHost
-from pinstate import go_msgpack, pin_protobuf
+from pinstate import pin_protobuf
 from pinstate.pin import Pin, PinType
 
 _NO_IPFS: Final = "this peer has no IPFS daemon (it only takes part in the consensus)"
@@ -146,8 +146,8 @@ class BareMember:
     def _encode(self, pin: Pin, status: TrackerStatus) -> bytes:
         # Members read this peer's clock from the status of a CID that is not pinned.
         since = pin.timestamp or time.time_ns()
-        fields = b"\xa2st" + go_msgpack.pack_int(status), b"\xa2ts" + go_msgpack.pack_time(since)
-        return encode_status(pin.cid, pin, self._consensus.peer_id, fields)
+        own = self._consensus.peer_id
+        return encode_pin_info(PinInfo(cid=pin.cid, status=status, since=since, peer=own, pin=pin))
 
 
 def _status_of(pin: Pin) -> TrackerStatus:
