@@ -13,17 +13,21 @@ from __future__ import annotations
 
 import inspect
 import re
+import zlib
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import suppress
-from itertools import chain
+from itertools import chain, product
 from typing import Any, Final, Generic, Self, TypeVar, get_type_hints
 
 import msgspec
 
 from raft_over_libp2p.errors import LocalProtocolError
 from raft_over_libp2p.json_losses import Losses, records_in
-from raft_over_libp2p.json_whitespace import from_whitespace, to_whitespace
-from raft_over_libp2p.limits import MAX_ENTRY_DATA_BYTES, MAX_JSON_NESTING
+from raft_over_libp2p.limits import (
+    MAX_ENTRY_DATA_BYTES,
+    MAX_JSON_NESTING,
+    MAX_SNAPSHOT_IN_MEMORY_BYTES,
+)
 from raft_over_libp2p.object_graph import Editor, Path, find_not_finite, shared_parts
 from raft_over_libp2p.state_comparison import SplitObject, check_only_fields, check_same_state
 
@@ -32,6 +36,8 @@ Op = TypeVar("Op")
 _EXACT: Final = b"\t"
 _NOT_FINITE: Final = re.compile(rb"\xcb[\x7f\xff][\xf0-\xff]")
 _SHARED: Final = b"\r\t\r"
+_DIGITS: Final = b" \t\n\r"
+_BYTES: Final = tuple(map(bytes, product(_DIGITS, repeat=4)))
 
 
 class JSONCodec(Generic[Op]):
@@ -225,3 +231,24 @@ def _verify(state: JSONState, data: bytes) -> None:
             raise
         decoded.adopt(state.decode_snapshot([data]))  # It may convert a field, or rebuild an index.
         check_same_state(state, decoded)
+
+
+def to_whitespace(data: bytes) -> bytes:
+    """Compress ``data``, and write it in base 4 with JSON's four white space characters.
+
+    The decoders of earlier releases skip white space after a JSON value.
+    """
+    return b"".join([_BYTES[byte] for byte in zlib.compress(data)])
+
+
+def from_whitespace(space: bytes) -> bytes:
+    """Return the data in ``space``. Raise ValueError if it is damaged or too large."""
+    reader = zlib.decompressobj()
+    try:
+        number = int(space.translate(bytes.maketrans(_DIGITS, b"0123")), 4)
+        data = reader.decompress(number.to_bytes(len(space) // 4), MAX_SNAPSHOT_IN_MEMORY_BYTES)
+    except (ValueError, OverflowError, zlib.error) as error:
+        raise ValueError("the end of the snapshot is damaged") from error
+    if not reader.eof:
+        raise ValueError("the end of the snapshot is damaged, or too large")
+    return data

@@ -1,4 +1,4 @@
-"""Gives a download its final name, once it is complete and durable.
+"""Writes a download, and gives it its final name once it is complete and durable.
 
 Invariants:
 
@@ -14,6 +14,7 @@ Invariants:
 
 from __future__ import annotations
 
+import ctypes
 import errno
 import os
 import shutil
@@ -27,7 +28,6 @@ from typing import Final
 
 from node.api.content_request import FILE, FOLDER, ContentHead, name_text
 from node.api.content_tar import TarEntry, TarReader
-from node.api.content_tree import OPEN_FOLDER, TreeWriter
 from node.api.errors import InvalidRequest, NotDone, OutcomeUnknown
 from node.errors import ExitCode
 from raft_over_libp2p.storage.filesystem import sync_fully
@@ -36,6 +36,12 @@ STAGE_PREFIX: Final = ".raft-node-get-"
 _NEW: Final = b"new"
 _OLD: Final = b"old"
 _DISK_FAILURES: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO})
+OPEN_FOLDER: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
+_CREATE_FILE: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL
+_SYNC_STEP_BYTES: Final = 32 * 1024 * 1024
+"""A large file is synced in steps, so that one long fsync does not stall a peer on the same disk."""
+_SINGLE_SYNCS: Final = 100
+"""Entries after this number share one sync of the file system. An fsync takes milliseconds."""
 
 
 class Target:
@@ -250,3 +256,80 @@ def _folder_in_the_way(path: Path) -> NotDone:
         f"{path} is a folder, but the content has a file or a link there. "
         "No folder is ever replaced; nothing was saved"
     )
+
+
+class TreeWriter:
+    """Creates ``root`` in the open folder ``parent``. Its methods block, and raise OSError.
+
+    Invariants:
+
+    1. Each entry is created exclusively, by one name, relative to the descriptor of a folder that this writer
+       has created. So no link is followed, and a duplicate is an error, also if the file system folds case.
+    2. After ``finish``, all entries are durable.
+    """
+
+    def __init__(self, parent: int, root: bytes) -> None:
+        self._parent, self._root = parent, root
+        self._folders: list[int] = []
+        self._file: int | None = None
+        self._unsynced_bytes = 0
+        self._entries = 0
+        self._sync_file_system = getattr(ctypes.CDLL(None, use_errno=True), "syncfs", None)
+
+    def add(self, entry: TarEntry) -> None:
+        """Create the next entry in the order of a ``TarReader``."""
+        self._leave(len(entry.names))
+        self._entries += 1
+        parent, name = (
+            (self._folders[-1], entry.names[-1]) if entry.names else (self._parent, self._root)
+        )
+        if entry.kind == FILE:
+            self._file = os.open(name, _CREATE_FILE, 0o666, dir_fd=parent)
+        elif entry.kind == FOLDER:
+            os.mkdir(name, dir_fd=parent)
+            self._folders.append(os.open(name, OPEN_FOLDER, dir_fd=parent))
+        else:
+            os.symlink(entry.target, name, dir_fd=parent)
+
+    def write(self, data: bytes) -> None:
+        """Append to the file that was added last."""
+        if self._file is None:
+            raise ValueError("it has data outside of a file")
+        rest = memoryview(data)
+        while rest:
+            rest = rest[os.write(self._file, rest) :]
+        self._unsynced_bytes += len(data)
+        if self._unsynced_bytes >= _SYNC_STEP_BYTES:
+            os.fsync(self._file)
+            self._unsynced_bytes = 0
+
+    def finish(self) -> None:
+        """Close and sync all entries."""
+        self._leave(0)
+        if self._sync_file_system and self._shares_sync and self._sync_file_system(self._parent):
+            number = ctypes.get_errno()
+            raise OSError(number, os.strerror(number))
+
+    def close(self) -> None:
+        """Close the entries that are still open, without a sync."""
+        with ExitStack() as stack:
+            for descriptor in self._take_open(0):
+                stack.callback(os.close, descriptor)
+
+    @property
+    def _shares_sync(self) -> bool:
+        return self._entries > _SINGLE_SYNCS and self._sync_file_system is not None
+
+    def _leave(self, depth: int) -> None:
+        """Close the file, and all folders but the outer ``depth``."""
+        descriptors = self._take_open(depth)
+        with ExitStack() as stack:
+            for descriptor in descriptors:
+                stack.callback(os.close, descriptor)
+            for descriptor in () if self._shares_sync else descriptors:
+                os.fsync(descriptor)
+
+    def _take_open(self, depth: int) -> list[int]:
+        taken = self._folders[depth:] + ([] if self._file is None else [self._file])
+        self._folders, self._file, self._unsynced_bytes = self._folders[:depth], None, 0
+        return taken

@@ -6,16 +6,16 @@ import ssl
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import anyio
+import httpcore
 import httpx
 
 from node import limits
-from node.client.async_connection import AsyncConnection
 from node.client.connections import Connections, Queue
 from node.client.transport import Exchange
-from raft_over_libp2p.host.resolver import Resolver
+from raft_over_libp2p.host.resolver import Resolver, first_connection
 
 _T = TypeVar("_T")
 
@@ -69,3 +69,44 @@ class AsyncTransport:
     async def aclose(self) -> None:
         for connection in self._connections.all():
             await connection.aclose()
+
+
+class AsyncConnection(httpx.AsyncHTTPTransport):
+    """Looks up names without the threads of the event loop. ``options`` are those of httpx's transport."""
+
+    def __init__(self, resolver: Resolver, **options: Any) -> None:  # noqa: ANN401
+        super().__init__(**options)
+        if options.get("uds") is None:
+            # httpx has no argument for the backend of its pool.
+            pool = self._pool
+            pool._network_backend = _Backend(resolver, pool._network_backend)  # noqa: SLF001
+
+
+class _Backend(httpcore.AsyncNetworkBackend):
+    """Passes only IP addresses to httpcore's own backend."""
+
+    def __init__(self, resolver: Resolver, backend: httpcore.AsyncNetworkBackend) -> None:
+        self._resolver = resolver
+        self._backend = backend
+
+    async def connect_tcp(
+        self,
+        host: str,
+        port: int,
+        timeout: float | None = None,  # noqa: ASYNC109 - httpcore's interface
+        local_address: str | None = None,
+        socket_options: Any = None,  # noqa: ANN401
+    ) -> httpcore.AsyncNetworkStream:
+        connect = partial(
+            self._backend.connect_tcp,
+            port=port,
+            local_address=local_address,
+            socket_options=socket_options,
+        )
+        with anyio.move_on_after(timeout):
+            try:
+                addresses = await self._resolver.addresses(host)
+            except OSError as error:
+                raise httpcore.ConnectError(error) from error
+            return await first_connection(addresses, connect, httpcore.ConnectError)
+        raise httpcore.ConnectTimeout

@@ -13,8 +13,8 @@ from typing import Final, TypeAlias, TypeVar
 
 from node import limits
 from node.api.cluster import Cluster
-from node.api.errors import ClusterError, InvalidRequest, Unsupported
-from node.api.events import Event
+from node.api.errors import ClusterError, InvalidRequest, OutcomeUnknown, Unavailable, Unsupported
+from node.api.events import Event, EventsMissed, event_from_json
 from node.api.pin_query import PinFields, checked_cid, checked_seconds, checked_text
 from node.api.results import (
     PeerInfo,
@@ -23,17 +23,17 @@ from node.api.results import (
     result_from_json,
     search_page_from_json,
 )
+from node.api.rounds import BATCH_S, PIN_S, Line
 from node.api.search_query import SEARCH_PATH
+from node.api.upkeep import Round
 from node.api.upload import Upload
 from node.api.usage_results import Usage
 from node.client.addresses import base_url, trust_only
 from node.client.adoption import adopt_path
-from node.client.answers import Answer
-from node.client.daemons import Call, Daemons, pin_path
-from node.client.event_stream import watch
+from node.client.answers import CONNECTION_ERRORS, Answer, reason
+from node.client.daemons import WATCH_PATH, Call, Daemons, pin_path
 from node.client.http_content import HTTPContent
-from node.client.http_upkeep import HTTPUpkeep
-from node.client.pin_lists import ListRequests
+from node.client.pin_lists import ListRequests, object_of
 from node.client.transport import Transport
 from pinstate.pin import Pin
 from pinstate.pin_json import pin_from_json
@@ -47,7 +47,7 @@ _status_of = partial(result_from_json, kind=PinStatus)
 _peer_of = partial(result_from_json, kind=PeerInfo)
 
 
-class HTTPCluster(HTTPContent, HTTPUpkeep, Cluster):
+class HTTPCluster(HTTPContent, Cluster):
     """A cluster behind the HTTP APIs of some of its members."""
 
     def __init__(
@@ -170,6 +170,34 @@ class HTTPCluster(HTTPContent, HTTPUpkeep, Cluster):
     async def _run_blocking(self, call: Callable[[], _T]) -> _T:
         return await self._daemons.transport.run_blocking(call)
 
+    # -- drain, repair, rebalance and verify
+
+    async def _round(
+        self, request: Round, query: Mapping[str, str], timeout_s: float
+    ) -> AsyncGenerator[Line, None]:
+        wait_s = BATCH_S + timeout_s
+        if request.kind != "verify":  # The round begins with a survey of all pins.
+            asking = Call("GET", "/raft/status", timeout_s=timeout_s)
+            wait_s += ((await self._daemons.fetch(asking, object_of)).get("pins") or 0) * PIN_S
+        call = Call(
+            "GET" if request.is_dry_run else "POST",
+            f"/raft/{request.kind}/{request.peer_id}".removesuffix("/"),
+            query,
+            None if request.cids is None else json.dumps({"cids": request.cids}).encode(),
+            timeout_s=wait_s,
+            pause_s=wait_s,
+            daemon_s=timeout_s,
+        )
+        most_bytes = limits.MAX_CLIENT_ANSWER_BYTES
+        lines = self._daemons.stream(call, lambda answer: answer.objects(object_of, most_bytes))
+        async with aclosing(lines):
+            async for line in lines:
+                yield line
+
+    async def _cancel_drain(self, peer_id: str, timeout_s: float) -> None:
+        call = Call("DELETE", f"/raft/drain/{peer_id}", timeout_s=timeout_s, daemon_s=timeout_s)
+        await self._daemons.fetch(call, lambda _: None)
+
 
 def _call(method: str, path: str, query: Mapping[str, str], timeout_s: float) -> Call:
     needs_leader = method != "GET" or "consistency" in query
@@ -202,3 +230,54 @@ def _leader_of(fields: object) -> str:
 def _nothing(value: object) -> None:
     if value is not None:
         raise ValueError("expected an empty answer")
+
+
+async def watch(daemons: Daemons, timeout_s: float) -> AsyncGenerator[Event, None]:
+    """Yield the events of one daemon after another, until none has answered for ``timeout_s``.
+
+    ``EventsMissed`` is yielded only when the next stream has begun. So a program that then reads the
+    pins again misses no change.
+    """
+    clock = daemons.transport
+    loss, deadline = "", clock.now() + timeout_s
+    while True:
+        left_s = max(deadline - clock.now(), limits.WATCH_RECONNECT_S)
+        call = Call("GET", WATCH_PATH, timeout_s=left_s, pause_s=limits.WATCH_SILENCE_S)
+        has_begun = False
+        try:
+            async with aclosing(daemons.stream(call, _events)) as events:
+                async for event in events:
+                    if loss and not has_begun:
+                        yield EventsMissed(loss)
+                    has_begun = True
+                    yield event
+        except (Unavailable, Unsupported, OutcomeUnknown) as error:
+            if has_begun:
+                loss, deadline = str(error), clock.now() + timeout_s
+            elif not loss and not isinstance(error, OutcomeUnknown):
+                raise
+            elif not loss or clock.now() >= deadline:
+                raise Unavailable(f"no daemon serves the watch: {error}") from error
+        await clock.sleep(limits.WATCH_RECONNECT_S)
+
+
+async def _events(answer: Answer) -> AsyncGenerator[Event, None]:
+    """Yield the events in the body, and raise Unavailable when it ends."""
+    name, data = "", bytearray()
+    try:
+        async with aclosing(answer.lines(limits.MAX_CLIENT_ITEM_BYTES)) as lines:
+            async for line in lines:
+                field, _, value = line.partition(b":")
+                if field == b"event":
+                    name = value.decode().strip()
+                elif field == b"data":
+                    data += value + b"\n"
+                    if len(data) > limits.MAX_CLIENT_ITEM_BYTES:
+                        raise answer.broken(f"an event from {answer.url} is too large")
+                elif not line:
+                    if data and (event := event_from_json(name, json.loads(data))):
+                        yield event
+                    name, data = "", bytearray()
+    except (*CONNECTION_ERRORS, ValueError, RecursionError) as error:
+        raise answer.broken(f"the events from {answer.url} broke off: {reason(error)}") from error
+    raise answer.broken(f"the daemon at {answer.url} ended the watch")

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing, closing
+from dataclasses import dataclass
+from functools import cached_property
 from typing import Final, TypeVar
 
 import trio
@@ -14,6 +16,7 @@ from node import limits
 from node.api.cluster import Cluster
 from node.api.errors import ClusterError, NotFound, Unavailable
 from node.api.events import Event
+from node.api.pin_lists import Sent, change_group, failure_in_list, is_path, request_of
 from node.api.pin_query import PinFields, query_of
 from node.api.results import (
     PeerInfo,
@@ -22,6 +25,8 @@ from node.api.results import (
     result_from_json,
     search_page_from_json,
 )
+from node.api.rounds import BATCH_S, PIN_S, Line
+from node.api.upkeep import Round
 from node.api.upload import Upload
 from node.api.usage_results import Usage
 from node.consensus.interface import pinset_of
@@ -30,15 +35,16 @@ from node.content.cluster_pins import NotPinned
 from node.content.status.api_results import pin_status_of, pin_statuses
 from node.embedding.local_content import LocalContent
 from node.embedding.local_errors import as_cluster_error, limited
-from node.embedding.local_lists import LocalLists, needs_of
-from node.embedding.local_upkeep import LocalUpkeep
 from node.http.backend import Backend
 from node.http.pin_options import wanted_types
 from node.http.rest.adopt import AdoptHandlers
+from node.http.rest.bulk import BulkHandlers
+from node.http.rest.moves import MoveHandlers
 from node.http.rest.peers import PeerHandlers
 from node.http.rest.pin_status import wanted_statuses
 from node.http.rest.pins import PinHandlers
 from node.http.rest.search import SearchHandlers
+from node.http.rest.verify import VerifyHandlers
 from node.http.upload.request import upload_request
 from node.http.upload.uploader import Uploader
 from node.monitoring.usage import gather_usage
@@ -55,7 +61,7 @@ METRICS_S: Final = 20.0
 _METRICS_POLL_S: Final = 0.1
 
 
-class LocalCluster(LocalContent, LocalUpkeep, Cluster):
+class LocalCluster(LocalContent, Cluster):
     """The cluster as one member in this process sees it."""
 
     def __init__(self, backend: Backend, *, has_allocator: bool = False) -> None:
@@ -253,3 +259,85 @@ class LocalCluster(LocalContent, LocalUpkeep, Cluster):
 
     async def _run_blocking(self, call: Callable[[], T]) -> T:
         return await trio.to_thread.run_sync(call, abandon_on_cancel=True, limiter=self._threads)
+
+    # -- drain, repair, rebalance and verify
+
+    @cached_property
+    def _moves(self) -> MoveHandlers:
+        return MoveHandlers(self._backend)
+
+    async def _round(
+        self, request: Round, query: Mapping[str, str], timeout_s: float
+    ) -> AsyncGenerator[Line, None]:
+        with as_cluster_error():
+            wait_s = BATCH_S + timeout_s + len(pinset_of(self._backend.consensus)) * PIN_S
+        if request.kind == "verify":
+            cids = None if request.cids is None else list(map(parse_cid, request.cids))
+            heals = not request.is_dry_run
+            batches = VerifyHandlers(self._backend).lines(cids, timeout_s, heals=heals)
+        elif request.kind == "drain":
+            batches = self._moves.drain(PeerID.parse(request.peer_id), query, timeout_s)
+        else:
+            batches = self._moves.round_of(
+                request.kind, query, timeout_s, is_dry_run=request.is_dry_run
+            )
+        async with aclosing(batches):
+            while True:
+                with limited(wait_s, is_change=not request.is_dry_run):
+                    lines = await anext(batches, None)
+                if lines is None:
+                    return
+                for line in lines:
+                    yield line
+
+    async def _cancel_drain(self, peer_id: str, timeout_s: float) -> None:
+        with limited(timeout_s, is_change=True):
+            await self._moves.cancel_drain(PeerID.parse(peer_id))
+
+
+@dataclass(frozen=True, slots=True)
+class LocalLists:
+    """Adds (POST) or removes (DELETE) pins."""
+
+    backend: Backend
+    method: str
+    timeout_s: float
+    change_path: Callable[[PinFields], Awaitable[object]]
+    """Changes a pin that has an IPFS path in place of its CID."""
+
+    async def change(self, group: Sequence[PinFields]) -> Sent:
+        """Return the outcomes of one of the ``groups`` of a list."""
+        return await change_group(self._send, group, self.timeout_s, trio.current_time, trio.sleep)
+
+    async def _send(self, pins: Sequence[PinFields]) -> AsyncGenerator[ClusterError | None, None]:
+        if is_path(pins[0]):
+            await self.change_path(pins[0])
+            yield None
+            return
+        query, body = request_of(pins)
+        options = QueryParams(query | {"timeout": f"{self.timeout_s:f}s"})
+        async with aclosing(_one_piece(body)) as pieces:
+            with limited(self.timeout_s):
+                # The program that runs this peer has all rights.
+                batches = await BulkHandlers(self.backend).change(
+                    self.method, options, pieces, require_admin=lambda _: None
+                )
+            async with aclosing(batches):
+                while True:
+                    with limited(self.timeout_s, is_change=True):
+                        lines = await anext(batches, None)
+                    if lines is None:
+                        return
+                    for line in lines:
+                        yield failure_in_list(line)
+
+
+def needs_of(group: Sequence[PinFields]) -> dict[str, str]:
+    """Return a query that needs as many members as any pin of ``group``, and the holders that they name."""
+    least = max(pin.get("replication_factor_min", 0) for pin in group)
+    factors = dict.fromkeys(("replication_factor_min", "replication_factor_max"), least)
+    return query_of(factors | {"user_allocations": group[0].get("user_allocations")})
+
+
+async def _one_piece(body: bytes) -> AsyncGenerator[bytes, None]:
+    yield body

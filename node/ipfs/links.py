@@ -10,7 +10,6 @@ from typing import Final
 
 from node.ipfs.blocks import codec_and_multihash
 from node.ipfs.dag_pb import DAG_PB, link_cids
-from node.ipfs.git_links import GIT_RAW, git_links
 from pinstate.cid import check_cid_bytes, parse_cid, read_varint
 
 RAW: Final = 0x55
@@ -25,6 +24,17 @@ BYTES, TEXT, LIST, MAP, TAG = 2, 3, 4, 5, 6
 CID_TAG: Final = 42
 _INDEFINITE: Final = 31
 _LONG_ARGUMENTS: Final = {24: 1, 25: 2, 26: 4, 27: 8}
+GIT_RAW: Final = 0x78
+_GIT_CID_PREFIX: Final = bytes([1, GIT_RAW, 0x11, 20])
+"""Git links by SHA-1."""
+_GIT_START: Final = re.compile(rb"(blob|tree|commit|tag) \d+\0")
+_TREE_ENTRY: Final = re.compile(rb"\d+ [^\0]*\0(.{20})", re.DOTALL)
+_HEADER_LINKS: Final = {
+    b"commit": re.compile(rb"^(?:tree|parent|mergetag object) (.*)", re.MULTILINE),
+    b"tag": re.compile(rb"^object (.*)", re.MULTILINE),
+}
+_UNUSUAL_HEADER: Final = re.compile(rb"\A\n|\r|\n(tree|object) |^.{4000}", re.MULTILINE)
+"""Matches the headers in which Kubo may find other links than this module, such as very long lines."""
 
 
 def links_in_steps(cid: bytes, data: bytes) -> Iterator[bytes | None]:
@@ -45,7 +55,7 @@ def links_in_steps(cid: bytes, data: bytes) -> Iterator[bytes | None]:
     elif codec == DAG_JSON:
         links = json_links(data)
     elif codec == GIT_RAW:
-        links = git_links(data)
+        links = _git_links(data)
     elif codec not in _WITHOUT_LINKS:
         raise ValueError(f"its codec {codec:#x} is unknown")
     for link in links:
@@ -99,3 +109,21 @@ def cbor_head(data: bytes, position: int) -> tuple[int, int | None, int]:
     if size_bytes := _LONG_ARGUMENTS.get(argument):
         return major_type, int.from_bytes(data[start : start + size_bytes]), start + size_bytes
     return major_type, None if argument == _INDEFINITE else argument, start
+
+
+def _git_links(data: bytes) -> Iterator[bytes]:
+    """Yield the CIDs in a Git object, or raise ValueError."""
+    if not (start := _GIT_START.match(data)):
+        raise ValueError("it is no Git object")
+    kind, position = start[1], start.end()
+    if kind in _HEADER_LINKS:
+        header = data[position:].partition(b"\n\n")[0]
+        if _UNUSUAL_HEADER.search(header):
+            raise ValueError("its Git header is unusual")
+        for line in _HEADER_LINKS[kind].finditer(header):
+            yield _GIT_CID_PREFIX + bytes.fromhex(line[1].decode())
+    while kind == b"tree" and position < len(data):
+        if not (entry := _TREE_ENTRY.match(data, position)):
+            raise ValueError("its Git tree is malformed")
+        yield _GIT_CID_PREFIX + entry[1]
+        position = entry.end()

@@ -23,14 +23,14 @@ from keys.identity import Identity
 from node.config import load_config
 from node.config.folder import Folder
 from node.config.identity_variables import IDENTITY_VARIABLES, identity_of_environment
-from node.config.schema import JSONValue
+from node.config.schema import COMPONENTS, JSONValue
 from node.config.sections.content import IPFSHTTP, MANAGED
 from node.config.sections.proxy import IPFSPROXY, PROXY_LISTEN
 from node.config.service_json import ServiceJSON
 from node.config.settings import IPFS_NETWORK, KuboConfig
+from node.config.values import from_environment, is_unset
 from node.errors import ConfigError, FolderError, NodeError
 from node.kubo.repository import set_up
-from node.maintenance.saved_variables import save_variables
 from node.swarm.addresses import Peerstore
 from pinstate.multiaddr_check import parse_multiaddr
 from raft_over_libp2p.errors import StorageError
@@ -386,3 +386,24 @@ def _set_addresses(service: ServiceJSON, peer: NewPeer) -> None:
         service.set(("ipfs_connector", "ipfshttp"), "node_multiaddress", peer.ipfs_multiaddr)
     if peer.ipfs_network:
         service.set(("consensus", "raft_node"), "ipfs_network", peer.ipfs_network)
+
+
+def save_variables(service: ServiceJSON, environ: Mapping[str, str]) -> frozenset[str]:
+    """Set the settings that have a variable in ``environ``, and return the names of these variables.
+
+    The variables of an absent section are left out, so they switch no API on.
+    A malformed value is skipped: ``load_config`` reports it with all other faults.
+    """
+    saved = set()
+    for component in COMPONENTS:
+        if not service.has(component.path):
+            continue
+        for setting in component.settings:
+            name = component.variable(setting)
+            if name in environ and name not in IDENTITY_VARIABLES:
+                with suppress(ValueError):
+                    value = from_environment(setting, environ[name])
+                    if not is_unset(setting, value):
+                        service.set(component.path, setting.key, value)
+                    saved.add(name)
+    return frozenset(saved)

@@ -5,13 +5,13 @@
   the overview's parts about members and their connections.
 - ``content_overview``, ``block_checks``, ``pinset_overview``: its parts about copies, damage and pinsets.
 - ``status_body``, ``task_status``: this peer's Raft server and background tasks.
-- ``disk_space``, ``ipfs_space``, ``digest_check``, ``write_history``, ``recent_latency``: the measurements.
+- ``disk_space``, ``ipfs_space``, ``digest_check``, ``write_history``: the measurements.
 - ``disk_probe``, ``space_advice``: when a full IPFS disk has room again, and what helps a full member.
 - ``slow_disks``: which members' disks delay writes.
 - ``usage``, ``balance_advice``: what uses the space of each member, and whether a rebalance would help.
 - ``events``, ``raft_monitor``, ``condition_monitor``: what has happened, for the log and the web page.
 - ``watches``: streams of changes for programs.
-- ``log_output``, ``log_writer``, ``log_levels``, ``journal``, ``start_report``: the daemon's log.
+- ``log_output``, ``log_levels``, ``journal``, ``start_report``: the daemon's log.
 
 Invariants:
 

@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import logging
+import queue
+import threading
+import time
+from contextlib import suppress
 from datetime import UTC, datetime
 from io import BytesIO, RawIOBase
 from typing import Final
 
+from node import limits
 from node.escaping import escape_controls, json_text
 from node.monitoring.events import EVENT_TIME
 from node.monitoring.journal import with_priority
 from node.monitoring.log_levels import LogLevels
-from node.monitoring.log_writer import LineWriter
 
 _OWN: Final = frozenset({"keys", "node", "pinstate", "raft_over_libp2p"})
 _FACT: Final = "fact"
@@ -20,6 +24,55 @@ _COLOURS: Final = {"warning": "\x1b[33m", "error": "\x1b[31m", "critical": "\x1b
 _FACT_COLOUR: Final = "\x1b[36m"
 _TIME_COLOUR: Final = "\x1b[2m"
 _PLAIN: Final = "\x1b[0m"
+_FULL_PIPE_S: Final = 0.1
+
+
+class LineWriter(logging.Handler):
+    """Queues formatted lines for one stream. If too many are queued, new ones are lost.
+
+    The stream must not be buffered: Python cannot exit while a thread waits in a buffered one.
+
+    A thread writes them.
+    A reader may stall for a long time, for example a terminal after Ctrl-S. Then a write to it blocks, and a
+    leader that waits for it sends no heartbeats.
+    """
+
+    def __init__(self, stream: RawIOBase | BytesIO) -> None:
+        super().__init__()
+        self._stream = stream
+        self._lines: queue.Queue[str | None] = queue.Queue(limits.MAX_QUEUED_LOG_LINES)
+        self._lost = 0
+        self._thread = threading.Thread(target=self._write, name="log", daemon=True)
+        self._thread.start()
+
+    def emit(self, record: logging.LogRecord) -> None:
+        try:
+            self._lines.put_nowait(self.format(record))
+        except queue.Full:
+            self._lost += 1
+
+    def close(self) -> None:
+        """Write the queued lines, for at most ``LOG_FLUSH_S``. ``logging`` calls this at exit, too."""
+        if self._thread.is_alive():
+            with suppress(queue.Full):
+                self._lines.put(None, timeout=limits.LOG_FLUSH_S)
+                self._thread.join(limits.LOG_FLUSH_S)
+        super().close()
+
+    def _write(self) -> None:
+        while (line := self._lines.get()) is not None:
+            lost, self._lost = self._lost, 0
+            if lost:
+                text = f"{lost} later lines were lost, because nothing read the log"
+                notice = logging.LogRecord(__name__, logging.WARNING, "", 0, text, None, None)
+                line += f"\n{self.format(notice)}"
+            data = f"{line}\n".encode(errors="backslashreplace")
+            with suppress(OSError):  # The terminal was closed, or the disk is full.
+                while data:
+                    written = self._stream.write(data)
+                    if written is None:  # The stream does not block, and its reader is slow.
+                        time.sleep(_FULL_PIPE_S)
+                    data = data[written or 0 :]
 
 
 class LogOutput:

@@ -5,7 +5,7 @@
   Concurrent uploads of tiny files share these calls.
 - ``block_pushes`` delivers stalled pins to holders that do not pull blocks, such as Go members.
 - ``reads`` gives a download its blocks, and ``read_ahead`` fetches them early.
-- ``read_repair`` has a holder verify its copy after a read has missed a block there.
+  ``reads`` also has a holder verify its copy after a read has missed a block there.
 
 Invariants:
 

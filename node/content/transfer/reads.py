@@ -27,14 +27,18 @@ from node.content.cluster_pins import NotPinned
 from node.content.members.member_trackers import MemberTrackers
 from node.content.status.shards import list_shards
 from node.content.transfer.read_ahead import ReadAhead
-from node.content.transfer.read_repair import ReadRepair
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.blocks import cid_versions
 from node.ipfs.daemon import IPFSDaemon
+from node.rpc.errors import CALL_FAILED
+from node.tracker.interface import TrackerStatus
+from node.tracker.verification import Finding
 from node.unixfs.blocks import Blocks
 from node.unixfs.memory import Budget, Share
 from node.unixfs.recent import FolderIndex, Recent, ServedLinks, fingerprint
-from node.work.task import run_all
+from node.work.backoff import Backoff
+from node.work.queue import WorkQueue
+from node.work.task import TaskFailed, run_all
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
 from raft_over_libp2p.errors import NoLeader, ProposalRefused
@@ -47,6 +51,9 @@ _SYNC_S: Final = 5.0
 _MAX_NETWORK_SEARCHES: Final = 32
 _PROBE: Final = b"\x01\x55\x00\x00"
 """``bafkqaaa``, the empty inline block. Clients ask for it to recognise a gateway, so it needs no pin."""
+_MAX_COPIES: Final = 256
+"""At most this many reported copies are tracked. Further damage is left to a later read or the scrub."""
+_VERIFY_S: Final = 3600.0
 
 
 class NotCovered(NotPinned):
@@ -187,3 +194,48 @@ class HeldBlocks:
 
 def _is_direct(pin: Pin) -> bool:
     return pin.max_depth == 0 and pin.type != PinType.META
+
+
+class ReadRepair:
+    """Has a holder verify and heal its copy after a read has reported a missing block there.
+
+    Invariants:
+
+    1. A report marks nothing. Only the holder's own verification finds damage.
+    2. Only a copy with the status PINNED is verified: not one that is still fetched, or is known to be
+       damaged.
+    3. Each attempt needs a new report. So a holder that has gone down does not keep the task failing.
+    """
+
+    def __init__(self, trackers: MemberTrackers) -> None:
+        self._trackers = trackers
+        self._reported: set[tuple[PeerID, bytes]] = set()
+        self._queue = WorkQueue(
+            "read-repair",
+            self._verify,
+            errors=CALL_FAILED,
+            max_keys=_MAX_COPIES,
+            retry=Backoff(2.0, 30.0),
+            rest_factor=10,
+            at_once=_MAX_COPIES,
+        )
+        self.tasks = (self._queue,)
+
+    def add(self, holder: PeerID, cid: bytes) -> None:
+        """Note that ``holder`` has not sent a block that the pin of ``cid`` covers."""
+        if self._queue.add((holder, cid)):
+            self._reported.add((holder, cid))
+
+    async def _verify(self, copies: list[tuple[PeerID, bytes]]) -> None:
+        holder, cid = copy = copies[0]
+        if copy not in self._reported:
+            return  # No read has reported this copy again, so its backoff is reset.
+        self._reported.remove(copy)
+        began_at = trio.current_time()
+        with trio.move_on_after(_VERIFY_S):
+            if (await self._trackers.status(holder, cid)).status is TrackerStatus.PINNED:
+                async for found in self._trackers.verifications({holder: [cid]}, began_at):
+                    result = found[copy]
+                if result.finding is Finding.NOT_CHECKED:
+                    raise TaskFailed(f"{holder} has not verified {cid_text(cid)}: {result.reason}")
+        self._queue.retry(copy)

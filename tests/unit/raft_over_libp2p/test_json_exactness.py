@@ -15,7 +15,7 @@ import msgspec
 import pytest
 
 from raft_over_libp2p import DecodingFSM, JSONCodec, JSONState, LocalProtocolError, Operation
-from raft_over_libp2p.json_whitespace import to_whitespace
+from raft_over_libp2p.json_state import to_whitespace
 from raft_over_libp2p.replicated import Put
 from raft_over_libp2p.testing import check_state_machine, memory_cluster
 

@@ -16,7 +16,7 @@ import trio
 
 from node import AsyncContentStore, ContentStore
 from node.api.store import can_verify, check_store
-from node.embedding.asyncio_store import AsyncioStore
+from node.embedding.asyncio_peer import AsyncioStore
 from node.errors import IPFSError
 from node.ipfs.store import StoreConnector
 from node.tracker.interface import TrackerStatus

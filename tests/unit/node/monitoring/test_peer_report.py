@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from node.monitoring.peer_report import member_reports
-from node.monitoring.recent_latency import RecentLatency
+from node.monitoring.write_history import RecentLatency
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.raft.metrics import Metrics
 from raft_over_libp2p.types import WriteID
