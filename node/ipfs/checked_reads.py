@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 import msgspec
 import trio
 
-from node.errors import Cause, IPFSError, IPFSUnavailable
+from node.errors import Cause, IPFSError
 from node.ipfs import hashes
 from node.ipfs.blocks import BlockCommands, codec_and_multihash
 from node.ipfs.commands import suppress_unless_outage
@@ -68,8 +68,6 @@ class CheckedReads(BlockCommands):
         for _ in range(1 + _REREADS):
             try:
                 return await self._read_once(cid)
-            except IPFSUnavailable:
-                raise
             except IPFSError as error:
                 if not (Cause.IO_ERROR in error.causes and await self._can_read_other_than(cid)):
                     raise
@@ -104,8 +102,6 @@ class CheckedReads(BlockCommands):
             for body in await self.try_blocks([cid], max_bytes=MAX_CHECKED_BYTES):
                 if body and not await self.is_intact(cid, body):
                     return Flaw.ALTERED
-            raise
-        except IPFSUnavailable:
             raise
         except IPFSError as error:
             if Cause.BLOCK_MISSING in error.causes:

@@ -1,4 +1,4 @@
-"""Finds the cause of a Kubo error from its message, because Kubo answers every error with status 500."""
+"""Decodes the errors of Kubo that have a meaning only for an upload. ``node.rpc.causes`` has the others."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from node.errors import IPFSError, IPFSUnavailable
+from node.errors import IPFSError
 from node.ipfs.integrity import ALTERED_ADVICE
 from node.ipfs.multipart import BadUpload
 
@@ -44,8 +44,6 @@ def blaming_the_client() -> Iterator[None]:
     """Convert an ``IPFSError`` that the client's input caused into ``BadUpload``."""
     try:
         yield
-    except IPFSUnavailable:
-        raise
     except IPFSError as error:
         if _BAD_INPUT.match(str(error)) and not _DAEMON_FAULT.search(str(error)):
             raise BadUpload(str(error)) from error
@@ -57,8 +55,6 @@ def explaining_damage() -> Iterator[None]:
     """Add advice to an error of ``add`` that an altered block causes. Kubo does not name that block."""
     try:
         yield
-    except IPFSUnavailable:
-        raise
     except IPFSError as error:
         if _UNDECODABLE.match(str(error)):
             raise IPFSError(

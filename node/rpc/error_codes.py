@@ -13,7 +13,6 @@ from __future__ import annotations
 from typing import Final, TypeAlias
 
 from node.errors import IPFSError
-from node.rpc.errors import NOT_FOUND
 from raft_over_libp2p.errors import (
     ChangeConflict,
     ChangeInProgress,
@@ -28,16 +27,10 @@ from raft_over_libp2p.errors import (
     RemoteProtocolError,
     TransferInProgress,
 )
+from raft_over_libp2p.wire.outcomes import Outcome, outcome_of
 
 LeaderError: TypeAlias = NoLeader | ProposalRefused | OutcomeUnknown
 """An error that a leader sent. After ``NoLeader`` the caller may try the next leader."""
-
-_REFUSED_BY_GORPC: Final = (
-    *NOT_FOUND,
-    "error reading service ID: ",
-    "client does not have permissions to call ",
-)
-"""How the errors of go-libp2p-gorpc's ``server.go`` begin if it did not call the method."""
 
 _TYPES: Final[dict[str, type[LeaderError]]] = {
     # A subclass comes before its base class.
@@ -75,6 +68,6 @@ def decode_error(text: str) -> LeaderError:
     code, _, message = text.partition(" ")
     if code in _TYPES:
         return _TYPES[code](message)
-    if text.startswith(_REFUSED_BY_GORPC):
+    if outcome_of(text, may_have_retried=True) is Outcome.NOT_DONE:
         return ProposalRefused(f"the leader refused it: {text}")
     return OutcomeUnknown(f"the leader answered: {text}")
