@@ -11,7 +11,6 @@ from starlette.types import ASGIApp
 
 from keys.peer_id import PeerID
 from node import limits
-from node.content.upkeep.garbage_collection import UNLISTED
 from node.errors import IPFSError
 from node.http.backend import Backend
 from node.http.errors import APIError
@@ -78,8 +77,8 @@ class RepoCommands:
         failed: list[str] = []
         for garbage in members:
             name = garbage.peername or str(garbage.peer)
-            notes = filter(None, [garbage.error, *(block.error for block in garbage.removed)])
-            errors = [f"{name}: {note}" for note in notes if not note.endswith(UNLISTED)]
+            notes = (block.error for block in garbage.removed if not block.is_count)
+            errors = [f"{name}: {note}" for note in (garbage.error, *notes) if note]
             failed += errors[:1]
             lines: list[JSONObject] = [
                 {"Key": {"/": cid_text(block.cid)}}
