@@ -11,4 +11,5 @@ Its files are in the folder ``kubo`` of the peer. Invariants:
 
 ``program`` finds or installs Kubo, and ``repository`` prepares its files. ``process`` runs it once, below
 the script ``guard``. ``supervisor`` restarts it, and ``reserve`` keeps disk space for that.
+``health`` tells the supervisor what the peer's commands have shown.
 """

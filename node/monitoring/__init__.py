@@ -5,8 +5,7 @@
   the overview's parts about members and their connections.
 - ``content_overview``, ``block_checks``, ``pinset_overview``: its parts about copies, damage and pinsets.
 - ``status_body``, ``task_status``: this peer's Raft server and background tasks.
-- ``disk_space``, ``ipfs_space``, ``digest_check``, ``write_history``: the measurements.
-- ``disk_probe``, ``space_advice``: when a full IPFS disk has room again, and what helps a full member.
+- ``digest_check``, ``write_history``: the measurements. ``node.space`` has those of space.
 - ``slow_disks``: which members' disks delay writes.
 - ``usage``, ``balance_advice``: what uses the space of each member, and whether a rebalance would help.
 - ``events``, ``raft_monitor``, ``condition_monitor``: what has happened, for the log and the web page.

@@ -2,7 +2,8 @@
 
 ``member_trackers`` asks one member, which may be this peer. ``holders`` asks all holders of some pins.
 ``clocks`` asks for the time, ``pin_sizes`` for the size that a root states, and ``stored_sizes`` for measured
-sizes. ``go_services`` serves the methods that Go has, too. ``status_service``, ``survey_service`` and
+sizes. ``member_space`` asks how full a member is that reports no space.
+``go_services`` serves the methods that Go has, too. ``status_service``, ``survey_service`` and
 ``verify_service`` serve those of Python members. Invariants:
 
 1. Only ``MemberTrackers`` chooses between batched and single calls. A member that lacks or declines a batch

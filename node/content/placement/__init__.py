@@ -2,7 +2,7 @@
 
 ``allocation`` chooses the first holders, perhaps with a program's ``custom_allocator``. ``planner`` chooses
 those of a stored pin. Both use the metrics that each ``informer`` publishes and ``metric_store`` keeps.
-``room`` counts the pins that are on their way, and ``balance`` chooses the moves of a rebalance.
+``balance`` chooses the moves of a rebalance.
 ``cordon`` keeps new pins away from a drained member. ``copy_rules``, ``orphaned_pins``, ``pin_placement``,
 ``replaced_pins`` and ``follower_mode`` are rules without I/O. Invariants:
 

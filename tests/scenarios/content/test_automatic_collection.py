@@ -12,7 +12,6 @@ import pytest
 import trio
 
 from node.blocks.sending import Parcel, send_parcels
-from node.content.placement.metric_store import MetricStore
 from node.content.status.surveyor import Surveyor
 from node.content.upkeep.garbage_collection import GarbageCollection
 from node.errors import IPFSError
@@ -151,7 +150,7 @@ async def test_member_collects_only_above_the_watermark_or_on_a_full_disk(cluste
     await trio.sleep(30)
     await leave_garbage(member)
     await trio.sleep(_NEVER_S)
-    with patch.object(MetricStore, "full_peers", return_value={member.peer}):
+    with patch.object(member.backend.content.collector, "_full_peers", return_value={member.peer}):
         await trio.sleep(2 * _NEVER_S)
     assert 2 == len(watch.collections)
 
