@@ -402,4 +402,4 @@ class Statuses:
         """Return the status of ``pin``. It may have changed since ``operation`` began."""
         if operation.moved and pin is not None and not operation.has_failed:
             return TrackerStatus.PIN_QUEUED if self._share.contains(pin) else TrackerStatus.REMOTE
-        return operation.reported_status
+        return operation.status

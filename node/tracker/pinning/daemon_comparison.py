@@ -33,7 +33,6 @@ from node.ipfs.daemon import IPFSDaemon
 from node.pinset.scratch_tables import ScratchFailed
 from node.pinset.stored_state import reader_of, reading
 from node.tracker.daemon_state import DaemonState
-from node.tracker.interface import TrackerStatus
 from node.tracker.ownership.pinset_histories import AFTER_ALL_CIDS, PinsetHistories
 from node.tracker.pinning.daemon_pin_list import DaemonPinList
 from node.tracker.pinning.operation_queue import Operations
@@ -261,7 +260,7 @@ class DaemonComparisons:
             comparison.lost.add(missing)
         for cid in sorted(operations):
             operation = operations[cid]
-            if cid in ours and operation.status == TrackerStatus.PIN_QUEUED:
+            if cid in ours and operation.is_pin and operation.awaits_worker:
                 self._note_held(cid, was_held=operation.is_held, is_held=cid not in lacking)
             elif comparison.repairs and not (operation.may_kill_daemon and cid in lacking):
                 # The pinset may have changed since the comparison began.
@@ -270,9 +269,7 @@ class DaemonComparisons:
 
     def _note_held(self, cid: bytes, *, was_held: bool, is_held: bool) -> None:
         if is_held != was_held and (operation := self._operations.get(cid)):
-            operation.is_held = is_held
-            if is_held:
-                operation.drop_kept_error()
+            operation.note_listing(is_held=is_held)
             self._operations.save(operation)
 
     async def _drop_outdated_errors(self, pace: Pace) -> None:

@@ -70,7 +70,8 @@ class _Queue(OperationQueue):
 
     def _next(self) -> Operation | None:
         while self.untried:
-            if (new := self._operations.get(self.untried.pop()[1])) and new.lane == _LANE:
+            new = self._operations.get(self.untried.pop()[1])
+            if new and new.lacks_root and new.awaits_worker:
                 self._operations.remove(new)
                 self._operations.add(new)
                 return new

@@ -3,7 +3,7 @@
 Invariants:
 
 1. A CID has at most one operation. It is either in memory or *parked* on disk.
-2. Only an operation that waits, or that has failed, is parked. ``Operation.lane`` says where it waits.
+2. Only an operation that waits, or that has failed, is parked. Its row names the *lane* in which it waits.
 3. Parked operations can be lost, for example if the disk is full. The owner is told, and compares again.
 """
 
@@ -14,24 +14,19 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right, insort
 from collections import Counter, OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import fields
 from itertools import count, islice
-from operator import attrgetter
 from pathlib import Path
 from time import time_ns
 from typing import Final
 
-import msgspec
 import trio
 
 from node.pinset.scratch_tables import marks
 from node.tracker import limits
-from node.tracker.interface import TrackerStatus
 from node.tracker.pinning.operation import Operation
 from node.tracker.scratch import Scratch
 from node.work.notice import Notice
 from node.work.worker import Worker
-from pinstate.pin_protobuf import decode_pin, encode_pin
 from raft_over_libp2p.errors import StorageError
 
 _SCHEMA: Final = """
@@ -43,11 +38,6 @@ _SCHEMA: Final = """
     CREATE INDEX latest_errors ON parked (since) WHERE is_error;
 """
 _SELECT: Final = "SELECT cid, lane, since, details FROM parked"
-_plain_fields: Final = attrgetter(
-    *(each.name for each in fields(Operation)[1:] if not each.kw_only)
-)
-"""Returns the positional fields of an ``Operation``, except its CID. They go to disk unchanged."""
-_STATUSES: Final = {int(status): status for status in TrackerStatus}
 _PRIORITY: Final = "!"
 """Ends the name of a lane of pins with priority."""
 
@@ -123,7 +113,7 @@ class Operations:
 
     def running(self) -> list[Operation]:
         """Return the operations that a worker or a batch has taken."""
-        return [operation for operation in self._in_memory.values() if operation.is_running]
+        return [operation for operation in self._in_memory.values() if operation.is_taken]
 
     def parked_in(self, lane: str) -> int:
         """Return the number of operations in ``lane``."""
@@ -149,7 +139,7 @@ class Operations:
 
     def remove(self, operation: Operation) -> None:
         """Forget ``operation``."""
-        if operation.lane:
+        if self._in_memory.get(operation.cid) is not operation:
             self._delete(operation)
         else:
             del self._in_memory[operation.cid]
@@ -158,8 +148,8 @@ class Operations:
 
     def save(self, operation: Operation) -> None:
         """Store the changes of ``operation``, such as its error. It keeps its place."""
-        if lane := operation.lane:
-            if (turn := self._delete(operation)) is not None:
+        if self._in_memory.get(operation.cid) is not operation:
+            for lane, turn, _ in self._delete(operation):
                 self._insert([(operation, turn)], lane)
         elif operation.is_error:
             self._errors[operation.cid] = operation
@@ -195,42 +185,30 @@ class Operations:
     def _insert(self, turns: Sequence[tuple[Operation, int]], lane: str) -> None:
         values: list[object] = []
         for operation, turn in turns:
-            operation.lane, is_error = lane, int(operation.is_error)
+            is_error = int(operation.is_error)
             self._parked_errors += is_error
-            values += operation.cid, lane, turn, is_error, operation.since, _details(operation)
+            values += operation.cid, lane, turn, is_error, operation.since, operation.encode()
         self._parked[lane] += len(turns)
         rows = marks(len(turns), "(?, ?, ?, ?, ?, ?)")
         self._scratch.run(f"INSERT INTO parked VALUES {rows}", values)
 
-    def _delete(self, operation: Operation) -> int | None:
-        """Delete the row of ``operation``, and return its turn."""
-        lane, operation.lane, cid = operation.lane, "", (operation.cid,)
-        for turn, is_error in self._scratch.run(
-            "SELECT turn, is_error FROM parked WHERE cid = ?", cid
-        ):
+    def _delete(self, operation: Operation) -> list[tuple[str, int, int]]:
+        """Delete the row of ``operation``. Return its lane, turn and ``is_error``, unless it was lost."""
+        cid = (operation.cid,)
+        rows = self._scratch.run("SELECT lane, turn, is_error FROM parked WHERE cid = ?", cid)
+        for lane, _, is_error in rows:
             self._parked_errors -= is_error
             self._parked[lane] -= 1
             if not self._parked[lane]:
                 del self._parked[lane]
             self._scratch.run("DELETE FROM parked WHERE cid = ?", cid)
-            return int(turn)
-        return None
-
-
-def _details(operation: Operation) -> bytes:
-    moved = operation.moved and encode_pin(operation.moved)
-    return msgspec.msgpack.encode([int(operation.status), moved, _plain_fields(operation)])
+        return rows
 
 
 def _operation_of(cid: bytes, lane: str, since: int, details: bytes | None) -> Operation:
     if details is None:
-        operation = Operation(cid, is_pin=True, is_priority=lane.endswith(_PRIORITY))
-    else:
-        status, moved, plain = msgspec.msgpack.decode(details)
-        operation = Operation(cid, *plain)
-        operation.status, operation.moved = _STATUSES[status], moved and decode_pin(moved, cid)
-    operation.lane, operation.since = lane, since
-    return operation
+        return Operation(cid, is_pin=True, is_priority=lane.endswith(_PRIORITY), since=since)
+    return Operation.decode(cid, since, details)
 
 
 class OperationQueue:

@@ -141,7 +141,7 @@ class PinBatches:
         """Return the operations that can share calls, and give the others to the workers."""
         # The operations are in no queue during the lookup. So a change of a pin must interrupt them.
         for operation in operations:
-            operation.is_running = True
+            operation.enter_batch()
         self._running_pins += len(operations)
         await look_up(self._share.state, [operation.cid for operation in operations])
         batch, deaths = {}, self._owned_pins.damage.deaths
@@ -149,8 +149,7 @@ class PinBatches:
             # A batch reads each root, and only a worker can tell whether a pin ends the daemon.
             is_single = is_skipped or operation.daemon_stops or deaths.count(operation.cid)
             if pin := None if is_single else self._share.wanted(operation.cid):
-                operation.pin, operation.is_running = pin, True
-                operation.drop_kept_error()
+                operation.enter_batch(pin)
                 self._operations.save(operation)
                 batch[operation] = pin
             else:
@@ -173,11 +172,11 @@ class PinBatches:
         """Take ``operations`` out of their batch. End done and interrupted ones, and return the rest."""
         rest = []
         for operation in operations:
-            operation.is_running = False
             self._running_pins -= 1
             if are_done or operation.must_repeat:
                 self._end(operation)
             else:
+                operation.leave_batch()
                 rest.append(operation)
         return rest
 

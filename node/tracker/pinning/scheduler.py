@@ -23,17 +23,17 @@ import trio
 from node import limits
 from node.blocks.sources import BlockSources
 from node.config.settings import TrackerConfig
-from node.errors import IPFSError, IPFSUnavailable
+from node.errors import Cause, IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon, NoProviderError
-from node.ipfs.disk import lacks_space
+from node.rpc.causes import causes_in
+from node.rpc.errors import causes_of
 from node.tracker.daemon_state import DaemonState
-from node.tracker.interface import TrackerStatus
 from node.tracker.limits import PAGE_PINS
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.ownership.pinset_histories import mode_of
 from node.tracker.pinning.block_pulls import BlockPulls
 from node.tracker.pinning.missing_roots import MissingRoots
-from node.tracker.pinning.operation import Operation
+from node.tracker.pinning.operation import Failure, Operation, State, Supply
 from node.tracker.pinning.operation_queue import OperationQueue, Operations
 from node.tracker.pinning.pin_batches import PinBatches
 from node.tracker.pinning.single_pin import fetch_and_pin
@@ -51,7 +51,6 @@ _MAX_STALLED_PINS: Final = 65_536
 _TIMEOUT_STEPS: Final = 100
 """The number of steps in ``pin_timeout``. Pins without a root block time out at the end of a step, so that
 many of them share one question to the IPFS daemon."""
-_UNSEARCHED: Final = ", or the daemon has not searched for it yet; `pin recover CID` starts that"
 _FAILED: Final = "failed"
 """The lane of the operations that wait for ``recover``."""
 
@@ -171,50 +170,56 @@ class Scheduler:
                 self._plan(cid, pins[cid], self._operations.get(cid) if cid in known else None)
 
     def _plan(
-        self, cid: bytes, pin: Pin | None, old: Operation | None, *, keeps_error: bool = False
+        self,
+        cid: bytes,
+        pin: Pin | None,
+        old: Operation | None,
+        *,
+        keeps_error: bool = False,
+        has_ended: bool = False,
     ) -> None:
         self._operations.planned.send(cid)
         if old is not None:
             if pin is None or (old.pin and _task(old.pin) != _task(pin)):
                 self.pulls.discard(cid)
-            if old.is_running:
+            if old.is_taken and not has_ended:
                 if pin is None or _task(old.pin) != _task(pin):
-                    old.interrupt()  # The worker calls this method again.
+                    old.interrupt()  # ``_end`` then plans again.
                 return
-            is_reusable = not (old.must_repeat or old.is_held)  # The mode may have changed.
-            is_reusable &= keeps_error or not old.has_kept_error
-            if old.status == TrackerStatus.PIN_QUEUED and pin is not None and is_reusable:
+            # The daemon has listed a held pin with its former mode, which may have changed.
+            is_reusable = old.is_pin and old.state is State.QUEUED and not old.is_held
+            if pin is not None and is_reusable and (keeps_error or not old.failure):
                 return
             self._forget(old)
         if pin is None:
-            moved = self._share.state.get(cid)
-            if self._ipfs.is_configured and self._owned_pins.must_release(
-                cid, is_moved=bool(moved)
-            ):
-                new = Operation(cid, is_pin=False, moved=moved)
-                new.moved_time = (
-                    old.moved_time if old and old.moved == moved else trio.current_time()
-                )
-                self._operations.add(new)
-                pause_s = QUICK_RETRY.first_s if old and old.must_repeat else 0
-                (self.moved_pins if moved else self._removed_pins).put(new, after_s=pause_s)
+            self._plan_unpin(cid, old)
         else:
-            self._plan_pin(cid, pin, old, keeps_error=keeps_error)
+            self._plan_pin(cid, pin, old if old and old.is_pin else None, keeps_error=keeps_error)
+
+    def _plan_unpin(self, cid: bytes, old: Operation | None) -> None:
+        moved = self._share.state.get(cid)
+        if self._ipfs.is_configured and self._owned_pins.must_release(cid, is_moved=bool(moved)):
+            moved_time = old.moved_time if old and old.moved == moved else trio.current_time()
+            new = Operation(cid, is_pin=False, moved=moved, moved_time=moved_time)
+            self._operations.add(new)
+            pause_s = QUICK_RETRY.first_s if old and old.must_repeat else 0
+            (self.moved_pins if moved else self._removed_pins).put(new, after_s=pause_s)
 
     def _plan_pin(self, cid: bytes, pin: Pin, old: Operation | None, *, keeps_error: bool) -> None:
-        new = Operation(cid, is_pin=True)
-        if old is not None and old.is_pin:
-            new.attempts, new.is_slow = old.attempts, old.is_slow or bool(old.error)
-            new.is_slow, new.has_late_root = new.is_slow and not old.lacks_root, old.has_late_root
-            new.daemon_stops, new.most_blocks = old.daemon_stops, old.most_blocks
-            if old.is_incomplete:
+        config = self._config
+        is_recent = (pin.timestamp or 0) > self._oldest_with_priority()
+        is_priority = is_recent and (old.attempts if old else 0) <= config.priority_pin_max_retries
+        new = Operation(cid, is_pin=True, is_priority=is_priority)
+        if old is not None:
+            new.take_over(old, keeps_error=keeps_error)
+            if old.failure is Failure.INCOMPLETE:
                 self.pulls.forget_findings(cid)
-            if old.is_incomplete or not old.needs_retry:
-                new.error, new.blocks, new.progress_time = old.error, old.blocks, old.progress_time
-            elif keeps_error:
-                new.error, new.has_kept_error = old.error, True
         self._operations.add(new)
-        self._enqueue(new, pin)
+        if config.max_pin_queue_size and config.max_pin_queue_size <= self.queue_length:
+            new.fail(f"{self.queue_length} pins are queued; raise max_pin_queue_size")
+            self._operations.park([new], _FAILED)
+        else:
+            (self._slow_queue if new.supply is Supply.SLOW else self.pin_batches.queue).put(new)
 
     def plan_running(self) -> None:
         """Plan anew for the running operations, after a snapshot replaced the pinset.
@@ -248,28 +253,18 @@ class Scheduler:
         if not operation.is_pin:
             (self.moved_pins if operation.moved else self._removed_pins).discard(operation)
 
-    def _enqueue(self, operation: Operation, pin: Pin) -> None:
-        config = self._config
-        is_recent = (pin.timestamp or 0) > self._oldest_with_priority()
-        operation.is_priority = is_recent and operation.attempts <= config.priority_pin_max_retries
-        if config.max_pin_queue_size and config.max_pin_queue_size <= self.queue_length:
-            operation.fail(f"{self.queue_length} pins are queued; raise max_pin_queue_size")
-            self._operations.park([operation], _FAILED)
-        else:
-            (self._slow_queue if operation.is_slow else self.pin_batches.queue).put(operation)
-
     def restart(self, cid: bytes) -> bool:
         """Treat a stalled or incomplete pin like a new one. Tell whether there is such a pin."""
         operation = self._operations.get(cid)
         if operation is None or not operation.is_pin:
             return False
-        if lacks_space(operation.error):
+        if Cause.NO_SPACE in operation.causes:
             self._ipfs.disk.hurry()
-        if operation.needs_retry and not operation.is_incomplete:
+        if operation.failure is Failure.REFUSED:
             return False
         self.pulls.allow(cid)
-        is_stalled = operation.is_slow and (operation.error or not operation.is_running)
-        if not (is_stalled or operation.lacks_root):
+        is_fetching = operation.is_taken and not (operation.error or operation.lacks_root)
+        if operation.supply is Supply.USUAL or is_fetching:
             return False
         self._renew(operation)
         return True
@@ -277,7 +272,7 @@ class Scheduler:
     def retry(self, cid: bytes) -> None:
         """Repeat the pin of a damaged or healed copy, if it has failed or has stalled."""
         operation = self._operations.get(cid)
-        if operation and not self.restart(cid) and operation.needs_retry:
+        if operation and not self.restart(cid) and operation.failure:
             self.plan(cid, self._share.wanted(cid))
 
     async def retry_refused(self) -> None:
@@ -288,7 +283,7 @@ class Scheduler:
         for _ in range(0, self._operations.parked_in(_FAILED), PAGE_PINS):
             page, turn = self._operations.page_of(_FAILED, turn, PAGE_PINS)
             for cid, operation in self._operations.among(page).items():
-                if lacks_space(operation.error):
+                if Cause.NO_SPACE in operation.causes:
                     self.pulls.allow(cid)
                     self.plan(cid, self._share.wanted(cid), keeps_error=True)
             await trio.lowlevel.checkpoint()
@@ -300,9 +295,9 @@ class Scheduler:
             return
         if operation.error and not has_new_blocks:
             return  # Another attempt would only hide the error.
-        if operation.has_failed and not operation.is_incomplete:
+        if operation.has_failed and operation.failure is Failure.REFUSED:
             self.plan(cid, self._share.wanted(cid))
-        elif operation.is_slow or operation.is_running or operation.lacks_root:
+        elif operation.supply is not Supply.USUAL or operation.is_taken:
             self._renew(operation)
 
     def _await_roots(self, operations: list[Operation]) -> None:
@@ -323,17 +318,14 @@ class Scheduler:
 
     def _note_root(self, cid: bytes) -> None:
         if (operation := self._operations.get(cid)) and operation.lacks_root:
-            operation.has_late_root = True
-            self._renew(operation)
+            self._renew(operation, got_root=True)
 
-    def _renew(self, operation: Operation) -> None:
+    def _renew(self, operation: Operation, *, got_root: bool = False) -> None:
         queue = self.pin_batches.queue if operation.lacks_root else self._queue
         self._forget(operation)
-        operation.renew()
+        operation.renew(got_root=got_root)
         self._operations.add(operation)
-        if operation.is_running:
-            operation.interrupt()
-        else:
+        if not operation.is_taken:
             queue.put(operation)
 
     # -- running
@@ -354,7 +346,6 @@ class Scheduler:
                     operation.interrupt()
                     await trio.lowlevel.checkpoint()
                 elif pin is not None and operation.lacks_root:
-                    operation.error = operation.error.removesuffix(_UNSEARCHED)
                     if has_root := await self.roots.wait_for(operation, pin):
                         self._note_root(cid)
                 elif pin is not None:
@@ -363,9 +354,10 @@ class Scheduler:
                     operation.interrupt()
             except IPFSUnavailable as error:
                 self._daemon.report_outage(error)
-                self._note_outage(operation)
+                is_running = self._ipfs.is_store or self._ipfs.is_connected
+                operation.meet_outage(has_daemon_stopped=not is_running)
             except (IPFSError, RaftError) as error:
-                operation.fail(str(error))
+                operation.fail(str(error), causes_of(error))
                 if pin is not None:
                     self._operations.pin_failed.send(cid)
         self.running.remove(operation)
@@ -374,23 +366,13 @@ class Scheduler:
         else:
             self._await_roots([operation])
 
-    def _note_outage(self, operation: Operation) -> None:
-        """Repeat ``operation`` after the outage, unless it may be the cause. Pebble exits at a bad block."""
-        if operation.is_pin and not (self._ipfs.is_store or self._ipfs.is_connected):
-            operation.daemon_stops += 1
-        if operation.may_kill_daemon:
-            count = operation.daemon_stops
-            operation.fail(f"the IPFS daemon has stopped during {count} attempts; read its log")
-        else:
-            operation.interrupt()
-
     def _end(self, operation: Operation) -> None:
         if operation.must_repeat:
-            self.plan(operation.cid, self._share.wanted(operation.cid))
+            self._plan(operation.cid, self._share.wanted(operation.cid), operation, has_ended=True)
         elif operation.has_failed:
             self._operations.park([operation], _FAILED)
             # The pull of a large DAG may need longer than ``pin_timeout`` to reach the missing block.
-            if not (operation.is_incomplete or self.pulls.is_arriving(operation.cid)):
+            if operation.failure is Failure.REFUSED and not self.pulls.is_arriving(operation.cid):
                 self.pulls.discard(operation.cid)
         else:
             self._operations.remove(operation)
@@ -399,44 +381,32 @@ class Scheduler:
 
     async def _pin(self, operation: Operation, pin: Pin) -> bool:
         """Make one attempt. Return False if the daemon lacks the root block."""
-        if operation.progress_time is None or not (operation.is_slow or operation.error):
-            operation.progress_time, operation.blocks = trio.current_time(), 0
         try:
             return await fetch_and_pin(
                 self._owned_pins, self._ipfs, pin, partial(self._report_progress, operation)
             )
         except NoProviderError:
-            operation.daemon_stops = 0
+            operation.note_daemon_survived()
             if not self.pulls.is_arriving(pin.cid):
-                operation.error = self._ipfs.why_stalled()
-                self._operations.save(operation)
+                reason = self._ipfs.why_stalled()
                 if operation.blocks:
-                    operation.is_slow = operation.is_incomplete = True
-                    raise NoProviderError(operation.error) from None
+                    operation.fail(reason, causes_in(reason), Failure.INCOMPLETE)
+                    self._operations.pin_failed.send(pin.cid)
+                    return True
+                operation.note_wait(reason, causes_in(reason))
             operation.interrupt()
             return True
 
     def _report_progress(self, operation: Operation, blocks: int) -> None:
-        now = trio.current_time()
-        if blocks > operation.most_blocks:
-            operation.most_blocks, operation.daemon_stops = blocks, 0
-        # A pin that resumes counts from 0 again. After an error, only further blocks are progress.
-        has_resumed = blocks < operation.blocks and not operation.error
-        if blocks > operation.blocks or has_resumed or operation.progress_time is None:
-            operation.blocks, operation.progress_time, operation.error = blocks, now, ""
+        waited_s = operation.note_blocks(blocks, self._ipfs.gate.open_for_s)
+        if waited_s is None:
             self._operations.save(operation)
             return
-        had_removal = self._ipfs.gate.open_for_s < now - operation.progress_time
-        if blocks < operation.blocks and (had_removal or not blocks):
-            # The blocks of earlier attempts may be gone, so the next block is progress.
-            operation.blocks, operation.progress_time = blocks, now
-        waited_s = min(now - operation.progress_time, self._ipfs.gate.open_for_s)
         self.pulls.note_wait(
             operation.cid, has_late_root=operation.has_late_root, waited_s=waited_s
         )
-        if self._queue and not operation.is_slow and waited_s > limits.STALLED_PIN_S:
-            operation.is_slow = True
-            operation.interrupt()
+        if self._queue and operation.supply is Supply.USUAL and waited_s > limits.STALLED_PIN_S:
+            operation.give_way()
             self._stalled.discard(operation.cid)  # The timeout begins anew.
             self._stalled.add(operation.cid, after_s=self._ipfs.pin_timeout_s)
 
@@ -456,7 +426,7 @@ class Scheduler:
                 and not self.pulls.is_arriving(cid)
             ):
                 if not operation.error:
-                    operation.error = reason if operation.attempts else reason + _UNSEARCHED
+                    operation.note_wait(reason, causes_in(reason))
                     self._ipfs.activity.pin_failed()
                 self._operations.save(operation)
 

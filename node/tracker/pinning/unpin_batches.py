@@ -54,15 +54,15 @@ class UnpinBatches:
         batch = await self.queue.take(self._size.pins)
         done = await self._try(batch) if len(batch) > 1 else set()
         for operation in batch:
-            operation.is_running = False
             if operation.cid in done or operation.must_repeat:
                 self._end(operation)
             else:
+                operation.leave_batch()
                 self._to_workers.put(operation)
 
     async def _try(self, batch: Sequence[Operation]) -> set[bytes]:
         for operation in batch:
-            operation.is_running = True
+            operation.enter_batch()
             if self._share.wanted(operation.cid):  # A snapshot replaced the pinset.
                 operation.interrupt()
         done: set[bytes] = set()

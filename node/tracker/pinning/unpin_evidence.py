@@ -135,10 +135,10 @@ class UnpinEvidence(WorkQueue[bytes]):
                 if waiting.in_memory.get(cid) is not operation:
                     continue
                 is_kept = self._owned_pins.is_kept(cid)
-                operation.error = _FOR_UPLOAD if is_kept else staying.get(cid, "")
+                operation.note_wait(_FOR_UPLOAD if is_kept else staying.get(cid, ""))
                 if not is_kept and (operation.moved is None or cid in stored):
                     waiting.discard(operation)
-                    operation.confirmed_time = trio.current_time()
+                    operation.note_evidence()
                     waiting.released.put(operation)
                     pause_s = 0
                 elif operation.moved:
@@ -146,7 +146,7 @@ class UnpinEvidence(WorkQueue[bytes]):
                 self.retry(cid)
         except (RaftError, IPFSUnavailable) as error:
             for operation in operations:
-                operation.error = str(error)
+                operation.note_wait(str(error))
             await trio.sleep(limits.BACKGROUND_PAUSE_S)  # The next batch would fail, too.
             raise
         await trio.sleep(pause_s)
