@@ -14,6 +14,7 @@ from node import limits
 from node.blocks.sources import BlockSources
 from node.config.settings import TrackerConfig
 from node.consensus import Consensus
+from node.errors import Cause
 from node.ipfs.daemon import IPFSDaemon
 from node.tracker.copy_sizes import CopySizes
 from node.tracker.daemon_state import DaemonState
@@ -33,7 +34,7 @@ from node.tracker.pinning.operation_queue import Operations
 from node.tracker.pinning.scheduler import Scheduler
 from node.tracker.share import Share
 from node.tracker.statuses import Statuses
-from node.tracker.verification import DAMAGED, Verification
+from node.tracker.verification import Verification
 from node.work.pace import Pace
 from node.work.task import BackgroundTask, TaskFailed, run_all
 from node.work.worker import Worker
@@ -261,7 +262,7 @@ class IPFSTracker:
         until = trio.current_time() + _RECOVER_S
         info = await self.status(cid)
         await self._restore_lost([info])
-        if not (info.status == TrackerStatus.PINNED or info.error.startswith(DAMAGED)):
+        if not (info.status == TrackerStatus.PINNED or Cause.DAMAGED in info.causes):
             is_due = self._scheduler.restart(cid) or info.status & _RECOVERABLE
             return self._retry(cid) if is_due else info
         self._scheduler.retry(cid)

@@ -10,7 +10,7 @@ from typing import Final, TypeAlias
 
 import trio
 
-from node.errors import IPFSError
+from node.errors import NO_CAUSE, IPFSError
 from raft_over_libp2p.errors import RaftError
 
 FAILING_AFTER_S: Final = 120.0
@@ -40,6 +40,7 @@ class BackgroundTask(ABC):
         self.failed_at: float | None = None
         self.last_error = ""
         """It stays after a later success."""
+        self.last_causes = NO_CAUSE
         self.total_failures = 0
         self.consecutive_failures = 0
         self.is_failing = False
@@ -73,6 +74,7 @@ class BackgroundTask(ABC):
         self.failed_at = now = trio.current_time()
         text = (str(error) or type(error).__name__)[:MAX_ERROR_CHARS]
         self.last_error = text.encode(errors="replace").decode()  # A path need not be UTF-8.
+        self.last_causes = error.causes if isinstance(error, IPFSError) else NO_CAUSE
         if not self.consecutive_failures:
             self._first_failed_at = now
         self.consecutive_failures += 1

@@ -23,7 +23,7 @@ from typing import Final, NamedTuple
 import trio
 
 from node import limits
-from node.errors import IPFSError, IPFSUnavailable
+from node.errors import Cause, IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon, short_question
 from node.ipfs.integrity import Flaw
 from node.tracker.ownership.doubts import REPOSITORY, SERVED, DaemonDeaths
@@ -78,7 +78,8 @@ class CrashGuard:
                 await self._deaths.note(counts)
                 for cid in filter(self._deaths.is_stopped, cids):
                     logger.warning("%s", _why_stopped(cid))
-                raise IPFSUnavailable(f"{DAEMON_DIED} during the check") from error
+                reason = f"{DAEMON_DIED} during the check"
+                raise IPFSUnavailable(reason, Cause.DAEMON_DIED) from error
 
     @property
     def suspects_fatal_block(self) -> bool:
@@ -94,7 +95,7 @@ class CrashGuard:
 
     def _refuse_stopped(self, cids: Sequence[bytes]) -> None:
         for cid in filter(self._deaths.is_stopped, cids):
-            raise IPFSError(_why_stopped(cid))
+            raise IPFSError(_why_stopped(cid), Cause.DAEMON_DIED)
 
     @asynccontextmanager
     async def _turn(self, *, is_alone: bool) -> AsyncIterator[None]:

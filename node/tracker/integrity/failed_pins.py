@@ -17,9 +17,9 @@ from typing import Final
 import trio
 
 from node.blocks.dag_repair import find_altered_node, may_have_links
-from node.errors import IPFSError
+from node.errors import Cause, IPFSError
 from node.ipfs.block_list import BlockList
-from node.ipfs.checked_reads import IO_ERROR, Fault, Flaw
+from node.ipfs.checked_reads import Fault, Flaw
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.walk import Leaves
 from node.tracker.integrity.verifier import Verifier
@@ -75,7 +75,7 @@ class FailedPinChecks:
 
     def _has_io_error(self, cid: bytes) -> bool:
         operation = self._operations.get(cid)
-        return bool(operation and IO_ERROR.search(operation.error))
+        return bool(operation and Cause.IO_ERROR in operation.causes)
 
     async def _check(self, cids: list[bytes]) -> None:
         [cid], fault = cids, None

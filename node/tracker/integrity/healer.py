@@ -25,7 +25,7 @@ import trio
 from node import limits
 from node.blocks.dag_repair import DagRepair
 from node.blocks.sources import BlockSearch, BlockSources
-from node.errors import IPFSError, IPFSUnavailable
+from node.errors import Cause, IPFSError, IPFSUnavailable
 from node.ipfs.block_list import BlockList
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.integrity import Fault, Flaw
@@ -39,15 +39,7 @@ from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.pinning.operation_queue import Operations
 from node.tracker.pinning.scheduler import Scheduler
 from node.tracker.share import Share
-from node.tracker.verification import (
-    DAEMON_DIED,
-    DAMAGED,
-    NO_PIN,
-    NO_SOURCE,
-    UNHEALABLE,
-    Finding,
-    Verification,
-)
+from node.tracker.verification import DAMAGED, NO_SOURCE, UNHEALABLE, Finding, Verification
 from node.work.backoff import Backoff
 from node.work.queue import WorkQueue
 from node.work.task import TaskFailed
@@ -269,15 +261,15 @@ class Healer:
             if not copy.has_met_outage:
                 work_s = result.ended_at - result.began_at
                 copy.rests_until = result.ended_at + _REST_FACTOR * work_s
-                self._note_unread(cid, result.verification.reason)
+                self._note_unread(cid, result.error)
 
-    def _note_unread(self, cid: bytes, reason: str) -> None:
-        if reason == NO_PIN or reason.startswith(DAEMON_DIED):  # The status reports these already.
+    def _note_unread(self, cid: bytes, error: IPFSError) -> None:
+        if error.causes & (Cause.NO_PIN | Cause.DAEMON_DIED):  # The status reports these already.
             self._damage.unread.discard(cid)
             return
         with suppress(StorageError):
             if self._share.wanted(cid):
-                self._damage.note_unread(cid, reason)
+                self._damage.note_unread(cid, str(error))
 
     def _request(self, cid: bytes, since: float) -> None:
         if cid not in self._attempts and self._queue.add(cid):

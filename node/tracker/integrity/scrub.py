@@ -28,6 +28,7 @@ from typing import Final, NamedTuple
 
 import trio
 
+from node.errors import Cause
 from node.pinset.stored_state import look_up, pages_of, reader_of
 from node.tracker.daemon_state import DaemonState
 from node.tracker.integrity.healer import Healer
@@ -39,7 +40,7 @@ from node.tracker.ownership.pinset_histories import AFTER_ALL_CIDS, PinsetHistor
 from node.tracker.pinning.operation import Operation
 from node.tracker.pinning.operation_queue import Operations
 from node.tracker.share import Share
-from node.tracker.verification import DAEMON_DIED, NO_PIN, Finding
+from node.tracker.verification import Finding
 from node.work.backoff import Backoff
 from node.work.batches import batched
 from node.work.pace import Pace
@@ -370,8 +371,8 @@ class Scrub:
             await verify(damaged, max_age_s=trio.current_time() - began, wait_s=0)
         excused = {
             cid
-            for cid, (finding, reason) in results.items()
-            if finding is Finding.NOT_CHECKED and await self._is_excused(cid, reason)
+            for cid, result in results.items()
+            if result.finding is Finding.NOT_CHECKED and await self._is_excused(cid, result.causes)
         }
         if self._stops != stops:  # The blocks may have been lost after they were read.
             outcome.waiting += cids
@@ -394,16 +395,16 @@ class Scrub:
         outcome.failed += failed
         return pending
 
-    async def _is_excused(self, cid: bytes, reason: str) -> bool:
+    async def _is_excused(self, cid: bytes, causes: Cause) -> bool:
         """Tell whether a check that did not happen is no failure of the scrub.
 
         That holds if the pin is just being stored, moved or removed. It also holds for an outage and for a
         stopped check, which the status reports by themselves.
         """
-        if reason.startswith(DAEMON_DIED):
+        if Cause.DAEMON_DIED in causes:
             return True
         status = (await self.status(cid)).status
-        if reason == NO_PIN:
+        if Cause.NO_PIN in causes:
             return status != TrackerStatus.UNEXPECTEDLY_UNPINNED
         return not status & (TrackerStatus.PINNED | TrackerStatus.PIN_ERROR)
 

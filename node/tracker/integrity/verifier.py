@@ -21,10 +21,11 @@ from typing import Final
 
 import trio
 
-from node.errors import IPFSError, IPFSUnavailable
+from node.errors import Cause, IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon, short_question
 from node.ipfs.integrity import Fault
 from node.pinset.stored_state import look_up
+from node.rpc.errors import causes_of
 from node.tracker.integrity.crash_guard import CrashGuard
 from node.tracker.ownership.damage_marks import DamageMarks
 from node.tracker.share import Share
@@ -229,7 +230,8 @@ class Verifier:
         except (IPFSError, StorageError) as error:
             result.verification = Verification(Finding.NOT_CHECKED, str(error))
             kind = IPFSUnavailable if isinstance(error, IPFSUnavailable) else IPFSError
-            result.error = kind(str(error))  # Without its frames, which hold blocks.
+            # The frames of the error hold blocks, and results are kept for long. So keep only a copy.
+            result.error = kind(str(error), causes_of(error))
         finally:  # If the queue cancels a long job, it begins again later.
             self._jobs[cid] = _Job(cid, job.heals)
         self._end(job, result)
@@ -256,7 +258,7 @@ class Verifier:
         # A damaged block can keep the daemon from pinning. Such a copy is checked without its pin.
         is_pinned = job.is_pinned or await self._is_pinned(cid, result)
         if not (is_pinned or damage.error_of(cid)):
-            raise IPFSError(NO_PIN)
+            raise IPFSError(NO_PIN, Cause.NO_PIN)
         try:
             async with self.guard.reading(cid):
                 fault = await self._ipfs.find_fault(cid, is_recursive=result.is_recursive)
@@ -268,14 +270,14 @@ class Verifier:
             result.has_healed = bool(damage.error_of(cid))
             await damage.clear(cid)
             if not is_pinned:
-                raise IPFSError(NO_PIN)
+                raise IPFSError(NO_PIN, Cause.NO_PIN)
             result.verification = Verification(
                 Finding.HEALED if result.has_healed else Finding.WHOLE
             )
             return
         if not damage.error_of(cid):
             if not await self._is_pinned(cid, result):  # Its blocks were collected meanwhile.
-                raise IPFSError(NO_PIN)
+                raise IPFSError(NO_PIN, Cause.NO_PIN)
             self._new_damage_at, result.has_marked = trio.current_time(), True
             await damage.mark(cid, f"{DAMAGED}: {fault}")
         result.fault = fault

@@ -17,7 +17,9 @@ from typing import Final, NamedTuple
 
 import trio
 
+from node.errors import Cause
 from node.pinset.scratch_tables import marks
+from node.rpc.causes import causes_in
 from node.tracker import limits
 from node.tracker.ownership.doubts import DaemonDeaths, Recheck
 from node.tracker.ownership.pin_record import PinRecord, Write, for_each
@@ -110,6 +112,10 @@ class DamageMarks:
         mark = self.get(cid)
         return mark.error if mark else ""
 
+    def causes_of(self, cid: bytes) -> Cause:
+        """Decode :meth:`error_of`. The record has only the text, because earlier releases read it, too."""
+        return causes_in(self.error_of(cid))
+
     def among(self, cids: Sequence[bytes]) -> dict[bytes, Mark]:
         """Return the marks of a page of CIDs."""
         if not (self._count and cids):
@@ -131,7 +137,9 @@ class DamageMarks:
             if self.damaged_count:
                 found |= self._select("WHERE instr(error, ?) = 1 LIMIT ?", NO_SOURCE, most)
         found |= self._unsaved
-        return sorted(c for c, m in found.items() if m and m.error.startswith(NO_SOURCE))[:most]
+        return sorted(c for c, m in found.items() if m and causes_in(m.error, Cause.NO_SOURCE))[
+            :most
+        ]
 
     def _select(self, condition: str, *parameters: object) -> dict[bytes, Mark]:
         rows = self._record.read(f"{_SELECT} {condition}", *parameters) if self._record else []

@@ -25,9 +25,8 @@ from typing import Final
 import trio
 
 from node import limits
-from node.errors import IPFSError, IPFSUnavailable
+from node.errors import Cause, IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
-from node.ipfs.disk import lacks_space
 from node.tracker import limits as tracker_limits
 from node.tracker.pinning.block_pulls import BlockPulls
 from node.tracker.pinning.operation import Operation
@@ -139,7 +138,7 @@ class MissingRoots:
 
     def retry_refused(self) -> None:
         """Repeat the failed searches now, if a full disk has failed them."""
-        if self._searches.consecutive_failures and lacks_space(self._searches.last_error):
+        if self._searches.consecutive_failures and Cause.NO_SPACE in self._searches.last_causes:
             self._searches.skip_pauses()
 
     # -- the daemon's network
@@ -157,7 +156,7 @@ class MissingRoots:
                 async with self._ipfs.connecting(pin.origins or ()):
                     await self._ipfs.fetch_block(pin.cid)
         except IPFSError as error:
-            if trio.current_time() < began_at + brief_s or lacks_space(str(error)):
+            if trio.current_time() < began_at + brief_s or Cause.NO_SPACE in error.causes:
                 raise
             # A proxy in front of the daemon ends a request that stays silent.
             logger.debug("the search for %s has ended early: %s", cid_text(pin.cid), error)

@@ -23,9 +23,8 @@ import trio
 from node import limits
 from node.blocks.sources import BlockSources
 from node.config.settings import TrackerConfig
-from node.errors import Cause, IPFSError, IPFSUnavailable
+from node.errors import NO_CAUSE, Cause, IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon, NoProviderError
-from node.rpc.causes import causes_in
 from node.rpc.errors import causes_of
 from node.tracker.daemon_state import DaemonState
 from node.tracker.limits import PAGE_PINS
@@ -44,7 +43,7 @@ from node.work.batches import batched
 from node.work.queue import QUICK_RETRY, WorkQueue
 from node.work.worker import Worker
 from pinstate.pin import NANOSECONDS_PER_S, Pin
-from raft_over_libp2p.errors import RaftError
+from raft_over_libp2p.errors import DiskFull, RaftError
 
 _MAX_STALLED_PINS: Final = 65_536
 """A further stalled pin gets its error only in its next attempt."""
@@ -357,7 +356,8 @@ class Scheduler:
                 is_running = self._ipfs.is_store or self._ipfs.is_connected
                 operation.meet_outage(has_daemon_stopped=not is_running)
             except (IPFSError, RaftError) as error:
-                operation.fail(str(error), causes_of(error))
+                causes = Cause.NO_SPACE if isinstance(error, DiskFull) else causes_of(error)
+                operation.fail(str(error), causes)
                 if pin is not None:
                     self._operations.pin_failed.send(cid)
         self.running.remove(operation)
@@ -388,12 +388,12 @@ class Scheduler:
         except NoProviderError:
             operation.note_daemon_survived()
             if not self.pulls.is_arriving(pin.cid):
-                reason = self._ipfs.why_stalled()
+                reason, causes = self._why_stalled()
                 if operation.blocks:
-                    operation.fail(reason, causes_in(reason), Failure.INCOMPLETE)
+                    operation.fail(reason, causes, Failure.INCOMPLETE)
                     self._operations.pin_failed.send(pin.cid)
                     return True
-                operation.note_wait(reason, causes_in(reason))
+                operation.note_wait(reason, causes)
             operation.interrupt()
             return True
 
@@ -410,8 +410,14 @@ class Scheduler:
             self._stalled.discard(operation.cid)  # The timeout begins anew.
             self._stalled.add(operation.cid, after_s=self._ipfs.pin_timeout_s)
 
+    def _why_stalled(self) -> tuple[str, Cause]:
+        # On a full disk, a pin can stall without any error from Kubo. Without this cause,
+        # the pin would not be retried when the disk has room again.
+        is_refused = self._ipfs.disk.is_full and not self._ipfs.is_store
+        return self._ipfs.why_stalled(), Cause.NO_SPACE if is_refused else NO_CAUSE
+
     async def _time_out(self, cids: list[bytes]) -> None:
-        reason = self._ipfs.why_stalled()
+        reason, causes = self._why_stalled()
         too_old = trio.current_time() - self._ipfs.pin_timeout_s
         left_s = self._ipfs.pin_timeout_s - self._ipfs.gate.open_for_s
         operations = self._operations.among(cids)
@@ -426,7 +432,7 @@ class Scheduler:
                 and not self.pulls.is_arriving(cid)
             ):
                 if not operation.error:
-                    operation.note_wait(reason, causes_in(reason))
+                    operation.note_wait(reason, causes)
                     self._ipfs.activity.pin_failed()
                 self._operations.save(operation)
 
