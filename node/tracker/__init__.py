@@ -8,7 +8,7 @@ Each layer imports only the layers below it:
 - ``integrity`` verifies and heals the copies.
 - ``pinning`` decides what to pin or unpin, and in which order.
 - ``ownership`` knows which pins on the daemon are the cluster's, and alone changes them.
-- ``interface``, ``verification`` and ``pin_info`` are what other packages and members see of a tracker.
+- ``interface`` and ``verification`` are what other packages and members see of a tracker.
   ``share`` selects this member's pins, ``daemon_state`` has the daemon's outage, ``scratch`` has
   temporary tables, and ``limits`` has sizes and times.
 

@@ -25,8 +25,7 @@ from node.tracker.integrity.verifier import Verifier
 from node.tracker.interface import USUAL, PinInfo, TrackerStatus
 from node.tracker.limits import STEADY_RETRY
 from node.tracker.ownership.damage_marks import DamageMarks
-from node.tracker.ownership.lost_marks import MARKS_LOST, restore_marks
-from node.tracker.ownership.owned_pins import OwnedPins
+from node.tracker.ownership.owned_pins import MARKS_LOST, OwnedPins
 from node.tracker.ownership.pinset_histories import PinsetHistories
 from node.tracker.pinning.absences import Absences
 from node.tracker.pinning.daemon_comparison import DaemonComparisons
@@ -184,7 +183,7 @@ class IPFSTracker:
         """Open the record. If it is open already, record the history of the pinset in it."""
         try:
             if self.damage.is_open:
-                await restore_marks(self.owned_pins, self._share, self._ipfs)
+                await self.owned_pins.restore_marks(self._share)
                 await self.owned_pins.histories.enter_history()
             else:
                 opening = self.owned_pins.open(self._record_path, inline=self._is_inline)

@@ -4,7 +4,7 @@
 - ``pin_record`` is the file ``ipfs-pins.sqlite``. ``pinset_histories`` decides which of its entries belong
   to the current history of the pinset. ``damage_marks`` lists the copies that do not count.
 - ``record_schema`` has the tables of that file, and ``record_file`` replaces it if it is damaged.
-  ``lost_marks`` then has all copies verified.
+  ``owned_pins`` then has all copies verified.
 - ``adoption`` finds an operator's copy, which becomes the cluster's after the commit of its pin.
 - ``borrowed_pins`` lists the operator's pins that serve as this peer's copies, and stay the operator's.
 - ``size_record`` has the sizes of the copies.

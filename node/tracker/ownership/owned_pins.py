@@ -34,18 +34,22 @@ from node.errors import IPFSError
 from node.ipfs.daemon import HeldPin, IPFSDaemon
 from node.ipfs.pin_gate import Leavings
 from node.pinlist.owner_mark import NAME_PREFIX
+from node.pinset.stored_state import pages_of
 from node.tracker.limits import BATCH_S
 from node.tracker.ownership.adoption import find_copy, fits
 from node.tracker.ownership.damage_marks import DamageMarks
 from node.tracker.ownership.pin_record import Entry, PinRecord
 from node.tracker.ownership.pinset_histories import PinsetHistories, mode_of
 from node.tracker.scratch import CidTable
+from node.tracker.share import Share
 from node.work.notice import Notice
 from pinstate.cid import cid_text
 from pinstate.pin import DEPTH_OF_MODE, Pin, PinMode
 from pinstate.state import PinState
 from raft_over_libp2p.errors import OutcomeUnknown, ProposalRefused, StorageError
 
+MARKS_LOST: Final = "the record of pins was damaged, so this peer must verify its copies again"
+"""The error that the tracker reports until :meth:`OwnedPins.restore_marks` has returned."""
 _UNPIN_DISABLED: Final = "unpin_disable is set on this peer"
 _FOREIGN_ON_DAEMON: Final = (
     "this peer did not make that pin; `ipfs pin rm` removes it, and `raft-node pin add --adopt` at this "
@@ -182,6 +186,26 @@ class OwnedPins:
         if self._ipfs.can_verify:
             await self.damage.suspect(cids)
         await self.histories.sizes.forget(cids)
+
+    async def restore_marks(self, share: Share) -> None:
+        """Make every copy a suspect if a damaged record was replaced, because any may have had a mark.
+
+        Call this in sync. It raises only ``StorageError``.
+        """
+        if not (self._record.has_lost_marks and self._ipfs.is_configured):
+            return
+        try:
+            for mode in PinMode:  # A copy outside the share may be allocated to this peer again.
+                async with aclosing(self._ipfs.pin_pages(mode)) as pages:
+                    async for listed in pages:
+                        await self.note_lost([cid for cid, _ in listed])
+        except IPFSError as error:
+            raise StorageError(f"{MARKS_LOST}, but cannot list them: {error}") from error
+        # The daemon may have no pin of a damaged copy.
+        async for page in pages_of(share.catch_up()):
+            await self.note_lost(list(share.of_page(page)))
+            await trio.lowlevel.checkpoint()
+        await self._record.end_lost_marks()
 
     async def _note_absent(self, cids: Sequence[bytes]) -> None:
         """Find the lost pins among ``cids``, which the daemon lacks. Call this before they are recorded."""

@@ -1,10 +1,10 @@
 """Plans and runs the pins and unpins that make the IPFS daemon match this member's share of the pinset.
 
 - ``scheduler`` plans each ``operation``. ``operation_queue`` keeps them in memory or on disk.
-- A pin first tries ``pin_batches``, and then ``single_pin``. If it stalls, ``block_pulls`` asks members.
+- A pin first tries ``pin_batches``, and then a worker. If it stalls, ``block_pulls`` asks members.
 - A pin without its root block waits in ``missing_roots``, apart from all others.
 - An unpin waits in ``unpin_evidence``, and then goes to ``unpin_batches``.
-- ``daemon_comparison`` finds the pins that the daemon lacks. ``daemon_pin_list`` sorts its list for that.
+- ``daemon_comparison`` finds the pins that the daemon lacks.
 
 Invariants:
 

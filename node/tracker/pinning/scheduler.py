@@ -35,7 +35,6 @@ from node.tracker.pinning.missing_roots import MissingRoots
 from node.tracker.pinning.operation import Failure, Operation, State, Supply
 from node.tracker.pinning.operation_queue import OperationQueue, Operations
 from node.tracker.pinning.pin_batches import PinBatches
-from node.tracker.pinning.single_pin import fetch_and_pin
 from node.tracker.pinning.unpin_batches import UnpinBatches
 from node.tracker.pinning.unpin_evidence import UnpinEvidence, WaitingUnpins
 from node.tracker.share import Share
@@ -382,9 +381,7 @@ class Scheduler:
     async def _pin(self, operation: Operation, pin: Pin) -> bool:
         """Make one attempt. Return False if the daemon lacks the root block."""
         try:
-            return await fetch_and_pin(
-                self._owned_pins, self._ipfs, pin, partial(self._report_progress, operation)
-            )
+            return await self._fetch_and_pin(pin, partial(self._report_progress, operation))
         except NoProviderError:
             operation.note_daemon_survived()
             if not self.pulls.is_arriving(pin.cid):
@@ -396,6 +393,36 @@ class Scheduler:
                 operation.note_wait(reason, causes)
             operation.interrupt()
             return True
+
+    async def _fetch_and_pin(self, pin: Pin, progress: Callable[[int], None]) -> bool:
+        """Fetch and pin the content, unless the daemon holds it. Return False if its root is missing.
+
+        If nobody provides the content, the operator may add it. A waiting pin would then replace the
+        operator's. So no pin waits for its first block.
+        """
+        ipfs = self._ipfs
+        if ipfs.is_store:  # A store reports no blocks.
+            await self._owned_pins.pin(pin, progress)
+            return True
+        # ``absent_among`` reads the root block, and a damaged block can crash the daemon.
+        # So a CID that is pinned already skips that call.
+        if pin.pin_update and not await ipfs.held(pin.cid) and await ipfs.absent_among([pin.cid]):
+            return False  # An update would read the old version in vain, and report no progress.
+        started = trio.current_time()
+
+        def report(blocks: int) -> None:
+            progress(blocks)
+            if not blocks and trio.current_time() - started >= limits.FIRST_BLOCK_S:
+                attempt.cancel()
+
+        with trio.CancelScope() as attempt:
+            await self._owned_pins.pin(pin, report)
+            return True
+        if await ipfs.absent_among([pin.cid]):
+            return False
+        await trio.sleep(limits.OPERATOR_PIN_S)
+        await self._owned_pins.pin(pin, progress)
+        return True
 
     def _report_progress(self, operation: Operation, blocks: int) -> None:
         waited_s = operation.note_blocks(blocks, self._ipfs.gate.open_for_s)

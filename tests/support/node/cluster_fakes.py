@@ -27,13 +27,13 @@ from node.rpc.client import MissingMethods
 from node.rpc.errors import CallNotSent, RemoteError
 from node.rpc.methods import PIN_TRACKER_STATUSES, PIN_TRACKER_UNUSUAL, PIN_TRACKER_VERIFY
 from node.rpc.peer_description import IPFSDescription, PeerDescription
+from node.rpc.pin_status import encode_pin_info
 from node.rpc.statuses import STATUSES_REPLY, STATUSES_REQUEST
 from node.rpc.stored_sizes import STORED_SIZES, SizesReply
 from node.rpc.verify import VERIFY_REPLY, VERIFY_REQUEST
 from node.rpc.wire import ErrorType, ServiceID, decode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.parts import TrackerParts
-from node.tracker.pin_info import encode_pin_info
 from node.tracker.verification import NO_PIN, Finding, Verification
 from pinstate.cid import raw_sha256_cid
 from pinstate.log_op import LogOp

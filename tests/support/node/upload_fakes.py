@@ -26,11 +26,11 @@ from node.rpc.methods import (
     REPO_STAT,
 )
 from node.rpc.peer_description import IPFSDescription, PeerDescription
+from node.rpc.pin_status import encode_pin_info
 from node.rpc.statuses import STATUSES_REPLY, STATUSES_REQUEST
 from node.rpc.verify import VERIFY_REPLY, VERIFY_REQUEST
 from node.rpc.wire import ErrorType, ObjectReader, ServiceID, decode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
-from node.tracker.pin_info import encode_pin_info
 from node.tracker.verification import Finding, Verification
 from pinstate.cid import cid_text, raw_sha256_cid
 from pinstate.pin import Pin

@@ -9,8 +9,7 @@ import pytest
 from node.pinset.reader import Reader
 from node.tracker import limits
 from node.tracker.ownership.pinset_histories import AFTER_ALL_CIDS
-from node.tracker.pinning.daemon_comparison import _side_by_side
-from node.tracker.pinning.daemon_pin_list import DaemonPinList
+from node.tracker.pinning.daemon_comparison import DaemonPinList, _side_by_side
 from pinstate.cid import identity_multiaddr_cid, raw_sha256_cid
 from pinstate.pin import Pin, PinMode
 from pinstate.state import PinState
