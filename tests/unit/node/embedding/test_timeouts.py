@@ -40,14 +40,16 @@ _UNKNOWN = Identity(bytes([9]) * 32).peer_id
 
 @pytest.fixture
 def dials(monkeypatch: pytest.MonkeyPatch) -> dict[str, set[float]]:
-    """Record the timeout of each dial, by the modules that it passes through."""
+    """Record the timeout of each dial, by the modules and functions that it passes through."""
     seen: dict[str, set[float]] = defaultdict(set)
 
     def recorded(method):
         async def dial(*arguments, timeout_s):
             frame = inspect.currentframe()
             while frame := frame.f_back:
-                seen[Path(frame.f_code.co_filename).stem].add(timeout_s)
+                module = Path(frame.f_code.co_filename).stem
+                seen[module].add(timeout_s)
+                seen[f"{module}.{frame.f_code.co_name}"].add(timeout_s)
             return await method(*arguments, timeout_s=timeout_s)
 
         return dial
@@ -97,7 +99,8 @@ async def test_members_dial_and_serve_with_the_configured_timeouts(
 
     assert [_NETWORK_S] == served_s
     assert_configured(
-        dials, "configured_peers discovery join joining member_addresses membership stream_host"
+        dials,
+        "configured_peers discovery join services.connect_to member_addresses membership stream_host",
     )
 
 
