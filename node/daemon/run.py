@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
 from collections.abc import Mapping
@@ -123,11 +124,10 @@ def run_daemon(daemon: Daemon) -> None:
 def _listen_error(error: ListenFailed, config: NodeConfig) -> NodeError:
     """Return the error with its remedy. An address may have gone again while the peer opened its log."""
     _, missing = trio.run(without_missing_addresses, config)
-    if any(f"{each.multiaddr}:" in str(error) for each in missing):
+    if any(each.multiaddr == error.address for each in missing):
         return NodeError(f"{error}. Bring up the network interface, or choose another address.")
-    remedy = (
-        "Stop the program that uses the port, or choose" if "in use" in str(error) else "Choose"
-    )
+    is_taken = error.errno == errno.EADDRINUSE
+    remedy = "Stop the program that uses the port, or choose" if is_taken else "Choose"
     return NodeError(
         f"{error}. {remedy} another address with --listen or cluster.listen_multiaddress in service.json.",
         ExitCode.USAGE,

@@ -29,11 +29,6 @@ class PeerGarbage:
     error: str = ""
     """Why garbage collection failed."""
 
-    @property
-    def is_refused(self) -> bool:
-        """Whether a guard of the member has stopped the collection. Go's message has only the text."""
-        return self.error.startswith("refused, because")
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Refusal(PeerGarbage):

@@ -12,8 +12,8 @@ from node.config.settings import ClusterConfig
 from node.content.counts.copy_counts import CopyCounts
 from node.content.parts import ContentParts
 from node.content.placement.cordon import Cordon
+from node.errors import Cause
 from node.ipfs.daemon import IPFSDaemon
-from node.ipfs.disk import DISK_IS_FULL
 from node.limits import OVERVIEW_CALL_S
 from node.monitoring.block_checks import (
     check_doubts,
@@ -25,7 +25,13 @@ from node.monitoring.block_checks import (
     repairs_by_itself,
 )
 from node.monitoring.managed_kubo import kubo_report
-from node.monitoring.overview_body import CopiesView, MemberView, OverviewBody, Verdict
+from node.monitoring.overview_body import (
+    CopiesView,
+    MemberView,
+    OverviewBody,
+    Verdict,
+    problem_causes,
+)
 from node.monitoring.survival import survival_view
 from node.rpc.peer_report import ChecksReport, ContentReport
 from node.space.ipfs_space import IPFSSpace
@@ -241,7 +247,7 @@ def _limit_problems(body: OverviewBody) -> Iterator[str]:
     """Yield a sentence for each member whose disk is full below its limit."""
     for member in body["members"]:
         is_below = (member.get("used_bytes") or 0) < (member.get("limit_bytes") or 0)
-        if is_below and member["problem"].startswith(DISK_IS_FULL):
+        if is_below and Cause.FULL_IPFS_DISK in problem_causes(member):
             yield f"{member['name']}: set Kubo's Datastore.StorageMax to a size that fits its disk"
 
 

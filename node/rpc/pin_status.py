@@ -6,7 +6,7 @@ describe the pin, and the others what the peer does about it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from enum import IntFlag
 from functools import lru_cache
@@ -208,19 +208,3 @@ def _read_addresses(addresses: tuple[bytes, ...]) -> tuple[str, ...]:
     for address in addresses:
         check_multiaddr(address)
     return tuple(with_one_peer_id(str(parse_multiaddr(address))) for address in addresses)
-
-
-def encode_status(cid: bytes, pin: Pin, peer: PeerID, fields_of_peer: Iterable[bytes]) -> bytes:
-    """Encode a status. ``fields_of_peer`` are the encoded fields that tell what ``peer`` does."""
-    fields = (
-        b"\xa1c" + go_msgpack.pack_bytes(cid),
-        _encode_field(b"\xa1m", go_msgpack.pack_text, pin.name or None),
-        b"\xa1p" + go_msgpack.pack_bytes(peer.multihash),
-        _encode_field(b"\xa1o", _pack_strings, pin.allocations),
-        _encode_field(b"\xa1g", _pack_strings, pin.origins),
-        _encode_field(b"\xa1t", go_msgpack.pack_time, pin.timestamp),
-        _encode_field(b"\xa2md", _pack_metadata, pin.metadata),
-        *fields_of_peer,
-    )
-    present = [field for field in fields if field]
-    return go_msgpack.pack_map_header(len(present)) + b"".join(present)
