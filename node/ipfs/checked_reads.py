@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from contextlib import suppress
 from enum import StrEnum
@@ -23,8 +22,6 @@ MAX_CHECKED_BYTES: Final = 32 * 1024 * 1024
 """The largest block that a walk reads. IPFS daemons cannot exchange a block of over 4 MiB."""
 _STEPS_AT_ONCE: Final = 512
 """Other tasks run after this many items of a block are decoded."""
-# Go's texts for EIO, and for EBADMSG and EUCLEAN, with which file systems report a wrong checksum.
-IO_ERROR: Final = re.compile(r"(^|: )(input/output error|bad message|structure needs cleaning)$")
 _REREADS: Final = 2
 """How often a block is read again after an I/O error."""
 _OTHER_BLOCKS: Final = 64

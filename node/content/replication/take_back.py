@@ -22,11 +22,10 @@ from node.content.counts.counter import CopyCounter
 from node.content.placement.cordon import Cordon
 from node.content.placement.planner import Goal, plan
 from node.content.replication.reconciler import Reconciler
-from node.errors import IPFSError, IPFSUnavailable
+from node.errors import Cause, IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.tracker.ownership.owned_pins import OwnedPins, covers
 from node.tracker.pinning.absences import Absences
-from node.tracker.verification import UNHEALABLE
 from pinstate.pin import Pin
 
 DECISION_WAIT_S: Final = 3600.0
@@ -96,8 +95,8 @@ class TakeBack:
 
     def _may_heal(self, pin: Pin) -> bool:
         """Tell whether the copy is damaged, and the healer has not given up on it."""
-        error = self._owned_pins.damage.error_of(pin.cid)
-        return bool(error) and not error.startswith(f"{UNHEALABLE}:")
+        causes = self._owned_pins.damage.causes_of(pin.cid)
+        return Cause.DAMAGED in causes and Cause.HEALING_FAILED not in causes
 
     async def _is_stored(self, pin: Pin) -> bool:
         try:

@@ -10,6 +10,7 @@ import pytest
 
 from keys.peer_id import PeerID
 from node.errors import IPFSError
+from node.rpc.causes import causes_in
 from node.tracker.verification import DAMAGED, UNHEALABLE
 from pinstate.pin import PinMode
 from tests.support.node.cluster_fakes import OTHER, OWN, THIRD
@@ -50,7 +51,11 @@ async def decide(**changes: object) -> tuple[list[PeerID], bool]:
         allocate_by=("tag:group",),
         cordon=cordon,
         absences=SimpleNamespace(**vars(facts), moved_in_absence=list, cede=lambda _cid: None),
-        owned_pins=SimpleNamespace(damage=SimpleNamespace(error_of=lambda _cid: facts.damage)),
+        owned_pins=SimpleNamespace(
+            damage=SimpleNamespace(
+                error_of=lambda _cid: facts.damage, causes_of=lambda _cid: causes_in(facts.damage)
+            )
+        ),
     )
     content.counter.counts_of_others = AsyncMock(return_value=[facts])
 
