@@ -7,14 +7,41 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from node.config.deprecated import DeprecatedSettings
 from node.config.folder import Folder
 from node.config.sections.proxy import ProxyTarget
 from node.config.users import Role, User
 from node.consensus_config import ConsensusConfig
+from raft_over_libp2p.deprecation import warn_deprecated
 
 NON_VOTER: Final = "consensus.raft_node.non_voter"
 IPFS_NETWORK: Final = "consensus.raft_node.ipfs_network"
+
+
+def _moved(old: str, new: str = "") -> property:
+    def get(config: DeprecatedSettings) -> object:
+        warn_deprecated(f"NodeConfig.{old}", f"NodeConfig.consensus.{new or old}")
+        return getattr(config.consensus, new or old)
+
+    return property(get)
+
+
+class DeprecatedSettings:
+    """A base class of ``NodeConfig``, with the settings that moved into ``consensus``."""
+
+    __slots__ = ()
+    consensus: ConsensusConfig
+
+    commit_attempts = _moved("commit_attempts", "commit_retries")
+    commit_retry_delay_s = _moved("commit_retry_delay_s")
+    leader_timeout_s = _moved("leader_timeout_s")
+    network_timeout_s = _moved("network_timeout_s")
+    raft_max_snapshots = _moved("raft_max_snapshots")
+    raft = _moved("raft")
+
+    def consensus_config(self) -> ConsensusConfig:
+        """Deprecated: use ``consensus``."""
+        warn_deprecated("NodeConfig.consensus_config", "NodeConfig.consensus")
+        return self.consensus
 
 
 @dataclass(frozen=True, slots=True)

@@ -209,7 +209,7 @@ def test_sigterm_ends_a_start_that_builds_the_database(
 
     monkeypatch.setattr("node.pinset.machine.load", load_for_ever)
     monkeypatch.setattr("node.daemon.run._USUAL_START_S", 0)
-    monkeypatch.setattr("node.daemon.signals._exit_after", lambda _: None)
+    monkeypatch.setattr("node.daemon.run._exit_after", lambda _: None)
     loopback = "/ip4/127.0.0.1/tcp/0"
 
     with pytest.raises(SystemExit) as ended:
