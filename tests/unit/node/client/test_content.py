@@ -68,6 +68,17 @@ def test_read_waits_for_a_daemon_without_a_free_place(connect, daemon, monkeypat
         connect(daemon.url).read(CID, timeout_s=0.05)
 
 
+def test_read_waits_if_only_the_second_daemon_is_busy(connect, daemon, other, monkeypatch) -> None:
+    monkeypatch.setattr(limits, "CLIENT_RETRY_S", 0.01)
+    busy = Answer(b'{"message":"%b","outcome":"not-done"}' % TOO_MANY_READS.encode(), 503)
+    daemon.answers[ROUTE] = Answer(b'{"message":"not ready","outcome":"not-done"}', 503)
+    serve_file(other, DATA)
+    serve = other.answers[ROUTE]
+    other.answers[ROUTE] = lambda request: busy if len(other.requests) < 2 else serve(request)
+
+    assert DATA == connect(daemon.url, other.url).read(CID)
+
+
 @pytest.mark.slow
 async def test_time_of_a_read_begins_after_its_wait_behind_others(
     autojump_clock, monkeypatch

@@ -5,13 +5,17 @@ from __future__ import annotations
 import socket
 from collections.abc import Sequence
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
+from multiaddr import Multiaddr
 from trio.testing import MockClock
 
+from keys.identity import Identity
 from node.config import Folder, NodeConfig, ServiceJSON, load_config
-from node.daemon import late_addresses
+from node.daemon import late_addresses, run
 from node.daemon.late_addresses import (
     WAIT_S,
     listen_when_present,
@@ -20,6 +24,7 @@ from node.daemon.late_addresses import (
 )
 from node.errors import ExitCode, NodeError
 from raft_over_libp2p.host.errors import ListenFailed
+from raft_over_libp2p.host.host import open_swarm
 from raft_over_libp2p.host.resolver import Resolver
 
 LATE = "/ip4/192.0.2.1/tcp/9000"
@@ -135,3 +140,24 @@ async def test_second_address_of_the_swarm_delays_nothing_and_is_used_when_it_ap
     assert (PRESENT,) == usable.cluster.listen_multiaddrs
     assert [(2 * WAIT_S, LATE)] == calls
     assert is_taken == ("the port is in use" in caplog.text)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("is_gone", "remedy"), [(False, "Stop the program"), (True, "Bring up the network")]
+)
+def test_failure_to_listen_names_its_remedy(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_gone: bool, remedy: str
+) -> None:
+    async def listen() -> None:
+        async with open_swarm(Identity.generate(), None, [Multiaddr(address)]):
+            pass
+
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        address = f"/ip4/127.0.0.1/tcp/{other.getsockname()[1]}"
+        with pytest.raises(ListenFailed) as caught:
+            trio.run(listen)
+    gone = SimpleNamespace(multiaddr=address if is_gone else PRESENT)
+    monkeypatch.setattr(run, "without_missing_addresses", AsyncMock(return_value=(None, [gone])))
+
+    assert remedy in str(run._listen_error(caught.value, _config(tmp_path)))

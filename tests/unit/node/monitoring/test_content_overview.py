@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -14,10 +15,18 @@ from node.content.members.member_space import MemberSpace
 from node.content.members.member_trackers import MemberTrackers
 from node.ipfs.daemon import RepoStat
 from node.ipfs.repo_info import encode_repo_stat
+from node.monitoring.slow_disks import late_members
 from node.rpc.asking import ask_description
 from node.rpc.errors import CallTimedOut, RemoteError
 from node.rpc.peer_description import IPFSDescription, PeerDescription
-from node.rpc.peer_report import ContentReport, PeerReport, SpaceReport, encode_report
+from node.rpc.peer_report import (
+    ContentReport,
+    LeaderReport,
+    MemberReport,
+    PeerReport,
+    SpaceReport,
+    encode_report,
+)
 from node.rpc.pin_status import encode_pin_info
 from node.rpc.wire import ErrorType, encode_bytes
 from node.space.advice import DISK_FULL, INFERRED_DISK_FULL, LIMIT_REACHED
@@ -306,3 +315,28 @@ async def test_status_promises_to_survive_only_what_every_pin_survives(
     )
     assert bool(words) == bool(body["copies"]["survival"])
     assert words in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("write_s", [0.0, 2.0])
+async def test_disk_is_slow_if_only_the_leader_reports_that(write_s: float) -> None:
+    late = late_members(SimpleNamespace(peers=[SimpleNamespace(peer=A, disk_write_s=write_s)]))
+    seen = MemberReport(
+        is_reachable=True,
+        lag_entries=1,
+        lag_s=1,
+        problem=late.get(A, "catches up"),
+        last_failure="",
+        last_failure_s=None,
+    )
+    led = LeaderReport(
+        since="2026-01-01T00:00:00Z",
+        reason="",
+        commit_p99_s=None,
+        members={A: seen},
+        round_trip_s=0,
+    )
+    report = encode_report(PeerReport(has_ipfs=True, is_disk_full=False, leader=led))
+
+    body = await gathered(Client({(OTHER, "Cluster.Report"): report}), B)
+
+    assert bool(write_s) == body["members"][0]["is_disk_slow"]

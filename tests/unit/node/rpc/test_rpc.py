@@ -16,7 +16,13 @@ from node.ipfs.repo_info import REPO_GC_UNLESS
 from node.rpc.asking import ask_all
 from node.rpc.client import RpcClient
 from node.rpc.codecs import BYTES, CID
-from node.rpc.errors import CallNotSent, CallOutcomeUnknown, MethodMissing, RemoteError
+from node.rpc.errors import (
+    CallNotSent,
+    CallOutcomeUnknown,
+    CallTimedOut,
+    MethodMissing,
+    RemoteError,
+)
 from node.rpc.limits import MAX_RPC_MESSAGE_BYTES, MISSING_METHOD_S
 from node.rpc.methods import LOG_IF_UNCHANGED, PIN_TRACKER_VERIFY, SET_DRAINING
 from node.rpc.remote_method import RemoteMethod
@@ -128,8 +134,9 @@ async def test_an_answer_that_does_not_come_in_time_leaves_the_outcome_unknown(
 
     swarm.host(SERVER).serve(PROTOCOL_ID, say_nothing)
 
-    with pytest.raises(CallOutcomeUnknown, match="in time"):
+    with pytest.raises(CallTimedOut, match="in time") as caught:
         await client.call(SERVER, ECHO, b"\x80", timeout_s=5)
+    assert isinstance(caught.value, CallOutcomeUnknown)
 
 
 async def test_an_answer_over_the_limit_is_refused(swarm: MemorySwarm, client: RpcClient) -> None:

@@ -13,7 +13,7 @@ from keys.peer_id import PeerID
 from node.errors import IPFSError
 from node.rpc import limits
 from node.rpc.client import RpcClient
-from node.rpc.errors import CallNotSent, CallOutcomeUnknown, RemoteError
+from node.rpc.errors import CallNotSent, CallOutcomeUnknown, CallTimedOut, RemoteError
 from node.rpc.server import RpcServer
 from node.rpc.wire import (
     PROTOCOL_ID,
@@ -139,7 +139,7 @@ async def test_reply_of_streaming_method_arrives_while_the_method_waits(
 ) -> None:
     async with client.stream(SERVER, service("stuck"), timeout_s=5) as replies:
         assert b"\x01" == await anext(replies)
-        with pytest.raises(CallOutcomeUnknown, match="in time"):
+        with pytest.raises(CallTimedOut, match="in time"):
             await anext(replies)
 
 

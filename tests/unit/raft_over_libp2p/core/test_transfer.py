@@ -14,7 +14,7 @@ from raft_over_libp2p.core.messages import (
     TimeoutNowRequest,
     TimeoutNowResponse,
 )
-from raft_over_libp2p.core.ready import Call, Role, TransferEnded
+from raft_over_libp2p.core.ready import Alarm, Call, Role, TransferEnded
 from raft_over_libp2p.errors import NotLeader, ProposalRefused
 from raft_over_libp2p.types import Index, ServerID, Term
 from tests.unit.raft_over_libp2p.core.cluster import Cluster
@@ -258,6 +258,7 @@ class TestRule23AStalledDisk:
         _answer_heartbeats(solo, 3)
         assert solo.status.role is Role.FOLLOWER
         assert told(solo) == []
+        assert [True] == [o.is_disk_stalled for o in solo.observations if isinstance(o, Alarm)]
 
     def test_it_stays_if_the_other_disks_have_stalled_since(self) -> None:
         solo = _overtaken_leader()
