@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from node import AsyncioClusterPeer, BlockingClusterPeer, ClusterPeer, NotFound, Unavailable
-from node.embedding import local_content
+from node.embedding import local_cluster
 from node.http.rest.content import ContentHandlers
 from pinstate import cid_text
 from tests.support.node.dags import MemoryBlocks
@@ -43,7 +43,7 @@ class _Held(MemoryBlocks):
 def held(monkeypatch: pytest.MonkeyPatch) -> _Held:
     held = _Held()
     handlers = ContentHandlers(SimpleNamespace(held_blocks=held))
-    monkeypatch.setattr(local_content, "ContentHandlers", lambda _backend: handlers)
+    monkeypatch.setattr(local_cluster, "ContentHandlers", lambda _backend: handlers)
     return held
 
 
@@ -87,7 +87,7 @@ async def test_cancelled_download_leaves_nothing(held: _Held, tmp_path: Path) ->
         await eventually(lambda: not any(out.iterdir()), within_s=30, every_s=0.01)
 
 
-class _Reader(local_content.LocalContent):
+class _Reader(local_cluster.LocalContent):
     """Only the reads of a peer, so that a simulated clock can run them."""
 
     _backend = None
