@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import AsyncGenerator, AsyncIterable
 from contextlib import aclosing
+from pathlib import Path
 from typing import Final
 
 import trio
@@ -20,12 +21,12 @@ from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
 from node.http.json_objects import JSONObject, with_error_line
 from node.http.option_changes import OptionChanges
-from node.http.upload.car_blocks import CarBlocks
 from node.http.upload.held_lines import HeldLines
 from node.http.upload.request import UploadRequest
 from node.ipfs.car_import import import_car
-from node.ipfs.daemon import short_question
+from node.ipfs.daemon import IPFSDaemon, short_question
 from node.ipfs.importer import Imported, Progress, import_files
+from node.ipfs.multipart import BadUpload
 from pinstate.cid import cid_text
 from raft_over_libp2p.raft.single_error import single_error
 
@@ -149,6 +150,56 @@ class Uploader:
         if failure is not None:
             raise failure
         return item
+
+
+class CarBlocks:
+    """The blocks of one CAR on this peer's IPFS daemon. This is a ``BlockSource`` that ignores the root.
+
+    A CAR may hold only a part of a DAG, and a walk from the root would not find its blocks. So the
+    upload records each CID here.
+    """
+
+    def __init__(self, ipfs: IPFSDaemon, scratch_folder: Path) -> None:
+        self._ipfs = ipfs
+        self._cids = HeldLines[str](scratch_folder)
+        self._count = 0
+
+    async def add(self, cid: bytes) -> None:
+        """Append a block, or raise ``APIError`` if there is no room for its CID."""
+        await self._cids.add(cid.hex())
+        self._count += 1
+
+    async def blocks(self, _root: bytes, /) -> AsyncGenerator[tuple[bytes, bytes]]:
+        """Yield the CID and data of each block. A missing one is an error."""
+        async with aclosing(self._cids.pages()) as pages:
+            async for page in pages:
+                for cid in map(bytes.fromhex, page):
+                    yield cid, await self._ipfs.get_block(cid)
+
+    async def check_complete(self, _root: bytes, /) -> int:
+        """Return the number of blocks, or raise ``IPFSError`` if the daemon has lost one."""
+        if not await self._is_intact():
+            raise IPFSError("the IPFS daemon no longer has all blocks of the CAR")
+        return self._count
+
+    async def check_not_at_fault(self, error: MissingBlocks) -> None:
+        """Raise ``BadUpload`` if the DAG is incomplete although the daemon has lost no block of the CAR."""
+        if await self._is_intact():
+            raise BadUpload(
+                "the CAR and this peer's IPFS daemon do not contain the whole DAG. If it is split, send "
+                f"the other CARs to this peer first, with no-pin=true: {error.reason}"
+            ) from error
+
+    async def _is_intact(self) -> bool:
+        async with aclosing(self._cids.pages()) as pages:
+            async for page in pages:
+                if not await self._ipfs.has_blocks(list(map(bytes.fromhex, page))):
+                    return False
+        return True
+
+    async def aclose(self) -> None:
+        """Remove the temporary file that holds the CIDs, if there is one."""
+        await self._cids.aclose()
 
 
 def with_failure(batches: AsyncGenerator[list[JSONObject]]) -> AsyncGenerator[list[JSONObject]]:

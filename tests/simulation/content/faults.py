@@ -210,7 +210,7 @@ FAULTS = (
     ),
     _fault(
         "a partial CAR is sent in part",
-        "http.upload.car_blocks:CarBlocks.blocks",
+        "http.upload.uploader:CarBlocks.blocks",
         "fromhex, page)",
         "fromhex, page[:1])",
         "an upload has its copies",
