@@ -31,7 +31,6 @@ _ADD: Final = (
     "INSERT OR IGNORE INTO borrowed SELECT column1 FROM ({cids}) "
     "WHERE NOT EXISTS (SELECT * FROM pins WHERE cid = column1)"
 )
-_AMONG: Final = "SELECT cid FROM borrowed WHERE cid IN ({cids})"
 _REMOVE: Final = "DELETE FROM borrowed WHERE cid IN ({cids})"
 _PAGE: Final = "SELECT cid FROM borrowed WHERE cid > ? AND cid <= ? ORDER BY cid LIMIT ?"
 
@@ -76,15 +75,11 @@ class BorrowedPins:
 
     def among(self, cids: Sequence[bytes]) -> list[bytes]:
         """Return those of a page of ``cids`` that are borrowed. Raises ``StorageError``."""
-        if not cids:
-            return []
-        query, parameters = for_each(_AMONG, (), cids)
-        return [cid for (cid,) in self._record().read(query, *parameters)]
+        return [cid for (cid,) in self._record().read_among("SELECT cid FROM borrowed", cids)]
 
     async def give_back(self, cids: Sequence[bytes]) -> None:
         """Delete the rows of ``cids``, and end their unpin operations. Raises ``StorageError``."""
-        if cids:
-            await self._record().write(*for_each(_REMOVE, (), cids))
+        await self._record().write_each(_REMOVE, (), cids)
         for cid in cids:
             self._review(cid)
 

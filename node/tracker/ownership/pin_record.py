@@ -187,13 +187,11 @@ class PinRecord:
 
     def entries(self, cids: Sequence[bytes]) -> dict[bytes, Entry]:
         """Return the entries of a page of CIDs."""
-        rows = self.read(f"{_SELECT} WHERE cid IN ({marks(len(cids))})", *cids) if cids else []
-        return {row[0]: Entry(*row) for row in rows}
+        return {row[0]: Entry(*row) for row in self.read_among(_SELECT, cids)}
 
     def copies_among(self, cids: Sequence[bytes]) -> set[bytes]:
         """Return those of a page of CIDs that have an entry, or are borrowed (``borrowed_pins``)."""
-        query = f"SELECT cid FROM copies WHERE cid IN ({marks(len(cids))})"
-        return {cid for (cid,) in self.read(query, *cids)} if cids else set()
+        return {cid for (cid,) in self.read_among("SELECT cid FROM copies", cids)}
 
     def outlines(self, after: bytes, last: bytes) -> list[tuple[bytes, bool]]:
         """Return a page of the CIDs up to ``last``, and whether each is an ordinary current entry."""
@@ -229,6 +227,10 @@ class PinRecord:
             return self._reader.execute(query, parameters).fetchall()
         except SQLITE_ERRORS as error:
             raise self._error_of("read", error) from error
+
+    def read_among(self, select: str, cids: Sequence[bytes]) -> list[Any]:
+        """Return the rows of a page of CIDs. ``select`` is a query without a condition."""
+        return self.read(f"{select} WHERE cid IN ({marks(len(cids))})", *cids) if cids else []
 
     # -- changing
 
@@ -298,7 +300,7 @@ class PinRecord:
     async def add_found(self, cids: Sequence[bytes]) -> None:
         """Record pins that have this peer's name on the IPFS daemon. Their history is not known."""
         statement = "INSERT OR IGNORE INTO pins (cid, is_named) SELECT column1, 1 FROM ({cids})"
-        await self._write_each(statement, (), cids)
+        await self.write_each(statement, (), cids)
 
     async def end_search(self) -> None:
         """Record that :meth:`add_found` has got all such pins."""
@@ -318,7 +320,7 @@ class PinRecord:
         another client's unpin would remove the content while the upload can still commit.
         """
         uploads = [cid for cid in cids if cid in uploading]
-        await self._write_each(
+        await self.write_each(
             "UPDATE pins SET history = (SELECT number FROM history), "
             f"mode = ifnull(mode, ?), is_upload = cid IN ({marks(len(uploads))}), "
             "joined_expired = ? AND (joined_expired OR history < (SELECT number FROM history)) "
@@ -329,7 +331,7 @@ class PinRecord:
 
     async def leave(self, *cids: bytes) -> None:
         """Take pins out of the current history, so that only the operator can remove them."""
-        await self._write_each("UPDATE pins SET history = 0 WHERE cid IN ({cids})", (), cids)
+        await self.write_each("UPDATE pins SET history = 0 WHERE cid IN ({cids})", (), cids)
 
     async def set_upload(self, cid: bytes, *, is_upload: bool) -> None:
         """Change ``Entry.is_upload``."""
@@ -337,16 +339,16 @@ class PinRecord:
 
     async def remove(self, *cids: bytes) -> None:
         """Forget ``cids``, after they were unpinned."""
-        await self._write_each("DELETE FROM pins WHERE cid IN ({cids})", (), cids)
+        await self.write_each("DELETE FROM pins WHERE cid IN ({cids})", (), cids)
 
     async def remove_earlier(self, cids: Sequence[bytes]) -> None:
         """Forget those of ``cids`` that are not of the current history."""
         statement = (
             "DELETE FROM pins WHERE cid IN ({cids}) AND history < (SELECT number FROM history)"
         )
-        await self._write_each(statement, (), cids)
+        await self.write_each(statement, (), cids)
 
-    async def _write_each(
+    async def write_each(
         self, statement: str, parameters: Sequence[object], cids: Sequence[bytes]
     ) -> None:
         """Run ``statement`` with a table of ``cids``, at most a few hundred, in place of ``{cids}``."""

@@ -21,7 +21,6 @@ from node.consensus import Consensus
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.pinlist.owner_mark import NAME_PREFIX
-from node.pinset.scratch_tables import marks
 from node.pinset.stored_state import look_up
 from node.tracker.ownership.borrowed_pins import BorrowedPins
 from node.tracker.ownership.pin_record import Entry, PinRecord
@@ -148,8 +147,7 @@ class PinsetHistories:
 
         Such pins return with an older copy of the repository. Raises ``IPFSUnavailable``, too.
         """
-        query = f"SELECT cid FROM forgotten WHERE cid IN ({marks(len(cids))})"  # noqa: S608 - only marks
-        for (cid,) in self.record.read(query, *cids):
+        for (cid,) in self.record.read_among("SELECT cid FROM forgotten", cids):
             try:  # The list may be older than the removal.
                 held = await self._ipfs.held(cid)
             except IPFSUnavailable:

@@ -64,8 +64,8 @@ class SizeRecord:
         """Return the known sizes of ``cids``."""
         if not cids:
             return {}
-        query = f"SELECT cid, bytes, is_recursive FROM sizes WHERE cid IN ({marks(len(cids))})"
-        return {cid: Size(*size) for cid, *size in self._record().read(query, *cids)}
+        rows = self._record().read_among("SELECT cid, bytes, is_recursive FROM sizes", cids)
+        return {cid: Size(*size) for cid, *size in rows}
 
     def page_after(self, table: str, cid: bytes) -> list[tuple[bytes, bool]]:
         """Return the next CIDs in one of ``COPY_TABLES``, and whether each one's whole DAG was measured."""
@@ -81,8 +81,7 @@ class SizeRecord:
         This raises nothing, because a wrong total must not keep these pins from being made again.
         """
         with suppress(StorageError):
-            if sized := list(self.among(cids)):
-                await self._record().write(*for_each(_DELETE, (), sized))
+            await self._record().write_each(_DELETE, (), list(self.among(cids)))
 
     async def forget_lost(
         self, after: bytes, last: bytes, held: Callable[[Sequence[bytes]], Container[bytes]]

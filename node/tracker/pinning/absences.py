@@ -17,8 +17,6 @@ other holders, or only keeps it for them. Every other moved copy went in its abs
 Times are on the wall clock, because trio's clock stands still while the machine sleeps.
 """
 
-# ruff: noqa: S608 - only question marks are put into statements
-
 from __future__ import annotations
 
 import math
@@ -33,7 +31,6 @@ import trio
 from node import limits
 from node.consensus import Consensus
 from node.pinset.holders import stays_holder
-from node.pinset.scratch_tables import marks
 from node.pinset.stored_state import look_up
 from node.tracker.daemon_state import DaemonState
 from node.tracker.limits import PAGE_PINS
@@ -54,9 +51,9 @@ _CHECK_S: Final = 1.0
 _GAP_S: Final = 3.0
 """A longer time between two successful checks is an absence."""
 _MAX_UNSAVED_PINS: Final = 65_536
-_CEDE: Final = "INSERT OR IGNORE INTO ceded SELECT cid FROM copies WHERE cid IN ({})"
+_CEDE: Final = "INSERT OR IGNORE INTO ceded SELECT cid FROM copies WHERE cid IN ({cids})"
 _PAGE: Final = "SELECT cid FROM ceded WHERE cid > ? ORDER BY cid LIMIT ?"
-_UNCEDE: Final = "DELETE FROM ceded WHERE cid IN ({})"
+_UNCEDE: Final = "DELETE FROM ceded WHERE cid IN ({cids})"
 
 
 @dataclass(eq=False, repr=False)
@@ -192,8 +189,7 @@ class Absences:
     # -- the table
 
     def _ceded_among(self, cids: Sequence[bytes]) -> set[bytes]:
-        query = f"SELECT cid FROM ceded WHERE cid IN ({marks(len(cids))})"
-        saved = {cid for (cid,) in self._histories.record.read(query, *cids)} if cids else set()
+        saved = {cid for (cid,) in self._histories.record.read_among("SELECT cid FROM ceded", cids)}
         return {cid for cid in cids if self._unsaved.get(cid, cid in saved)}
 
     def _set(self, cid: bytes, *, is_ceded: bool) -> None:
@@ -219,9 +215,8 @@ class Absences:
             await self._review()
             self._must_review = False
         while page := dict(islice(self._unsaved.items(), PAGE_PINS)):
-            for is_ceded, statement in ((True, _CEDE), (False, _UNCEDE)):
-                if cids := [cid for cid in page if page[cid] == is_ceded]:
-                    await self._histories.record.write(statement.format(marks(len(cids))), cids)
+            await self._histories.record.write_each(_CEDE, (), [c for c in page if page[c]])
+            await self._histories.record.write_each(_UNCEDE, (), [c for c in page if not page[c]])
             for cid, is_ceded in page.items():
                 if self._unsaved[cid] == is_ceded:
                     del self._unsaved[cid]
