@@ -103,7 +103,8 @@ def _pack_strings(items: Sequence[bytes]) -> bytes:
     return go_msgpack.pack_array([go_msgpack.pack_bytes(item) for item in items])
 
 
-def _pack_metadata(metadata: Mapping[str, str]) -> bytes:
+def pack_metadata(metadata: Mapping[str, str]) -> bytes:
+    """Encode ``metadata`` as a map with sorted keys."""
     pairs = [
         go_msgpack.pack_text(key) + go_msgpack.pack_text(metadata[key]) for key in sorted(metadata)
     ]
@@ -170,7 +171,7 @@ _FIELDS: Final[dict[bytes, tuple[str, Callable[[object], object], Callable[[Any]
     b"s": ("shard_size", go_msgpack.read_uint, go_msgpack.pack_uint),
     b"ua": ("user_allocations", _read_peers, _pack_strings),
     b"e": ("expire_at", go_msgpack.read_time, go_msgpack.pack_time),
-    b"m": ("metadata", _read_metadata, _pack_metadata),
+    b"m": ("metadata", _read_metadata, pack_metadata),
     b"pu": ("pin_update", _read_optional_cid, go_msgpack.pack_bytes),
     b"g": ("origins", _read_origins, _pack_strings),
     b"c": ("cid", _read_cid, go_msgpack.pack_bytes),

@@ -6,14 +6,14 @@ fetched. Only ``refs`` hides that cause, and the pin that follows shows it.
 
 from __future__ import annotations
 
-import re
 from collections.abc import AsyncIterable, AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from typing import Any, Final
 
-from node.errors import IPFSError
+from node.errors import Cause, IPFSError
 from node.ipfs.http_client import Exchange, HTTPClient, Query
 from node.kubo.health import Health
+from node.rpc.causes import causes_in
 from node.rpc.iteration import closing
 from node.work.notice import Notice
 
@@ -21,18 +21,7 @@ PROBE_BYTES: Final = 4_000_000
 """A full disk counts as free again when it has taken this many new bytes."""
 DISK_IS_FULL: Final = "the IPFS disk is full"
 """The start of the error of each refused command."""
-_NO_SPACE: Final = re.compile(
-    "no space left on device|quota exceeded|not enough space on the disk|disk is full",
-    re.IGNORECASE,
-)
-_JOURNAL: Final = re.compile(r"datastore[/\\]\d+\.log: ")
-"""Matches a failed write to the journal of Kubo's LevelDB. Kubo then changes no pin until it restarts."""
 _WRITES: Final = frozenset({"add", "block/put", "dag/import", "dag/put", "pin/add", "pin/update"})
-
-
-def lacks_space(error: str) -> bool:
-    """Tell whether ``error`` says that the daemon's disk is full."""
-    return bool(_NO_SPACE.search(error))
 
 
 class Disk:
@@ -55,9 +44,11 @@ class Disk:
 
     def note_error(self, error: str, request: str = "") -> bool:
         """Note the ``error`` of a command, and tell whether it is a refusal for lack of space."""
-        if not lacks_space(error) or lacks_space(request):  # An error may quote its request.
+        causes = causes_in(error)
+        # An error may quote its request, so a path with the right words could make this member full.
+        if Cause.NO_SPACE not in causes or causes_in(request, Cause.NO_SPACE):
             return False
-        self._health.needs_restart |= bool(_JOURNAL.search(error))
+        self._health.needs_restart |= Cause.JOURNAL_FAILED in causes
         self.set_full(is_full=True)
         return True
 

@@ -24,7 +24,7 @@ from node.config.document import has_secrets
 from node.config.folder_access import user_name
 from node.errors import FolderError
 from node.maintenance.folder_setup import remove_interrupted_inits
-from node.swarm.addresses import LAST_ADDRESSES
+from node.swarm.own_addresses import LAST_ADDRESSES
 from raft_over_libp2p.storage.filesystem import RealFileSystem
 
 logger = logging.getLogger(__name__)

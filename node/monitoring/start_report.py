@@ -8,7 +8,8 @@ from typing import TypeAlias
 from node.config import NodeConfig
 from node.consensus import Consensus
 from node.monitoring.events import Events
-from node.swarm.addresses import SwarmAddresses, is_loopback
+from node.swarm.addresses import SwarmAddresses
+from node.swarm.own_addresses import is_loopback
 
 Report: TypeAlias = Callable[[str, str], None]
 """Reports one fact: its name and its value."""

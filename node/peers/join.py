@@ -37,8 +37,8 @@ from node.rpc.limits import served_timeout_s
 from node.rpc.methods import ADD_NON_VOTER, CLUSTER_ID, CLUSTER_PEER_ADD, LOG_ADD_PEER
 from node.rpc.peer_description import PeerDescription
 from node.rpc.remote_method import RemoteMethod
-from node.swarm.addresses import best_address
 from node.swarm.cluster_names import with_peer_ids
+from node.swarm.own_addresses import best_address
 from node.work.backoff import Backoff
 from raft_over_libp2p.errors import PeerNotAdded
 from raft_over_libp2p.host.errors import DialFailed

@@ -23,7 +23,7 @@ import sqlite3
 from collections.abc import Callable, Generator, Iterator
 from contextlib import closing, contextmanager, suppress
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 from msgspec import structs
@@ -44,10 +44,10 @@ from node.pinset.terms import terms_of
 from pinstate import pin_pb2
 from raft_over_libp2p.errors import DiskFull, StorageError
 from raft_over_libp2p.limits import MIB, RESERVED_DISK_BYTES
+from raft_over_libp2p.raft.worker import Worker
 
 logger = logging.getLogger(__name__)
 
-_T = TypeVar("_T")
 _SETUP: Final = f"""
     {WRITER_SETUP}
     PRAGMA main.synchronous = NORMAL;
@@ -75,7 +75,7 @@ class Backfill:
         self._is_inline = is_inline
         self._current: Database
         self._scope: trio.CancelScope | None = None
-        self._own_thread = trio.CapacityLimiter(1)
+        self._thread = Worker(is_inline=is_inline)
 
     def turn_to(self, database: Database) -> None:
         """Switch to ``database``, and cancel the backfill of the previous database."""
@@ -124,21 +124,15 @@ class Backfill:
         steps, self.busy = index_steps(database, check), database
         reported = trio.current_time()
         try:
-            while progress := await self._in_thread(partial(next, steps, "")):
+            while progress := await self._thread.run(partial(next, steps, "")):
                 if trio.current_time() - reported >= limits.PROGRESS_INTERVAL_S:
                     reported = trio.current_time()
                     logger.info("building the search indexes: %s", progress)
                 await trio.sleep(limits.BACKFILL_PAUSE_S)
         finally:
             with trio.CancelScope(shield=True):
-                await self._in_thread(steps.close)
+                await self._thread.run(steps.close)
             self.busy = None
-
-    async def _in_thread(self, work: Callable[[], _T]) -> _T:
-        if self._is_inline:
-            await trio.lowlevel.checkpoint()
-            return work()
-        return await trio.to_thread.run_sync(work, limiter=self._own_thread)
 
 
 def index_steps(database: Database, check: Callable[[], None]) -> Generator[str]:

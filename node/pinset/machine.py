@@ -24,7 +24,7 @@ from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import TypeVar, cast
+from typing import cast
 
 import trio
 from msgspec import structs
@@ -57,6 +57,7 @@ from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.errors import DiskFull, StorageError
 from raft_over_libp2p.oplog import OpLog, PersistentOpFSM
 from raft_over_libp2p.raft.snapshots import decode_stored
+from raft_over_libp2p.raft.worker import Worker
 from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.storage.interface import LogStore
 from raft_over_libp2p.storage.recovery import load_initial_state
@@ -65,8 +66,6 @@ from raft_over_libp2p.types import Index, LogEntry, Term
 from raft_over_libp2p.wire.configuration import GoConfigurationCodec
 
 logger = logging.getLogger(__name__)
-
-_T = TypeVar("_T")
 
 
 class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
@@ -97,7 +96,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
         self._writer: Writer
         self._write_error: StorageError | None = None
         self._is_due = trio.Event()
-        self._one_writer = trio.CapacityLimiter(1)
+        self._thread = Worker(is_inline=is_inline)
 
     @property
     def checkpoints(self) -> Sequence[Checkpoint]:
@@ -129,7 +128,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
         self._log_id = log_id
         stores.snapshots.state_size_ratio = limits.DATABASE_SIZE_RATIO
         try:
-            await self._in_thread(partial(self._open, stores))
+            await self._thread.run(partial(self._open, stores))
             async with (
                 OpLog.open_persistent(
                     folder=stores,
@@ -224,7 +223,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
                 writer.take_written()
                 database = writer.database
                 if database.oldest_in_use() is None and database is not self._backfill.busy:
-                    await self._in_thread(partial(_discard, writer))
+                    await self._thread.run(partial(_discard, writer))
                     self._writers.remove(writer)
 
     async def _stop_writing(self) -> None:
@@ -239,7 +238,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
                     _discard(writer)
 
         with trio.CancelScope(shield=True):
-            await self._in_thread(stop)
+            await self._thread.run(stop)
 
     async def close(self) -> None:
         """Close the files, and delete those of earlier pinsets."""
@@ -252,13 +251,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
                     _discard(writer)
 
         with trio.CancelScope(shield=True):
-            await self._in_thread(close)
-
-    async def _in_thread(self, work: Callable[[], _T]) -> _T:
-        if self._is_inline:
-            await trio.lowlevel.checkpoint()
-            return work()
-        return await trio.to_thread.run_sync(work, limiter=self._one_writer)
+            await self._thread.run(close)
 
     def _check_cancelled(self) -> None:
         if not self._is_inline:
@@ -298,7 +291,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
 
     async def _write(self, writer: Writer) -> None:
         if writer.written_steps < writer.added_steps:
-            await self._in_thread(partial(writer.write, writer.added_steps))
+            await self._thread.run(partial(writer.write, writer.added_steps))
 
     async def _for_search(self) -> tuple[Version, Unwritten]:
         writer, version = self._writer, _stored(self.state).version
@@ -307,7 +300,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
         except DatabaseDamaged:
             raise
         except StorageError:
-            return version, await self._in_thread(writer.unwritten)
+            return version, await self._thread.run(writer.unwritten)
         return version, Unwritten()
 
     # -- snapshots

@@ -18,8 +18,8 @@ from keys.peer_id import PeerID
 from node.config.peer_multiaddr import with_one_peer_id
 from node.rpc.codecs import Codec
 from node.rpc.wire import decode_object, encode_object, read_map, read_text, without_empty
-from node.swarm.addresses import is_loopback
 from node.swarm.limits import MAX_ADDRESS_BYTES
+from node.swarm.own_addresses import is_loopback
 from pinstate import go_msgpack
 
 _CACHED_TEXTS: Final = 1024

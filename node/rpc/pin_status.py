@@ -6,7 +6,7 @@ describe the pin, and the others what the peer does about it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import IntFlag
 from functools import lru_cache
@@ -23,7 +23,7 @@ from pinstate import go_msgpack
 from pinstate.cid import check_cid_bytes, raw_sha256_cid
 from pinstate.multiaddr_check import check_multiaddr, parse_multiaddr
 from pinstate.pin import Pin
-from pinstate.pin_msgpack import pin_of_unpacked
+from pinstate.pin_msgpack import pack_metadata, pin_of_unpacked
 from raft_over_libp2p.errors import MalformedMessage
 
 _T = TypeVar("_T")
@@ -107,7 +107,7 @@ def encode_pin_info(info: PinInfo) -> bytes:
         _encode_field(b"\xa1o", _pack_strings, pin.allocations),
         _encode_field(b"\xa1g", _pack_strings, pin.origins),
         _encode_field(b"\xa1t", go_msgpack.pack_time, pin.timestamp),
-        _encode_field(b"\xa2md", _pack_metadata, pin.metadata),
+        _encode_field(b"\xa2md", pack_metadata, pin.metadata),
         _encode_field(b"\xa2pn", go_msgpack.pack_text, info.peername or None),
         _encode_field(b"\xa1i", _pack_peer, info.ipfs_id or None),
         _encode_field(b"\xa2ia", _pack_addresses, info.ipfs_addresses or None),
@@ -173,13 +173,6 @@ def _encode_field(key: bytes, pack: Callable[[_T], bytes], value: _T | None) -> 
 def _pack_strings(items: tuple[bytes, ...]) -> bytes:
     """Encode an array of byte strings."""
     return go_msgpack.pack_array([go_msgpack.pack_bytes(item) for item in items])
-
-
-def _pack_metadata(metadata: Mapping[str, str]) -> bytes:
-    pairs = [
-        go_msgpack.pack_text(key) + go_msgpack.pack_text(metadata[key]) for key in sorted(metadata)
-    ]
-    return go_msgpack.pack_map_header(len(pairs)) + b"".join(pairs)
 
 
 # All replies of a peer name the same IPFS daemon, and parsing its ID and addresses takes longer

@@ -19,13 +19,7 @@ from keys.peer_id import PeerID
 from node import limits
 from node.config.peer_multiaddr import split_peer_address
 from node.consensus_config import DIAL_TIMEOUT_S
-from node.swarm.own_addresses import (
-    LAST_ADDRESSES,
-    best_address,
-    is_loopback,
-    own_addresses,
-    reach_rank,
-)
+from node.swarm.own_addresses import own_addresses, reach_rank
 from node.swarm.peerstore import Peerstore
 from pinstate.multiaddr_check import parse_multiaddr
 from raft_over_libp2p.host.errors import DialFailed
@@ -35,15 +29,8 @@ if TYPE_CHECKING:
     from node.swarm.plain_host import PlainHost
     from raft_over_libp2p.host.host import PeerSwarm
 
-__all__ = [
-    "LAST_ADDRESSES",
-    "NoAddresses",
-    "Peerstore",
-    "SwarmAddresses",
-    "best_address",
-    "is_loopback",
-    "own_addresses",
-]
+# Released programs import ``Peerstore`` and ``own_addresses`` from this module.
+__all__ = ["NoAddresses", "Peerstore", "SwarmAddresses", "own_addresses"]
 
 logger = logging.getLogger(__name__)
 

@@ -18,7 +18,7 @@ BORDERS = {
     "node/rpc/causes.py": "ipfs_error",
     "node/ipfs/blocks.py": "are_small_and_whole is_count",
     "node/ipfs/daemon.py": "_ask_each pin_present",
-    "node/ipfs/disk.py": "lacks_space note_error watching",
+    "node/ipfs/disk.py": "note_error watching",
     "node/ipfs/integrity.py": "altered_blocks _check_report",
     "node/ipfs/refusals.py": "blaming_the_client explaining_damage",
     # a member, or a program's own tracker

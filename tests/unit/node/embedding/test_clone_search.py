@@ -12,7 +12,7 @@ import trio
 from node import ClusterPeer
 from node.config import Folder
 from node.errors import FolderError
-from node.swarm.addresses import LAST_ADDRESSES
+from node.swarm.own_addresses import LAST_ADDRESSES
 from raft_over_libp2p.host.endpoint import without_peer_id
 from tests.support.node.embedded_peers import cid, local
 from tests.support.processes.daemons import free_ports
