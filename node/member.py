@@ -44,13 +44,13 @@ from node.http.server.http_stream import HTTP_PROTOCOL, HTTPStream
 from node.http.server.server import APIServer
 from node.ipfs.daemon import IPFSDaemon
 from node.monitoring.condition_monitor import ConditionMonitor
+from node.monitoring.connections import relay_report
 from node.monitoring.content_overview import ContentSources
 from node.monitoring.digest_check import DigestCheck
 from node.monitoring.events import Events
 from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import RaftMonitor
 from node.monitoring.reachability import silent_members
-from node.monitoring.relayed import relay_report
 from node.monitoring.watches import Watches
 from node.monitoring.write_history import WriteHistory
 from node.peers.absence_note import AbsenceNote

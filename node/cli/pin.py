@@ -32,9 +32,8 @@ from node.cli.pin_status import recover_command, status_command
 from node.cli.rebalance import rebalance_command
 from node.cli.repair import repair_command
 from node.cli.verify import verify_command
-from node.client.adoption import adopt_path
 from node.client.answers import Unreachable
-from node.client.daemons import pin_path
+from node.client.daemons import adopt_path, pin_path
 from node.errors import ExitCode, NodeError
 
 if TYPE_CHECKING:

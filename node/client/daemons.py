@@ -314,3 +314,8 @@ class _UploadStream(httpx.SyncByteStream, httpx.AsyncByteStream):
 
     def __aiter__(self) -> AsyncIterator[bytes]:
         return aiter(self.upload)  # The async transport ends the wait for the answer by itself.
+
+
+def adopt_path(item: str) -> str:
+    """Return the API's path that adopts a CID or an IPFS path."""
+    return "/raft/adopt" + pin_path(item).removeprefix("/pins")

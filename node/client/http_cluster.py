@@ -29,9 +29,8 @@ from node.api.upkeep import Round
 from node.api.upload import Upload
 from node.api.usage_results import Usage
 from node.client.addresses import base_url, trust_only
-from node.client.adoption import adopt_path
 from node.client.answers import CONNECTION_ERRORS, Answer, reason
-from node.client.daemons import WATCH_PATH, Call, Daemons, pin_path
+from node.client.daemons import WATCH_PATH, Call, Daemons, adopt_path, pin_path
 from node.client.http_content import HTTPContent
 from node.client.pin_lists import ListRequests, object_of
 from node.client.transport import Transport

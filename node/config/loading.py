@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import math
 import os
+import re
 import socket
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import fields, replace
 from functools import partial
 from pathlib import Path
@@ -13,14 +14,15 @@ from typing import Any, Final, TypeAlias
 
 from node.config.folder import Folder
 from node.config.founders import FOUNDERS, entries_of, founder_problems
-from node.config.managed_kubo import GC_WATERMARK, kubo_config, kubo_contradictions
 from node.config.peer_multiaddr import split_peer_addresses
 from node.config.reader import NO_ADDRESS, SettingsReader
 from node.config.schema import BALANCED, INFORMERS, JSONValue, Kind
 from node.config.sections.consensus import NEW_LEASE_S, RAFT_NODE
+from node.config.sections.content import MANAGED
 from node.config.sections.proxy import as_api_table, proxy_contradictions, proxy_target
 from node.config.service_json import ServiceJSON
 from node.config.settings import (
+    IPFS_NETWORK,
     NON_VOTER,
     APIConfig,
     ClusterConfig,
@@ -44,6 +46,9 @@ _Values: TypeAlias = Mapping[str, Any]
 _Tables: TypeAlias = Mapping[tuple[str, ...], _Values]
 _MIN_COMMIT_TIMEOUT_S: Final = 0.005
 """The smallest commit timeout that ``RaftConfig`` allows. hashicorp/raft allows 1 ms."""
+GC_WATERMARK: Final = 90.0
+"""The default of ``gc_watermark`` with a managed Kubo, which holds nothing but the cluster's blocks."""
+_IP_ADDRESS: Final = re.compile(r"/ip[46]/[^/]+")
 
 
 def load_config(
@@ -332,3 +337,32 @@ def _same_names(config: type[Any], table: _Values) -> dict[str, Any]:
     """Return the values in ``table`` for the fields of ``config``. A field ``x_s`` has the key ``x``."""
     keys = {field.name: field.name.removesuffix("_s") for field in fields(config)}
     return {name: table[key] for name, key in keys.items() if key in table}
+
+
+def kubo_config(
+    folder: Folder, tables: Mapping[tuple[str, ...], Mapping[str, Any]], listening: Sequence[str]
+) -> KuboConfig | None:
+    """Return None unless Kubo is managed. ``listening`` has the peer's own listen addresses."""
+    if tables["ipfs_connector", "ipfshttp"]["node_multiaddress"] != MANAGED:
+        return None
+    own = tables["consensus", "raft_node"]
+    hosts = [found[0] for each in listening if (found := _IP_ADDRESS.match(each))]
+    # Kubo does not start unless it can listen somewhere, and the peer's address may appear later.
+    hosts += [] if "/ip4/0.0.0.0" in hosts else ["/ip4/127.0.0.1"]
+    return KuboConfig(
+        folder=folder,
+        is_private=own["ipfs_network"] != "public",
+        secret_hex=tables["cluster",]["secret"],
+        listen_multiaddrs=own["ipfs_listen_multiaddress"]
+        or tuple(f"{host}/tcp/0" for host in dict.fromkeys(hosts)),
+    )
+
+
+def kubo_contradictions(config: KuboConfig | None) -> Iterator[tuple[str, str]]:
+    """Yield the settings with which Kubo must not run, each with the reason."""
+    if config and config.is_private and not config.secret_hex:
+        problem = (
+            "a private IPFS network needs cluster.secret. Set a secret, or choose the public network, "
+            "where whoever knows a CID can read it (`init --ipfs-network public`)"
+        )
+        yield IPFS_NETWORK, problem

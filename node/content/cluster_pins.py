@@ -20,7 +20,6 @@ from node.consensus.interface import pinset_of
 from node.content.members.clocks import REUSE_S, Clocks
 from node.content.moves import Moves
 from node.content.placement.allocation import CannotAllocate
-from node.content.placement.follower_mode import FollowerMode
 from node.content.placement.pin_placement import has_surplus
 from node.content.placement.replaced_pins import marked, unmarked
 from node.content.status.shards import UPLOAD_PAUSE_S, may_be_uploading, parts_of, root_of
@@ -50,6 +49,21 @@ Amend: TypeAlias = Callable[[Pin, Pin | None], Pin]
 """Takes a requested pin and the stored one, and returns the pin to write. It may raise ``PinConflict``.
 
 If another write comes first, it is called again with the new stored pin."""
+
+
+class FollowerMode(Exception):
+    """Nothing was done, because this peer is in follower mode (``cluster.follower_mode``).
+
+    As in Go, such a peer still votes, stores the pins that are allocated to it, and changes the members. As a
+    leader it commits the writes of other members. It refuses a write before it does any part of it.
+    """
+
+    def __init__(self) -> None:
+        # The first two sentences are the text of IPFS Cluster.
+        super().__init__(
+            "this peer is configured to be in follower mode. Write operations are disabled. "
+            "Nothing was changed; ask another member"
+        )
 
 
 class NotPinned(Exception):

@@ -34,7 +34,7 @@ from node.embedding.running_peer import RunningPeer, run_peer
 from node.embedding.stored_peer import StoredPeer
 from node.errors import ConfigError, ExitCode, FolderError, NodeError
 from node.http.services import Service, bind_servers, hosts_of_servers
-from node.maintenance.old_identity import extract_old_identity
+from node.maintenance.folder_setup import extract_old_identity
 from node.monitoring.log_levels import LogLevels
 from node.monitoring.log_output import LogOutput
 from node.monitoring.start_report import report_start

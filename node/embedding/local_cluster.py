@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import math
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
-from contextlib import aclosing, closing
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import aclosing, closing, contextmanager
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Final, TypeVar
@@ -17,7 +17,7 @@ from node import limits
 from node.api.cluster import Cluster
 from node.api.content_calls import ContentCalls, no_turn
 from node.api.content_request import ContentHead, ContentRequest
-from node.api.errors import ClusterError, NotFound, Unavailable
+from node.api.errors import ClusterError, NotFound, OutcomeUnknown, Unavailable, error_of
 from node.api.events import Event
 from node.api.pin_lists import Sent, change_group, failure_in_list, is_path, request_of
 from node.api.pin_query import PinFields, query_of
@@ -36,8 +36,8 @@ from node.consensus.interface import pinset_of
 from node.consensus.loading import until_loaded
 from node.content.cluster_pins import NotPinned
 from node.content.status.api_results import pin_status_of, pin_statuses
-from node.embedding.local_errors import as_cluster_error, limited
 from node.http.backend import Backend
+from node.http.errors import EXPECTED_ERRORS, Failure
 from node.http.pin_options import wanted_types
 from node.http.rest.adopt import AdoptHandlers
 from node.http.rest.bulk import BulkHandlers
@@ -63,6 +63,8 @@ METRICS_S: Final = 20.0
 """For the metrics of new members to arrive. Go peers publish theirs every 15 s."""
 _METRICS_POLL_S: Final = 0.1
 READS_AT_ONCE: Final = 32
+_OUTCOME_S: Final = 2.0
+"""After its timeout, a call has this long to report its own outcome."""
 
 
 class LocalContent(ContentCalls):
@@ -396,3 +398,27 @@ def needs_of(group: Sequence[PinFields]) -> dict[str, str]:
 
 async def _one_piece(body: bytes) -> AsyncGenerator[bytes, None]:
     yield body
+
+
+@contextmanager
+def limited(timeout_s: float, *, is_change: bool = False) -> Iterator[None]:
+    """End the block in time, and raise the errors that an HTTP client would get."""
+    try:
+        with trio.fail_after(timeout_s + _OUTCOME_S), as_cluster_error():
+            yield
+    except trio.TooSlowError:
+        if is_change:
+            raise OutcomeUnknown(f"no result within {timeout_s:g} s; it may be done") from None
+        raise Unavailable(f"no answer within {timeout_s:g} s") from None
+
+
+@contextmanager
+def as_cluster_error() -> Iterator[None]:
+    """Raise each error that a route would answer with as a ``ClusterError``."""
+    try:
+        yield
+    except ClusterError:
+        raise
+    except EXPECTED_ERRORS as error:
+        failure = Failure.of(error)
+        raise error_of(failure.status, failure.outcome, failure.message) from error

@@ -18,9 +18,8 @@ from typing import Final, TypeAlias
 from starlette.exceptions import HTTPException
 from starlette.responses import JSONResponse, Response
 
-from node.content.cluster_pins import NotPinned, PinConflict
+from node.content.cluster_pins import FollowerMode, NotPinned, PinConflict
 from node.content.placement.allocation import CannotAllocate, NotEnoughPeers
-from node.content.placement.follower_mode import FollowerMode
 from node.content.transfer.delivery import TooFewCopies
 from node.errors import IPFSError, IPFSUnavailable
 from node.http.api_error import APIError as APIError

@@ -1,12 +1,15 @@
-"""Reaches the HTTP API of an IPFS daemon, and reads its answers."""
+"""Reaches the HTTP API of an IPFS daemon, reads its answers, and counts the commands for the metrics."""
 
 from __future__ import annotations
 
+import math
+from collections import Counter
 from collections.abc import (
     Callable,
     Iterator,
 )
 from contextlib import contextmanager
+from dataclasses import dataclass, field
 from typing import Any, Final, NoReturn, TypeVar
 
 import trio
@@ -15,17 +18,78 @@ from node import limits
 from node.config.auth_secret import authorization_of
 from node.config.settings import IPFSConfig
 from node.errors import Cause, IPFSError, IPFSUnavailable
-from node.ipfs.activity import Activity
 from node.ipfs.dialer import route_to
 from node.ipfs.disk import Disk, WatchedClient
 from node.ipfs.http_client import HTTPClient, Query
 from node.kubo.health import Health
 from node.kubo.supervisor import ManagedKubo
 from node.work.notice import Notice
+from pinstate.pin import PinMode
 
 T = TypeVar("T")
 
 _SETTING: Final = "ipfs_connector.ipfshttp.node_multiaddress"
+
+
+@dataclass(slots=True)
+class Activity:
+    """Counters since the peer started."""
+
+    pins: Counter[PinMode] = field(default_factory=Counter)
+    """The number of pins by mode in the daemon's latest listing, adjusted for this peer's changes since."""
+    pin_adds: int = 0
+    pin_add_errors: int = 0
+    puts: int = 0
+    """The number of uploads, and of block streams received from other members."""
+    put_errors: int = 0
+    blocks: int = 0
+    block_bytes: int = 0
+    progressed_at: float = -math.inf
+    """When the daemon last reported more blocks of a running pin, on trio's clock."""
+
+    @contextmanager
+    def pinning(self, mode: PinMode) -> Iterator[None]:
+        """Count an attempt to pin one CID when it ends.
+
+        A cancelled call does not count. The tracker cancels a pin that waits for its first block and
+        continues it later, which is one attempt in IPFS Cluster.
+        """
+        try:
+            yield
+        except IPFSError:
+            self.pin_failed()
+            raise
+        self.pin_adds += 1
+        self.pins[mode] += 1
+
+    def pin_failed(self) -> None:
+        """Count an attempt to pin one CID that has failed or timed out."""
+        self.pin_adds += 1
+        self.pin_add_errors += 1
+
+    def pinned_at_once(self, count: int) -> None:
+        """Count the recursive pins that one call has made."""
+        self.pin_adds += count
+        self.pins[PinMode.RECURSIVE] += count
+
+    def unpinned(self, count: int = 1) -> None:
+        """Count removed pins. Only the sum over the modes is shown, so their modes do not matter."""
+        self.pins[PinMode.RECURSIVE] -= count
+
+    @contextmanager
+    def putting(self) -> Iterator[None]:
+        """Count an upload or a stream of blocks."""
+        self.puts += 1
+        try:
+            yield
+        except Exception:
+            self.put_errors += 1
+            raise
+
+    def stored(self, blocks: int, size_bytes: int) -> None:
+        """Count blocks that the daemon has taken."""
+        self.blocks += blocks
+        self.block_bytes += size_bytes
 
 
 class Commands:

@@ -1,6 +1,8 @@
 """Creates the folder of a new peer, completely or not at all.
 
 service.json is written last. After a crash before that, the folder has no peer, and can be created again.
+
+IPFS Cluster once kept the identity in service.json. ``extract_old_identity`` completes such a folder.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ from typing import Final
 from keys.cluster_secret import ClusterSecret
 from keys.errors import InvalidIdentity
 from keys.identity import Identity
-from node.config import load_config
+from node.config import ServiceJSON, load_config
 from node.config.folder import Folder
 from node.config.identity_variables import IDENTITY_VARIABLES, identity_of_environment
 from node.config.schema import COMPONENTS, JSONValue
@@ -407,3 +409,31 @@ def save_variables(service: ServiceJSON, environ: Mapping[str, str]) -> frozense
                         service.set(component.path, setting.key, value)
                     saved.add(name)
     return frozenset(saved)
+
+
+def extract_old_identity(folder: Folder) -> None:
+    """Write identity.json from ``cluster.id`` and ``cluster.private_key`` for a new peer, as Go does.
+
+    A peer with Raft data gets none. Its identity.json was removed to keep it from starting, for example by
+    a migration.
+
+    Raises:
+        ConfigError: the key is malformed, or does not belong to the ID.
+        FolderError: the file cannot be written.
+
+    """
+    folder.check_no_migration()
+    if folder.identity_json.exists() or folder.raft.exists() or not folder.service_json.exists():
+        return
+    service = ServiceJSON.read(folder.service_json)
+    cluster = service.table(("cluster",))
+    if not cluster.get("private_key") or service.table(("consensus", "raft")).get("data_folder"):
+        return
+    # Refuse a faulty service.json. If other users can read the file, they may know the key.
+    service.findings.raise_refusals()
+    try:
+        Identity.from_json(json.dumps(cluster)).save(folder.identity_json)
+    except InvalidIdentity as error:
+        raise ConfigError(service.path, "cluster.private_key", str(error)) from None
+    except OSError as error:
+        raise FolderError(f"cannot write {folder.identity_json}: {error.strerror}") from error

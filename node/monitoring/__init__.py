@@ -1,9 +1,9 @@
 """Tells operators and programs how this peer and its cluster are doing. It writes no pin and no log entry.
 
 - ``overview``, ``overview_body``: the whole cluster and its problems, from a report of each member.
-- ``peer_report``, ``reachability``, ``member_version``, ``unconnected``, ``relayed``, ``timeout_advice``:
+- ``reachability``, ``member_version``, ``connections``, ``timeout_advice``:
   the overview's parts about members and their connections.
-- ``content_overview``, ``block_checks``, ``pinset_overview``: its parts about copies, damage and pinsets.
+- ``content_overview``, ``block_checks``: its parts about copies and damage.
 - ``status_body``, ``task_status``: this peer's Raft server and background tasks.
 - ``digest_check``, ``write_history``: the measurements. ``node.space`` has those of space.
 - ``slow_disks``: which members' disks delay writes.

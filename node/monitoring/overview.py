@@ -24,7 +24,16 @@ from node.errors import Cause
 from node.monitoring.balance_advice import balance_notes
 from node.monitoring.block_checks import checked_members, checks_view, notes_of
 from node.monitoring.condition_monitor import IS_JOINING
+from node.monitoring.connections import (
+    add_reached,
+    link_report,
+    relayed_notes,
+    relayed_views,
+    unconnected_pairs,
+    unconnected_problems,
+)
 from node.monitoring.content_overview import ContentSources, content_problems, copies_view
+from node.monitoring.digest_check import pinset_problems, pinset_views
 from node.monitoring.events import Event, Events
 from node.monitoring.managed_kubo import kubo_notes
 from node.monitoring.member_version import MemberVersion, version_of
@@ -37,20 +46,12 @@ from node.monitoring.overview_body import (
     PinsView,
     WritesView,
 )
-from node.monitoring.peer_report import NOT_READY, longest_round_trip_s, member_reports
-from node.monitoring.pinset_overview import pinset_problems, pinset_views
 from node.monitoring.raft_monitor import RaftMonitor
-from node.monitoring.relayed import relayed_notes, relayed_views
+from node.monitoring.reachability import NOT_READY, longest_round_trip_s, member_reports
 from node.monitoring.slow_disks import SLOW_S, describe_slow
 from node.monitoring.survival import spread_notes
 from node.monitoring.task_status import failing_tasks, task_problems
 from node.monitoring.timeout_advice import lease_advice, timeout_advice
-from node.monitoring.unconnected import (
-    add_reached,
-    link_report,
-    unconnected_pairs,
-    unconnected_problems,
-)
 from node.monitoring.write_history import WriteHistory
 from node.peers.absence_note import AbsenceNote
 from node.peers.founders import Founders

@@ -11,8 +11,8 @@ the handlers. ``node.consensus.policy`` decides which peer may call which method
 - ``causes``: decodes the error texts of Kubo and of members.
 - ``client``, ``server``, ``streaming``: carry encoded messages, within the ``limits``.
 - ``wire``, ``objects``, ``iteration``: gorpc's headers, and the reading of streams.
-- ``blocks``, ``peer_description``, ``peer_report``, ``pin_size``, ``pin_status``, ``pinset_digests``,
-  ``statuses``, ``unusual``, ``verify``: messages.
+- ``blocks``, ``peer_description``, ``peer_report``, ``pin_status``, ``statuses``, ``unusual``, ``verify``:
+  messages.
 - ``services``: a deprecated import path.
 
 Invariants:

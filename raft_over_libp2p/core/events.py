@@ -13,7 +13,7 @@ from raft_over_libp2p.types import CallID, Index, ServerID, WriteID
 class RequestReceived:
     """A request of ``peer``, which libp2p authenticated. The transport chose the ID ``call``.
 
-    The transport has checked the header and the limits of the message (``transport.authorise``).
+    The transport has checked the header and the limits of the message (``transport.inbound``).
     The core sends exactly one ``Reply`` to each request, at once or later. If the core is dropped
     first, its owner replies.
     """

@@ -23,8 +23,8 @@ import time
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import dataclass
-from functools import partial
-from typing import Any, Final, Generic, TypeVar
+from functools import partial, wraps
+from typing import Any, Final, Generic, TypeVar, cast
 
 import trio
 
@@ -37,7 +37,6 @@ from raft_over_libp2p.raft.state_machine import OpCodec, StateMachine
 from raft_over_libp2p.storage.bootstrap import bootstrap_cluster, has_existing_state
 from raft_over_libp2p.storage.cluster_store import FOUNDER
 from raft_over_libp2p.storage.memory import MemoryStores
-from raft_over_libp2p.testing.deprecated import accept_codec_and_config
 from raft_over_libp2p.transport.memory import MemoryNetwork
 from raft_over_libp2p.transport.timing import TransportTiming
 from raft_over_libp2p.types import NO_INDEX, Configuration, Index, ServerID
@@ -47,6 +46,36 @@ Machine = TypeVar("Machine", bound=StateMachine[Any, Any, Any])
 
 _POLL_S: Final = 0.005
 """Interval to check the conditions of callers. With the autojump clock, polling takes no time."""
+Init = TypeVar("Init", bound=Callable[..., None])
+
+_OLD: Final = (
+    "nursery",
+    "network",
+    "state_machine",
+    "codec",
+    "config",
+    "seed",
+    "failures",
+    "tracer",
+)
+
+
+def accept_codec_and_config(init: Init) -> Init:
+    """Let the constructor also take the arguments ``_OLD``. Their number tells the forms apart."""
+
+    @wraps(init)
+    def either_form(self: object, *args: Any, **named: Any) -> None:  # noqa: ANN401
+        if len(args) + len(named) != len(_OLD):
+            return init(self, *args, **named)
+        named.update(zip(_OLD, args, strict=False))
+        if named.pop("tracer") is not None:
+            raise TypeError("the argument tracer was removed; use Raft.observe")
+        warn_deprecated("MemoryCluster(codec, config)", "memory_cluster")
+        codec, config = named.pop("codec"), named.pop("config")
+        open_raft = partial(Raft.open, codec=codec, config=config, sync_inline=True)
+        return init(self, open_raft=open_raft, **named)
+
+    return cast("Init", either_form)
 
 
 @dataclass(frozen=True, slots=True)

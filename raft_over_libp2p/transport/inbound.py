@@ -9,27 +9,30 @@ from __future__ import annotations
 import logging
 from collections import Counter, deque
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import trio
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.events import RequestReceived
 from raft_over_libp2p.core.messages import (
+    AppendEntriesRequest,
     ErrorResponse,
     InstallSnapshotRequest,
     InstallSnapshotResponse,
     Request,
+    RequestVoteRequest,
     Response,
 )
 from raft_over_libp2p.errors import (
     FrameTooLarge,
     MalformedMessage,
+    PeerIDMismatch,
     RemoteProtocolError,
     UnauthorisedPeer,
     UnsupportedVersion,
 )
-from raft_over_libp2p.transport.authorise import authorise
+from raft_over_libp2p.peer_id import canonical_peer_id
 from raft_over_libp2p.transport.inbound_snapshots import (
     InboundSnapshots,
     IncomingSnapshot,
@@ -41,7 +44,7 @@ from raft_over_libp2p.transport.stream_rate import StreamRate
 from raft_over_libp2p.transport.streams import RaftStream, StreamBroken
 from raft_over_libp2p.types import CallID, ServerID, Term
 from raft_over_libp2p.wire.framing import DecodedRequest, FrameReader, RequestReader
-from raft_over_libp2p.wire.header import check_snapshot_version
+from raft_over_libp2p.wire.header import RPCHeader, check_protocol_version, check_snapshot_version
 from raft_over_libp2p.wire.protocols import GO, WireProtocol
 from raft_over_libp2p.wire.responses import encode_response
 
@@ -410,3 +413,41 @@ class _ServedStream:
                 self._wake_reader = trio.Event()
                 await self._wake_reader.wait()
             await self._stream.close()
+
+
+def authorise(remote: ServerID, header: RPCHeader, request: Request) -> Request:
+    """Return ``request`` with ``remote``, the peer that libp2p authenticated, as its sender.
+
+    A request names its sender in up to three fields: the header's ID and address, and its leader or
+    candidate. Each field must be empty or a peer ID of ``remote``, in any text form. Every version
+    of Go fills in its own peer ID (mixed-cluster rule 24). hashicorp/raft itself does not check
+    these fields, so there a peer can impersonate any other.
+
+    Raises:
+        PeerIDMismatch: the request names another sender; close its stream.
+        UnsupportedVersion: respond with the error's text and without a struct.
+
+    """
+    for claim in (header.id, header.addr):
+        _check(remote, claim)
+    if isinstance(request, AppendEntriesRequest | InstallSnapshotRequest):
+        _check(remote, request.leader)
+        if request.leader != remote:
+            request = replace(request, leader=remote)
+    elif isinstance(request, RequestVoteRequest):
+        _check(remote, request.candidate)
+        if request.candidate != remote:
+            request = replace(request, candidate=remote)
+    check_protocol_version(header, request)
+    return request
+
+
+def _check(remote: ServerID, claim: str) -> None:
+    if claim in (remote, ""):
+        return
+    try:
+        is_remote = canonical_peer_id(claim) == canonical_peer_id(remote)
+    except ValueError:
+        is_remote = False
+    if not is_remote:
+        raise PeerIDMismatch(f"{remote} sent a message in the name of {claim[:128]!r}")

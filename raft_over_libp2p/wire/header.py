@@ -36,7 +36,7 @@ class RPCType(IntEnum):
 class RPCHeader:
     """The protocol version and the sender that a request states.
 
-    ``id`` and ``addr`` are empty if the request does not state them. ``transport.authorise``
+    ``id`` and ``addr`` are empty if the request does not state them. ``transport.inbound``
     compares them with the peer that libp2p authenticated.
     """
 

@@ -8,7 +8,7 @@ from typing import Final, TypeVar
 import trio
 
 from keys.peer_id import PeerID
-from node.blocks.receiving import store_blocks
+from node.blocks.block_stream import store_blocks
 from node.errors import IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.repo_info import REPO_SIZE

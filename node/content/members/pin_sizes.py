@@ -7,14 +7,17 @@ links state it. Invariants:
 2. The size is unknown if the root contradicts itself, or states more than the holder's repository holds
    and may hold. Only a walk could find other false numbers.
 3. A search for a size raises nothing, and ends within ``SIZE_S``.
+
+The argument of ``PinTracker.Size`` is the CID. Its reply is msgpack inside one byte string.
 """
 
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Final
+from typing import Annotated, Final, Literal
 
 import trio
+from msgspec import Meta, Struct
 
 from keys.peer_id import PeerID
 from node.consensus import Consensus
@@ -27,9 +30,9 @@ from node.ipfs.dag_pb import Link
 from node.ipfs.links import RAW
 from node.pinset.holders import is_holder
 from node.rpc.client import RpcClient
+from node.rpc.codecs import CID, message
 from node.rpc.errors import CALL_FAILED
-from node.rpc.pin_size import PIN_SIZE, SIZE_S, PinSize
-from node.rpc.remote_method import Method
+from node.rpc.remote_method import Method, RemoteMethod
 from node.space.ipfs_space import IPFSSpace
 from node.unixfs.blocks import Blocks, Walk
 from node.unixfs.dag import Dag, Item
@@ -42,6 +45,19 @@ _NEXT_HOLDER_S: Final = 0.2
 _READS_AT_ONCE: Final = 8
 _EMPTY: Final = frozenset({raw_sha256_cid(b""), parse_cid("bafkqaaa")})
 """The blocks to which a link of size 0 may lead. Any other link of size 0 lacks its size."""
+SIZE_S: Final = 1.0
+"""The holders of a pin have this long to tell its size. After this time, the size is unknown."""
+
+
+class PinSize(Struct, frozen=True, kw_only=True):
+    """The kind and the size of some content. None means unknown."""
+
+    kind: Literal["file", "folder", "symlink", "other"] | None = None
+    size_bytes: Annotated[int, Meta(ge=0, le=2**53)] | None = None
+    has_links: bool = False
+
+
+PIN_SIZE: Final = RemoteMethod("PinTracker", "Size", CID, message("size of a pin", PinSize))
 
 
 class PinSizes:

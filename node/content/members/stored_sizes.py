@@ -2,6 +2,8 @@
 
 Go members, members of release 0.4, and a program's own stores and trackers tell no sizes. A pin has the same
 size on all its holders, so one answer is enough.
+
+Each message is msgpack inside one byte string of the RPC. Readers ignore unknown fields.
 """
 
 from __future__ import annotations
@@ -9,9 +11,10 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Collection, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Annotated, Final, NamedTuple, TypeAlias
 
 import trio
+from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from keys.peer_id import PeerID
@@ -22,15 +25,9 @@ from node.pinset.holders import is_holder
 from node.pinset.stored_state import look_up
 from node.rpc.asking import ask_all, successes
 from node.rpc.client import RpcClient
+from node.rpc.codecs import EMPTY, message
 from node.rpc.errors import MethodMissing
-from node.rpc.remote_method import Method
-from node.rpc.stored_sizes import (
-    LARGEST_COPIES,
-    MAX_MEASURING_S,
-    STORED_SIZES,
-    SizesReply,
-    SizesRequest,
-)
+from node.rpc.remote_method import Method, RemoteMethod
 from node.rpc.wire import ErrorType
 from node.tracker.copy_sizes import CopySizes
 from pinstate.pin import Pin
@@ -38,6 +35,36 @@ from pinstate.pin import Pin
 LARGEST_PINS: Final = 10
 _LARGEST_COPIES: Final = 32
 """Of each member. Some of its copies may not be in the pinset."""
+MAX_SIZED_PINS: Final = 256
+"""In one call."""
+MAX_MEASURING_S: Final = 2.0
+"""A waiting call occupies a slot of the RPC."""
+
+_Sizes: TypeAlias = Annotated[
+    dict[bytes, Annotated[int, Meta(ge=0, le=2**53)]], Meta(max_length=MAX_SIZED_PINS)
+]
+
+
+class SizesRequest(Struct, frozen=True, kw_only=True):
+    """With ``measures``, the member measures the unknown sizes. It waits up to ``wait_s`` for them."""
+
+    cids: Annotated[list[bytes], Meta(max_length=MAX_SIZED_PINS)]
+    measures: bool = False
+    wait_s: Annotated[float, Meta(ge=0, le=MAX_MEASURING_S)] = 0.0
+
+
+class SizesReply(Struct, frozen=True, kw_only=True):
+    """The known sizes in bytes, by CID."""
+
+    sizes: _Sizes
+    is_pending: bool = False
+    """Whether the member still measures some of the others."""
+
+
+_REQUEST: Final = message("request for sizes", SizesRequest, cids=lambda request: request.cids)
+_REPLY: Final = message("sizes of copies", SizesReply, cids=lambda reply: reply.sizes)
+STORED_SIZES: Final = RemoteMethod("PinTracker", "StoredSizes", _REQUEST, _REPLY)
+LARGEST_COPIES: Final = RemoteMethod("PinTracker", "LargestCopies", EMPTY, _REPLY)
 
 
 class Sizes(NamedTuple):

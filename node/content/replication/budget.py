@@ -18,12 +18,11 @@ import trio
 from keys.peer_id import PeerID
 from node.consensus import Consensus
 from node.content.members.member_trackers import MemberTrackers
-from node.content.members.stored_sizes import StoredSizes
+from node.content.members.stored_sizes import MAX_MEASURING_S, StoredSizes
 from node.content.placement.allocation import FREE_SPACE
 from node.content.placement.planner import Candidates, Plan
 from node.ipfs.blocks import RepoStat
 from node.rpc.asking import ask_all
-from node.rpc.stored_sizes import MAX_MEASURING_S
 from node.space.room import Room
 from pinstate.pin import Pin
 

@@ -23,11 +23,11 @@ from typing import Final, NamedTuple, TypeAlias
 import trio
 
 from keys.peer_id import PeerID
+from node.content.members.pin_sizes import PinSize
 from node.content.placement.orphaned_pins import Orphans
 from node.content.status.status_table import Reports, StatusTable
 from node.pinset.holders import is_holder
 from node.pinset.stored_state import reading
-from node.rpc.pin_size import PinSize
 from node.tracker.interface import USUAL, PinInfo, TrackerStatus
 from node.work.batches import batched
 from pinstate.pin import Pin, PinType

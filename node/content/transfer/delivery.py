@@ -20,8 +20,8 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.blocks.block_stream import BLOCK_S, Parcel, send_parcels
 from node.blocks.fan_out import Batches, FanOut
-from node.blocks.sending import BLOCK_S, Parcel, send_parcels
 from node.blocks.upload_content import AlteredBlock, Block, UploadContent
 from node.content.members.member_trackers import MemberTrackers
 from node.content.placement.copy_rules import distinct, needed_everywhere

@@ -11,7 +11,7 @@ from unittest.mock import patch
 import pytest
 import trio
 
-from node.blocks.sending import Parcel, send_parcels
+from node.blocks.block_stream import Parcel, send_parcels
 from node.content.status.surveyor import Surveyor
 from node.content.upkeep.garbage_collection import GarbageCollection
 from node.errors import IPFSError

@@ -14,10 +14,10 @@ import trio
 from node.api.content_request import ContentPath, is_name
 from node.api.content_results import listing_from_json
 from node.api.content_tar import TarEntry, TarReader
+from node.content.members.pin_sizes import PIN_SIZE, PinSize
 from node.errors import IPFSError
 from node.ipfs.car import CarReader
 from node.ipfs.dag_pb import DAG_PB
-from node.rpc.pin_size import PIN_SIZE, PinSize
 from node.unixfs.content import Form
 from node.unixfs.errors import BadDag, NoSuchPath
 from raft_over_libp2p.errors import MalformedMessage

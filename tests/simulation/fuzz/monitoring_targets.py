@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from node.consensus.digests import PINSET_DIGESTS, PinsetDigests
 from node.consensus.topology import relayed_pairs
+from node.monitoring.digest_check import pinset_views
 from node.monitoring.member_version import version_of
-from node.monitoring.pinset_overview import pinset_views
 from node.rpc.blocks import READ_BLOCKS, BlocksReply, BlocksRequest
 from node.rpc.methods import PEER_REPORT
 from node.rpc.peer_report import (
@@ -15,7 +16,6 @@ from node.rpc.peer_report import (
     RelayReport,
     encode_report,
 )
-from node.rpc.pinset_digests import PINSET_DIGESTS, PinsetDigests
 from node.rpc.verify import VERIFY_REPLY, VERIFY_REQUEST, VerifyReply, VerifyRequest
 from node.rpc.wire import decode_bytes, encode_bytes
 from pinstate.cid import raw_sha256_cid

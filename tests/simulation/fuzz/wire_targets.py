@@ -23,7 +23,7 @@ from raft_over_libp2p.errors import (
     RemoteProtocolError,
     UnsupportedVersion,
 )
-from raft_over_libp2p.transport.authorise import authorise
+from raft_over_libp2p.transport.inbound import authorise
 from raft_over_libp2p.transport.negotiation import Negotiation, NegotiationFailed
 from raft_over_libp2p.types import ServerID
 from raft_over_libp2p.wire.configuration import decode_configuration, encode_configuration

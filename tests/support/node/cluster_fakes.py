@@ -15,6 +15,7 @@ from node.consensus.interface import pinset_of
 from node.content.cluster_pins import ClusterPins
 from node.content.members.member_trackers import MemberTrackers
 from node.content.members.status_service import Settled, reply_with
+from node.content.members.stored_sizes import STORED_SIZES, SizesReply
 from node.content.members.verify_service import verify
 from node.content.moves import current_candidates
 from node.content.parts import ContentParts
@@ -29,7 +30,6 @@ from node.rpc.methods import PIN_TRACKER_STATUSES, PIN_TRACKER_UNUSUAL, PIN_TRAC
 from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.pin_status import encode_pin_info
 from node.rpc.statuses import STATUSES_REPLY, STATUSES_REQUEST
-from node.rpc.stored_sizes import STORED_SIZES, SizesReply
 from node.rpc.verify import VERIFY_REPLY, VERIFY_REQUEST
 from node.rpc.wire import ErrorType, ServiceID, decode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus

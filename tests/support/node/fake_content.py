@@ -11,7 +11,7 @@ import trio
 from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.content.members.go_services import ContentServices
-from node.ipfs.activity import Activity
+from node.ipfs.commands import Activity
 from node.ipfs.daemon import RemovedBlock, RepoStat
 from node.ipfs.pin_gate import PinGate
 from node.rpc.peer_description import PeerDescription

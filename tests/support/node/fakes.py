@@ -21,6 +21,7 @@ from node.config.settings import APIConfig
 from node.content.cluster_pins import NotPinned
 from node.content.members.member_space import MemberSpace
 from node.content.members.member_trackers import MemberTrackers
+from node.content.members.pin_sizes import PinSize
 from node.content.members.survey_service import report_of
 from node.content.placement.allocation import NotEnoughPeers
 from node.content.placement.metric_store import Alert, Metric
@@ -39,7 +40,7 @@ from node.errors import IPFSError
 from node.http.backend import Backend
 from node.http.pinning_service import build_pinning_service
 from node.http.rest.app import build_app
-from node.ipfs.activity import Activity
+from node.ipfs.commands import Activity
 from node.ipfs.daemon import IPFSDaemon, RemovedBlock
 from node.ipfs.disk import Disk
 from node.ipfs.pin_gate import PinGate
@@ -53,7 +54,6 @@ from node.pinset.scanning import ScanningIndex
 from node.rpc.errors import CallNotSent
 from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.peer_report import ContentReport, DiskReport
-from node.rpc.pin_size import PinSize
 from node.space.ipfs_space import IPFSSpace
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.parts import TrackerParts

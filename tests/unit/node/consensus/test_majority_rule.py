@@ -14,7 +14,7 @@ from keys.peer_id import PeerID
 from node.consensus import Consensus
 from node.consensus.majority_rule import CheckedChange, change_voters
 from node.consensus.services import consensus_methods
-from node.monitoring.unconnected import link_report
+from node.monitoring.connections import link_report
 from node.rpc.client import RpcClient
 from node.rpc.errors import RemoteError
 from node.rpc.methods import CHECK_REMOVAL, CLUSTER_PEER_REMOVE, CLUSTER_PEERS, LOG_RM_PEER, RM_PEER

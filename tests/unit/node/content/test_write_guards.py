@@ -12,8 +12,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 import trio
 
-from node.content.cluster_pins import PinConflict
-from node.content.placement.follower_mode import FollowerMode
+from node.content.cluster_pins import FollowerMode, PinConflict
 from node.content.placement.replaced_pins import successor_of
 from pinstate.cid import raw_sha256_cid
 from pinstate.origins import parse_origin

@@ -25,7 +25,7 @@ from node.api.cluster import Cluster
 from node.api.errors import NotDone, NotFound, Unavailable
 from node.api.events import PinAdded
 from node.api.upload import Upload
-from node.embedding.local_errors import limited
+from node.embedding.local_cluster import limited
 from tests.support.node.embedded_peers import SetStore, cid, local
 
 

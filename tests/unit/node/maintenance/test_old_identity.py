@@ -10,7 +10,7 @@ import pytest
 from keys.identity import Identity
 from node.config import Folder, ServiceJSON
 from node.errors import ConfigError
-from node.maintenance.old_identity import extract_old_identity
+from node.maintenance.folder_setup import extract_old_identity
 
 OLD = Identity(bytes([1]) * 32)
 

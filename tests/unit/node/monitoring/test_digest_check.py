@@ -9,13 +9,11 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from node.consensus.digests import own_digests
+from node.consensus.digests import PinsetDigests, own_digests
 from node.monitoring import digest_check
-from node.monitoring.digest_check import RETRY_S
-from node.monitoring.pinset_overview import pinset_views
+from node.monitoring.digest_check import RETRY_S, pinset_views
 from node.pinset.digest import is_shared
 from node.rpc.peer_report import PinsetReport
-from node.rpc.pinset_digests import PinsetDigests
 from pinstate.log_op import LogOp
 from tests.support.node.world import PEERS, a_world, pin
 from tests.unit.node.monitoring.digest_rig import NAMES, serve_digests

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from node.monitoring.peer_report import member_reports
+from node.monitoring.reachability import member_reports
 from node.monitoring.write_history import RecentLatency
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.raft.metrics import Metrics

@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.monitoring.unconnected import unconnected_pairs, unconnected_problems
+from node.monitoring.connections import unconnected_pairs, unconnected_problems
 
 HUB = {"a": True, "b": True}
 

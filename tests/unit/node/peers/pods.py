@@ -10,7 +10,7 @@ from random import Random
 import trio
 
 from keys.peer_id import PeerID
-from node.monitoring.unconnected import link_report
+from node.monitoring.connections import link_report
 from node.peers.absence_note import Absence, AbsenceNote
 from node.peers.join import Joiner
 from node.peers.leaving import Departure, leave

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from node.consensus.digests import MAX_DIGESTS
 from node.pinset import limits, loading, writer
 from node.pinset.database import Position
 from node.pinset.digest import Checkpoint, latest_checkpoints
 from node.pinset.stored_state import StoredPinState
 from node.pinset.writer import Writer
-from node.rpc.pinset_digests import MAX_DIGESTS
 from pinstate.log_op import LogOp, OpCodec
 from pinstate.pin import NANOSECONDS_PER_S, ZERO_TIME_UNIX_S, Pin, PinMode
 from pinstate.snapshot import read_records

@@ -8,7 +8,9 @@ import pytest
 
 from keys.identity import Identity
 from node.consensus.conditional import _LOG_CHANGES
+from node.consensus.digests import PINSET_DIGESTS, PinsetDigests
 from node.content.counts.copy_counts import COPY_COUNTS, CopyCounts
+from node.content.members.pin_sizes import PIN_SIZE, PinSize
 from node.content.members.status_service import SETTLED, Settled
 from node.ipfs.repo_info import REPO_GC_UNLESS, PeerGarbage
 from node.peers.founder_calls import CLAIM_PLACE, REPORT_FOUNDING, Claim, Report
@@ -38,9 +40,7 @@ from node.rpc.methods import (
 )
 from node.rpc.peer_description import PeerDescription, Standing
 from node.rpc.peer_report import PeerReport
-from node.rpc.pin_size import PIN_SIZE, PinSize
 from node.rpc.pin_status import TrackerStatus
-from node.rpc.pinset_digests import PINSET_DIGESTS, PinsetDigests
 from node.rpc.statuses import StatusesReply, StatusesRequest, StatusRow
 from node.rpc.unusual import Batch, Closing, Lineage, Opening, Question
 from node.rpc.verify import VerifyReply, VerifyRequest

@@ -15,7 +15,7 @@ from raft_over_libp2p.core.messages import (
     TimeoutNowRequest,
 )
 from raft_over_libp2p.errors import PeerIDMismatch, UnsupportedVersion
-from raft_over_libp2p.transport.authorise import authorise
+from raft_over_libp2p.transport.inbound import authorise
 from raft_over_libp2p.types import Configuration, Index, LogEntry, ServerID, Term
 from raft_over_libp2p.wire.header import RPCHeader
 

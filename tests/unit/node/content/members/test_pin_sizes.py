@@ -11,10 +11,9 @@ import trio.testing
 
 from keys.peer_id import PeerID
 from node.api.sizes import size_text
-from node.content.members.pin_sizes import PinSizes
+from node.content.members.pin_sizes import SIZE_S, PinSizes
 from node.ipfs.dag_pb import Kind, Link, Node, UnixFS, encode_node
 from node.rpc.errors import RemoteError
-from node.rpc.pin_size import SIZE_S
 from node.rpc.wire import ErrorType
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin, PinMode

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from keys.peer_id import PeerID
-from node.blocks import sending, upload_content
+from node.blocks import block_stream, upload_content
 from node.content.members.member_trackers import MemberTrackers
 from node.content.placement.allocation import CannotAllocate
 from node.content.transfer import confirmation
@@ -38,7 +38,7 @@ LARGE = 3 * upload_content.BATCH_BLOCKS
 @pytest.fixture
 def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     """The fake blocks have a few bytes, and stand for large ones."""
-    monkeypatch.setattr(sending, "PIECE_BYTES", 1)
+    monkeypatch.setattr(block_stream, "PIECE_BYTES", 1)
     monkeypatch.setattr(upload_content, "LARGE_BLOCK_BYTES", 1)
     return Cluster()
 

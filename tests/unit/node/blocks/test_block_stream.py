@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
-from node.blocks.receiving import store_blocks
+from node.blocks.block_stream import store_blocks
 from node.ipfs.repo_info import encode_block
 from tests.support.node.healing_rig import BLOCKS, PIN, Kubo, daemon_of, holder
 from tests.support.node.tracker_rig import OTHER
