@@ -22,7 +22,7 @@ from typing import Final
 from keys.cluster_secret import ClusterSecret
 from keys.errors import InvalidIdentity
 from keys.identity import Identity
-from node.config import ServiceJSON, load_config
+from node.config import load_config
 from node.config.folder import Folder
 from node.config.identity_variables import IDENTITY_VARIABLES, identity_of_environment
 from node.config.schema import COMPONENTS, JSONValue
