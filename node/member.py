@@ -224,7 +224,7 @@ class Member:
         workers = _tasks_of(
             address_sync, temporary_pins, informer, space, disk, digests, history, conditions
         )
-        tasks = workers + _tasks_of(parts, self.founders, content, monitor, held_blocks, watches)
+        tasks = workers + _tasks_of(parts, self.founders, monitor, held_blocks, watches)
         tasks += [ipfs.kubo.task] if ipfs.kubo else []
         overview = Overview(
             consensus,
@@ -242,7 +242,8 @@ class Member:
             founders=self.founders,
             pinsets=digests.reports,
             relay=relay,
-            member_tasks=sorted(tasks, key=attrgetter("name")),
+            # The restore of a new peer gets its task only when it begins, so a fixed list would lack it.
+            member_tasks=lambda: sorted([*tasks, *content.tasks], key=attrgetter("name")),
         )
 
         # What clients may ask for.

@@ -121,7 +121,7 @@ class Overview:
     founders: Founders | None
     pinsets: Callable[[], Mapping[str, PinsetReport]] = dict
     relay: Callable[[], RelayReport] = RelayReport
-    member_tasks: Sequence[BackgroundTask] = ()
+    member_tasks: Callable[[], Sequence[BackgroundTask]] = tuple
 
     def methods(self) -> dict[str, Method]:
         """Return the RPC method that other peers call."""
@@ -156,7 +156,7 @@ class Overview:
             names=self._directory.names(),
             relay=self.relay(),
             not_ready=why_not_ready(status.core),
-            failing_tasks=failing_tasks(self.member_tasks),
+            failing_tasks=failing_tasks(self.member_tasks()),
             slow_write_s=write_s if write_s >= SLOW_S else None,
             expired_lease_s=lease_s if self._raft_monitor.has_lease_expired else None,
         )

@@ -93,7 +93,7 @@ class MetricsHandlers:
                 *_content(content, self._overview.content.parts.counter.counts),
                 *_space(self._overview.content.space.report()),
                 *_checks(content.checks),
-                *_tasks(map(task_status, self._overview.member_tasks)),
+                *_tasks(map(task_status, self._overview.member_tasks())),
                 *self._process.collect(),
             ]
         )

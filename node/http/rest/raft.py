@@ -81,6 +81,6 @@ class RaftHandlers:
             queued_pins=self._tracker.queue_length,
             failed_pins=self._tracker.failures,
             search_error=search_error,
-            tasks=list(map(task_status, self._overview.member_tasks)),
+            tasks=list(map(task_status, self._overview.member_tasks())),
         )
         return JSONResponse(body, headers=freshness_headers(self._consensus.status().core))

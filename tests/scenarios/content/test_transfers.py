@@ -283,4 +283,4 @@ async def test_damaged_copy_fails_no_push_task(cluster: Cluster) -> None:
     await pin(old, file.cid, old, go)
     await trio.sleep(200)
 
-    assert [] == [task.name for task in old.backend.overview.member_tasks if task.is_failing]
+    assert [] == [task.name for task in old.backend.overview.member_tasks() if task.is_failing]

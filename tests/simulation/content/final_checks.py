@@ -76,7 +76,7 @@ def _check_groups(cluster: Cluster) -> None:
 
 
 def _check_tasks(machine: Machine) -> None:
-    for task in machine.backend.overview.member_tasks:
+    for task in machine.backend.overview.member_tasks():
         if task.is_failing and (task.name != "altered-blocks" or can_drop(machine)):
             violated("no false alarm", f"{task.name} keeps failing on {machine}: {task.last_error}")
 

@@ -507,7 +507,7 @@ def test_verbose_status_lists_the_background_tasks(
     run: Run, consensus: FakeConsensus, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     overview = fake_overview(consensus, FakeDirectory(), FakeTracker())
-    overview.member_tasks = [Worker("scrub", trio.sleep_forever)]
+    overview.member_tasks = lambda: [Worker("scrub", trio.sleep_forever)]
     monkeypatch.setattr("tests.support.node.fakes.fake_overview", lambda *_: overview)
     with serving(consensus, tmp_path) as url:
         ran = run("--host", url, "status", "--verbose")

@@ -39,7 +39,7 @@ async def test_table_has_a_line_for_each_task_and_escapes_errors(autojump_clock,
 async def test_metrics_have_the_known_values_and_no_error(autojump_clock, tmp_path: Path) -> None:
     good, _, bad = await three_tasks()
     backend = fake_backend(FakeConsensus(), api_config(tmp_path), tracker=ListingTracker())
-    backend.overview.member_tasks = (good, bad)
+    backend.overview.member_tasks = lambda: (good, bad)
 
     lines = MetricsHandlers(backend).text().decode().splitlines()
 

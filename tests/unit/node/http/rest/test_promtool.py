@@ -50,7 +50,7 @@ async def test_metrics_pass_the_check(promtool: Path, tmp_path: Path, autojump_c
         consensus, None, tracker, counts=CopyCounts, leftovers=lambda: 0, checks=lambda: checks
     )
     tasks = await three_tasks()
-    overview.member_tasks = tasks
+    overview.member_tasks = lambda: tasks
     backend = fake_backend(consensus, api_config(tmp_path), tracker=tracker, overview=overview)
     async with client_of(build_app(backend)) as client:
         text = (await client.get("/metrics")).text
