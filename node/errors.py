@@ -115,7 +115,7 @@ class Cause(Flag):
     """A write to the journal of Kubo's LevelDB failed. Kubo then changes no pin until it restarts."""
     IO_ERROR = auto()
     DENIED = auto()
-    """The CID is on Kubo's denylist."""
+    """The CID is on Kubo's denylist. Go and 0.3 report that as CLUSTER_ERROR, although it is no outage."""
     NOT_PINNED = auto()
     """Kubo has no pin that it could list or remove."""
     OFFLINE = auto()

@@ -263,8 +263,8 @@ class BlockCommands(Commands):
     async def repo_stat(self) -> RepoStat:
         """Ask the daemon for the size of the repository.
 
-        Some datastores take many seconds for that, and concurrent questions would pile up. So only
-        ``IPFSSpace`` calls this method, and the other parts of a member share its result.
+        Some datastores take many seconds for that, and concurrent questions would pile up. So the other
+        parts of a member call ``IPFSSpace.repo_stat``, which shares one answer.
         """
         return await self._ask(
             "repo/stat",

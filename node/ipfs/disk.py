@@ -62,7 +62,7 @@ class Disk:
         self.has_grown = False
 
     def end_measurement(self, *, is_at_limit: bool) -> None:
-        """Note the answer, with which the daemon's client explains a stalled pin."""
+        """Note whether the repository is at its limit. The member is then full, and a stalled pin says so."""
         self.is_at_limit = is_at_limit
 
     def begin_probe(self) -> None:
@@ -81,8 +81,11 @@ class Disk:
         try:
             yield
         except IPFSError as error:
-            if self.note_error(str(error), str(query)) and DISK_IS_FULL not in str(error):
-                error.args = (f"{DISK_IS_FULL}: {error}",)
+            if self.note_error(str(error), str(query)):
+                # If a managed Kubo has exited on a full disk, the error quotes its log, and has no cause yet.
+                error.causes |= Cause.NO_SPACE
+                if DISK_IS_FULL not in str(error):
+                    error.args = (f"{DISK_IS_FULL}: {error}",)
             raise
         else:
             if command in {"pin/add", "pin/rm"}:  # A proxy may have hidden the restart.

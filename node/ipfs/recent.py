@@ -49,7 +49,7 @@ class RecentAnswers:
         self._restarts = 0
         """``IPFSDaemon.restarts`` when the daemon last described itself."""
         self.health = health
-        """Has the result of the latest check."""
+        """Tells whether the daemon, or the store in its place, has answered the latest :meth:`identity`."""
         self._warm_periods, self._warm_until = iter(_WARM_PERIODS), -math.inf
 
     def forget(self) -> None:

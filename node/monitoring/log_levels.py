@@ -20,7 +20,7 @@ _LOGGERS: Final = {
         name: f"node.{name}"
         for name in (
             "blocks", "config", "consensus", "content", "daemon", "disk", "embedding", "http", "ipfs",
-            "kubo", "member", "monitoring", "peers", "pinset", "rpc", "swarm", "tracker",
+            "kubo", "member", "monitoring", "peers", "pinset", "rpc", "space", "swarm", "tracker",
         )
     },
     **dict.fromkeys(("raft", "raftlib", "libp2p-raft"), "raft_over_libp2p"),

@@ -117,7 +117,7 @@ class Overview:
     content: ContentSources
     disk: Callable[[], DiskReport]
     absence: AbsenceNote
-    """It exists while this peer asks to be added."""
+    """The file of this note exists while this peer asks to be added."""
     founders: Founders | None
     pinsets: Callable[[], Mapping[str, PinsetReport]] = dict
     relay: Callable[[], RelayReport] = RelayReport

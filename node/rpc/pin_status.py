@@ -84,14 +84,13 @@ class PinInfo:
     """The pin in the cluster's pinset. Only its name, allocations, origins, timestamp and metadata are
     sent between peers. ``Pin()`` if the CID is not in the pinset."""
 
-    @property
-    def causes(self) -> Cause:
-        """The causes of ``error``.
+    def has_cause(self, cause: Cause) -> bool:
+        """Tell whether ``error`` states ``cause``.
 
         Members and programs' own trackers give only the text. Decoding it for each status would slow
-        down listings, which need no cause, so it is decoded on demand.
+        down listings and surveys. So it is decoded on demand, and only for this cause.
         """
-        return causes_in(self.error)
+        return bool(causes_in(self.error, cause))
 
 
 def encode_pin_info(info: PinInfo) -> bytes:

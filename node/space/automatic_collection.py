@@ -50,7 +50,8 @@ from node.work.task import BackgroundTask, TaskFailed
 from node.work.worker import Worker
 from pinstate.cid import cid_text
 
-logger = logging.getLogger(__name__)
+# Operators select these lines with `--loglevel content:info`. The name of this module would hide them.
+logger = logging.getLogger("node.content.upkeep.automatic_collection")
 
 QUIET_S: Final = 60.0
 """Kubo does not sync new blocks, and Linux writes them to disk within about 35 s."""

@@ -52,7 +52,7 @@ def risk_of(pin: Pin, infos: Mapping[PeerID, PinInfo], members: Collection[PeerI
         return None
     held = {peer: info for peer, info in infos.items() if is_holder(peer, pin)}
     copies = {peer for peer, info in held.items() if info.status is TrackerStatus.PINNED}
-    is_damaged = any(Cause.DAMAGED in info.causes for info in held.values())
+    is_damaged = any(info.has_cause(Cause.DAMAGED) for info in held.values())
     if is_damaged or not copies:
         reason = "a copy is damaged" if is_damaged else "no holder reports a copy"
         return Risk(pin, reason, frozenset(members) - copies, is_exposed=True)

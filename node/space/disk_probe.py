@@ -21,7 +21,8 @@ from node.errors import Cause, IPFSError
 from node.ipfs.daemon import IPFSDaemon
 from node.work.backoff import Backoff
 
-logger = logging.getLogger(__name__)
+# Operators select these lines with `--loglevel monitoring:info`. The name of this module would hide them.
+logger = logging.getLogger("node.monitoring.disk_probe")
 
 PAUSES: Final = Backoff(5.0, 60.0)
 """The pauses before the probes. They also grow if the disk is full again soon after a successful probe."""

@@ -25,7 +25,7 @@ class Share:
         self.changed: Notice[PinState, Sequence[LogOp] | None] = Notice()
         """Sent with the former ``state`` and the writes since then. None means that some were missed."""
         self.unwanted: Notice[bytes] = Notice()
-        """Sent by :meth:`review`."""
+        """This peer need not store the CID, so its unpin must be planned anew."""
         self._own = own.multihash
         self._ipfs = ipfs
         self._changes: Changes[PinState, LogOp] | None = None

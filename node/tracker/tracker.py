@@ -261,7 +261,7 @@ class IPFSTracker:
         until = trio.current_time() + _RECOVER_S
         info = await self.status(cid)
         await self._restore_lost([info])
-        if not (info.status == TrackerStatus.PINNED or Cause.DAMAGED in info.causes):
+        if not (info.status == TrackerStatus.PINNED or info.has_cause(Cause.DAMAGED)):
             is_due = self._scheduler.restart(cid) or info.status & _RECOVERABLE
             return self._retry(cid) if is_due else info
         self._scheduler.retry(cid)

@@ -10,8 +10,8 @@ class DialFailed(Exception):
 class ListenFailed(Exception):
     """The swarm cannot listen on an address; the message gives the address and the reason."""
 
-    def __init__(self, message: str, address: str = "", errno: int | None = None) -> None:
+    def __init__(self, *args: object, address: str = "", errno: int | None = None) -> None:
         """``errno`` is set if the operating system has refused ``address``."""
         self.address = address
         self.errno = errno
-        super().__init__(message)
+        super().__init__(*args)

@@ -441,11 +441,11 @@ def _new_swarm(identity: Identity, transport: TCPTransport, max_connections: int
 
 async def _listen(swarm: Swarm, transport: TCPTransport, address: Multiaddr) -> None:
     if unsupported := why_cannot_listen(str(address)):
-        raise ListenFailed(f"cannot listen on {address}: {unsupported}", str(address))
+        raise ListenFailed(f"cannot listen on {address}: {unsupported}", address=str(address))
     if not await swarm.listen(address):
         # py-libp2p reports only that it failed (upstream fault 14); the transport keeps the reason.
         message = f"cannot listen on {address}: {transport.listen_failure}"
-        raise ListenFailed(message, str(address), transport.listen_errno)
+        raise ListenFailed(message, address=str(address), errno=transport.listen_errno)
 
 
 def _give_libp2p_its_own_logger() -> None:

@@ -23,7 +23,7 @@ BORDERS = {
     "node/ipfs/refusals.py": "blaming_the_client explaining_damage",
     # a member, or a program's own tracker
     "node/rpc/errors.py": "__init__",
-    "node/rpc/pin_status.py": "causes",
+    "node/rpc/pin_status.py": "has_cause",
     "node/tracker/verification.py": "causes",
     "node/content/counts/missing_copies.py": "_lack",
     "node/ipfs/repo_info.py": "_parse_garbage",

@@ -65,6 +65,6 @@ class MemberSpace:
         ) as infos:
             for _ in range(MAX_CHECKED_ERRORS):
                 info = await anext(infos, None)
-                if info is None or Cause.NO_SPACE in info.causes:
+                if info is None or info.has_cause(Cause.NO_SPACE):
                     return info is not None
         return False

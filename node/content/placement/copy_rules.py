@@ -68,12 +68,12 @@ def is_without_ipfs(report: PinInfo) -> bool:
 
 def is_outage(report: PinInfo) -> bool:
     """Tell whether the member's IPFS daemon fails for all pins, and not only for a CID on its denylist."""
-    return report.status is TrackerStatus.CLUSTER_ERROR and Cause.DENIED not in report.causes
+    return report.status is TrackerStatus.CLUSTER_ERROR and not report.has_cause(Cause.DENIED)
 
 
 def as_holder_of(pin: Pin, report: PinInfo) -> PinInfo:
     """Return the ``report`` of a holder of ``pin``, with PIN_QUEUED if it has not applied ``pin`` yet."""
-    if report.status is TrackerStatus.CLUSTER_ERROR and Cause.NOT_LOADED in report.causes:
+    if report.status is TrackerStatus.CLUSTER_ERROR and report.has_cause(Cause.NOT_LOADED):
         return replace(report, status=TrackerStatus.PIN_QUEUED, error="")
     is_outdated = report.status is TrackerStatus.PINNED and not is_version_of(
         report.pin, pin.replace(allocations=())

@@ -86,7 +86,7 @@ class KnownCopies:
 
     def unhealable(self, pin: Pin) -> list[bytes]:
         """Return those members of :meth:`lacks` that cannot heal their damaged copy."""
-        return [peer for peer, info in self.lacks(pin).items() if Cause.UNHEALABLE in info.causes]
+        return [peer for peer, info in self.lacks(pin).items() if info.has_cause(Cause.UNHEALABLE)]
 
     def _surveyed(self, pin: Pin) -> frozenset[bytes]:
         """Return the members that store ``pin`` by the survey, if they are its holders."""

@@ -280,7 +280,7 @@ class BlockPushes:
             await self._trackers.recover(peer, cid)
             lack.is_sent, lack.has_failed = is_sent_now, False
         except (TooFewCopies, *CALL_FAILED) as error:
-            if Cause.DAMAGED not in (await self._trackers.status(self._own, cid)).causes:
+            if not (await self._trackers.status(self._own, cid)).has_cause(Cause.DAMAGED):
                 self._fail_unless_normal(peer, f"did not get {cid_text(cid)}", error)
         finally:
             holder.pushes -= 1

@@ -165,7 +165,7 @@ class Confirmation:
         if is_listed and (holder.is_verified or is_read or not report.must_verify):
             return True
         is_first = holder.verification is None
-        if is_listed or holder.is_verifying or Cause.DAMAGED in report.info.causes:
+        if is_listed or holder.is_verifying or report.info.has_cause(Cause.DAMAGED):
             await self._verify(holder)
         # After a verification, the status must be read again, unless the holder cannot verify at all.
         found = holder.verification if is_first else None

@@ -290,7 +290,7 @@ class VerifyRound:
 
 def _condition_of(info: PinInfo, verification: Verification) -> Condition:
     """Judge a copy that is not reported as stored. A denylist or a read error may hide a whole one."""
-    if Cause.DAMAGED in info.causes:
+    if info.has_cause(Cause.DAMAGED):
         return Condition.DAMAGED
     has_pin = Cause.NO_PIN not in verification.causes
     has_failed = verification.finding is Finding.NOT_CHECKED and has_pin

@@ -28,6 +28,8 @@ from node.ipfs.block_list import BlockList
 from node.ipfs.car import Block
 from node.ipfs.commands import suppress_unless_outage
 from node.ipfs.daemon import IPFSDaemon
+from node.pinset.scratch_tables import ScratchFailed
+from node.rpc.causes import ipfs_error
 from node.tracker.share import Share
 from node.work.backoff import Backoff
 from node.work.queue import LongJobs, WorkQueue
@@ -124,12 +126,16 @@ class BlockPulls:
         return count
 
     async def _pull_below(self, nodes: Sequence[Block], search: BlockSearch) -> None:
-        async with aclosing(BlockList(self._scratch)) as blocks:
-            # The pins that follow report the errors.
-            with suppress_unless_outage(), trio.move_on_after(_SHARED_WALK_S):
-                for node in nodes:
-                    await blocks.add(await self._ipfs.links_in(*node))
-                await self._walk(search, blocks, is_recursive=True).run()
+        try:
+            async with aclosing(BlockList(self._scratch)) as blocks:
+                # The pins that follow report the errors.
+                with suppress_unless_outage(), trio.move_on_after(_SHARED_WALK_S):
+                    for node in nodes:
+                        await blocks.add(await self._ipfs.links_in(*node))
+                    await self._walk(search, blocks, is_recursive=True).run()
+        except ScratchFailed as error:
+            # The list may be on Kubo's full disk. Without that cause, new room would not end the pause.
+            raise ipfs_error(str(error)) from error
 
     def _walk(self, search: BlockSearch, blocks: BlockList, *, is_recursive: bool) -> DagRepair:
         return DagRepair(

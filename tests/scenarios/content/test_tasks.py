@@ -18,6 +18,7 @@ from node.content.replication.progress import ALLOCATOR_FAILED
 from node.content.replication.reconciler import Reconciler
 from node.errors import IPFSError
 from node.http.rest.metrics import MetricsHandlers
+from node.monitoring.events import Events
 from node.tracker.pinning.block_pulls import BlockPulls
 from node.work.task import FAILING_AFTER_S, BackgroundTask
 from raft_over_libp2p.errors import ProposalRefused
@@ -274,3 +275,15 @@ async def test_failing_pushes_to_one_holder_leave_room_for_another(cluster: Clus
         await trio.sleep(200)
 
     assert file.is_on(go)
+
+
+@scenario()
+async def test_status_shows_the_events_from_before_the_member_was_built(cluster: Cluster) -> None:
+    machine, events = cluster.machines[0], Events()
+    events.add("warning", "daemon", "an early warning")
+    with patch("tests.simulation.content.machine.Events", return_value=events):
+        machine.crash()
+        await trio.sleep(10)
+
+    [overview] = (await machine.request("GET /raft/overview")).objects
+    assert "an early warning" in [event["text"] for event in overview["events"]]

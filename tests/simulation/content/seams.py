@@ -20,6 +20,7 @@ import trio.testing
 
 from node.content.moves import Moves
 from node.content.upkeep.garbage_collection import GarbageCollection
+from node.tracker.pinning import operation
 from raft_over_libp2p import DataFolder
 from raft_over_libp2p.oplog import OpFSM
 from tests.simulation.content.journal import Journal
@@ -73,6 +74,8 @@ class _JournalHandler(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         if (process := CURRENT.get()) and not process.has_crashed:
             self._journal.note(process.machine, "logs", record.getMessage())
+            if record.name == operation.logger.name:
+                self._journal.fail("no member fails", record.getMessage())
 
 
 def _report_difference(_check: object, name: str, index: int, **_: object) -> None:

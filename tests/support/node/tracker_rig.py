@@ -159,10 +159,10 @@ class Peer:
     has_ended: trio.Event = field(default_factory=trio.Event)
     """Set when the tracker has ended by itself."""
 
-    async def run(self, take_back: TakesBack | None = None, asks_holders: bool = True) -> None:
+    async def run(self, take_back: TakesBack | None = None) -> None:
         own = self.tracker
         evidence = MoveEvidence(own.moved_pins, own.owned_pins, own.daemon, self.holders, take_back)
-        await (own.run(evidence) if asks_holders else own.run())
+        await own.run(evidence)
         self.has_ended.set()
 
     async def until(self, condition: Callable[[], bool]) -> None:
@@ -207,7 +207,6 @@ async def running(
     config: TrackerConfig = CONFIG,
     history: History = HISTORY,
     take_back: TakesBack | None = None,
-    asks_holders: bool = True,
     **ipfs_config: object,
 ) -> AsyncIterator[Peer]:
     """Run a tracker whose pinset has ``pins``. ``ipfs`` is the state of an earlier daemon."""
@@ -226,7 +225,7 @@ async def running(
             inline=True,
         )
         peer = Peer(consensus, kubo, tracker, holders, nursery)
-        nursery.start_soon(peer.run, take_back, asks_holders)
+        nursery.start_soon(peer.run, take_back)
         yield peer
         nursery.cancel_scope.cancel()
 

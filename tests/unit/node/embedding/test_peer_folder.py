@@ -93,7 +93,9 @@ def test_folder_that_lost_its_identity_gets_no_new_one(tmp_path: Path) -> None:
     ],
 )
 def test_address_of_kubo(tmp_path: Path, given: dict, address: str) -> None:
-    assert address == opened(tmp_path, **given).config.ipfs.node_multiaddr
+    config = opened(tmp_path, **given).config
+    assert address == config.ipfs.node_multiaddr
+    assert config.folder.path == config.ipfs.scratch_folder
 
 
 @pytest.mark.parametrize("exists", [False, True])

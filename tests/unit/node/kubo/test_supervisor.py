@@ -2,15 +2,19 @@
 
 import math
 import random
+from dataclasses import replace
 from itertools import pairwise
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
 
 from node.errors import IPFSUnavailable, NodeError
+from node.ipfs.daemon import IPFSDaemon
 from node.kubo import supervisor
 from node.kubo.supervisor import FIRST_START_S, SILENCE_S, STABLE_S, ManagedKubo
+from tests.support.kubo.client import CONFIG
 from tests.support.kubo.stand_in import config_of
 from tests.support.long_cases import first_in_ci
 from tests.support.waiting import eventually
@@ -117,3 +121,23 @@ async def test_failing_download_becomes_rare_and_keeps_its_error(
 
     assert 6 == len(downloads)
     assert 1 == caplog.text.count("will be restarted")
+
+
+@pytest.mark.parametrize("fault", ["silence", "journal"])
+async def test_supervisor_restarts_kubo_once_for_what_its_client_has_seen(
+    tmp_path, monkeypatch, autojump_clock, fault
+):
+    start = AsyncMock(side_effect=lambda *_: Run("none", SimpleNamespace(choice=min)))
+    monkeypatch.setattr(supervisor.KuboProcess, "start", start)
+    monkeypatch.setattr(supervisor, "has_room_for_start", lambda _: True)
+    monkeypatch.setattr(supervisor, "SILENCE_S", 20)
+    config = replace(CONFIG, node_multiaddr="managed")
+    async with ManagedKubo.open(config_of(tmp_path)) as kubo, IPFSDaemon.open(config, kubo) as ipfs:
+        if fault == "silence":
+            with pytest.raises(IPFSUnavailable):
+                await ipfs.recent.identity()
+        else:
+            ipfs.disk.note_error("write /ipfs/datastore/000003.log: no space left on device")
+        await trio.sleep(30)
+
+    assert (2, fault == "journal") == (start.call_count, ipfs.disk.wants_probe)

@@ -18,7 +18,7 @@ from node.space.automatic_collection import QUIET_S
 from node.tracker.interface import TrackerStatus
 from pinstate.cid import raw_sha256_cid
 from tests.support.node.cluster_fakes import OTHER, OWN, THIRD, Member
-from tests.support.node.collection_rig import FILE, FILE_BLOCKS, Cluster, Tracker, collecting
+from tests.support.node.collection_rig import FILE, FILE_BLOCKS, Cluster, collecting
 
 DONE_S = QUIET_S + 30
 """A garbage collection that is due has run after this many seconds, unless a guard delays it."""
@@ -121,10 +121,14 @@ async def test_automatic_collection_finds_the_damage_of_its_own_copy_first(autoj
 async def test_member_that_does_not_pin_on_kubo_has_no_automatic_collection(
     autojump_clock, lack
 ) -> None:
-    member = Member() if lack == "tracker" else Member(tracker=Tracker(None))
+    member = Member()
     member.ipfs.is_configured, member.ipfs.is_store = lack != "daemon", lack == "Kubo"
 
-    assert not member.content(settings={"gc_watermark": 90}).collector.is_enabled
+    content = member.content(
+        settings={"gc_watermark": 90}, owned_pins=None if lack == "tracker" else object()
+    )
+
+    assert not content.collector.is_enabled
 
 
 async def test_uploads_of_one_go_member_do_not_displace_the_awaited_one_of_another(

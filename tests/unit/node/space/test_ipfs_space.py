@@ -14,7 +14,7 @@ import pytest
 import trio
 
 from keys.peer_id import PeerID
-from node.errors import IPFSError, IPFSUnavailable
+from node.errors import Cause, IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.disk import DISK_IS_FULL, PROBE_BYTES
 from node.ipfs.store import StoreConnector
@@ -22,8 +22,10 @@ from node.rpc.peer_report import SpaceReport
 from node.space.advice import DISK_FULL, LIMIT_REACHED, STORE_FULL, advice
 from node.space.disk_probe import PAUSES
 from node.space.ipfs_space import CHECK_S, FRESH_S, PAUSE_FACTOR, IPFSSpace
+from node.tracker.ownership.pin_record import PinRecord
 from node.tracker.parts import parts_of
 from node.work.task import run_all
+from raft_over_libp2p.errors import DiskFull
 from tests.support.kubo import stocked
 from tests.support.kubo.client import CONFIG
 from tests.support.kubo.scripted import canned
@@ -154,7 +156,7 @@ async def test_full_disk_is_noticed_beside_a_thousand_dead_pins(tmp_path, autoju
     async with running(tmp_path, *dead) as peer:
         kubo, ipfs = peer.ipfs, peer.tracker._ipfs
         kubo.missing = {each.cid for each in dead}
-        space = IPFSSpace(ipfs, parts_of(peer.tracker))
+        space = IPFSSpace(ipfs, replace(parts_of(peer.tracker), sizes=None))
         peer.nursery.start_soon(run_all, space.tasks)
         await trio.sleep(5)
         kubo.is_full = True
@@ -205,6 +207,37 @@ async def test_room_retries_only_the_refused_pins(tmp_path, autojump_clock) -> N
 
         assert [refused.cid] == list(kubo.pinned)
         assert 1 == (await peer.tracker.status(malformed.cid)).attempts
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_stall", [True, False], ids=["stall", "record"])
+async def test_room_retries_a_pin_that_failed_without_an_error_of_kubo(
+    tmp_path, autojump_clock, monkeypatch, is_stall: bool
+) -> None:
+    async with running(tmp_path) as peer:
+        await peer.until_idle()
+        peer.tracker._ipfs.disk.note_error(NO_SPACE)
+        if is_stall:
+            peer.ipfs.incomplete = {CID}
+        else:
+            monkeypatch.setattr(PinRecord, "add", AsyncMock(side_effect=DiskFull("no room")))
+        peer.consensus.pin(pin("data"))
+        await peer.until(lambda: getattr(peer.tracker._operations.get(CID), "has_failed", False))
+        peer.ipfs.incomplete = set()
+        monkeypatch.undo()
+
+        await peer.tracker.retry_refused()
+        await trio.sleep(2)
+
+        assert [CID] == list(peer.ipfs.pinned)
+
+
+async def test_exit_of_a_managed_kubo_on_a_full_disk_is_a_refusal(autojump_clock) -> None:
+    async with stocked_kubo() as (_, ipfs):
+        with pytest.raises(IPFSUnavailable) as raised, ipfs.disk.watching("block/put", {}):
+            raise IPFSUnavailable(f"the managed Kubo is down: {NO_SPACE}")
+
+    assert Cause.NO_SPACE in raised.value.causes
 
 
 @pytest.mark.slow

@@ -68,6 +68,18 @@ async def test_forced_collection_runs_although_a_file_has_no_copy(autojump_clock
         assert await cluster.collect(force=True) == ALL
 
 
+async def test_member_with_a_lost_block_names_it_and_collects_only_by_force(autojump_clock) -> None:
+    async with collecting() as cluster:
+        cluster.pin(BLOCK, OTHER)
+        cluster.other.tracker.report(BLOCK, TrackerStatus.PIN_ERROR)
+        cluster.own.kubo.add_blocks({BLOCK: b"block"})
+
+        [refusal] = await cluster.own.content.garbage.collect(is_local=True)
+
+        assert refusal.pins == {BLOCK: "no holder reports a copy"}
+        assert await cluster.collect(force=True) == ALL
+
+
 async def test_collection_runs_when_the_awaited_pin_is_stored(autojump_clock) -> None:
     async with collecting() as cluster:
         cluster.pin(FILE, OTHER)

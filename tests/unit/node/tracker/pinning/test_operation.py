@@ -116,6 +116,7 @@ async def test_operation_returns_from_disk_with_all_but_its_workers_pin() -> Non
 async def test_unforeseen_transition_is_logged_and_made(caplog) -> None:
     assert State.RUNNING is after("pin refuse run").state
     assert "must not go from" in caplog.text
+    caplog.clear()
 
 
 async def test_error_says_that_no_search_has_begun_only_until_one_does() -> None:

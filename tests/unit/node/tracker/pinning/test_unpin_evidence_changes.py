@@ -153,7 +153,8 @@ async def test_copy_that_this_peer_may_take_back_stays(tmp_path, autojump_clock)
 
 
 async def test_moved_copy_stays_while_no_holder_can_be_asked(tmp_path, autojump_clock) -> None:
-    async with running(tmp_path, HERE, asks_holders=False) as peer:
+    async with running(tmp_path, HERE) as peer:
+        peer.holders.lacking = set(MOVED.allocations)
         await peer.until_idle()
         peer.consensus.pin(MOVED)
         await settle()
