@@ -6,7 +6,7 @@ Each part stops after the parts that use it, so a request never reaches a stoppe
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 
 import trio
@@ -95,64 +95,68 @@ async def run_peer(
         events.add("warning", "daemon", warning)
     note = AbsenceNote(RealFileSystem(), config.data_folder)
     record = config.folder.ipfs_pins if store is None else config.folder.store_pins
-    starting = explaining_slow_start(servers.get(REST_API))
-    managed = ManagedKubo.open(config.ipfs.managed) if config.ipfs.managed else nullcontext()
-    async with _replacing_unproven_log(peer), starting as end_start, managed as kubo:  # noqa: SIM117 - one statement would be harder to read
-        async with open_swarm(
-            peer.identity,
-            peer.secret,
-            previous_secret=peer.previous_secret,
-            max_connections=max_connections,
-        ) as swarm:
-            addresses = SwarmAddresses(
-                swarm,
-                peer.peerstore,
-                config.cluster.peerstore,
-                dial_timeout_s=config.consensus.dial_timeout_s,
+    dial_s = config.consensus.dial_timeout_s
+    async with _replacing_unproven_log(peer), AsyncExitStack() as stack:
+        start = stack.enter_async_context
+        end_start = await start(explaining_slow_start(servers[REST_API]))
+        kubo = await start(ManagedKubo.open(config.ipfs.managed)) if config.ipfs.managed else None
+        swarm = await start(
+            open_swarm(
+                peer.identity,
+                peer.secret,
+                previous_secret=peer.previous_secret,
+                max_connections=max_connections,
+                dial_timeout_s=dial_s,
             )
-            async with (
-                Consensus.open(
-                    None if note.is_emptied() else peer.first_voters,
-                    swarm.host,
-                    config.data_folder,
-                    config=config.consensus,
-                    dial=swarm.dial,
-                    addresses=addresses,
-                    member_file=replace(
-                        member_file_of(config, str(own)),
-                        has_left=note.has_left,
-                        applied_index=lambda: recorded_index(record),
-                        waits_for_founders=bool(config.founders) and not note.is_emptied(),
-                    ),
-                    serves_rpc=False,
-                    database=config.data_folder / "pinset",
-                ) as consensus,
-                IPFSDaemon.open(config.ipfs, kubo)
-                if store is None
-                else StoreConnector.open_store(store, config.ipfs, own, kubo) as ipfs,
-            ):
-                end_start()
-                member = Member(
-                    swarm, addresses, consensus, ipfs, config, peer.identity, events,
-                    allocator=allocator,
-                )  # fmt: skip
-                _use_relays(swarm, consensus, config)
-                membership = OwnMembership(
-                    peer,
-                    swarm,
-                    addresses,
-                    consensus,
-                    member.client,
-                    member.events,
-                    note,
-                    member.founders,
-                    join_patience_s=join_patience_s,
-                )
-                running = RunningPeer(
-                    peer, member.backend, addresses, member.events, servers, membership, clone_check
-                )
-                async with _serve(running, member, swarm):
-                    yield running
+        )
+        addresses = SwarmAddresses(
+            swarm, peer.peerstore, config.cluster.peerstore, dial_timeout_s=dial_s
+        )
+        member_file = replace(
+            member_file_of(config, str(own)),
+            has_left=note.has_left,
+            applied_index=lambda: recorded_index(record),
+            waits_for_founders=bool(config.founders) and not note.is_emptied(),
+        )
+        consensus = await start(
+            Consensus.open(
+                None if note.is_emptied() else peer.first_voters,
+                swarm.host,
+                config.data_folder,
+                config=config.consensus,
+                dial=swarm.dial,
+                addresses=addresses,
+                member_file=member_file,
+                serves_rpc=False,
+                database=config.data_folder / "pinset",
+            )
+        )
+        if store is None:
+            ipfs = await start(IPFSDaemon.open(config.ipfs, kubo))
+        else:
+            ipfs = await start(StoreConnector.open_store(store, config.ipfs, own, kubo))
+        end_start()
+
+        member = Member(
+            swarm, addresses, consensus, ipfs, config, peer.identity, events, allocator=allocator
+        )
+        _use_relays(swarm, consensus, config)
+        membership = OwnMembership(
+            peer,
+            swarm,
+            addresses,
+            consensus,
+            member.client,
+            member.events,
+            note,
+            member.founders,
+            join_patience_s=join_patience_s,
+        )
+        running = RunningPeer(
+            peer, member.backend, addresses, member.events, servers, membership, clone_check
+        )
+        async with _serve(running, member, swarm):
+            yield running
 
 
 def _use_relays(swarm: PeerSwarm, consensus: Consensus, config: NodeConfig) -> None:
@@ -163,7 +167,6 @@ def _use_relays(swarm: PeerSwarm, consensus: Consensus, config: NodeConfig) -> N
         is_relay=config.cluster.enable_relay_hop,
         call_protocols=[PROTOCOL_ID],
     )
-    swarm.circuits.dial_timeout_s = config.consensus.dial_timeout_s
 
 
 @asynccontextmanager

@@ -24,15 +24,14 @@ USUAL_START_S: Final = 3.0
 
 
 @asynccontextmanager
-async def explaining_slow_start(server: APIServer | None) -> AsyncIterator[Callable[[], None]]:
+async def explaining_slow_start(server: APIServer) -> AsyncIterator[Callable[[], None]]:
     """Make ``server`` answer "not ready" if the peer needs more than ``USUAL_START_S`` to start.
 
     Call the yielded function when the peer has loaded its pinset.
     """
     has_started = trio.Event()
     async with trio.open_nursery() as nursery:
-        if server is not None:
-            nursery.start_soon(_explain, server, has_started)
+        nursery.start_soon(_explain, server, has_started)
         yield has_started.set
         nursery.cancel_scope.cancel()
 
