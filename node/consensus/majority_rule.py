@@ -56,6 +56,8 @@ _VERBS: Final = {
 class CheckedChange(NamedTuple):
     """A change that the rule allows."""
 
+    kind: ChangeKind
+    member: ServerID
     configuration_index: Index
     """The committed configuration that was checked."""
     voters: set[ServerID]
@@ -121,7 +123,7 @@ async def check_change(
         core = await committed_status(raft, deadline)
         voters = future_voters(core.configuration, kind, member)
         if kind is not ChangeKind.ADD_STAGING and voters == set(core.configuration.voters):
-            return CheckedChange(core.configuration_index, voters, set())
+            return CheckedChange(kind, member, core.configuration_index, voters, set())
         needed = {member} if kind is ChangeKind.ADD_VOTER else set()
         working, loading = await _working(raft, core, kind, voters, needed, deadline)
         if raft.status().core.configuration_index == core.configuration_index:
@@ -134,7 +136,7 @@ async def check_change(
         raise not_loaded(kind, member, loading)
     if len(working) < majority(len(voters)):
         raise no_majority(kind, member, voters, working)
-    return CheckedChange(core.configuration_index, voters, working)
+    return CheckedChange(kind, member, core.configuration_index, voters, working)
 
 
 def future_voters(

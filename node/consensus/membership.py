@@ -172,9 +172,7 @@ class ClusterMembership:
             lambda left_s: self._add_as_leader(peer, address, left_s),
             RemoteCall(methods.LOG_ADD_PEER, multiaddr),
             # A Go leader does not log the address. The next Python leader does.
-            at_go_leader=lambda leader, left_s: self._add_at_go_leader(
-                peer, address, leader, left_s
-            ),
+            at_go_leader=partial(self._add_at_go_leader, peer, address),
             timeout_s=timeout_s,
             forwarded_by=forwarded_by,
         )
@@ -391,7 +389,7 @@ class ClusterMembership:
         async def as_leader(left_s: float) -> None:
             deadline = trio.current_time() + left_s
             checked = await check_change(raft, ChangeKind.REMOVE_SERVER, member, timeout_s=left_s)
-            await self._check_successor(member, deadline, checked)
+            await self._check_successor(deadline, checked)
 
         async def as_follower(leader: PeerID, left_s: float) -> None:
             client = self._forwarder.client
@@ -411,18 +409,14 @@ class ClusterMembership:
         except OutcomeUnknown as error:
             raise raft.no_leader(f"{peer} was not removed: the leader did not answer") from error
 
-    async def _check_successor(
-        self, member: ServerID, deadline: float, checked: CheckedChange
-    ) -> None:
+    async def _check_successor(self, deadline: float, checked: CheckedChange) -> None:
         raft, left_s = self._oplog().raft, deadline - trio.current_time()
         relays = set(self._relay_report().relayed.values())
-        staying = set(raft.configuration().ids) - {member}
-        is_needed = member == raft.server_id or not relays <= staying
+        staying = set(raft.configuration().ids) - {checked.member}
+        is_needed = checked.member == raft.server_id or not relays <= staying
         if is_needed and self._forwarder.has_client:
-            client, kind = self._forwarder.client, ChangeKind.REMOVE_SERVER
-            await check_successor(
-                raft, client, kind, member, checked, self._relay_report, timeout_s=left_s
-            )
+            client = self._forwarder.client
+            await check_successor(raft, client, checked, self._relay_report, timeout_s=left_s)
 
     async def _remove(
         self,
@@ -446,13 +440,12 @@ class ClusterMembership:
     async def _remove_as_leader(
         self, peer: PeerID, timeout_s: float, *, deletes_address: bool
     ) -> None:
-        member = ServerID(str(peer))
         await change_voters(
             self._oplog().raft,
             ChangeKind.REMOVE_SERVER,
-            member,
+            ServerID(str(peer)),
             timeout_s=timeout_s,
-            before_change=partial(self._check_successor, member, trio.current_time() + timeout_s),
+            before_change=partial(self._check_successor, trio.current_time() + timeout_s),
         )
         if deletes_address:
             await self._delete_address(peer)

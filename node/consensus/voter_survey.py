@@ -55,14 +55,13 @@ _RECONNECT_S: Final = 1.0
 async def check_successor(
     raft: Raft[Any, Any],
     client: RpcClient,
-    kind: ChangeKind,
-    member: ServerID,
     checked: CheckedChange,
     relay: Callable[[], RelayReport],
     *,
     timeout_s: float,
 ) -> None:
-    """Raise ``ChangeConflict`` if the future voters could elect no leader after the change of ``member``."""
+    """Raise ``ChangeConflict`` if the future voters could elect no leader after the ``checked`` change."""
+    kind, member = checked.kind, checked.member
     removed = member if kind is ChangeKind.REMOVE_SERVER else None
     is_apart = False
     with trio.move_on_after(timeout_s):

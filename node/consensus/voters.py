@@ -126,13 +126,7 @@ class Voters:
             if member == raft.server_id:
                 client, working = self._forwarder.client, checked.working
                 await check_successor(
-                    raft,
-                    client,
-                    kind,
-                    member,
-                    checked,
-                    self._relay_report,
-                    timeout_s=_left_s(deadline),
+                    raft, client, checked, self._relay_report, timeout_s=_left_s(deadline)
                 )
                 voters = sorted(checked.voters, key=lambda voter: (voter not in working, voter))
                 await self._hand_over(voters, deadline)
