@@ -76,14 +76,12 @@ class MemberTrackers:
         self.own_tracker = tracker
         self._client = client
 
-    async def status(
-        self, peer: PeerID, cid: bytes, *, timeout_s: float = limits.STATUS_S
-    ) -> PinInfo:
-        """Return the status of ``cid`` on ``peer``. ``timeout_s`` applies to other members."""
+    async def status(self, peer: PeerID, cid: bytes) -> PinInfo:
+        """Return the status of ``cid`` on ``peer``."""
         if peer == self._own:
             return await self.own_tracker.status(cid)
-        if cid == CLOCK_CID:  # The wait for one member makes the times of the others old.
-            timeout_s = min(timeout_s, limits.CONFIRM_S)
+        # A clock gets less time, because the wait for one member makes the times of the others old.
+        timeout_s = limits.CONFIRM_S if cid == CLOCK_CID else limits.STATUS_S
         return await self._call(peer, STATUS, cid, timeout_s)
 
     async def status_pages(

@@ -90,14 +90,9 @@ class StoredSizes:
         """Return the RPC methods that other members call."""
         if not (self._own and self._own.tasks):
             return {}
-
-        async def sizes(_caller: PeerID, request: SizesRequest) -> SizesReply:
-            return await self._ask(self._consensus.peer_id, request)
-
-        async def largest(_caller: PeerID, _: None) -> SizesReply:
-            return await self._largest_of(self._consensus.peer_id)
-
-        return STORED_SIZES.handler(sizes) | LARGEST_COPIES.handler(largest)
+        own = self._consensus.peer_id
+        sizes = STORED_SIZES.handler(lambda _, request: self._ask(own, request))
+        return sizes | LARGEST_COPIES.handler(lambda *_: self._largest_of(own))
 
     async def of(self, pins: Sequence[Pin], *, without: Collection[bytes] = ()) -> Sizes:
         """Return the known sizes of a batch of ``pins``. The members ``without`` are not asked."""
