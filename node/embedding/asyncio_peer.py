@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import dataclass
@@ -78,9 +77,6 @@ class AsyncioClusterPeer(PeerHandle, ThreadedCluster):
     def _bridge(self) -> _LoopBridge:
         return _LoopBridge(self._caller, asyncio.get_running_loop())
 
-    def _now(self) -> float:
-        return time.monotonic()
-
     async def _sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
@@ -100,28 +96,25 @@ class AsyncioStore(AsyncContentStore):
             self.verify = super().verify  # type: ignore[method-assign]
 
     async def pin(self, cid: str) -> None:
-        await self._in_loop(self._store.pin(cid))
+        await run_in_loop(self._loop, self._store.pin(cid))
 
     async def unpin(self, cid: str) -> None:
-        await self._in_loop(self._store.unpin(cid))
+        await run_in_loop(self._loop, self._store.unpin(cid))
 
     async def list(self) -> Iterable[str]:
         async def read() -> Iterable[str]:
             return tuple(await self._store.list())  # The result may be a view of the store's data.
 
-        return await self._in_loop(read())
+        return await run_in_loop(self._loop, read())
 
     async def free_bytes(self) -> int:
-        return await self._in_loop(self._store.free_bytes())
+        return await run_in_loop(self._loop, self._store.free_bytes())
 
     async def has(self, cid: str) -> bool:
-        return await self._in_loop(self._store.has(cid))
+        return await run_in_loop(self._loop, self._store.has(cid))
 
     async def verify(self, cid: str) -> bool:
-        return await self._in_loop(self._store.verify(cid))
-
-    async def _in_loop(self, call: Coroutine[Any, Any, T]) -> T:
-        return await run_in_loop(self._loop, call)
+        return await run_in_loop(self._loop, self._store.verify(cid))
 
 
 async def run_in_loop(loop: asyncio.AbstractEventLoop, call: Coroutine[Any, Any, T]) -> T:

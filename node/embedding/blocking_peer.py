@@ -92,9 +92,6 @@ class _BlockedCluster(ThreadedCluster):
         )
         return cast("Upload", PeersOwn(body))
 
-    def _now(self) -> float:
-        return time.monotonic()
-
     async def _sleep(self, seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251 - there is no event loop
 

@@ -3,10 +3,16 @@
 from __future__ import annotations
 
 import math
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Callable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from contextlib import aclosing, closing, contextmanager
-from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Final, TypeVar
 
 import trio
@@ -19,7 +25,7 @@ from node.api.content_calls import ContentCalls, no_turn
 from node.api.content_request import ContentHead, ContentRequest
 from node.api.errors import ClusterError, NotFound, OutcomeUnknown, Unavailable, error_of
 from node.api.events import Event
-from node.api.pin_lists import Sent, change_group, failure_in_list, is_path, request_of
+from node.api.pin_lists import change_group, failure_in_list, is_path, request_of
 from node.api.pin_query import PinFields, query_of
 from node.api.results import (
     PeerInfo,
@@ -45,7 +51,6 @@ from node.http.rest.content import ContentHandlers
 from node.http.rest.moves import MoveHandlers
 from node.http.rest.peers import PeerHandlers
 from node.http.rest.pin_status import wanted_statuses
-from node.http.rest.pins import PinHandlers
 from node.http.rest.search import SearchHandlers
 from node.http.rest.verify import VerifyHandlers
 from node.http.upload.request import upload_request
@@ -126,7 +131,7 @@ class LocalCluster(LocalContent, Cluster):
         self._has_allocator = has_allocator
         self._uploads = Uploader(backend)
         self._members = PeerHandlers(backend)
-        self._paths = PinHandlers(backend)
+        self._moves = MoveHandlers(backend)
         self._adoptions = AdoptHandlers(backend)
         self._searches = SearchHandlers(backend)
         self._threads = trio.CapacityLimiter(limits.CALLER_THREADS)
@@ -139,7 +144,7 @@ class LocalCluster(LocalContent, Cluster):
         deadline = self._now() + timeout_s
         with limited(timeout_s):
             options = await self._options(query, timeout_s)
-            pin = options.replace(cid=await self._paths.resolve(path.lstrip("/")))
+            pin = options.replace(cid=await self._backend.resolve(path.lstrip("/")))
             await self._wait_for_metrics(pin, timeout_s / 2)
         with limited(self._left_s(deadline), is_change=True):
             return await self._backend.pins.pin(pin, timeout_s=self._left_s(deadline))
@@ -148,7 +153,7 @@ class LocalCluster(LocalContent, Cluster):
         deadline = self._now() + timeout_s
         with limited(timeout_s):
             options = await self._options(query, timeout_s)
-            pin = options.replace(cid=await self._paths.resolve(path.lstrip("/")))
+            pin = options.replace(cid=await self._backend.resolve(path.lstrip("/")))
             preferred = pin.user_allocations or (self._backend.consensus.peer_id.multihash,)
             await self._wait_for_metrics(pin.replace(user_allocations=preferred), timeout_s / 2)
         with limited(self._left_s(deadline), is_change=True):
@@ -157,7 +162,7 @@ class LocalCluster(LocalContent, Cluster):
     async def _unpin(self, path: str, timeout_s: float, *, force: bool = False) -> Pin:
         deadline = self._now() + timeout_s
         with limited(timeout_s):
-            cid = await self._paths.resolve(path.lstrip("/"))
+            cid = await self._backend.resolve(path.lstrip("/"))
         with limited(self._left_s(deadline), is_change=True):
             return await self._backend.pins.unpin(
                 cid, timeout_s=self._left_s(deadline), force=force
@@ -166,17 +171,36 @@ class LocalCluster(LocalContent, Cluster):
     async def _change_group(
         self, method: str, group: Sequence[PinFields], timeout_s: float
     ) -> list[ClusterError | None]:
-        async def change_path(pin: PinFields) -> Pin:
-            if method == "POST":
-                return await self._pin(pin["cid"], query_of(pin), timeout_s)
-            return await self._unpin(pin["cid"], timeout_s)
-
         if method == "POST":
             with limited(timeout_s):
                 needs = await self._options(needs_of(group), timeout_s)
                 await self._wait_for_metrics(needs, timeout_s / 2)
-        lists = LocalLists(self._backend, method, timeout_s, change_path)
-        return (await lists.change(group)).errors
+        send = partial(self._send_list, method, timeout_s)
+        return (await change_group(send, group, timeout_s, trio.current_time, trio.sleep)).errors
+
+    async def _send_list(
+        self, method: str, timeout_s: float, pins: Sequence[PinFields]
+    ) -> AsyncGenerator[ClusterError | None, None]:
+        """Add (POST) or remove (DELETE) ``pins``, and yield the outcome of each."""
+        if is_path(pins[0]):
+            if method == "POST":
+                await self._pin(pins[0]["cid"], query_of(pins[0]), timeout_s)
+            else:
+                await self._unpin(pins[0]["cid"], timeout_s)
+            yield None
+            return
+        query, body = request_of(pins)
+        options = QueryParams(query | {"timeout": f"{timeout_s:f}s"})
+        async with aclosing(_one_piece(body)) as pieces:
+            with limited(timeout_s):
+                # The program that runs this peer has all rights.
+                batches = await BulkHandlers(self._backend).change(
+                    method, options, pieces, require_admin=lambda _: None
+                )
+            async with aclosing(batches):
+                while (lines := await _next_batch(batches, timeout_s, is_change=True)) is not None:
+                    for line in lines:
+                        yield failure_in_list(line)
 
     async def _add(self, query: Mapping[str, str], body: Upload, timeout_s: float) -> str:
         with limited(timeout_s, is_change=True):
@@ -246,11 +270,8 @@ class LocalCluster(LocalContent, Cluster):
             return pinset_of(self._backend.consensus)
 
     async def _status(self, cid: str, timeout_s: float, *, with_size: bool = False) -> PinStatus:
-        ask = (
-            self._backend.content.status.sized_status
-            if with_size
-            else self._backend.content.status.status
-        )
+        cluster = self._backend.content.status
+        ask = cluster.sized_status if with_size else cluster.status
         with limited(timeout_s):
             return pin_status_of(await ask(parse_cid(cid)))
 
@@ -258,11 +279,7 @@ class LocalCluster(LocalContent, Cluster):
         with limited(timeout_s):
             infos = self._backend.content.status.status_all(wanted_statuses(wanted))
         async with aclosing(pin_statuses(infos)) as pages:
-            while True:
-                with limited(timeout_s):
-                    page = await anext(pages, None)
-                if page is None:
-                    return
+            while (page := await _next_batch(pages, timeout_s)) is not None:
                 for status in page:
                     yield status
 
@@ -319,19 +336,15 @@ class LocalCluster(LocalContent, Cluster):
 
     # -- drain, repair, rebalance and verify
 
-    @cached_property
-    def _moves(self) -> MoveHandlers:
-        return MoveHandlers(self._backend)
-
     async def _round(
         self, request: Round, query: Mapping[str, str], timeout_s: float
     ) -> AsyncGenerator[Line, None]:
         with as_cluster_error():
             wait_s = BATCH_S + timeout_s + len(pinset_of(self._backend.consensus)) * PIN_S
+        is_change = not request.is_dry_run
         if request.kind == "verify":
             cids = None if request.cids is None else list(map(parse_cid, request.cids))
-            heals = not request.is_dry_run
-            batches = VerifyHandlers(self._backend).lines(cids, timeout_s, heals=heals)
+            batches = VerifyHandlers(self._backend).lines(cids, timeout_s, heals=is_change)
         elif request.kind == "drain":
             batches = self._moves.drain(PeerID.parse(request.peer_id), query, timeout_s)
         else:
@@ -339,54 +352,21 @@ class LocalCluster(LocalContent, Cluster):
                 request.kind, query, timeout_s, is_dry_run=request.is_dry_run
             )
         async with aclosing(batches):
-            while True:
-                with limited(wait_s, is_change=not request.is_dry_run):
-                    lines = await anext(batches, None)
-                if lines is None:
-                    return
+            while (lines := await _next_batch(batches, wait_s, is_change=is_change)) is not None:
                 for line in lines:
                     yield line
 
     async def _cancel_drain(self, peer_id: str, timeout_s: float) -> None:
         with limited(timeout_s, is_change=True):
-            await self._moves.cancel_drain(PeerID.parse(peer_id))
+            await self._backend.content.drain.cancel(PeerID.parse(peer_id))
 
 
-@dataclass(frozen=True, slots=True)
-class LocalLists:
-    """Adds (POST) or removes (DELETE) pins."""
-
-    backend: Backend
-    method: str
-    timeout_s: float
-    change_path: Callable[[PinFields], Awaitable[object]]
-    """Changes a pin that has an IPFS path in place of its CID."""
-
-    async def change(self, group: Sequence[PinFields]) -> Sent:
-        """Return the outcomes of one of the ``groups`` of a list."""
-        return await change_group(self._send, group, self.timeout_s, trio.current_time, trio.sleep)
-
-    async def _send(self, pins: Sequence[PinFields]) -> AsyncGenerator[ClusterError | None, None]:
-        if is_path(pins[0]):
-            await self.change_path(pins[0])
-            yield None
-            return
-        query, body = request_of(pins)
-        options = QueryParams(query | {"timeout": f"{self.timeout_s:f}s"})
-        async with aclosing(_one_piece(body)) as pieces:
-            with limited(self.timeout_s):
-                # The program that runs this peer has all rights.
-                batches = await BulkHandlers(self.backend).change(
-                    self.method, options, pieces, require_admin=lambda _: None
-                )
-            async with aclosing(batches):
-                while True:
-                    with limited(self.timeout_s, is_change=True):
-                        lines = await anext(batches, None)
-                    if lines is None:
-                        return
-                    for line in lines:
-                        yield failure_in_list(line)
+async def _next_batch(
+    batches: AsyncIterator[T], timeout_s: float, *, is_change: bool = False
+) -> T | None:
+    """Return the next of ``batches`` within ``timeout_s``, or None at their end."""
+    with limited(timeout_s, is_change=is_change):
+        return await anext(batches, None)
 
 
 def needs_of(group: Sequence[PinFields]) -> dict[str, str]:

@@ -6,6 +6,7 @@ or thread, and so do the caller's iterables, files and callbacks. Those cannot s
 
 from __future__ import annotations
 
+import time
 from abc import abstractmethod, update_abstractmethods
 from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, Iterator
 from contextlib import aclosing, closing, contextmanager
@@ -131,13 +132,16 @@ class _Forwarding(Cluster):
 
 
 class ThreadedCluster(_Forwarding):
-    """A ``Cluster`` whose member runs in another thread. A subclass provides the clock."""
+    """A ``Cluster`` whose member runs in another thread. A subclass provides the ways to wait."""
 
     _thread: PeerThread
 
     @abstractmethod
     def _bridge(self) -> Bridge:
         """Return a bridge for the current loop or thread."""
+
+    def _now(self) -> float:
+        return time.monotonic()
 
     async def _in_peer(self, call: Callable[[ClusterPeer], Awaitable[T]]) -> T:
         check_process(self._thread.process_id)

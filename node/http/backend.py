@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from starlette.exceptions import HTTPException
+
 from node.config.settings import APIConfig
-from node.http.pin_options import pin_options, timeout_of
+from node.http.errors import APIError
+from node.http.pin_options import cid_of, pin_options, timeout_of
+from raft_over_libp2p.errors import NoState
 
 if TYPE_CHECKING:
     from starlette.datastructures import QueryParams
@@ -69,7 +74,32 @@ class Backend:
         options = pin_options(query, defaults=defaults, now_ns=0)
         if options.expire_at is None:
             return options.replace(timestamp=time.time_ns())
-        timeout_s = timeout_s or timeout_of(query, self.config.operation_timeout_s)
+        timeout_s = timeout_s or self.timeout_of(query)
         given_ns = options.expire_at if query.get("expire-at") else 0
         now_ns = await self.pins.time_for_expiry(given_ns, timeout_s=timeout_s)
         return pin_options(query, defaults=defaults, now_ns=now_ns)
+
+    def timeout_of(self, query: QueryParams) -> float:
+        """Return the time limit in ``query``, or else that of this API, in seconds."""
+        return timeout_of(query, self.config.operation_timeout_s)
+
+    async def resolve(self, path: str) -> bytes:
+        """Return the CID of ``path``: a CID, ``ipfs/<CID>/a/b`` or ``ipns/<name>``."""
+        namespace, slash, rest = path.rstrip("/").partition("/")
+        if not slash:
+            return cid_of(namespace)
+        if namespace not in {"ipfs", "ipns", "ipld"}:
+            raise HTTPException(404)
+        if namespace != "ipns" and "/" not in rest:
+            return cid_of(rest)  # This works without an IPFS daemon.
+        return await self.ipfs.resolve(f"/{namespace}/{rest}")
+
+    async def reach_consistency(self, query: QueryParams, *, default: str) -> str:
+        """Wait until this peer's pinset has the consistency that ``query`` asks for, and return its name."""
+        consistency = query.get("consistency", default)
+        if consistency not in {"local", "linearizable"}:
+            raise APIError(400, f"consistency is local or linearizable, not {consistency[:40]!r}")
+        if consistency == "linearizable":
+            with suppress(NoState):  # A cluster without pins has a pinset and a snapshot, too.
+                await self.consensus.linearizable_state(timeout_s=self.timeout_of(query))
+        return consistency

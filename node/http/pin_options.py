@@ -96,6 +96,13 @@ def flag(query: QueryParams, name: str, *, default: bool = False) -> bool:
     return _FLAGS[text]
 
 
+def strict_flag(query: QueryParams, name: str) -> bool:
+    """As :func:`flag`, but accept only ``true`` and ``false``."""
+    if (value := query.get(name, "false")) not in {"true", "false"}:
+        raise APIError(400, f"{name} is true or false, not {value[:40]!r}")
+    return value == "true"
+
+
 def timeout_of(query: QueryParams, default_s: float) -> float:
     """Return the request's time limit (``?timeout=5s``) in seconds."""
     text = query.get("timeout")

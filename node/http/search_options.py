@@ -24,7 +24,7 @@ from keys.peer_id import PeerID
 from node import limits
 from node.api.search_query import DEFAULT_HITS, MAX_HITS
 from node.http.errors import APIError
-from node.http.pin_options import metadata_of, wanted_types
+from node.http.pin_options import metadata_of, strict_flag, wanted_types
 from node.peers.directory import Directory
 from node.pinset.search import NAME_KEY_BYTES, PinSearch, Place
 from pinstate.pin import NANOSECONDS_PER_S, ZERO_TIME_UNIX_S
@@ -43,14 +43,12 @@ _NANOSECONDS_PER_MS: Final = 1_000_000
 def search_of(query: QueryParams, members: list[PeerID], directory: Directory) -> PinSearch:
     """Return the conditions in ``query``, with ``q`` as the start of a name. Raises APIError."""
     _check_keys(query)
-    case = query.get("ignore-case", "false")
-    if case not in {"true", "false"}:
-        raise APIError(400, f"ignore-case is true or false, not {case[:40]!r}")
+    ignores_case = strict_flag(query, "ignore-case")
     holder = _holder(query["holder"], members, directory) if "holder" in query else None
     return PinSearch(
         name=query.get("name"),
         name_prefix=query.get("q") or query.get("name-prefix", ""),
-        ignores_case=case == "true" or "q" in query,
+        ignores_case=ignores_case or "q" in query,
         metadata=dict(sorted(metadata_of(query).items())),
         holder=holder.multihash if holder in members else None,
         # A former member does not hold the pins for all peers.

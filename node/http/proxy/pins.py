@@ -25,7 +25,6 @@ from node.http.proxy.command import Command, with_lines_of
 from node.http.proxy.limits import MAX_ARGUMENTS_BYTES, REPLACED_PIN_S
 from node.http.proxy.listing import Listing, type_of
 from node.http.proxy.replies import streamed
-from node.http.rest.pins import PinHandlers
 from pinstate.cid import cid_text, cid_texts
 from pinstate.pin import Pin
 
@@ -37,9 +36,8 @@ class PinCommands:
     """The commands below ``pin``."""
 
     def __init__(self, backend: Backend) -> None:
-        self._consensus = backend.consensus
         self._pins = backend.pins
-        self._paths = PinHandlers(backend)
+        self._backend = backend
         self._timeout_s = backend.config.operation_timeout_s
         self._options = backend.pin_options
 
@@ -114,8 +112,8 @@ class PinCommands:
         """List this peer's copy of the pinset, or the pins of the arguments."""
         listing = Listing.of(command)
         cids = {await self._resolve(path): path for path in command.arguments}
-        await until_loaded(self._consensus, cids or None)
-        state = pinset_of(self._consensus)
+        await until_loaded(self._backend.consensus, cids or None)
+        state = pinset_of(self._backend.consensus)
         return streamed(listing.lines(state, cids))
 
     async def _required_cids(self, command: Command, request: Request) -> Sequence[bytes]:
@@ -133,7 +131,7 @@ class PinCommands:
         """Return the CID of ``path``: a CID, ``<CID>/a/b``, ``/ipfs/<CID>/a/b`` or ``/ipns/<name>``."""
         relative = path.strip("/")
         has_namespace = relative.startswith(("ipfs/", "ipns/", "ipld/"))
-        return await self._paths.resolve(relative if has_namespace else f"ipfs/{relative}")
+        return await self._backend.resolve(relative if has_namespace else f"ipfs/{relative}")
 
 
 def _last_expiry(pins: Sequence[Pin]) -> int | None:

@@ -66,14 +66,11 @@ class RepoCommands:
 
     async def gc(self, command: Command, _request: Request) -> ASGIApp:
         """Collect the garbage of all members. The command fails if one of them failed or refused."""
-        is_silent, lists_errors = command.flag("silent"), command.flag("stream-errors")
-        force = command.flag("force")
-        return streamed(self._collect(is_silent=is_silent, lists_errors=lists_errors, force=force))
+        return streamed(self._collect(command))
 
-    async def _collect(
-        self, *, is_silent: bool, lists_errors: bool, force: bool
-    ) -> AsyncGenerator[Lines]:
-        members = await self._backend.content.garbage.collect(force=force)
+    async def _collect(self, command: Command) -> AsyncGenerator[Lines]:
+        is_silent, lists_errors = command.flag("silent"), command.flag("stream-errors")
+        members = await self._backend.content.garbage.collect(force=command.flag("force"))
         failed: list[str] = []
         for garbage in members:
             name = garbage.peername or str(garbage.peer)

@@ -50,17 +50,15 @@ class UploadCommands:
     def __init__(self, backend: Backend) -> None:
         self._uploader = Uploader(backend)
         self._uploads = backend.content.uploads
-        self._pins = backend.pins
         self._ipfs = backend.ipfs
         self._backend = backend
-        self._config = backend.config
 
     async def add(self, command: Command, request: Request) -> ASGIApp:
         """Handle ``add`` like ``POST /add``. Accepts the options of both Kubo and IPFS Cluster."""
         _refuse_unsupported(command)
         upload = replace(
             await upload_request(_in_cluster_names(command).query, self._backend),
-            timeout_s=command.timeout_s(self._config.operation_timeout_s),
+            timeout_s=command.timeout_s(self._backend.config.operation_timeout_s),
         )
         is_silent = command.flag("silent")
         if command.flag("only-hash", "n"):
@@ -85,9 +83,9 @@ class UploadCommands:
         return streamed(with_failure(self._put(command, request)))
 
     async def _put(self, command: Command, request: Request) -> AsyncGenerator[list[JSONObject]]:
-        self._pins.check_may_write()
+        self._backend.pins.check_may_write()
         is_local = command.flag("local")
-        timeout_s = command.timeout_s(self._config.operation_timeout_s)
+        timeout_s = command.timeout_s(self._backend.config.operation_timeout_s)
         pin = await self._backend.pin_options(command.query, timeout_s)
         unpinned = command.changed({"pin": "false", "encoding": "json", "enc": None, "local": None})
         lines: list[JSONObject] = []

@@ -16,8 +16,6 @@ from node.http.backend import Backend
 from node.http.errors import APIError
 from node.http.json_objects import json_response
 from node.http.option_changes import OptionChanges
-from node.http.pin_options import timeout_of
-from node.http.rest.pins import PinHandlers
 from pinstate.pin import Pin
 
 
@@ -26,7 +24,6 @@ class AdoptHandlers:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        self._paths = PinHandlers(backend)
 
     def routes(self) -> list[Route]:
         return [
@@ -35,10 +32,9 @@ class AdoptHandlers:
         ]
 
     async def _adopt(self, request: Request) -> Response:
-        config, query = self._backend.config, request.query_params
-        timeout_s = timeout_of(query, config.operation_timeout_s)
-        options = await self._backend.pin_options(query)
-        pin = options.replace(cid=await self._paths.resolve(request.path_params["path"]))
+        timeout_s = self._backend.timeout_of(request.query_params)
+        options = await self._backend.pin_options(request.query_params)
+        pin = options.replace(cid=await self._backend.resolve(request.path_params["path"]))
         changes = OptionChanges(self._backend, request)
         return json_response(await changes.write(self.adopt, pin, timeout_s))
 

@@ -34,7 +34,7 @@ from node.http.body import BodyStream
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure, bad_request
 from node.http.json_objects import JSONObject, StreamResponse, parse_object
 from node.http.paths import had_last_slash
-from node.http.pin_options import cid_of, timeout_of
+from node.http.pin_options import cid_of
 from node.http.rest.pin_import import PinImport
 from node.http.roles import require_role
 from node.rpc.asking import call_each
@@ -56,9 +56,7 @@ class BulkHandlers:
     """Handlers of requests that change many pins."""
 
     def __init__(self, backend: Backend) -> None:
-        self._pins = backend.pins
         self._backend = backend
-        self._timeout_s = backend.config.operation_timeout_s
 
     def routes(self) -> list[Route]:
         return [Route("/pins", self._change, methods=[method]) for method in ("POST", "DELETE")]
@@ -85,20 +83,17 @@ class BulkHandlers:
         if method == "POST":
             options = await self._backend.pin_options(query)
             change = PinImport(self._backend, query, options, require_admin).add
-        return _results(body, change, timeout_of(query, self._timeout_s))
+        return _results(body, change, self._backend.timeout_of(query))
 
     async def _remove(self, fields: JSONObject, timeout_s: float) -> None:
-        await self._pins.unpin(cid_of(str(fields.get("cid"))), timeout_s=timeout_s)
+        await self._backend.pins.unpin(cid_of(str(fields.get("cid"))), timeout_s=timeout_s)
 
 
 async def _results(
     body: AsyncIterator[bytes], change: _Change, timeout_s: float
 ) -> AsyncGenerator[list[JSONObject]]:
     """Run ``change`` for each line of ``body``, many at a time, so that proposals share batches."""
-
-    async def run(line: _Line) -> JSONObject:
-        return await _result(line, change, timeout_s)
-
+    run = partial(_result, change=change, timeout_s=timeout_s)
     async with aclosing(_read_lines(body)) as pieces:
         async for lines in pieces:
             for batch in batched(lines, limits.MAX_CONCURRENT_CHANGES):

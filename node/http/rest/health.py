@@ -15,8 +15,8 @@ from keys.peer_id import PeerID
 from node import limits
 from node.content.placement.metric_store import Metric
 from node.http.backend import Backend
-from node.http.errors import APIError
 from node.http.json_objects import JSONObject, json_response
+from node.http.pin_options import strict_flag
 from node.http.rest.pin_status import asks_only_this_peer
 from node.http.rest.ready import content_obstacle, find_obstacle, kubo_obstacle
 from node.ipfs.repo_info import PeerGarbage, Refusal
@@ -32,7 +32,6 @@ class HealthHandlers:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        self._monitor = backend.monitor
 
     def routes(self) -> list[Route]:
         return [
@@ -50,7 +49,7 @@ class HealthHandlers:
         return Response(status_code=204)
 
     async def _ready(self, request: Request) -> Response:
-        with_content = _flag(request, "content")
+        with_content = strict_flag(request.query_params, "content")
         obstacle = await find_obstacle(
             self._backend.consensus,
             is_removed=self._backend.raft_monitor.is_removed,
@@ -70,7 +69,7 @@ class HealthHandlers:
         return json_response(
             [
                 _metric_to_json(alert.metric) | {"triggered_at": time_text(alert.triggered)}
-                for alert in self._monitor.alerts()
+                for alert in self._backend.monitor.alerts()
             ]
         )
 
@@ -79,80 +78,62 @@ class HealthHandlers:
         return json_response(None)
 
     async def _collect_garbage(self, request: Request) -> Response:
+        query = request.query_params
         found = await self._backend.content.garbage.collect(
-            is_local=asks_only_this_peer(request.query_params), force=_flag(request, "force")
+            is_local=asks_only_this_peer(query), force=strict_flag(query, "force")
         )
         return json_response(
             {"peer_map": {str(each.peer): _garbage_to_json(each) for each in found}}
         )
 
     async def _metric_names(self, _: Request) -> Response:
-        return json_response(self._monitor.names())
+        return json_response(self._backend.monitor.names())
 
     async def _metrics(self, request: Request) -> Response:
-        latest = self._monitor.latest(request.path_params["name"])
+        latest = self._backend.monitor.latest(request.path_params["name"])
         return json_response([_metric_to_json(latest[peer]) for peer in sorted(latest)])
 
 
 async def _connection_graph(backend: Backend) -> JSONObject:
     """Return ``api.ConnectGraph`` of IPFS Cluster. A member that does not answer has no links."""
-    graph = _Graph(backend)
-    members = backend.consensus.peers()
-    await ask_all(members, graph.add)
-    return {
-        "cluster_id": str(backend.consensus.peer_id),
-        "id_to_peername": graph.peernames,
-        "ipfs_links": graph.ipfs_links,
-        "cluster_links": graph.cluster_links,
-        "cluster_trust_links": {str(peer): True for peer in members},
-        "cluster_to_ipfs": graph.ipfs_ids,
-    }
+    own, members = backend.consensus.peer_id, backend.consensus.peers()
+    peernames: dict[str, str] = {}
+    cluster_links: dict[str, list[str]] = {}
+    ipfs_ids: dict[str, str] = {}
+    ipfs_links: dict[str, list[str]] = {}
 
+    async def peers_of(member: PeerID) -> Sequence[PeerDescription]:
+        if member == own:
+            return await backend.directory.describe_peers()
+        return await ask_peers(backend.rpc, member, timeout_s=limits.GRAPH_CALL_S)
 
-class _Graph:
-    """Collects which members, and which of their IPFS daemons, are connected. All peer IDs are texts."""
+    async def ipfs_peers_of(member: PeerID) -> Sequence[PeerID]:
+        if member == own:
+            return await backend.ipfs.swarm_peers()
+        return await SWARM_PEERS.call(backend.rpc, member, None, timeout_s=limits.GRAPH_CALL_S)
 
-    def __init__(self, backend: Backend) -> None:
-        self._backend = backend
-        self.peernames: dict[str, str] = {}
-        self.cluster_links: dict[str, list[str]] = {}
-        self.ipfs_ids: dict[str, str] = {}
-        self.ipfs_links: dict[str, list[str]] = {}
-
-    async def add(self, member: PeerID) -> None:
-        """Ask ``member`` for the peers that it reaches."""
+    async def add(member: PeerID) -> None:
+        """Ask ``member`` for the peers that it and its IPFS daemon reach."""
         name = str(member)
-        self.cluster_links[name] = []
-        reached = [peer for peer in await self._peers_of(member) if not peer.error]
-        self.cluster_links[name] = [peer.id for peer in reached if peer.id != name]
-        for peer in reached:
-            if peer.id == name:
-                self.peernames[name] = peer.peername
-                await self._add_ipfs(member, peer.ipfs.id)
+        cluster_links[name] = []
+        reached = [peer for peer in await peers_of(member) if not peer.error]
+        cluster_links[name] = [peer.id for peer in reached if peer.id != name]
+        for itself in (peer for peer in reached if peer.id == name):
+            peernames[name] = itself.peername
+            if ipfs_id := itself.ipfs.id:
+                ipfs_ids[name] = ipfs_id
+                ipfs_links[ipfs_id] = []
+                ipfs_links[ipfs_id] = [str(peer) for peer in await ipfs_peers_of(member)]
 
-    async def _add_ipfs(self, member: PeerID, ipfs_id: str) -> None:
-        if ipfs_id:
-            self.ipfs_ids[str(member)] = ipfs_id
-            self.ipfs_links[ipfs_id] = []
-            self.ipfs_links[ipfs_id] = [str(peer) for peer in await self._ipfs_peers_of(member)]
-
-    async def _peers_of(self, member: PeerID) -> Sequence[PeerDescription]:
-        if member == self._backend.consensus.peer_id:
-            return await self._backend.directory.describe_peers()
-        return await ask_peers(self._backend.rpc, member, timeout_s=limits.GRAPH_CALL_S)
-
-    async def _ipfs_peers_of(self, member: PeerID) -> Sequence[PeerID]:
-        if member == self._backend.consensus.peer_id:
-            return await self._backend.ipfs.swarm_peers()
-        return await SWARM_PEERS.call(
-            self._backend.rpc, member, None, timeout_s=limits.GRAPH_CALL_S
-        )
-
-
-def _flag(request: Request, name: str) -> bool:
-    if (value := request.query_params.get(name, "false")) not in {"true", "false"}:
-        raise APIError(400, f"{name} is true or false, not {value[:40]!r}")
-    return value == "true"
+    await ask_all(members, add)
+    return {
+        "cluster_id": str(own),
+        "id_to_peername": peernames,
+        "ipfs_links": ipfs_links,
+        "cluster_links": cluster_links,
+        "cluster_trust_links": {str(peer): True for peer in members},
+        "cluster_to_ipfs": ipfs_ids,
+    }
 
 
 def _metric_to_json(metric: Metric) -> JSONObject:

@@ -21,7 +21,7 @@ from node.http.backend import Backend
 from node.http.body import read_body
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure, bad_request
 from node.http.json_objects import JSONObject, StreamResponse, parse_object
-from node.http.pin_options import cid_of, timeout_of
+from node.http.pin_options import cid_of
 from node.rpc.asking import call_each
 from node.rpc.iteration import closing
 from node.work.batches import batched
@@ -57,7 +57,7 @@ class LeftoverHandlers:
 
     async def _adopt(self, request: Request) -> StreamResponse:
         backend, query = self._backend, request.query_params
-        timeout_s = timeout_of(query, backend.config.operation_timeout_s)
+        timeout_s = backend.timeout_of(query)
         options = await backend.pin_options(query)
         wanted = (backend.consensus.peer_id.multihash, *(options.user_allocations or ()))
 

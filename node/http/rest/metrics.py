@@ -10,7 +10,7 @@ import math
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import fields
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from prometheus_client import ProcessCollector
 from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4, generate_latest
@@ -36,10 +36,6 @@ from raft_over_libp2p.errors import InconsistentState, NoState
 from raft_over_libp2p.raft.metrics import BOUNDS_S, Durations, RaftMetrics
 from raft_over_libp2p.raft.status import RaftStatus
 
-if TYPE_CHECKING:
-    from node.consensus import Consensus
-    from node.tracker.interface import PinTracker
-
 _DESCRIPTIONS: Final[Mapping[str, str]] = {
     "turns": "Time that Raft took to handle the waiting events, for each turn of its driver.",
     "writes": "Time from the submission of a write to the log until it is on disk (fsync).",
@@ -59,13 +55,11 @@ _DESCRIPTIONS: Final[Mapping[str, str]] = {
 """Of the fields of ``RaftMetrics``."""
 
 
-class MetricsHandlers:
+class MetricsHandlers(Collector):
     """Handlers of requests by Prometheus."""
 
     def __init__(self, backend: Backend) -> None:
-        self._consensus = backend.consensus
-        self._tracker = backend.tracker
-        self._overview = backend.overview
+        self._backend = backend
         self._process = ProcessCollector(registry=None)
 
     def routes(self) -> list[Route]:
@@ -74,45 +68,35 @@ class MetricsHandlers:
         ]
 
     async def _metrics(self, _: Request) -> Response:
-        await self._overview.content.refresh()
+        await self._backend.overview.content.refresh()
         return metrics_response(self.text())
 
     def text(self) -> bytes:
         """Return all metrics with their current values, in Prometheus' text format."""
-        pins = _pins(self._consensus, self._tracker)
-        status = self._consensus.status()
-        content = self._overview.content.report()
-        families = _Families(
-            [
-                *_totals(self._consensus.metrics()),
-                *_server(status),
-                *_peers(status),
-                *pins,
-                *_disk(self._overview.disk()),
-                *_pinsets(self._overview.pinsets()),
-                *_content(content, self._overview.content.parts.counter.counts),
-                *_space(self._overview.content.space.report()),
-                *_checks(content.checks),
-                *_tasks(map(task_status, self._overview.member_tasks())),
-                *self._process.collect(),
-            ]
-        )
-        return generate_latest(families)
+        return generate_latest(self)
+
+    def collect(self) -> Iterable[Metric]:
+        """Read all metrics. ``generate_latest`` calls this."""
+        backend, overview = self._backend, self._backend.overview
+        status, content = backend.consensus.status(), overview.content.report()
+        return [
+            *_totals(backend.consensus.metrics()),
+            *_server(status),
+            *_peers(status),
+            *_pins(backend),
+            *_disk(overview.disk()),
+            *_pinsets(overview.pinsets()),
+            *_content(content, overview.content.parts.counter.counts),
+            *_space(overview.content.space.report()),
+            *_checks(content.checks),
+            *_tasks(map(task_status, overview.member_tasks())),
+            *self._process.collect(),
+        ]
 
 
 def metrics_response(text: bytes) -> Response:
     """Return the answer to Prometheus."""
     return Response(text, headers={"content-type": CONTENT_TYPE_PLAIN_0_0_4})
-
-
-class _Families(Collector):
-    """Metrics that were read already."""
-
-    def __init__(self, families: Iterable[Metric]) -> None:
-        self._families = families
-
-    def collect(self) -> Iterable[Metric]:
-        return self._families
 
 
 def _totals(metrics: RaftMetrics) -> Iterator[Metric]:
@@ -201,14 +185,15 @@ def _peers(status: RaftStatus) -> Iterator[Metric]:
     yield from (reachable, entries, seconds)
 
 
-def _pins(consensus: Consensus, tracker: PinTracker) -> list[Metric]:
+def _pins(backend: Backend) -> list[Metric]:
+    tracker = backend.tracker
     values = [
         ("_pin_queued", "Pins that wait to be stored by this peer.", tracker.queue_length),
         ("_pinning", "Pins that this peer is storing.", len(tracker.pinning)),
         ("_pin_error", "Pins that this peer could not store or remove.", tracker.failures[0]),
     ]
     with suppress(NoState, InconsistentState):  # The number is not known.
-        values.append(("", "Pins in the cluster's pinset.", len(consensus.state())))
+        values.append(("", "Pins in the cluster's pinset.", len(backend.consensus.state())))
     return [GaugeMetricFamily(f"ipfscluster_pins{name}", text, n) for name, text, n in values]
 
 

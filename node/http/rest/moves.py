@@ -28,7 +28,6 @@ from node.content.replication.progress import Progress
 from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, Failure
 from node.http.json_objects import JSONObject, StreamResponse
-from node.http.pin_options import timeout_of
 from node.http.rest.peers import parse_peer_id
 
 _Kind: TypeAlias = Literal["repair", "rebalance"]
@@ -38,9 +37,7 @@ class MoveHandlers:
     """Handlers of requests that change the holders of many pins."""
 
     def __init__(self, backend: Backend) -> None:
-        self._content = backend.content
-        self._drain = backend.content.drain
-        self._timeout_s = backend.config.operation_timeout_s
+        self._backend = backend
 
     def routes(self) -> list[Route]:
         return [
@@ -52,43 +49,41 @@ class MoveHandlers:
 
     async def _drain_round(self, request: Request) -> StreamResponse:
         peer = parse_peer_id(request.path_params["peer"])
-        timeout_s = timeout_of(request.query_params, self._timeout_s)
+        timeout_s = self._backend.timeout_of(request.query_params)
         if request.method != "POST":
-            return StreamResponse(
-                _lines(self._drain.count(peer, timeout_s=timeout_s), _count_to_json)
-            )
+            steps = self._backend.content.drain.count(peer, timeout_s=timeout_s)
+            return StreamResponse(_lines(steps, _count_to_json))
         return StreamResponse(self.drain(peer, request.query_params, timeout_s))
 
     async def _cancel_drain(self, request: Request) -> Response:
-        await self.cancel_drain(parse_peer_id(request.path_params["peer"]))
+        await self._backend.content.drain.cancel(parse_peer_id(request.path_params["peer"]))
         return Response(status_code=204, media_type="application/json")
 
     async def _round(self, kind: _Kind, request: Request) -> StreamResponse:
         query, is_dry_run = request.query_params, request.method != "POST"
-        timeout_s = timeout_of(query, self._timeout_s)
+        timeout_s = self._backend.timeout_of(query)
         return StreamResponse(self.round_of(kind, query, timeout_s, is_dry_run=is_dry_run))
 
     def drain(
         self, peer: PeerID, query: Mapping[str, str], timeout_s: float
     ) -> AsyncGenerator[list[JSONObject]]:
         """Return the lines of one round of a drain."""
-        steps = self._drain.run_round(peer, retries=_retries(query), timeout_s=timeout_s)
+        steps = self._backend.content.drain.run_round(
+            peer, retries=_retries(query), timeout_s=timeout_s
+        )
         return _lines(steps, _to_json)
-
-    async def cancel_drain(self, peer: PeerID) -> None:
-        """Let ``peer`` take new pins again."""
-        await self._drain.cancel(peer)
 
     def round_of(
         self, kind: _Kind, query: Mapping[str, str], timeout_s: float, *, is_dry_run: bool
     ) -> AsyncGenerator[list[JSONObject]]:
         """Return the lines of one round of a repair or a rebalance."""
+        content = self._backend.content
         if kind == "repair":
-            steps = self._content.repair.run_round(
+            steps = content.repair.run_round(
                 is_dry_run=is_dry_run, retries=_retries(query), timeout_s=timeout_s
             )
         else:
-            steps = self._content.rebalance.run_round(is_dry_run=is_dry_run, timeout_s=timeout_s)
+            steps = content.rebalance.run_round(is_dry_run=is_dry_run, timeout_s=timeout_s)
         return _lines(steps, _to_json)
 
 

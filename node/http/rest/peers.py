@@ -22,7 +22,6 @@ from node.http.backend import Backend
 from node.http.body import read_body
 from node.http.errors import APIError, bad_request
 from node.http.json_objects import JSONObject, StreamResponse, json_response, parse_object
-from node.http.pin_options import timeout_of
 from node.rpc.peer_description import PeerDescription
 
 _EXPECTED_BODY: Final = (
@@ -35,11 +34,7 @@ class PeerHandlers:
     """Handlers of requests about the members and the leader."""
 
     def __init__(self, backend: Backend) -> None:
-        self._consensus = backend.consensus
-        self._directory = backend.directory
-        self._leadership = backend.leadership
-        self._repinning = backend.content.repinning
-        self._timeout_s = backend.config.operation_timeout_s
+        self._backend = backend
 
     def routes(self) -> list[Route]:
         return [
@@ -53,10 +48,10 @@ class PeerHandlers:
         ]
 
     async def _get_self(self, _: Request) -> Response:
-        return json_response(_to_json(await self._directory.describe_self()))
+        return json_response(_to_json(await self._backend.directory.describe_self()))
 
     async def _get_version(self, _: Request) -> Response:
-        return json_response({"version": (await self._directory.describe_self()).version})
+        return json_response({"version": (await self._backend.directory.describe_self()).version})
 
     async def _list(self, _: Request) -> StreamResponse:
         return StreamResponse(self._describe_peers())
@@ -66,53 +61,53 @@ class PeerHandlers:
 
     async def describe(self) -> list[JSONObject]:
         """Return the descriptions of all members."""
-        return [_to_json(peer) for peer in await self._directory.describe_peers()]
+        return [_to_json(peer) for peer in await self._backend.directory.describe_peers()]
 
     async def _add(self, request: Request) -> Response:
         name, text = _peer_in_body(await read_body(request))
-        timeout_s = timeout_of(request.query_params, self._timeout_s)
+        timeout_s = self._backend.timeout_of(request.query_params)
         return json_response(await self.add(text, is_id=name == "peer_id", timeout_s=timeout_s))
 
     async def add(self, text: str, *, is_id: bool, timeout_s: float) -> JSONObject:
         """Add the peer with the ID or multiaddr ``text``, and return its description."""
         if is_id:
             peer = parse_peer_id(text)
-            await self._consensus.add_peer(peer, timeout_s=timeout_s)
+            await self._backend.consensus.add_peer(peer, timeout_s=timeout_s)
         else:
             with bad_request("error decoding peer_multiaddress"):
                 multiaddr = dialable_peer_address(text)
             peer = parse_peer_id(multiaddr.rpartition("/")[2])
-            await self._consensus.log_add_peer(multiaddr, timeout_s=timeout_s)
-        return _to_json(await self._directory.describe_peer(peer))
+            await self._backend.consensus.log_add_peer(multiaddr, timeout_s=timeout_s)
+        return _to_json(await self._backend.directory.describe_peer(peer))
 
     async def _remove(self, request: Request) -> Response:
         peer = parse_peer_id(request.path_params["peer"])
-        await self.remove(peer, timeout_s=timeout_of(request.query_params, self._timeout_s))
+        await self.remove(peer, timeout_s=self._backend.timeout_of(request.query_params))
         return Response(status_code=204, media_type="application/json")
 
     async def remove(self, peer: PeerID, *, timeout_s: float) -> None:
         """Remove ``peer`` from the cluster."""
         deadline = trio.current_time() + timeout_s
         # A removal that is refused must move no pins.
-        await self._consensus.check_removal(peer, timeout_s=timeout_s)
+        await self._backend.consensus.check_removal(peer, timeout_s=timeout_s)
         # Move its pins while it can still provide the content, as IPFS Cluster does. The members move
         # the rest after the removal.
         with trio.move_on_after((deadline - trio.current_time()) / 2):
-            await self._repinning.vacate(peer)
-        await self._consensus.log_rm_peer(peer, timeout_s=deadline - trio.current_time())
+            await self._backend.content.repinning.vacate(peer)
+        await self._backend.consensus.log_rm_peer(peer, timeout_s=deadline - trio.current_time())
 
     async def _set_vote(self, request: Request) -> Response:
         peer = parse_peer_id(request.path_params["peer"])
-        consensus = self._consensus
+        consensus = self._backend.consensus
         change = consensus.promote_peer if request.method == "POST" else consensus.demote_peer
-        await change(peer, timeout_s=timeout_of(request.query_params, self._timeout_s))
+        await change(peer, timeout_s=self._backend.timeout_of(request.query_params))
         return Response(status_code=204, media_type="application/json")
 
     async def _transfer(self, request: Request) -> Response:
         text = request.query_params.get("to", "")
         target = parse_peer_id(text) if text else None
-        timeout_s = timeout_of(request.query_params, self._timeout_s)
-        leader = await self._leadership.transfer(target, timeout_s=timeout_s)
+        timeout_s = self._backend.timeout_of(request.query_params)
+        leader = await self._backend.leadership.transfer(target, timeout_s=timeout_s)
         return json_response({"leader": str(leader)})
 
 

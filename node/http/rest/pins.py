@@ -9,13 +9,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import AsyncGenerator
-from contextlib import suppress
 from typing import Final
 
 import msgspec
 import trio
 from starlette.datastructures import QueryParams
-from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
@@ -29,7 +27,7 @@ from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
 from node.http.json_objects import StreamResponse, json_response, marked_if_broken
 from node.http.option_changes import OptionChanges
-from node.http.pin_options import cid_of, flag, timeout_of, wanted_types
+from node.http.pin_options import cid_of, flag, wanted_types
 from node.http.roles import REST_ROLES, require_role, role_of
 from node.pinset.stored_state import look_up, pages_of
 from pinstate.pin import Pin
@@ -38,12 +36,9 @@ from pinstate.pin_lines import json_lines
 from pinstate.state import PinState
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.core.status import CoreStatus
-from raft_over_libp2p.errors import NoState
 
 _NOT_PINNED: Final = "pin is not part of the pinset"
 _PIN_PATH: Final = re.compile(r"/pins/((?:Qm|b)\w+)")
-_NAMESPACES: Final = frozenset({"ipfs", "ipns", "ipld"})
-_CONSISTENCIES: Final = frozenset({"local", "linearizable"})
 
 
 class PinHandlers:
@@ -51,10 +46,7 @@ class PinHandlers:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        self._consensus = backend.consensus
         self._pins = backend.pins
-        self._ipfs = backend.ipfs
-        self._timeout_s = backend.config.operation_timeout_s
         self._last_query: dict[bytes, tuple[Pin, float]] = {}
 
     def routes(self) -> list[Route]:
@@ -92,13 +84,13 @@ class PinHandlers:
 
     async def _add(self, request: Request) -> Response:
         options, timeout_s = await self._parse_query(request.scope["query_string"])
-        pin = options.replace(cid=await self.resolve(request.path_params["path"]))
+        pin = options.replace(cid=await self._backend.resolve(request.path_params["path"]))
         changes = OptionChanges(self._backend, request)
         return json_response(await changes.write(self._pins.pin, pin, timeout_s))
 
     async def _pin(self, path: str, query: bytes) -> Response:
         options, timeout_s = await self._parse_query(query)
-        pin = options.replace(cid=await self.resolve(path))
+        pin = options.replace(cid=await self._backend.resolve(path))
         body = pin_to_json(await self._pins.pin(pin, timeout_s=timeout_s))
         return Response(msgspec.json.encode(body) + b"\n", media_type="application/json")
 
@@ -107,7 +99,7 @@ class PinHandlers:
         if (parsed := self._last_query.get(text)) is None:
             query, began = QueryParams(text), trio.current_time()
             options = await self._backend.pin_options(query)
-            timeout_s = timeout_of(query, self._timeout_s)
+            timeout_s = self._backend.timeout_of(query)
             if options.expire_at:  # An expiry depends on the time of the request.
                 return options, timeout_s - (trio.current_time() - began)
             parsed = options, timeout_s
@@ -117,55 +109,37 @@ class PinHandlers:
     async def _remove(self, request: Request) -> Response:
         if force := flag(request.query_params, "force"):
             require_role(request.scope, users.Role.ADMIN, "an unpin with force")
-        timeout_s = timeout_of(request.query_params, self._timeout_s)
-        cid = await self.resolve(request.path_params["path"])
+        timeout_s = self._backend.timeout_of(request.query_params)
+        cid = await self._backend.resolve(request.path_params["path"])
         pin = await self._pins.unpin(cid, timeout_s=timeout_s, force=force)
         return json_response(pin_to_json(pin))
 
-    async def resolve(self, path: str) -> bytes:
-        """Return the CID of ``path``: a CID, ``ipfs/<CID>/a/b`` or ``ipns/<name>``."""
-        namespace, slash, rest = path.rstrip("/").partition("/")
-        if not slash:
-            return cid_of(namespace)
-        if namespace not in _NAMESPACES:
-            raise HTTPException(404)
-        if namespace != "ipns" and "/" not in rest:
-            return cid_of(rest)  # This works without an IPFS daemon.
-        return await self._ipfs.resolve(f"/{namespace}/{rest}")
-
     async def _list(self, request: Request) -> StreamResponse:
         types = wanted_types(request.query_params.get("filter") or "all")
-        state, headers = await self.read_pinset(request.query_params)
+        state, headers = await read_pinset(self._backend, request.query_params)
         return StreamResponse(marked_if_broken(_in_json(state, types)), headers)
 
     async def _get(self, request: Request) -> Response:
         cid = cid_of(request.path_params["cid"])
-        state, headers = await self.read_pinset(request.query_params, [cid])
+        state, headers = await read_pinset(self._backend, request.query_params, [cid])
         await look_up(state, [cid])
         pin = state.get(cid)
         if pin is None:
             raise APIError(404, _NOT_PINNED, headers=headers)
         return json_response(pin_to_json(pin), headers)
 
-    async def read_pinset(
-        self, query: QueryParams, cids: list[bytes] | None = None
-    ) -> tuple[PinState, dict[str, str]]:
-        """Return the pinset with the requested consistency, and headers that tell its freshness.
 
-        ``cids`` are the pins that the caller reads; None stands for all.
-        """
-        consistency = query.get("consistency", "local")
-        if consistency not in _CONSISTENCIES:
-            raise APIError(400, f"consistency is local or linearizable, not {consistency[:40]!r}")
-        if consistency == "linearizable":
-            with suppress(NoState):
-                await self._consensus.linearizable_state(
-                    timeout_s=timeout_of(query, self._timeout_s)
-                )
-        await until_loaded(self._consensus, cids)
-        return pinset_of(self._consensus), freshness_headers(self._consensus.status().core) | {
-            "X-Raft-Consistency": consistency
-        }
+async def read_pinset(
+    backend: Backend, query: QueryParams, cids: list[bytes] | None = None
+) -> tuple[PinState, dict[str, str]]:
+    """Return the pinset with the requested consistency, and headers that tell its freshness.
+
+    ``cids`` are the pins that the caller reads; None stands for all.
+    """
+    consistency = await backend.reach_consistency(query, default="local")
+    await until_loaded(backend.consensus, cids)
+    state, core = pinset_of(backend.consensus), backend.consensus.status().core
+    return state, freshness_headers(core) | {"X-Raft-Consistency": consistency}
 
 
 def freshness_headers(core: CoreStatus) -> dict[str, str]:

@@ -29,12 +29,7 @@ class RaftHandlers:
     """Handlers of requests about this peer's Raft server."""
 
     def __init__(self, backend: Backend) -> None:
-        self._content = backend.content
-        self._consensus = backend.consensus
-        self._directory = backend.directory
-        self._tracker = backend.tracker
-        self._overview = backend.overview
-        self._raft_monitor = backend.raft_monitor
+        self._backend = backend
 
     def routes(self) -> list[Route]:
         return [
@@ -44,18 +39,20 @@ class RaftHandlers:
         ]
 
     async def _get_overview(self, _: Request) -> Response:
-        return JSONResponse(await self._overview.gather())
+        return JSONResponse(await self._backend.overview.gather())
 
     async def _get_usage(self, _: Request) -> Response:
-        usage = await gather_usage(self._overview, self._content.stored_sizes, self._consensus)
+        peer = self._backend
+        usage = await gather_usage(peer.overview, peer.content.stored_sizes, peer.consensus)
         return json_response(usage.to_json())
 
     async def _status(self, request: Request) -> Response:
+        backend = self._backend
         pins, digest, problem, search_error = None, None, "", ""
-        own = await self._directory.describe_self()
-        is_loading = self._consensus.status().core.is_loading
+        own = await backend.directory.describe_self()
+        is_loading = backend.consensus.status().core.is_loading
         try:
-            state = pinset_of(self._consensus)
+            state = pinset_of(backend.consensus)
             pins = len(state)
             if request.query_params.get("digest") == "true" and not is_loading:
                 async for _ in reading(state, state.digest_steps()):
@@ -66,21 +63,21 @@ class RaftHandlers:
         if is_loading:
             pins, problem = None, NOT_LOADED
         try:
-            self._consensus.index.check_complete()
+            backend.consensus.index.check_complete()
         except IndexesUnfinished as error:
             search_error = str(error)
         body = status_body(
-            replace(self._consensus.status(), is_disk_full=self._overview.disk().is_full),
+            replace(backend.consensus.status(), is_disk_full=backend.overview.disk().is_full),
             peername=own.peername,
-            is_removed=self._raft_monitor.is_removed,
+            is_removed=backend.raft_monitor.is_removed,
             pins=pins,
             digest=digest,
             state_error=problem,
-            ipfs_peers=self._directory.ipfs_peers(),
-            ipfs_error=own.ipfs.error or self._tracker.outage,
-            queued_pins=self._tracker.queue_length,
-            failed_pins=self._tracker.failures,
+            ipfs_peers=backend.directory.ipfs_peers(),
+            ipfs_error=own.ipfs.error or backend.tracker.outage,
+            queued_pins=backend.tracker.queue_length,
+            failed_pins=backend.tracker.failures,
             search_error=search_error,
-            tasks=list(map(task_status, self._overview.member_tasks())),
+            tasks=list(map(task_status, backend.overview.member_tasks())),
         )
-        return JSONResponse(body, headers=freshness_headers(self._consensus.status().core))
+        return JSONResponse(body, headers=freshness_headers(backend.consensus.status().core))

@@ -18,7 +18,7 @@ from keys.peer_id import PeerID
 from node import limits
 from node.api.search_query import SEARCH_PATH
 from node.http.backend import Backend
-from node.http.rest.pins import PinHandlers
+from node.http.rest.pins import read_pinset
 from node.http.search_options import cursor_of, limit_of, place_of, search_of
 from node.pinset.search import Hit, PinSearch
 from node.work.batches import batched
@@ -36,13 +36,13 @@ class SearchHandlers:
     def __init__(self, backend: Backend) -> None:
         self._consensus = backend.consensus
         self._directory = backend.directory
-        self._pins = PinHandlers(backend)
+        self._backend = backend
 
     def routes(self) -> list[Route]:
         return [Route(SEARCH_PATH, self._search, methods=["GET"])]
 
     async def _search(self, request: Request) -> Response:
-        _, headers = await self._pins.read_pinset(request.query_params)
+        _, headers = await read_pinset(self._backend, request.query_params)
         body = msgspec.json.encode(await self.find(request.query_params)) + b"\n"
         return Response(body, media_type="application/json", headers=headers)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import closing, suppress
+from contextlib import closing
 from functools import partial
 
 from starlette.requests import Request
@@ -11,10 +11,7 @@ from starlette.types import Receive, Scope, Send
 
 from node import limits
 from node.http.backend import Backend
-from node.http.errors import APIError
-from node.http.pin_options import timeout_of
 from node.maintenance.snapshot_file import archive_parts
-from raft_over_libp2p.errors import NoState
 from raft_over_libp2p.storage.interface import SnapshotReader
 from raft_over_libp2p.threads import run_in_thread
 
@@ -27,22 +24,15 @@ class SnapshotHandlers:
     """
 
     def __init__(self, backend: Backend) -> None:
-        self._consensus = backend.consensus
-        self._timeout_s = backend.config.operation_timeout_s
+        self._backend = backend
 
     def routes(self) -> list[Route]:
         return [Route("/raft/snapshot", self._save, methods=["GET"])]
 
     async def _save(self, request: Request) -> _SnapshotResponse:
-        consistency = request.query_params.get("consistency", "linearizable")
-        if consistency not in {"local", "linearizable"}:
-            raise APIError(400, f"consistency is local or linearizable, not {consistency[:40]!r}")
-        if consistency == "linearizable":
-            timeout_s = timeout_of(request.query_params, self._timeout_s)
-            with suppress(NoState):  # A cluster without pins has a snapshot, too.
-                await self._consensus.linearizable_state(timeout_s=timeout_s)
-        reader = await self._consensus.open_snapshot(timeout_s=limits.SNAPSHOT_S)
-        return _SnapshotResponse(reader, str(self._consensus.peer_id))
+        await self._backend.reach_consistency(request.query_params, default="linearizable")
+        reader = await self._backend.consensus.open_snapshot(timeout_s=limits.SNAPSHOT_S)
+        return _SnapshotResponse(reader, str(self._backend.consensus.peer_id))
 
 
 class _SnapshotResponse:

@@ -23,7 +23,7 @@ from node.http.backend import Backend
 from node.http.body import read_body
 from node.http.errors import APIError, Failure, bad_request
 from node.http.json_objects import JSONObject, StreamResponse, parse_object, with_error_line
-from node.http.pin_options import cid_of, timeout_of
+from node.http.pin_options import cid_of
 
 _EXPECTED_BODY: Final = 'the body must be {"cids": ["Qm...", ...]}, or empty for all pins'
 
@@ -39,7 +39,7 @@ class VerifyHandlers:
 
     async def _verify(self, request: Request) -> StreamResponse:
         backend, body = self._backend, await read_body(request)
-        timeout_s = timeout_of(request.query_params, backend.config.operation_timeout_s)
+        timeout_s = backend.timeout_of(request.query_params)
         lines = self.lines(
             _named(body) if body else None, timeout_s, heals=request.method == "POST"
         )

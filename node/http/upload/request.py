@@ -9,7 +9,7 @@ from starlette.datastructures import QueryParams
 
 from node.http.backend import Backend
 from node.http.errors import APIError
-from node.http.pin_options import flag, timeout_of
+from node.http.pin_options import flag
 from node.ipfs.importer import ImportOptions
 from pinstate.pin import Pin
 
@@ -47,7 +47,7 @@ async def upload_request(query: QueryParams, backend: Backend) -> UploadRequest:
         is_local=flag(query, "local"),
         is_pinned=not flag(query, "no-pin"),
         is_streamed=flag(query, "stream-channels", default=True),
-        timeout_s=timeout_of(query, backend.config.operation_timeout_s),
+        timeout_s=backend.timeout_of(query),
     )
 
 

@@ -28,6 +28,7 @@ async def test_change_that_hangs_has_an_unknown_outcome_and_a_read_is_unavailabl
     backend = MagicMock()
     backend.config.replication = ReplicationFactors()
     backend.pin_options = partial(Backend.pin_options, backend)
+    backend.resolve = partial(Backend.resolve, backend)
     backend.pins.pin = backend.pins.unpin = backend.content.status.sized_status = hang
     began = trio.current_time()
 
