@@ -546,9 +546,7 @@ class Consensus:
         """
         oplog = self._running_oplog()
         oplog.raft.check_caller()
-        deadline = trio.current_time() + (
-            self._forwarder.default_timeout_s if timeout_s is None else timeout_s
-        )
+        deadline = self._forwarder.deadline_after(timeout_s)
         await roll_back(oplog, checked("state", state, PinState), deadline)
 
     # -- members

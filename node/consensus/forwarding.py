@@ -104,6 +104,10 @@ class Forwarder:
     def client(self, client: RpcClient) -> None:
         self._client = client
 
+    def deadline_after(self, timeout_s: float | None) -> float:
+        """Return the deadline of an operation that begins now. None stands for the default timeout."""
+        return trio.current_time() + (self.default_timeout_s if timeout_s is None else timeout_s)
+
     def is_missing(self, method: ServiceID, term: Term) -> bool:
         """Tell whether the leader of ``term`` is known to lack ``method``."""
         return self._missing_in.get(method) == term
@@ -132,8 +136,7 @@ class Forwarder:
 
         """
         raft.check_caller()
-        timeout_s = self.default_timeout_s if timeout_s is None else timeout_s
-        deadline = trio.current_time() + timeout_s
+        deadline = self.deadline_after(timeout_s)
         attempt = 0
         while True:
             attempt += 1

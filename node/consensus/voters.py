@@ -92,8 +92,7 @@ class Voters:
         timeout_s: float | None,
         forwarded_by: PeerID | None,
     ) -> None:
-        timeout_s = self._forwarder.default_timeout_s if timeout_s is None else timeout_s
-        deadline = trio.current_time() + timeout_s
+        deadline = self._forwarder.deadline_after(timeout_s)
         while True:
             try:
                 await self._forwarder.run_at_leader(
