@@ -39,7 +39,6 @@ class PinCommands:
         self._pins = backend.pins
         self._backend = backend
         self._timeout_s = backend.config.operation_timeout_s
-        self._options = backend.pin_options
 
     async def add(self, command: Command, request: Request) -> ASGIApp:
         """Commit a pin for each argument. Like ``POST /pins``, this does not wait for the content."""
@@ -48,7 +47,7 @@ class PinCommands:
             mode = "direct"
         named = command.changed({"mode": mode, "name": command.text("name", "n")})
         timeout_s = command.timeout_s(self._timeout_s)
-        options = await self._options(named.query, timeout_s)
+        options = await self._backend.pin_options(named.query, timeout_s)
         cids = await self._required_cids(command, request)
 
         async def pin(cid: bytes) -> None:
@@ -90,7 +89,7 @@ class PinCommands:
             command.flag("unpin", default=True),
             command.timeout_s(self._timeout_s),
         )
-        options = await self._options(command.query, timeout_s)
+        options = await self._backend.pin_options(command.query, timeout_s)
         old, new = [await self._resolve(path) for path in command.arguments]
         state = await self._pins.latest_state(timeout_s=timeout_s)
         models = [p for p in map(state.get, (old, new)) if p and type_of(p) == "recursive"]

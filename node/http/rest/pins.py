@@ -46,7 +46,6 @@ class PinHandlers:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        self._pins = backend.pins
         self._last_query: dict[bytes, tuple[Pin, float]] = {}
 
     def routes(self) -> list[Route]:
@@ -86,12 +85,12 @@ class PinHandlers:
         options, timeout_s = await self._parse_query(request.scope["query_string"])
         pin = options.replace(cid=await self._backend.resolve(request.path_params["path"]))
         changes = OptionChanges(self._backend, request)
-        return json_response(await changes.write(self._pins.pin, pin, timeout_s))
+        return json_response(await changes.write(self._backend.pins.pin, pin, timeout_s))
 
     async def _pin(self, path: str, query: bytes) -> Response:
         options, timeout_s = await self._parse_query(query)
         pin = options.replace(cid=await self._backend.resolve(path))
-        body = pin_to_json(await self._pins.pin(pin, timeout_s=timeout_s))
+        body = pin_to_json(await self._backend.pins.pin(pin, timeout_s=timeout_s))
         return Response(msgspec.json.encode(body) + b"\n", media_type="application/json")
 
     async def _parse_query(self, text: bytes) -> tuple[Pin, float]:
@@ -111,7 +110,7 @@ class PinHandlers:
             require_role(request.scope, users.Role.ADMIN, "an unpin with force")
         timeout_s = self._backend.timeout_of(request.query_params)
         cid = await self._backend.resolve(request.path_params["path"])
-        pin = await self._pins.unpin(cid, timeout_s=timeout_s, force=force)
+        pin = await self._backend.pins.unpin(cid, timeout_s=timeout_s, force=force)
         return json_response(pin_to_json(pin))
 
     async def _list(self, request: Request) -> StreamResponse:

@@ -34,8 +34,6 @@ class SearchHandlers:
     """Handlers of searches."""
 
     def __init__(self, backend: Backend) -> None:
-        self._consensus = backend.consensus
-        self._directory = backend.directory
         self._backend = backend
 
     def routes(self) -> list[Route]:
@@ -48,14 +46,14 @@ class SearchHandlers:
 
     async def find(self, query: QueryParams) -> dict[str, object]:
         """Return the page that ``query`` asks for, in JSON. It is from this peer's own copy."""
-        own, members = self._consensus.peer_id, self._consensus.peers()
-        search, limit = search_of(query, members, self._directory), limit_of(query)
-        origin = search, own, self._consensus.index.generation
+        own, members = self._backend.consensus.peer_id, self._backend.consensus.peers()
+        search, limit = search_of(query, members, self._backend.directory), limit_of(query)
+        origin = search, own, self._backend.consensus.index.generation
         after = place_of(query["cursor"], *origin) if "cursor" in query else None
         hits = await self._of_cid(query["q"], search) if "q" in query and not after else []
         if not hits:
-            self._consensus.index.check_complete()
-            async with aclosing(self._consensus.index.find(search, after)) as pages:
+            self._backend.consensus.index.check_complete()
+            async with aclosing(self._backend.consensus.index.find(search, after)) as pages:
                 async for page in pages:
                     hits += page
                     if len(hits) > limit:
@@ -69,7 +67,7 @@ class SearchHandlers:
             cid = parse_cid(text.removeprefix("/ipfs/").removeprefix("ipfs://"))
         except InvalidCid:
             return []
-        hit = await self._consensus.index.get(cid)
+        hit = await self._backend.consensus.index.get(cid)
         return [hit] if hit and replace(search, name_prefix="").admits(hit) else []
 
     async def _in_json(self, hits: list[Hit], members: list[PeerID]) -> list[object]:
@@ -92,6 +90,6 @@ class SearchHandlers:
 
     def _name_of(self, multihash: bytes) -> str:
         try:
-            return self._directory.name_of(PeerID(multihash))
+            return self._backend.directory.name_of(PeerID(multihash))
         except ValueError:  # The pinset accepts any bytes as an allocation.
             return peer_text(multihash)
