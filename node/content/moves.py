@@ -51,7 +51,7 @@ def current_candidates(
     allocate_by: Sequence[str],
     rank: Rank | None,
 ) -> Candidates:
-    """Return the members, and the metrics ``allocate_by``, which each needs to hold content."""
+    """Return the members, and their metrics. A member needs all of ``allocate_by`` to get content."""
     metrics = {
         name: {peer.multihash: metric for peer, metric in monitor.latest(name).items()}
         for name in allocate_by

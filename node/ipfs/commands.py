@@ -108,7 +108,7 @@ class Commands:
         self.health = kubo.health if kubo else Health()
         self.disk = Disk(self.health)
         self.sized = Notice[[bytes, int]]()
-        """A check has read, or the daemon has pinned, the whole DAG with this root and size in bytes."""
+        """Sent with the root and the size in bytes of each whole DAG that was checked or pinned."""
         self.address = config.node_multiaddr
         self.is_private = bool(config.managed and config.managed.is_private)
         """Whether the daemon may contact only the daemons of members."""

@@ -37,7 +37,7 @@ class Disk:
         self.collections = 0
         """The number of garbage collections that have ended."""
         self.changed = Notice[[]]()
-        """A measurement or a probe may have become due, or the disk has room again."""
+        """Sent when a measurement or a probe may have become due, or the disk has room again."""
         self.is_at_limit = False
         """Whether the latest measurement has found the repository at its limit."""
         health.started.listen(self.hurry)

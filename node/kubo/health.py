@@ -24,7 +24,7 @@ class Health:
         self.needs_restart = False
         """Whether the daemon refuses all pins and unpins until its next start, even with free space."""
         self.started = Notice[[]]()
-        """The supervisor has started the daemon."""
+        """Sent when the supervisor has started the daemon."""
         self.failure = ""
         """Why the latest check has failed; empty if it has succeeded."""
         self._unanswered_since = math.inf

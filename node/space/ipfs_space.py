@@ -53,7 +53,7 @@ class IPFSSpace:
         self._disk = ipfs.disk
         self._parts = parts
         self.changed = Notice[[]]()
-        """This peer may have become full."""
+        """Sent when this peer may have become full."""
         self._stat: RepoStat | None = None
         self._error: IPFSError | None = None
         """Why the latest measurement of this peer's daemon has failed."""

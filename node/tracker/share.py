@@ -25,7 +25,7 @@ class Share:
         self.changed: Notice[PinState, Sequence[LogOp] | None] = Notice()
         """Sent with the former ``state`` and the writes since then. None means that some were missed."""
         self.unwanted: Notice[bytes] = Notice()
-        """This peer need not store the CID, so its unpin must be planned anew."""
+        """Sent with a CID that this peer need not store. Its unpin must be planned anew."""
         self._own = own.multihash
         self._ipfs = ipfs
         self._changes: Changes[PinState, LogOp] | None = None

@@ -1,4 +1,4 @@
-"""Asks the members that report no space, which run Go or an old release, how full they are."""
+"""Asks members how full they are. Go and old releases do not report that by themselves."""
 
 from __future__ import annotations
 

@@ -96,7 +96,8 @@ class Informer:
         await self._publish_all()
 
     def _has_changed(self) -> bool:
-        # A slow daemon tells its size only after a publication, which then lacked the disk metric.
+        # A slow daemon may tell its size too late for a publication. This peer would then get no pins
+        # for a whole interval, so the arrival of the size counts as a change.
         state = self._is_closed(), self._is_full(), self._space.is_measured
         return state != (self._was_closed, self._was_full, self._was_measured)
 

@@ -134,7 +134,8 @@ class BlockPulls:
                         await blocks.add(await self._ipfs.links_in(*node))
                     await self._walk(search, blocks, is_recursive=True).run()
         except ScratchFailed as error:
-            # The list may be on Kubo's full disk. Without that cause, new room would not end the pause.
+            # The block list may share a full disk with Kubo. Only a search that has failed with
+            # ``NO_SPACE`` is repeated as soon as there is room, so the error must carry its causes.
             raise ipfs_error(str(error)) from error
 
     def _walk(self, search: BlockSearch, blocks: BlockList, *, is_recursive: bool) -> DagRepair:

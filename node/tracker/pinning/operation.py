@@ -7,7 +7,7 @@ from one state to the next: the ``Supply`` of its blocks, and the ``Failure`` of
 2. Only a taken operation can be interrupted. It then stays interrupted until the scheduler replaces it, so
    no late result can hide that the pinset requires something else.
 3. A failed operation has a ``Failure``, which always comes with an error. A running one has no ``Failure``.
-4. A pin that has failed as ``INCOMPLETE`` has a slow supply. Its retry is a new operation, or is renewed.
+4. A pin that has failed as ``INCOMPLETE`` has a slow supply, so its retry holds up no new pin.
 5. Success is no state. The scheduler forgets the operation.
 """
 

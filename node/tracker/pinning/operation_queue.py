@@ -220,7 +220,7 @@ class OperationQueue:
 
     def __init__(self, operations: Operations, name: str) -> None:
         self.emptied: Notice[[]] = Notice()
-        """Sent when a worker has taken or finds no more operations."""
+        """Sent when a worker has taken an operation, or finds none."""
         self.is_paused = True
         self._operations = operations
         self._lane_by_priority = {True: name + _PRIORITY, False: name}
