@@ -168,7 +168,7 @@ class Member:
         monitor = MetricStore(floodsub, consensus.peers, config.metrics)
         rank = allocator and CustomAllocator(allocator, monitor, directory.name_of).rank
         candidates = partial(
-            current_candidates, consensus.peers, monitor, config.metrics.allocate_by, rank
+            current_candidates, consensus.peers, monitor, config.metrics.allocate_by, rank=rank
         )
         cordon = Cordon(
             own,

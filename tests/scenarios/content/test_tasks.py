@@ -137,8 +137,8 @@ async def _lose_holder_under_failing_allocator(cluster: Cluster, task: str, wait
 
     with (
         _task_warnings(cluster) as warnings,
-        patch.object(holder.backend.content.moves, "_rank", rank),
-        patch.object(spare.backend.content.moves, "_rank", rank),
+        patch.dict(holder.backend.content.moves.candidates.keywords, rank=rank),
+        patch.dict(spare.backend.content.moves.candidates.keywords, rank=rank),
     ):
         lost.crash(math.inf)
         await trio.sleep(wait_s)

@@ -7,15 +7,25 @@ import shlex
 import shutil
 import signal
 import time
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from node.pinset.limits import WRITE_INTERVAL_S
 from tests.support.processes.cluster import Cluster, open_cluster
+from tests.support.waiting import until
 from tests.system.interop_cluster.manual import Files, follows, run, start, stored_pin
 
 pytestmark = pytest.mark.ipfs_cluster
+
+
+def _is_stopped(pid: int) -> bool:
+    threads = Path(f"/proc/{pid}/task").iterdir()
+    with suppress(FileNotFoundError, ProcessLookupError):  # A thread may just have ended.
+        return all("State:\tT" in (thread / "status").read_text() for thread in threads)
+    return False
 
 
 def fork(cluster: Cluster, tmp_path: Path, leader: str) -> tuple[Files, str]:
@@ -25,6 +35,8 @@ def fork(cluster: Cluster, tmp_path: Path, leader: str) -> tuple[Files, str]:
     files.add(witness)
     for member in restored:
         member.process.send_signal(signal.SIGSTOP)
+        # A thread stops only after its system call, so it could rename a file during the copy.
+        until(partial(_is_stopped, member.process.pid), within_s=30)
         image = tmp_path / f"{member.name}.image"
         shutil.copytree(member.folder, image, ignore=shutil.ignore_patterns("*.sock"))
         member.process.send_signal(signal.SIGCONT)
