@@ -88,7 +88,7 @@ def relay_report(swarm: PeerSwarm) -> RelayReport:
 
 
 def relayed_views(pairs: Mapping[Pair, str]) -> list[RelayedView]:
-    """Return the field ``relayed`` of the overview."""
+    """List each pair of members that depends on a relay, with that relay, for the overview."""
     return [RelayedView(members=list(pair), relay=relay) for pair, relay in pairs.items()]
 
 

@@ -59,7 +59,7 @@ class PeerDescription:
 
 
 class SilentPeer(PeerDescription):
-    """A peer that got the request for its description, and did not answer in time."""
+    """Stands in for the description of a peer that got the request, but did not answer in time."""
 
 
 Describe: TypeAlias = Callable[[PeerID], Awaitable[PeerDescription]]

@@ -93,7 +93,10 @@ class IPFSSpace:
         return self._parts.sizes.totals if self._parts.sizes else None
 
     def why_full(self, *, collects: bool = False) -> str:
-        """Return what helps this member, or nothing if it is not full. See ``advice`` for ``collects``."""
+        """Return advice for the operator of a full member, or an empty text if this member is not full.
+
+        ``collects`` tells that an automatic collection is about to run, so that waiting may be enough.
+        """
         if not self.is_full:
             return ""
         if self._ipfs.is_store:

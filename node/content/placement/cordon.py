@@ -46,7 +46,7 @@ class Cordon:
     def __post_init__(self) -> None:
         self.is_draining = self._flag.exists()
         self.closed = Notice[[]]()
-        """Sent when this peer has begun to drain."""
+        """Sent when a drain of this peer begins, so that it withdraws its metrics and gets no new pins."""
         self._untold_at: dict[PeerID, float] = {}
         """When this peer last failed to tell each member about its drain."""
         self._has_missed_drain, self._asked_at = False, -math.inf

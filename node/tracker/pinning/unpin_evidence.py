@@ -193,7 +193,8 @@ class MoveEvidence(UnpinEvidence):
         self._take_back = take_back
 
     async def _check(self, cids: list[bytes]) -> None:
-        # No copy may go shortly before a collection, and evidence would be too old after that wait.
+        # A due collection makes this peer keep its moved copies, because the new ones may not be on disk
+        # yet. A holder could lose its copy during that wait, so the holders are asked only afterwards.
         await self._owned_pins.gate.until_copies_may_go()
         await super()._check(cids)
 
