@@ -34,6 +34,7 @@ from node.ipfs.http_client import HTTPClient, Query
 from node.ipfs.integrity import Flaw, IntegrityCommands
 from node.ipfs.pin_gate import PinGate
 from node.ipfs.recent import RecentAnswers
+from node.ipfs.room_requests import RoomRequests
 from node.kubo.health import Health
 from node.kubo.supervisor import ManagedKubo
 from node.rpc.causes import causes_in, ipfs_error
@@ -134,6 +135,7 @@ class IPFSDaemon(IntegrityCommands):
         self.repogc_timeout_s = config.repogc_timeout_s
         self.gate = PinGate(self._pass_pin_lock, self._request_timeout_s)
         """Must be closed during ``collect_garbage`` and ``remove_block``."""
+        self.room_requests = RoomRequests()
         # The check of a store says nothing about the Kubo beside it, so it must not cause a restart.
         self.recent = RecentAnswers(self, Health() if self.is_store else self.health)
         """The daemon's cached responses, which the periodic checks share."""
