@@ -4,6 +4,7 @@
   ``BlockSearch`` fetches blocks in any order, to complete a stalled pin or to heal a damaged copy.
 - ``read_search`` takes the blocks in order, for a read.
 - ``dag_repair`` walks through a DAG, and searches for its missing and altered blocks.
+- ``lacking`` counts the bytes of a DAG that the daemon would have to fetch.
 - ``upload_content`` reads the blocks of an upload. ``fan_out`` shares that read between the holders.
 - ``block_stream`` sends blocks to a holder, and stores them there.
 - ``serving`` hands out the blocks that a member asks for.

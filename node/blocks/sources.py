@@ -60,6 +60,7 @@ class Miss(StrEnum):
     UNREADABLE = "cannot read it"
     UNABLE = "hands out no blocks"
     SILENT = "does not answer"
+    LEAF = "was not asked for leaves"
 
 
 class Reply(NamedTuple):
@@ -119,6 +120,8 @@ class BlockSources:
         purpose: Purpose,
         ipfs: IPFSDaemon,
         misses: Counter[PeerID],
+        *,
+        skips_leaves: bool = False,
     ) -> AsyncGenerator[Reply]:
         """Yield replies until ``wanted`` has no CID left. Members without recent failures are asked first.
 
@@ -134,7 +137,9 @@ class BlockSources:
         while left := [member for member, cids in wanted.items() if cids]:
             member = min(left, key=rank)
             source, reply = self._known[member], Reply(member, [Miss.SILENT])
-            request = BlocksRequest(list(wanted[member][:MAX_READ_BLOCKS]), purpose is Purpose.READ)
+            request = BlocksRequest(
+                list(wanted[member][:MAX_READ_BLOCKS]), purpose is Purpose.READ, skips_leaves
+            )
             async with source.calls[purpose]:
                 if member != min(left, key=rank):  # It has failed during the wait.
                     continue
@@ -178,7 +183,9 @@ class BlockSources:
         wrong = Miss.LACKS if request.is_streamed else Miss.UNREADABLE
         answers: list[bytes | Miss] = []
         for cid, data in zip(request.cids, sent.blocks, strict=False):
-            if isinstance(data, bytes):
+            if request.skips_leaves and data == b"":
+                answers.append(Miss.LEAF)
+            elif isinstance(data, bytes):
                 answers.append(data if await ipfs.is_intact(cid, data) else wrong)
             else:
                 answers.append(Miss.UNREADABLE if data else Miss.LACKS)
@@ -205,18 +212,27 @@ class BlockSearch:
             del self._members[sources.own]
         self.holders = {member for member, holds in self._members.items() if holds}
 
-    async def find(self, cids: Sequence[bytes]) -> AsyncGenerator[list[Block]]:
-        """Yield those of ``cids`` that a member has, a few at a time. Several tasks may do so at once."""
+    async def find(
+        self, cids: Sequence[bytes], *, skips_leaves: bool = False
+    ) -> AsyncGenerator[list[Block]]:
+        """Yield those of ``cids`` that a member has, a few at a time. Several tasks may do so at once.
+
+        With ``skips_leaves``, the members need not send blocks without links.
+        """
         if self._sources is None:
             return
         wanted = dict.fromkeys(self._members, cids)
-        replies = self._sources.replies(wanted, Purpose.REPAIR, self._ipfs, self._misses)
+        replies = self._sources.replies(
+            wanted, Purpose.REPAIR, self._ipfs, self._misses, skips_leaves=skips_leaves
+        )
         async with aclosing(replies):
             async for member, answers, _, bytes_per_s in replies:
-                found = {}
+                found, leaves = {}, set()
                 for cid, answer in zip(wanted[member], answers, strict=False):
                     if isinstance(answer, bytes):
                         found[cid] = Block(cid, answer)
+                    elif answer is Miss.LEAF:
+                        leaves.add(cid)
                     elif answer is not Miss.LACKS:
                         (self.unable if answer is Miss.UNABLE else self.unsure).add(member)
                 if answers[0] in (Miss.SILENT, Miss.UNABLE):
@@ -227,7 +243,7 @@ class BlockSearch:
                     self.is_fast = bytes_per_s * _PROMPT_S >= FULL_REPLY_BYTES
                 wanted[member] = wanted[member][len(answers) :]
                 for each, rest in wanted.items():
-                    wanted[each] = [cid for cid in rest if cid not in found]
+                    wanted[each] = [cid for cid in rest if cid not in found and cid not in leaves]
                 yield list(found.values())
 
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import trio
 
@@ -16,11 +16,20 @@ from node.work.batches import batched
 _PAGE_BLOCKS: Final = 64
 
 
+class SizedLink(NamedTuple):
+    """A block, and what the first link to it has stated."""
+
+    cid: bytes
+    size_bytes: int | None
+    """Of the block and all blocks below it. 0 and None mean unknown."""
+    is_leaf: bool | None
+
+
 class BlockList(ScratchTables):
     """The blocks that a walk has seen. Each is visited once. Methods raise ``StorageError``."""
 
     def __init__(self, folder: Path | None) -> None:
-        super().__init__("CREATE TABLE blocks (cid BLOB UNIQUE);", folder)
+        super().__init__("CREATE TABLE blocks (cid BLOB UNIQUE, size_bytes, is_leaf);", folder)
         self._last_row = 0
         self._unvisited: list[range] = []
         """A stack of row numbers. It grows only when a page leaves new blocks behind."""
@@ -29,8 +38,20 @@ class BlockList(ScratchTables):
         """Add those of ``cids`` that were never in the list."""
         for page in batched(cids, _PAGE_BLOCKS):
             rows = marks(len(page), "(?)")
-            self.write(f"INSERT OR IGNORE INTO blocks VALUES {rows}", [page])
+            self.write(f"INSERT OR IGNORE INTO blocks (cid) VALUES {rows}", [page])
             await trio.lowlevel.checkpoint()
+
+    async def add_sized(self, links: Iterable[SizedLink]) -> None:
+        """Do as :meth:`add`, and remember what the links state."""
+        for page in batched(links, _PAGE_BLOCKS):
+            self.write("INSERT OR IGNORE INTO blocks VALUES (?, ?, ?)", page)
+            await trio.lowlevel.checkpoint()
+
+    def take_sized(self, max_blocks: int) -> list[SizedLink]:
+        """Do as :meth:`take`, and return what the links have stated."""
+        cids = self.take(max_blocks)
+        rows = self.read(f"SELECT * FROM blocks WHERE cid IN ({marks(len(cids))})", *cids)
+        return [SizedLink(*row) for row in rows]
 
     def take(self, max_blocks: int = _PAGE_BLOCKS) -> list[bytes]:
         """Return the next page of blocks to visit.

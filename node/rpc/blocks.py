@@ -22,13 +22,15 @@ FULL_REPLY_BYTES: Final = 1024 * 1024
 MAX_BLOCKS_REPLY_BYTES: Final = 6 * 1024 * 1024
 
 
-class BlocksRequest(Struct, frozen=True):
+class BlocksRequest(Struct, frozen=True, omit_defaults=True):
     """The blocks to read. The member uses no network for them."""
 
     cids: Annotated[list[bytes], Meta(min_length=1, max_length=MAX_READ_BLOCKS)]
     is_streamed: bool = False
     """Whether the caller reads a whole file. The member then reads the blocks together, and may leave the
     check of their hashes to the caller."""
+    skips_leaves: bool = False
+    """Whether the caller wants only links. The member may then send empty data for a block without links."""
 
 
 class BlocksReply(Struct, frozen=True):
