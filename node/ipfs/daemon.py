@@ -351,6 +351,8 @@ class IPFSDaemon(IntegrityCommands):
                 raise
         else:
             self.activity.unpinned(len(cids))
+        finally:
+            self.room_requests.unpinned.send(cids)
 
     async def held(self, cid: bytes) -> HeldPin | None:
         """Return the pin of ``cid``; None if it is not pinned, or only as a part of other content."""

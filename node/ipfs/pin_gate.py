@@ -16,13 +16,20 @@ The gate also knows what an automatic collection must wait for, and whether it w
 
 6. While ``uploads_held`` runs its block, no upload runs, and no block from another member is stored.
 7. While ``keeps_copies`` is true, this peer begins to unpin no moved copy.
+8. An upload whose blocks are all pinned can step aside. Invariants 4 and 6 then no longer count it.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
-from contextlib import ExitStack, asynccontextmanager, contextmanager, nullcontext
+from contextlib import (
+    AbstractContextManager,
+    ExitStack,
+    asynccontextmanager,
+    contextmanager,
+    nullcontext,
+)
 from enum import Flag, auto
 from typing import Final, Generic, TypeVar
 
@@ -75,7 +82,7 @@ class _Lane(Generic[T]):
         """When each running call began."""
         self.ended_at = -math.inf
         """When a call last ended."""
-        self._closers = 0
+        self._closers = self._aside = 0
         self._waiting = trio.lowlevel.ParkingLot()
 
     @property
@@ -90,8 +97,21 @@ class _Lane(Generic[T]):
         finally:
             del self.calls[call]
             self.ended_at = trio.current_time()
-            if not self.calls:
+            if self.is_empty:
                 self._waiting.unpark_all()
+
+    @property
+    def is_empty(self) -> bool:
+        return len(self.calls) <= self._aside
+
+    @contextmanager
+    def one_aside(self) -> Iterator[None]:
+        self._aside += 1
+        self._waiting.unpark_all()
+        try:
+            yield
+        finally:
+            self._aside -= 1
 
     @contextmanager
     def closed(self) -> Iterator[None]:
@@ -107,7 +127,7 @@ class _Lane(Generic[T]):
             await self._waiting.park()
 
     async def until_empty(self) -> None:
-        while self.calls:
+        while not self.is_empty:
             await self._waiting.park()
 
 
@@ -177,6 +197,15 @@ class PinGate:
         with self._uploads.running(object()), self._on_failure(Leavings.FAILED_UPLOAD):
             yield
 
+    def upload_aside(self) -> AbstractContextManager[None]:
+        """Let collections go past the caller's upload during the block, which waits for a collection.
+
+        Otherwise two members whose uploads need each other's room would both wait in vain. The caller is
+        within :meth:`uploading`, and has one such block at a time. A collection may outlast the block, so
+        a pin must cover all content of the upload until the upload ends.
+        """
+        return self._uploads.one_aside()
+
     @asynccontextmanager
     async def receiving(self) -> AsyncIterator[None]:
         """Let the block store what another member sends. Raises ``DaemonBusy``."""
@@ -197,7 +226,8 @@ class PinGate:
             DaemonBusy: an upload, or a transfer of blocks from another member, outlasts ``patience_s``.
 
         """
-        began = min([math.inf, *self._uploads.calls.values(), *self._pushes.calls.values()])
+        lanes = (lane for lane in (self._uploads, self._pushes) if not lane.is_empty)
+        began = min((min(lane.calls.values()) for lane in lanes), default=math.inf)
         if trio.current_time() - began > patience_s:  # The others would probably wait in vain.
             raise DaemonBusy(f"{_UPLOAD_RUNS}; try again later")
         with self._uploads.closed():

@@ -1,6 +1,8 @@
-"""Carries the need for room from uploads, pushes and repairs to the automatic garbage collection."""
+"""Carries requests for room, and news about the garbage, to ``node.space.room_needs``."""
 
 from __future__ import annotations
+
+from collections.abc import Sequence
 
 from node.work.notice import Notice
 
@@ -13,11 +15,19 @@ class RoomRequests:
         """Sent with the missing bytes of each request, before the request is answered."""
         self.offered_bytes = 0.0
         """The most that a collection could free now. Only the collection of a managed Kubo offers any."""
+        self.removed = Notice[[bytes]]()
+        """Sent with each CID that has left the pinset. Its unpin follows later."""
+        self.unpinned = Notice[[Sequence[bytes]]]()
+        """Sent with the CIDs of each unpin that has ended. A failed unpin may have had an effect, too."""
+        self.collecting = Notice[[]]()
+        self.collected = Notice[[int]]()
+        """Sent with the bytes that a collection of a managed Kubo has kept."""
 
     def ask(self, missing_bytes: int) -> bool:
         """Note that the caller lacks ``missing_bytes`` now, and tell whether a collection is on its way.
 
         After True, the caller waits and asks again. False means that waiting cannot help.
         """
+        missing_bytes = max(missing_bytes, 1)
         self.asked.send(missing_bytes)
-        return max(missing_bytes, 1) <= self.offered_bytes
+        return missing_bytes <= self.offered_bytes
