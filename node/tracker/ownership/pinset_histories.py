@@ -20,7 +20,7 @@ from node import limits
 from node.consensus import Consensus
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
-from node.pinlist.owner_mark import NAME_PREFIX
+from node.pinlist.owner_mark import NAME_PREFIX, OWNER_MARK
 from node.pinset.stored_state import look_up
 from node.tracker.ownership.borrowed_pins import BorrowedPins
 from node.tracker.ownership.pin_record import Entry, PinRecord
@@ -136,7 +136,15 @@ class PinsetHistories:
 
     async def search(self, named_pins: Sequence[tuple[bytes, str]]) -> None:
         """Record those of a page of the daemon's pins that have this peer's name."""
-        await self._add_found([cid for cid, name in named_pins if name == self.pin_name])
+        await self._add_found([cid for cid, name in named_pins if self._is_own_name(name)])
+
+    def _is_own_name(self, name: str | None) -> bool:
+        """Tell whether this peer gave ``name`` to a pin, perhaps under an earlier identity.
+
+        Peers of several clusters may share an ordinary daemon. A managed Kubo serves only one peer, so
+        another peer ID in a name is from before a restore or a new identity.
+        """
+        return name == self.pin_name or bool(OWNER_MARK.fullmatch(name or "") and self._ipfs.kubo)
 
     async def _add_found(self, cids: Sequence[bytes]) -> None:
         await self.record.add_found(cids)
@@ -154,7 +162,7 @@ class PinsetHistories:
                 raise
             except IPFSError:  # A denylist may name this CID.
                 continue
-            if held and held.name == self.pin_name:
+            if held and self._is_own_name(held.name):
                 await self._add_found([cid])
             elif held:  # The pin is the operator's, so the next comparison need not ask again.
                 await self.record.write("DELETE FROM forgotten WHERE cid = ?", (cid,))

@@ -118,6 +118,22 @@ async def test_lost_record_is_restored_from_the_names_of_the_pins(tmp_path, auto
         assert {A} == ipfs.pinned.keys() == await _leftovers(peer)
 
 
+@pytest.mark.parametrize("is_managed", [True, False])
+async def test_pins_of_an_earlier_identity_are_taken_over_only_on_a_managed_kubo(
+    tmp_path, autojump_clock, is_managed
+) -> None:
+    async with running(tmp_path, pin("b")) as peer:
+        peer.tracker.owned_pins.histories._ipfs.kubo = object() if is_managed else None
+        peer.ipfs.pins[A] = peer.ipfs.pins[B] = KuboPin("recursive", f"raft-node {OTHER}")
+        peer.ipfs.pins[cid("c")] = KuboPin("recursive", "raft-node manual")
+        await peer.until_idle()
+        peer.consensus.unpin(pin("b"))
+        await trio.sleep(10)
+
+        assert ({A} if is_managed else set()) == await _leftovers(peer)
+        assert {A, cid("c")} | (set() if is_managed else {B}) == peer.ipfs.pinned.keys()
+
+
 async def test_leftover_is_removed_on_request_unless_it_was_adopted(
     tmp_path, autojump_clock
 ) -> None:
