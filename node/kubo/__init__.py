@@ -8,6 +8,8 @@ Its files are in the folder ``kubo`` of the peer. Invariants:
 4. The peer writes Kubo's configuration and removes its socket only while no Kubo holds the repository's lock.
 5. Kubo ends when the peer ends, also after SIGKILL. The peer goes on voting when Kubo ends.
 6. Each early exit doubles the pause before the next start, up to a limit.
+7. Only a configuration that is missing, empty, zeroed or cut off is made anew. The damaged file is kept, and
+   blocks and pins stay. ``storage_limit`` chooses the limit.
 
 ``program`` finds or installs Kubo, and ``repository`` prepares its files. ``process`` runs it once, below
 the script ``guard``. ``supervisor`` restarts it, and ``reserve`` keeps disk space for that.

@@ -9,8 +9,9 @@ import logging
 import os
 import shutil
 import time
-from collections.abc import Callable
-from contextlib import suppress
+import zlib
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,15 +22,16 @@ from node.config.settings import KuboConfig
 from node.errors import FolderError
 from node.kubo.commands import POLL_S, attempts, kubo_environment, publish, run_command
 from node.kubo.program import find_program, install_program, locked
-from node.kubo.reserve import fill_reserve, release_reserve
+from node.kubo.reserve import fill_reserve
 from node.kubo.settings import apply_settings, swarm_key
+from node.kubo.storage_limit import choose_limit, remember_limit
 
 logger = logging.getLogger(__name__)
 
 LOCK_WAIT_S: Final = 10.0
 """The wait for the lock of the repository. The Kubo of a killed peer ends within this time."""
-_SHARE_OF_FREE_SPACE: Final = 0.8
-"""``StorageMax`` of a new repository. Raft and the file system's overhead need the rest."""
+_ZEROED: Final = bytes(8)
+"""No encoding of a text has this many zeros in a row."""
 
 
 def set_up(config: KuboConfig, tell: Callable[[str], None]) -> Path:
@@ -52,7 +54,8 @@ def set_up(config: KuboConfig, tell: Callable[[str], None]) -> Path:
             program = find_program(folder) or install_program(folder, tell)
             # A link counts even without its target, which may be a volume that is not mounted yet.
             if not os.path.lexists(config.repository):
-                _create(program, config)
+                with _create(program, config) as new:
+                    publish(new, config.repository)
                 if config.folder.ipfs_pins.exists():
                     logger.warning(
                         "%s did not exist, so this peer fetches its pins from other members into a new "
@@ -77,12 +80,54 @@ def check_user(config: KuboConfig) -> None:
         )
 
 
+def renew_config(program: Path, config: KuboConfig) -> str:
+    """Replace a configuration that a crash has destroyed. Return a message for the operator if it did.
+
+    Raises:
+        FolderError: the next call continues the repair.
+
+    """
+    repository = config.repository
+    path, staged = repository / "config", repository / ".new-config"
+    try:
+        # Without the blocks, the likely cause is a disk that is not mounted.
+        if not ((repository / "blocks/SHARDING").exists() and _is_destroyed(path)):
+            return ""
+        _wait_until_unlocked(repository)
+        with locked(config.folder.kubo), _create(program, config) as new:
+            # The repository may be on another disk, where a rename cannot take the file.
+            replace_private_file(staged, (new / "config").read_text())
+        state = "missing"
+        if path.exists():
+            kept = path.rename(f"{path}.damaged-{zlib.crc32(read_limited(path)):08x}")
+            state = f"damaged, and is kept as {kept.name}"
+        publish(staged, path)
+    except OSError as error:
+        raise FolderError(f"cannot read or renew {path}: {error}") from error
+    return f"{path} was {state}. The peer made a new one; repeat any changes that you made to it"
+
+
+def _is_destroyed(path: Path) -> bool:
+    """Tell whether ``path`` is missing, empty, zeroed or cut off. Any other fault may be a typing error."""
+    if not os.path.lexists(path):
+        return True
+    data = read_limited(path)
+    with suppress(ValueError):
+        json.loads(data)
+        return False
+    text = data.replace(b"\0", b"").strip()
+    if not text or _ZEROED in data:
+        return True
+    # A file that lacks a brace in its middle still has its last one, in a line without indentation.
+    has_end = any(line[:1].strip() and line.rstrip().endswith(b"}") for line in text.splitlines())
+    return not has_end and text.count(b"{") > text.count(b"}")
+
+
 def prepare_start(config: KuboConfig) -> None:
     """Apply the peer's settings, and remove what a killed Kubo has left. Raises ``FolderError``."""
     repository = config.repository
     try:
         _wait_until_unlocked(repository)
-        release_reserve(repository)
         config.socket.unlink(missing_ok=True)
         (repository / "api").unlink(missing_ok=True)
         key = repository / "swarm.key"
@@ -98,19 +143,22 @@ def prepare_start(config: KuboConfig) -> None:
         raise FolderError(f"cannot prepare Kubo's repository: {error}") from error
 
 
-def maintain(repository: Path) -> None:
-    """Refill the reserve of a running Kubo. Raise ``FolderError`` if its repository is gone."""
+def maintain(config: KuboConfig, released_bytes: int) -> None:
+    """Refill the reserve of a running Kubo, and note its limit. Raises ``FolderError``."""
+    repository = config.repository
     if not (repository / "datastore_spec").exists():  # Kubo would still list all its pins.
         raise FolderError(f"its repository {repository} has disappeared")
-    fill_reserve(repository)
+    remember_limit(config)
+    fill_reserve(repository, released_bytes)
 
 
-def _create(program: Path, config: KuboConfig) -> None:
+@contextmanager
+def _create(program: Path, config: KuboConfig) -> Iterator[Path]:
+    """Yield a complete repository in a temporary folder."""
     new = config.folder.kubo / ".new-repo"
 
     def configure(document: dict[str, Any]) -> None:
-        limit_bytes = _SHARE_OF_FREE_SPACE * shutil.disk_usage(new).free
-        document["Datastore"]["StorageMax"] = f"{max(int(limit_bytes / 1e6), 1)}MB"
+        document["Datastore"]["StorageMax"] = choose_limit(config)
         document["Addresses"]["Gateway"] = []
         apply_settings(document, config, was_public=False)
 
@@ -124,7 +172,7 @@ def _create(program: Path, config: KuboConfig) -> None:
         _edit(new, configure)
         if config.is_private:
             replace_private_file(new / "swarm.key", swarm_key(config))
-        publish(new, config.repository)
+        yield new
     finally:
         shutil.rmtree(new, ignore_errors=True)
 
@@ -136,8 +184,14 @@ def _edit(repository: Path, change: Callable[[dict[str, Any]], None]) -> None:
         document = json.loads(data)
         before = copy.deepcopy(document)
         change(document)
-    except (FileNotFoundError, ValueError, LookupError, TypeError, AttributeError) as error:
-        raise FolderError(f"{path} is missing or damaged: {error}") from error
+    except FileNotFoundError as error:
+        raise FolderError(
+            f"{path} is missing; is its disk mounted? To get a new repository, move that folder away"
+        ) from error
+    except (ValueError, LookupError, TypeError, AttributeError) as error:
+        raise FolderError(
+            f"{path} is damaged: {error}. Correct the file, or move it away to get a new one"
+        ) from error
     # Kubo reads only UTF-8 without a BOM.
     if document != before or json.detect_encoding(data) != "utf-8":
         replace_private_file(path, json.dumps(document, indent=2))

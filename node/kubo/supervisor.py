@@ -15,8 +15,8 @@ from node.config.settings import KuboConfig
 from node.errors import IPFSUnavailable, NodeError
 from node.kubo.health import Health
 from node.kubo.process import KuboProcess, connect
-from node.kubo.repository import check_user, maintain, prepare_start, set_up
-from node.kubo.reserve import has_room_for_start
+from node.kubo.repository import check_user, maintain, prepare_start, renew_config, set_up
+from node.kubo.reserve import has_room_for_start, release_reserve
 from node.work.backoff import Backoff
 from node.work.task import TaskFailed
 from node.work.worker import Worker
@@ -60,11 +60,13 @@ class ManagedKubo:
         self.task = Worker("managed-kubo", self._step, errors=(), interval_s=0, retry=PAUSES)
         self.is_ready = False
         self.last_error = ""
-        """Why Kubo has last ended or failed to start."""
+        """Why Kubo has last ended, failed to start, or needed a repair."""
+        self.last_error_at: float | None = None
         self.health = Health()
         self._process: KuboProcess | None = None
         self._has_tried = trio.Event()
         self._answered_at = 0.0
+        self._released_bytes = 0
         self._download_pauses, self._download_at = iter(_DOWNLOAD_PAUSES), -math.inf
 
     async def connect(self) -> trio.SocketStream:
@@ -88,16 +90,20 @@ class ManagedKubo:
             error = await self._watch(self._process)
         except (NodeError, OSError) as failure:
             error = str(failure)
-        if error := error[:_MAX_ERROR_CHARS].encode(errors="replace").decode():
+        if error := _reportable(error):
             if error != self.last_error or not self.task.consecutive_failures:
                 logger.warning("the managed Kubo is down, and will be restarted: %s", error)
-            self.last_error = error
+            self.last_error, self.last_error_at = error, trio.current_time()
             await self._stop()
             self._has_tried.set()
             raise TaskFailed(error)
 
     async def _start(self) -> KuboProcess:
         program = await run_in_thread(set_up, self.config, self._allow_download)
+        self._released_bytes += await run_in_thread(release_reserve, self.config.repository)
+        if repair := _reportable(await run_in_thread(renew_config, program, self.config)):
+            logger.warning("%s", repair)
+            self.last_error, self.last_error_at = repair, trio.current_time()
         await run_in_thread(prepare_start, self.config)
         return await KuboProcess.start(program, self.config)
 
@@ -114,8 +120,8 @@ class ManagedKubo:
         while (now := trio.current_time()) < stable_at:
             if process.is_ready and stable_at == math.inf:
                 stable_at = now + STABLE_S
-                await run_in_thread(maintain, repository)
-                self.is_ready = True
+                await run_in_thread(maintain, self.config, self._released_bytes)
+                self.is_ready, self._released_bytes = True, 0
                 self._has_tried.set()
             if self.is_ready and not self.health.error:
                 self._answered_at = now
@@ -132,3 +138,7 @@ class ManagedKubo:
         process, self._process, self.is_ready = self._process, None, False
         if process is not None:
             await process.stop()
+
+
+def _reportable(text: str) -> str:
+    return text[:_MAX_ERROR_CHARS].encode(errors="replace").decode()

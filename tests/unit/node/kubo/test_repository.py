@@ -5,15 +5,16 @@ import os
 import subprocess
 import sys
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
 from node.config import Folder, load_config
 from node.errors import ConfigError, FolderError
-from node.kubo.repository import prepare_start, set_up
+from node.kubo.repository import _is_destroyed, prepare_start, renew_config, set_up
 from node.kubo.reserve import fill_reserve, has_room_for_start, release_reserve
 from node.kubo.settings import swarm_key
+from node.kubo.storage_limit import remember_limit
 from node.maintenance.folder_setup import NewPeer, create_folder
 from tests.support.kubo.stand_in import config_of, write_ipfs
 
@@ -129,9 +130,108 @@ def test_damaged_configuration_is_named_and_kept(config, text):
     (config.repository / "config").write_text(text)
     set_up(config, str)
 
-    with pytest.raises(FolderError, match="config is missing or damaged"):
+    with pytest.raises(FolderError, match=r"config is damaged.*move it away"):
         prepare_start(config)
     assert text == (config.repository / "config").read_text()
+
+
+@pytest.fixture
+def path(config, monkeypatch):
+    """The configuration of a repository with 100 MB of blocks, on a disk with 50 MB of free space."""
+    (config.repository / "blocks/AB").mkdir(parents=True)
+    (config.repository / "blocks/SHARDING").touch()
+    with (config.repository / "blocks/AB/one.data").open("wb") as block:
+        block.truncate(100_000_000)
+    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=50_000_000))
+    return config.repository / "config"
+
+
+def kept_files(config):
+    return {each.read_bytes() for each in config.repository.glob("config.damaged-*")}
+
+
+@pytest.mark.parametrize("data", [None, b"", b'{\n  "Iden', bytes(99), b"{" + bytes(99) + b"\n}"])
+def test_destroyed_configuration_is_made_anew_around_its_blocks(config, path, tools, data):
+    expected = document(config)
+    expected["Datastore"]["StorageMax"] = "120MB"
+    path.unlink() if data is None else path.write_bytes(data)
+
+    assert "made a new one" in renew_config(tools / "ipfs", config)
+
+    assert expected == document(config)
+    assert {data} - {None} == kept_files(config)
+    assert (config.repository / "blocks/AB/one.data").exists()
+    assert not renew_config(tools / "ipfs", config)
+
+
+def test_configuration_is_destroyed_wherever_it_is_cut_off(tmp_path):
+    text = json.dumps({"A": {"B": [{}, True], "C": {}}, "D": "e"}, indent=2)
+    for length in range(len(text) + 1):
+        (tmp_path / "config").write_text(text[:length])
+        assert (length < len(text)) == _is_destroyed(tmp_path / "config")
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+@pytest.mark.parametrize(
+    "typo", [(",", ""), ("},", ","), ('MB"', "MB"), ("\n}", "\n}:wq"), ("\n}", ",\n }")]
+)
+def test_typing_error_costs_no_settings(config, path, tools, typo, encoding):
+    path.write_bytes(data := path.read_text().replace(*typo, 1).encode(encoding))
+
+    assert not renew_config(tools / "ipfs", config)
+    with pytest.raises(FolderError, match=r"line \d+ column"):
+        prepare_start(config)
+    assert data == path.read_bytes()
+
+
+@pytest.mark.parametrize(
+    "step", ["_wait_until_unlocked", "run_command", "replace_private_file", "publish"]
+)
+def test_interrupted_renewal_is_finished_by_the_next_start(config, path, tools, step):
+    path.write_bytes(b"{")
+    failing = patch(f"node.kubo.repository.{step}", side_effect=OSError("no space"))
+    with failing, pytest.raises(FolderError, match="no space"):
+        renew_config(tools / "ipfs", config)
+
+    assert renew_config(tools / "ipfs", config)
+    assert ({b"{"}, {"Type": "none"}) == (kept_files(config), document(config)["Routing"])
+
+
+def test_second_damage_keeps_the_first_damaged_file(config, path, tools):
+    for data in (b"{", b""):
+        path.write_bytes(data)
+        renew_config(tools / "ipfs", config)
+
+    assert {b"{", b""} == kept_files(config)
+
+
+def test_disk_that_is_not_mounted_is_not_taken_for_damage(config, path, tools, tmp_path):
+    path.unlink()
+    path.symlink_to(tmp_path / "volume/config")
+    with pytest.raises(FolderError):
+        renew_config(tools / "ipfs", config)
+    assert path.is_symlink()
+
+    config.repository.rename(tmp_path / "unmounted")
+    config.repository.mkdir()
+    assert not renew_config(tools / "ipfs", config)
+    with pytest.raises(FolderError, match="is its disk mounted"):
+        prepare_start(config)
+
+
+@pytest.mark.parametrize(
+    ("limit", "place", "expected"),
+    [("1.5 TiB", "../old", "1.5 TiB"), ("much", "repo.old", "120MB"), (7, "repo.old", "120MB")],
+)
+def test_repository_that_was_moved_away_does_not_shrink_the_limit(
+    config, path, limit, place, expected
+):
+    path.write_text(json.dumps({"Datastore": {"StorageMax": limit}}))
+    remember_limit(config)
+    config.repository.rename(config.folder.kubo / place)
+    set_up(config, str)
+
+    assert expected == document(config)["Datastore"]["StorageMax"]
 
 
 def test_link_to_a_missing_volume_is_not_replaced(config, tmp_path):
@@ -233,9 +333,24 @@ def test_restarts_on_a_disk_that_fills_again_never_use_the_reserve_up(tmp_path, 
         "shutil.disk_usage", lambda _: SimpleNamespace(free=room_bytes - reserved_bytes())
     )
     while has_room_for_start(tmp_path):
-        release_reserve(tmp_path)
+        released_bytes = release_reserve(tmp_path)
         assert 0 == reserved_bytes()
-        fill_reserve(tmp_path)
-        room_bytes, restarts = reserved_bytes(), restarts + 1  # Blocks take all the rest.
+        fill_reserve(tmp_path, released_bytes)
+        room_bytes, restarts = reserved_bytes(), restarts + 1  # Another program takes the rest.
 
     assert (6, 6 << 20) == (restarts, reserved_bytes())
+
+
+@pytest.mark.slow
+def test_reserve_survives_restarts_and_leaves_raft_its_room(tmp_path, monkeypatch):
+    def reserved_bytes():
+        return sum(path.stat().st_size for path in tmp_path.iterdir())
+
+    def restart(room_mib):
+        monkeypatch.setattr(
+            "shutil.disk_usage", lambda _: SimpleNamespace(free=(room_mib << 20) - reserved_bytes())
+        )
+        fill_reserve(tmp_path, release_reserve(tmp_path))
+        return reserved_bytes() >> 20
+
+    assert [0, 2, 16, 14, 14, 14, 14, 16] == list(map(restart, [18, 50, 64, 16, 16, 16, 20, 64]))

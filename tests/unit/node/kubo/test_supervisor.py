@@ -59,7 +59,7 @@ def _without_io(monkeypatch):
     monkeypatch.setattr(supervisor, "run_in_thread", call)
     monkeypatch.setattr(supervisor, "set_up", lambda *_: None)
     monkeypatch.setattr(supervisor, "prepare_start", lambda _: None)
-    monkeypatch.setattr(supervisor, "maintain", lambda _: None)
+    monkeypatch.setattr(supervisor, "maintain", lambda *_: None)
     monkeypatch.setattr(supervisor, "time", SimpleNamespace(monotonic=trio.current_time))
 
 
