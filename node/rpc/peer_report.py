@@ -127,6 +127,8 @@ class ContentReport:
     """What holds its automatic garbage collection back. Releases up to 0.4 leave this empty."""
     kubo: KuboReport | None = None
     """None unless its Kubo is managed."""
+    why_waiting: str = ""
+    """Advice if its pins wait for room although it is not full. Releases up to 0.5 leave this empty."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
