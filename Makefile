@@ -148,6 +148,7 @@ chaos: $(VENV)/.dev
 	@$(BIN)/python -m tests.system.chaos --minutes $(MINUTES) $(ARGS)
 
 # Five real peers with Kubo under uploads, moves, kills, lost machines and damaged blocks. Needs root and go.
+# ARGS=--managed runs managed members on small disks.
 chaos-content: $(VENV)/.dev
 	@$(BIN)/python -m tests.system.content_chaos --minutes $(MINUTES) $(ARGS)
 

@@ -6,4 +6,7 @@
 
 A hard run has two groups of ``sites``, and the ``hard_pins`` of unusual ``dags``. It ends with ``scenes``,
 in which the ``observer`` collects facts for the judges in ``harm``.
+
+A managed run has ``managed_machines``, each on a ``small_disk``, and the clients of ``managed_workload``.
+It ends with the ``recovery``, and is also judged by the ``space_rules``.
 """

@@ -2,6 +2,7 @@
 
 The run fails if a file is lost or short of copies, a daemon crashes, Kubo swells, or a move never ends.
 It also fails if a drain goes wrong while the faults pause, or if it had no upload or no fault.
+A managed run also fails if content takes a disk below half of the floor, or if space never was short.
 After a failure, the journal, the logs and the disks are kept.
 A seed reproduces the random choices, but not the timing.
 """
@@ -34,6 +35,7 @@ _SHOWN_PROBLEMS: Final = 10
 _WORK: Final = (
     *("upload", "second upload", "new factor", "new holders", "drain", "drain under faults"),
     *("cluster's collection", "Kubo's collection", "rebalance"),
+    *("version", "temporary upload", "oversized upload", "removal of a pin", "last upload"),
 )
 
 
@@ -45,9 +47,10 @@ def _arguments(argv: Sequence[str]) -> argparse.Namespace:
     add("--minutes", type=float, required=True, help="of clients and faults")
     add("--seed", type=int, help="of the faults and clients [random]")
     add("--settle-seconds", type=float, default=300, help="longest wait for all copies [300]")
-    add("--scrub-interval", type=parse_duration, default=30, help="0s is off [30s]")
-    add("--repair-after", type=parse_duration, default=10, help="0s is off [10s]")
+    add("--scrub-interval", type=parse_duration, help="0s is off [30s; see --managed]")
+    add("--repair-after", type=parse_duration, help="0s is off [10s; see --managed]")
     add("--hard", action="store_true", help="two groups, unusual content, and all checks of harm")
+    add("--managed", action="store_true", help="small disks; default settings unless --hard")
     add("--without", action="append", choices=UNUSUAL, default=[], help="leave out this DAG")
     add("--scene", action="append", choices=CHECKS, help="play only this scene of a hard run")
     source = parser.add_mutually_exclusive_group().add_argument
@@ -55,6 +58,11 @@ def _arguments(argv: Sequence[str]) -> argparse.Namespace:
     source("--fault", action="append", help="seed this fault of tests/simulation/content/faults.py")
     add("--keep", action="store_true", help="keep the folder of a good run too")
     arguments = parser.parse_args(argv)
+    if arguments.hard or not arguments.managed:
+        parser.set_defaults(scrub_interval=30, repair_after=10)
+        arguments = parser.parse_args(argv)
+    if arguments.managed and arguments.scene:
+        parser.error("a managed run has no scenes")
     if arguments.source and not (arguments.source / "node" / "__main__.py").exists():
         parser.error(f"{arguments.source} is no checkout of this project")
     if arguments.hard and not (arguments.scrub_interval and arguments.repair_after):
@@ -73,7 +81,8 @@ def _program(arguments: argparse.Namespace) -> tuple[str, ...]:
 
 def _main(argv: Sequence[str]) -> int:
     arguments = _arguments(argv)
-    missing = missing_for_nat() if arguments.hard else missing_for_namespaces()
+    has_router = arguments.hard and not arguments.managed
+    missing = missing_for_nat() if has_router else missing_for_namespaces()
     missing = missing or (None if go_command() else "go is not installed")
     if missing is not None:
         sys.stderr.write(f"content chaos cannot run here: {missing}\n")
@@ -88,6 +97,7 @@ def _main(argv: Sequence[str]) -> int:
         repair_after_s=arguments.repair_after,
         program=_program(arguments),
         is_hard=arguments.hard,
+        is_managed=arguments.managed,
         dags=tuple(name for name in UNUSUAL if name not in arguments.without),
         scenes=tuple(arguments.scene or CHECKS),
     )
@@ -97,7 +107,8 @@ def _main(argv: Sequence[str]) -> int:
 
     counts = journal.counts
     for kind in _WORK:
-        _say(f"  {kind}: {counts[kind]} done, {counts[f'{kind} failed']} not")
+        if counts[kind] or counts[f"{kind} failed"]:
+            _say(f"  {kind}: {counts[kind]} done, {counts[f'{kind} failed']} not")
     _say(f"  faults: {', '.join(f'{counts[kind]} {kind}' for kind in FAULTS)}")
     for note in journal.notes:
         _say(f"  {note}")

@@ -20,13 +20,19 @@ from pinstate.cid import cid_text, parse_cid
 from tests.support.processes.cluster import connect, made_cluster
 from tests.support.processes.daemons import Daemon
 from tests.support.processes.kubo import Kubo
-from tests.system.content_chaos.disks import multihash_of, read_good, unmount_blocks, write_limit
+from tests.system.content_chaos.disks import (
+    leave_free,
+    multihash_of,
+    read_good,
+    unmount_blocks,
+    write_limit,
+)
 from tests.system.content_chaos.harm import Work
 from tests.system.content_chaos.last_copies import Placement, Store
 from tests.system.content_chaos.sites import Site
 
 _PATIENCE_S: Final = 10.0
-_TIMERS: Final = {
+RAFT_TIMERS: Final = {
     # Ten daemons share the cores.
     "CLUSTER_RAFT_HEARTBEATTIMEOUT": "3s",
     "CLUSTER_RAFT_ELECTIONTIMEOUT": "3s",
@@ -37,18 +43,27 @@ _TIMERS: Final = {
 class Failed(Exception):
     """A request got an error, or no answer."""
 
+    def __init__(self, text: str, status: int | None = None) -> None:
+        super().__init__(text)
+        self.status = status
+
 
 @contextmanager
-def _answer(url: str, method: str, timeout_s: float, **more: Any) -> Iterator[httpx.Response]:
+def _answer(
+    url: str, method: str, timeout_s: float, socket: Path | None = None, **more: Any
+) -> Iterator[httpx.Response]:
+    # Loading the certificates of the system takes 40 ms, and this is HTTP.
+    transport = httpx.HTTPTransport(verify=False, uds=socket and str(socket))
     try:
         with (
-            # Loading the certificates of the system takes 40 ms, and this is HTTP.
-            httpx.Client(timeout=timeout_s, trust_env=False, verify=False) as http,  # noqa: S501
+            httpx.Client(timeout=timeout_s, trust_env=False, transport=transport) as http,
             http.stream(method, url, **more) as answer,
         ):
             if answer.is_error:
                 answer.read()
-                raise Failed(f"{answer.status_code} {answer.text.strip()[:300]}")
+                raise Failed(
+                    f"{answer.status_code} {answer.text.strip()[:300]}", answer.status_code
+                )
             yield answer
     except httpx.TransportError as error:
         raise Failed(repr(error)) from error
@@ -111,7 +126,12 @@ class Machine:
 
     def ask_kubo(self, command: str, *, timeout_s: float = _PATIENCE_S, **query: Any) -> bytes:
         """Run a command of Kubo's API. Return the body, or raise ``Failed``."""
-        return _request(f"{self._kubo_url}/api/v0/{command}", "POST", timeout_s, params=query)
+        url = f"{self._kubo_url}/api/v0/{command}"
+        return _request(url, "POST", timeout_s, socket=self._kubo_socket, params=query)
+
+    @property
+    def _kubo_socket(self) -> Path | None:
+        return None
 
     @property
     def _kubo_url(self) -> str:
@@ -120,7 +140,7 @@ class Machine:
     def put_blocks(self, car: bytes) -> None:
         """Store the blocks of a CAR file in Kubo without a pin, or raise ``Failed``."""
         url = f"{self._kubo_url}/api/v0/dag/import?pin-roots=false"
-        _request(url, "POST", 60, files={"file": car})
+        _request(url, "POST", 60, socket=self._kubo_socket, files={"file": car})
 
     def work(self) -> Work:
         """Return what Kubo has counted since its start, or raise ``Failed``."""
@@ -141,6 +161,12 @@ class Machine:
         else:
             write_limit(self.kubo.folder, limit_bytes)
 
+    def restore_space(self) -> None:
+        """Return to the limit and the disk of the site, or raise ``Failed``."""
+        self.set_limit(self.site.limit_bytes)
+        if self.site.has_own_disk and not leave_free(self.kubo.folder, None):
+            raise Failed(f"the disk of {self} cannot be resized")
+
     def kubo_peak_bytes(self) -> int:
         """Return the most memory that the Kubo process has had; 0 if it has ended."""
         if self.kubo.process is None or self.kubo.process.poll() is not None:
@@ -148,10 +174,12 @@ class Machine:
         status = Path(f"/proc/{self.kubo.process.pid}/status").read_text()
         return sum(int(kib) * 1024 for kib in re.findall(r"VmHWM:\s*(\d+)", status))
 
-    def read(self, root: bytes, path: str) -> bytes | None:
+    def read(self, root: bytes, path: str, **query: Any) -> bytes | None:
         """Return what Kubo gives for a file without the network; None for an error."""
         try:
-            return self.ask_kubo("cat", arg=cid_text(root) + path, offline="true", timeout_s=60)
+            return self.ask_kubo(
+                "cat", arg=cid_text(root) + path, offline="true", timeout_s=60, **query
+            )
         except Failed:
             return None
 
@@ -191,6 +219,10 @@ class Machine:
         if kubo:
             self.is_kubo_up = False
             self.kubo.kill()
+
+    def freeze(self) -> None:
+        """Stop the peer for good, and leave its Kubo running."""
+        self.kill(peer=True, kubo=False)
 
     def start(self) -> None:
         """Start the daemons that are down."""
@@ -298,7 +330,7 @@ def open_machines(
     with ExitStack() as stack:
         kubos = [s.start_kubo(folder / f"ipfs-of-node-{n}", stack) for n, s in enumerate(sites, 1)]
         connect(kubos)
-        made = made_cluster(folder, kubos, ["python"] * len(sites), _TIMERS | dict(environment))
+        made = made_cluster(folder, kubos, ["python"] * len(sites), RAFT_TIMERS | dict(environment))
         cluster = stack.enter_context(made)
         daemons = cluster.members
         for daemon, site in zip(daemons, sites, strict=True):

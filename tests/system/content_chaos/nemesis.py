@@ -23,7 +23,9 @@ from tests.system.content_chaos.disks import (
 from tests.system.content_chaos.journal import Journal
 from tests.system.content_chaos.last_copies import Placement, Store, below, is_expendable
 from tests.system.content_chaos.machines import Failed, Machine, Machines
+from tests.system.content_chaos.plan import Plan
 from tests.system.content_chaos.sites import OFFICE, OFFSITE
+from tests.system.content_chaos.space_rules import FLOOR_BYTES
 from tests.system.content_chaos.uploads import Upload
 from tests.system.content_chaos.vitals import Vitals
 from tests.system.content_chaos.workload import Workload
@@ -38,10 +40,15 @@ OUTAGE: Final = "group down"
 DISK_FULL: Final = "disk full"
 LOW_LIMIT: Final = "limit lowered"
 _SHORTAGES: Final = (DISK_FULL, LOW_LIMIT)
-FAULTS: Final = (*_KILLS, *_LOSSES, *DAMAGES, UNREADABLE, OUTAGE, *_SHORTAGES)
+SPACE_TAKEN: Final = "space taken"
+FAULTS: Final = (*_KILLS, *_LOSSES, *DAMAGES, UNREADABLE, OUTAGE, *_SHORTAGES, SPACE_TAKEN)
 _DECK: Final = (*_KILLS, *_KILLS, *_LOSSES, *DAMAGES * 5)
 """Each kind comes up once in a while, also in a short run."""
 _HARD_DECK: Final = (*_DECK, OUTAGE, *[UNREADABLE] * 3, DISK_FULL, *_SHORTAGES)
+_NO_FAULT: Final = "no fault"
+_MANAGED_DECK: Final = (*_KILLS, *[SPACE_TAKEN] * 3, *[_NO_FAULT] * 9)
+"""A restart retries all pins, so frequent kills would hide a member that is stuck."""
+_HARD_MANAGED_DECK: Final = (*_DECK, UNREADABLE, *[SPACE_TAKEN] * 5)
 
 _MAX_DOWN: Final = 2
 """Of five machines, so that a majority and three holders remain. Only an outage of a group takes more."""
@@ -54,6 +61,8 @@ _SHORTAGE_S: Final = (8, 40)
 """Shorter and longer than ``repair_after``."""
 _FREE_BYTES: Final = (0, 0, 100_000)
 """A full disk may still take small blocks."""
+_LEFT_FLOORS: Final = (0.3, 0.9, 1.1, 1.4)
+"""What the other program leaves free, as a multiple of the floor."""
 _BELIEVED_S: Final = 10.0
 """Members may believe the last answer of a lost machine for 5 s. This has a margin."""
 _TRIES: Final = 5
@@ -61,7 +70,9 @@ _MAX_POSTPONED: Final = 2
 
 
 class Nemesis:
-    def __init__(self, machines: Machines, workload: Workload, journal: Journal, seed: int) -> None:
+    def __init__(
+        self, machines: Machines, workload: Workload, journal: Journal, plan: Plan
+    ) -> None:
         self.links = workload.links
         self.vitals = Vitals(machines, journal)
         self.short_until: dict[Machine, float] = {}
@@ -69,7 +80,9 @@ class Nemesis:
         self._machines = machines
         self._workload = workload
         self._journal = journal
-        self._dice = random.Random(seed)
+        self._dice = random.Random(plan.seed)
+        decks = (_MANAGED_DECK, _HARD_MANAGED_DECK) if plan.is_managed else (_DECK, _HARD_DECK)
+        self._whole_deck = decks[plan.is_hard]
         self._deck: list[str] = []
         self._postponed: list[str] = []
         """Losses that would have destroyed a last copy. They are tried again at each turn."""
@@ -115,11 +128,15 @@ class Nemesis:
                 with suppress(Failed):
                     self.restore_space(machine)
 
+    def unfinished_faults(self) -> list[str]:
+        """End the faults that are due, and describe those that still have an effect."""
+        self.end_due_faults()
+        down = [f"{machine} is down" for machine in self._machines.all if not machine.is_up]
+        return down + [f"{machine} lacks space" for machine in self.short_until]
+
     def restore_space(self, machine: Machine) -> None:
         """Give ``machine`` the limit and the disk of its site, or raise ``Failed``."""
-        machine.set_limit(machine.site.limit_bytes)
-        if machine.site.has_own_disk and not leave_free(machine.kubo.folder, None):
-            raise Failed(f"the disk of {machine} cannot be resized")
+        machine.restore_space()
         self.short_until.pop(machine, None)
         self._journal.write("space restored", str(machine))
 
@@ -146,17 +163,18 @@ class Nemesis:
         if self._postponed and self._destroy(self._postponed[0]):
             del self._postponed[0]
             return
-        deck = _HARD_DECK if self._workload.hard_pins else _DECK
-        self._deck = self._deck or self._dice.sample(deck, len(deck))
+        self._deck = self._deck or self._dice.sample(self._whole_deck, len(self._whole_deck))
         kind = self._deck.pop()
         if kind in _KILLS:
             self._kill(kind)
         elif kind in _SHORTAGES:
             with suppress(Failed):
                 self._take_space(kind)
+        elif kind == SPACE_TAKEN:
+            self._run_other_program()
         elif kind == OUTAGE:
             self._outages = self._outages or [self._dice.choice(_OUTAGE_S)]
-        elif not self._destroy(kind) and kind in _LOSSES:
+        elif kind != _NO_FAULT and not self._destroy(kind) and kind in _LOSSES:
             self._postponed = [*self._postponed, kind][:_MAX_POSTPONED]
 
     def _victims(self) -> list[Machine]:
@@ -186,6 +204,17 @@ class Nemesis:
         elif not leave_free(machine.kubo.folder, self._dice.choice(_FREE_BYTES)):
             return
         self._journal.write(kind, f"{machine}, for {short_s} s")
+
+    def _run_other_program(self) -> None:
+        """Take space on one disk, or on so many that an upload cannot get two copies."""
+        dice = self._dice
+        for machine in dice.sample(self._machines.living(), dice.choice((1, 1, 1, 4))):
+            left_bytes = int(dice.choice(_LEFT_FLOORS) * FLOOR_BYTES)
+            short_s = dice.choice(_SHORTAGE_S)
+            machine.disk.take(left_bytes)
+            self.short_until[machine] = time.monotonic() + short_s
+            details = f"{machine}, down to {left_bytes / 1e6:.0f} MB, for {short_s} s"
+            self._journal.write(SPACE_TAKEN, details)
 
     def _stop_group(self, group: str, down_s: int) -> bool:
         if not all(m.is_up for m in self._machines.all if m.site.group != group):
@@ -243,7 +272,8 @@ class Nemesis:
 
     def _look(self) -> tuple[list[Upload], Mapping[str, Store], Callable[..., bool]]:
         """Return the uploads, the stores, and the judge of ``(upload, block, victim)``."""
-        uploads, pinset = list(self._workload.acknowledged), self._machines.pinset()
+        uploads = self._workload.acknowledged + self._workload.temporary
+        pinset = self._machines.pinset()
         stores = {}
         for machine in self._machines.all:
             stores[machine.peer_id] = (

@@ -13,15 +13,27 @@ class Plan:
     seconds: float
     settle_s: float
     """The longest wait for all copies after the last fault."""
-    scrub_interval_s: float
-    repair_after_s: float
+    scrub_interval_s: float | None
+    repair_after_s: float | None
+    """For both, None leaves the value that ``init`` writes."""
     program: tuple[str, ...]
     """The command that starts a peer."""
     is_hard: bool
+    is_managed: bool
     dags: tuple[str, ...]
     """The names of the unusual DAGs that a hard run pins."""
     scenes: tuple[str, ...]
     """The names of the scenes with which a hard run ends."""
+
+    @property
+    def has_scenes(self) -> bool:
+        """The scenes need two groups, pebble, and Kubos that the run starts itself."""
+        return self.is_hard and not self.is_managed
+
+    @property
+    def destroys_blocks(self) -> bool:
+        """With the default settings, the scrub and the repair would come after the end of the run."""
+        return self.is_hard or not self.is_managed
 
     @property
     def retry_interval_s(self) -> float:
@@ -31,7 +43,7 @@ class Plan:
     @property
     def pin_timeout_s(self) -> float:
         """A retry without a pause shows only if an attempt is much shorter than the interval."""
-        return 6 if self.is_hard else 20
+        return 6 if self.has_scenes else 20
 
     @property
     def rest_s(self) -> float:
@@ -40,11 +52,15 @@ class Plan:
 
     @property
     def environment(self) -> dict[str, str]:
-        return {
-            "CLUSTER_RAFTNODE_SCRUBINTERVAL": f"{self.scrub_interval_s}s",
-            "CLUSTER_RAFTNODE_REPAIRAFTER": f"{self.repair_after_s}s",
-            "CLUSTER_PINRECOVERINTERVAL": f"{self.retry_interval_s}s",
-            "CLUSTER_IPFSHTTP_PINTIMEOUT": f"{self.pin_timeout_s}s",
-            # The watermark is low, so that members are above it in a short run, too.
-            "CLUSTER_RAFTNODE_GCWATERMARK": "5" if self.is_hard else "0",
+        times_s = {
+            "CLUSTER_RAFTNODE_SCRUBINTERVAL": self.scrub_interval_s,
+            "CLUSTER_RAFTNODE_REPAIRAFTER": self.repair_after_s,
         }
+        if self.destroys_blocks:
+            times_s["CLUSTER_PINRECOVERINTERVAL"] = self.retry_interval_s
+            times_s["CLUSTER_IPFSHTTP_PINTIMEOUT"] = self.pin_timeout_s
+        environment = {name: f"{time_s}s" for name, time_s in times_s.items() if time_s is not None}
+        if not self.is_managed:
+            # The watermark is low, so that members are above it in a short run, too.
+            environment["CLUSTER_RAFTNODE_GCWATERMARK"] = "5" if self.is_hard else "0"
+        return environment

@@ -12,8 +12,11 @@ from pinstate.cid import cid_text
 from tests.system.content_chaos.hard_pins import HardPins
 from tests.system.content_chaos.journal import Journal
 from tests.system.content_chaos.machines import Failed, Machines, open_machines
+from tests.system.content_chaos.managed_machines import ManagedMachines, open_managed_machines
+from tests.system.content_chaos.managed_workload import ManagedWorkload
 from tests.system.content_chaos.nemesis import FAULTS, Nemesis
 from tests.system.content_chaos.plan import Plan
+from tests.system.content_chaos.recovery import Recovery
 from tests.system.content_chaos.scenes import Scenes
 from tests.system.content_chaos.sites import open_sites
 from tests.system.content_chaos.verdict import Verdict, is_settled, judge
@@ -25,38 +28,74 @@ _MAX_STATUSES: Final = 20
 
 def run(plan: Plan, journal: Journal) -> Verdict:
     """Run a cluster in network namespaces of its own."""
-    with (
-        open_sites(is_hard=plan.is_hard) as sites,
-        open_machines(plan.folder, sites, plan.program, plan.environment) as machines,
-    ):
-        for machine in machines.all:
-            journal.write("member", f"{machine}, {machine.peer_id}, {machine.kubo.folder.name}")
-        hard_pins = HardPins(machines, plan.seed, plan.dags) if plan.is_hard else None
-        workload = Workload(machines, journal, plan.seed, plan.seconds, hard_pins)
-        nemesis = Nemesis(machines, workload, journal, plan.seed)
-        scenes = hard_pins and Scenes(plan, machines, workload, nemesis, journal)
-        if scenes:
-            scenes.play(scenes.add_pins)
-        _run_clients_and_faults(plan, workload, nemesis)
-        if scenes:
-            scenes.play(scenes.complete_cluster)
-        has_settled = _settle(plan, machines, workload, nemesis, journal)
-        if scenes:
-            scenes.play_checks()
-        if has_settled:
+    with open_sites(is_hard=plan.is_hard, is_managed=plan.is_managed) as sites:
+        if plan.is_managed:
+            opened = open_managed_machines(plan, sites, journal)
+        else:
+            opened = open_machines(plan.folder, sites, plan.program, plan.environment)
+        with opened as machines:
+            for machine in machines.all:
+                journal.write("member", f"{machine}, {machine.peer_id}, {machine.kubo.folder.name}")
+            return (_run_managed if plan.is_managed else _run_unmanaged)(plan, machines, journal)
+
+
+def _run_unmanaged(plan: Plan, machines: Machines, journal: Journal) -> Verdict:
+    hard_pins = HardPins(machines, plan.seed, plan.dags) if plan.is_hard else None
+    workload = Workload(machines, journal, plan.seed, plan.seconds, hard_pins)
+    nemesis = Nemesis(machines, workload, journal, plan)
+    scenes = hard_pins and Scenes(plan, machines, workload, nemesis, journal)
+    if scenes:
+        scenes.play(scenes.add_pins)
+    _run_clients_and_faults(plan, workload, nemesis)
+    if scenes:
+        scenes.play(scenes.complete_cluster)
+    has_settled = _settle(plan, machines, workload, nemesis, journal)
+    if scenes:
+        scenes.play_checks()
+    verdict = _finish(plan, machines, workload, nemesis, journal, has_settled=has_settled)
+    if scenes:
+        verdict.errors += scenes.errors
+        verdict.harms += scenes.harms
+    return verdict
+
+
+def _run_managed(plan: Plan, machines: ManagedMachines, journal: Journal) -> Verdict:
+    workload = ManagedWorkload(machines, journal, plan)
+    nemesis = Nemesis(machines, workload, journal, plan)
+    recovery = Recovery(plan, machines, workload, nemesis, journal)
+    if plan.is_hard:
+        recovery.add_unusual_pins()
+    _run_clients_and_faults(plan, workload, nemesis)
+    recovery.make_room()
+    if has_settled := _settle(plan, machines, workload, nemesis, journal):
+        recovery.check_uploads()
+    verdict = _finish(plan, machines, workload, nemesis, journal, has_settled=has_settled)
+    recovery.add_to(verdict)
+    return verdict
+
+
+def _finish(
+    plan: Plan,
+    machines: Machines,
+    workload: Workload,
+    nemesis: Nemesis,
+    journal: Journal,
+    *,
+    has_settled: bool,
+) -> Verdict:
+    """Make the last faults, wait for all copies again, and judge what all kinds of runs share."""
+    if has_settled:
+        if plan.destroys_blocks:
             nemesis.make_last_faults()
-            has_settled = _settle(plan, machines, workload, nemesis, journal)
-        verdict = _judge(machines, workload, nemesis)
-        verdict.faults = sum(journal.counts[kind] for kind in FAULTS)
-        verdict.errors += nemesis.vitals.crashes + workload.errors
-        verdict.harms += nemesis.vitals.harms()
-        journal.note(f"Kubo's peak memory: {max(nemesis.vitals.peak_bytes.values()) / 1e6:.0f} MB")
-        if scenes:
-            verdict.errors += scenes.errors
-            verdict.harms += scenes.harms
-        if not has_settled:
-            verdict.errors.append("pins still lack copies or are being moved; see the journal")
-        return verdict
+        has_settled = _settle(plan, machines, workload, nemesis, journal)
+    verdict = _judge(machines, workload, nemesis)
+    verdict.faults = sum(journal.counts[kind] for kind in FAULTS)
+    verdict.errors += nemesis.vitals.crashes + workload.errors
+    verdict.harms += nemesis.vitals.harms()
+    journal.note(f"Kubo's peak memory: {max(nemesis.vitals.peak_bytes.values()) / 1e6:.0f} MB")
+    if not has_settled:
+        verdict.errors.append("pins still lack copies or are being moved; see the journal")
+    return verdict
 
 
 def _run_clients_and_faults(plan: Plan, workload: Workload, nemesis: Nemesis) -> None:
@@ -102,14 +141,14 @@ def _settle(
 
 
 def _judge(machines: Machines, workload: Workload, nemesis: Nemesis) -> Verdict:
-    """Judge the disks as they are now. The peers end first, so that no copy moves during the reads."""
+    """Judge the disks as they are now. The peers stop first, so that no copy moves during the reads."""
     try:
         pinset = machines.pinset()
     except Failed as error:
         return Verdict(errors=[f"no peer returns the pinset after the faults: {error}"])
     living = {machine.peer_id: machine for machine in machines.living()}
     for machine in living.values():
-        machine.kill(peer=True, kubo=False)
+        machine.freeze()
     nemesis.watch()
     stores = machines.stores()
     return judge(

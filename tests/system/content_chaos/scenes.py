@@ -98,7 +98,7 @@ class Scenes:
 
     def complete_cluster(self) -> None:
         """Get five running members, and a pinset in which the content of each pin is known."""
-        self._need(self._absent_machines)
+        self._need(self._nemesis.unfinished_faults)
         known = {upload.root for upload in self._workload.acknowledged} | self._pins.hopeless.keys()
         self._need(lambda: self._pins.unpin(*self._machines.pinset().keys() - known))
         self._need(lambda: [] if self._workload.cancel_drains() else ["a member is still drained"])
@@ -125,7 +125,7 @@ class Scenes:
         finally:
             for machine in away:
                 machine.start()
-        self._need(self._absent_machines)
+        self._need(self._nemesis.unfinished_faults)
 
         def lost_groups() -> list[str]:
             return harm.lost_groups(before, observer.allocated_copies(*before), groups)
@@ -324,11 +324,6 @@ class Scenes:
     def _notice_s(self) -> float:
         """The time in which the scrub meets a fault twice, and a count shows it."""
         return 2 * self._plan.scrub_interval_s + _COUNT_S
-
-    def _absent_machines(self) -> list[str]:
-        self._nemesis.end_due_faults()
-        down = [f"{machine} is down" for machine in self._machines.all if not machine.is_up]
-        return down + [f"{machine} lacks space" for machine in self._nemesis.short_until]
 
     def _need(self, check: Check) -> None:
         if problems := self._observer.wait(check, self._plan.settle_s):

@@ -19,6 +19,8 @@ from tests.system.interop_cluster.nat import Nat, make_public, move_behind, port
 OFFICE: Final = "office"
 OFFSITE: Final = "offsite"
 _SLOW_LINK: Final = "rate 6mbit burst 32kb latency 50ms"
+_SMALL_DISKS: Final = ((191, 0), (300, 90_000_000), (220, 0), (260, 0), (350, 0))
+"""The MiB and the limit of each managed member. On such disks, the floor comes before the default limit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,9 +32,11 @@ class Site:
     """The office can dial both daemons through it. The clients' requests do not pass it."""
     has_pebble: bool = False
     limit_bytes: int = 10**10
-    """Kubo's ``StorageMax``."""
+    """Kubo's ``StorageMax``. With 0, a managed Kubo keeps the limit that its peer has chosen."""
     has_own_disk: bool = False
     """Whether the block files are on a file system that a fault can fill."""
+    disk_mib: int = 0
+    """The size of the one disk of a managed member."""
 
     @property
     def group(self) -> str:
@@ -75,9 +79,13 @@ class Site:
 
 
 @contextmanager
-def open_sites(*, is_hard: bool) -> Iterator[list[Site]]:
+def open_sites(*, is_hard: bool, is_managed: bool) -> Iterator[list[Site]]:
     """Yield five sites. The calling thread is in the network of the office during the block."""
     with closing(open_namespace(ADDRESS)) as public, public.entered(), ExitStack() as stack:
+        if is_managed:
+            keep_mounts_private()
+            yield [Site(public, disk_mib=mib, limit_bytes=limit) for mib, limit in _SMALL_DISKS]
+            return
         if not is_hard:
             yield [Site(public)] * 5
             return

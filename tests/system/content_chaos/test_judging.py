@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import hashlib
+import os
 import random
+import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from node.ipfs.dag_pb import Kind, Link, Node, UnixFS, encode_node
 from node.ipfs.hashes import is_intact
 from pinstate.cid import raw_sha256_cid
-from tests.system.content_chaos import dags, harm
+from tests.system.content_chaos import dags, harm, space_rules
 from tests.system.content_chaos.disks import (
     DAMAGES,
     UNREADABLE,
@@ -22,6 +25,7 @@ from tests.system.content_chaos.disks import (
     learn_links,
     read_good,
 )
+from tests.system.content_chaos.journal import Journal
 from tests.system.content_chaos.last_copies import (
     EVERYWHERE,
     Placement,
@@ -29,6 +33,10 @@ from tests.system.content_chaos.last_copies import (
     below,
     is_expendable,
 )
+from tests.system.content_chaos.machines import Failed
+from tests.system.content_chaos.managed_workload import ManagedWorkload
+from tests.system.content_chaos.small_disk import SmallDisk
+from tests.system.content_chaos.space_rules import MIB, Sample
 from tests.system.content_chaos.uploads import Upload, content, make_upload
 from tests.system.content_chaos.verdict import Verdict, is_settled, judge, without_whole_copy
 
@@ -352,3 +360,91 @@ def test_rest_allows_only_the_walks_that_the_intervals_explain(
     assert not harm.unrest("a", harm.Work(walks * PIN.calls, walks * PIN.read_bytes), allowed)
     assert harm.unrest("a", harm.Work((walks + 1) * PIN.calls, 0), allowed)
     assert harm.unrest("a", harm.Work(0, (walks + 1) * PIN.read_bytes), allowed)
+
+
+# -- managed runs
+
+
+def sample(free_mib: int, content_mib: int = 50, new_mib: int = 20, limit_mib: int = 200) -> Sample:
+    return Sample(free_mib * MIB, content_mib * MIB, new_mib * MIB, limit_mib * MIB)
+
+
+def test_only_new_content_below_half_of_the_floor_is_a_breach() -> None:
+    assert [] == space_rules.breaches("a", [sample(32), sample(5, new_mib=1)])
+    assert 1 == len(space_rules.breaches("a", [sample(90), sample(31, new_mib=3), sample(90)]))
+
+
+def test_member_gets_time_to_notice_only_if_the_other_program_passed_half_of_the_floor() -> None:
+    assert 100 == space_rules.blamed_from(100, 32 * MIB)
+    assert 102 == space_rules.blamed_from(100, 31 * MIB)
+
+
+def test_blocks_from_before_the_other_program_grew_are_not_new(tmp_path, monkeypatch) -> None:
+    disk, other = SmallDisk(tmp_path, Journal(tmp_path / "journal")), tmp_path / "other-program"
+    monkeypatch.setattr(disk, "_free_bytes", lambda: 40 * MIB + 4096 - other.stat().st_size)
+    for name, size_bytes, age_s in (
+        ("A/a.data", 1, 60),
+        ("B/b.data", 20, -60),
+        (".temp/c", 300, -60),
+    ):
+        path = disk.repository / "blocks" / name
+        path.parent.mkdir(parents=True)
+        path.write_bytes(bytes(size_bytes))
+        os.utime(path, (0, time.time() - age_s))
+    (disk.repository / "config").write_text('{"Datastore": {"StorageMax": "160MB"}}')
+    assert Sample(7, 21, 321, 160e6) == disk.sample(7)
+
+    disk.take(40 * MIB)
+
+    assert 4096 == other.stat().st_size
+    assert Sample(7, 21, 320, 160e6) == disk.sample(7)
+
+
+@pytest.mark.parametrize(
+    ("later", "expected"),
+    [
+        pytest.param(sample(100, limit_mib=55), {"limit": 1}, id="limit"),
+        pytest.param(sample(66), {"floor": 1}, id="floor"),
+        pytest.param(sample(20, new_mib=0), {}, id="only the other program"),
+        pytest.param(sample(110, content_mib=40), {"collection": 1}, id="collection"),
+        pytest.param(sample(150, content_mib=49), {}, id="damage and freed space"),
+    ],
+)
+def test_managed_run_must_meet_a_limit_a_floor_and_a_collection(later, expected) -> None:
+    met = space_rules.situations([sample(100), later, later])
+
+    assert expected == met
+    assert 3 - len(expected) == len(space_rules.unmet(met))
+
+
+@pytest.mark.parametrize(("status", "errors"), [(500, 1), (503, 1), (504, 0), (None, 0)])
+def test_failed_upload_may_leave_a_pin_only_if_its_outcome_is_unknown(
+    status, errors, tmp_path
+) -> None:
+    pins = []
+
+    def ask(request: str, **options):
+        if request == "POST /add":
+            pins.append({"name": options["params"]["name"], "cid": "Qm"})
+            raise Failed("no room", status)
+        return pins
+
+    plan, asked = SimpleNamespace(seed=1, seconds=1, is_hard=False), SimpleNamespace(ask=ask)
+    workload = ManagedWorkload(None, Journal(tmp_path / "journal"), plan)
+
+    assert not workload.offer("upload", Upload({"": PIECES}, {}, 2), asked)
+    workload.list_pins(asked)
+    assert errors == len(workload.errors)
+
+
+def test_pin_of_a_refused_version_is_recognised_by_all_its_files() -> None:
+    refused = {
+        name: Upload({"/shared": PIECES, "/own": ((seed, 40_000),)}, {}, 2)
+        for seed, name in enumerate(("first", "second"))
+    }
+
+    def read_head(root: bytes, path: str) -> bytes | None:
+        data = content(refused["second"].files[path])
+        return data[: space_rules.HEAD_BYTES] if root == ROOT else None
+
+    assert ["second"] == space_rules.refused_but_pinned(refused, [NODE, ROOT], read_head)

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Mapping
+import sys
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Any, Final
 
 from tests.system.content_chaos.last_copies import EVERYWHERE
 
@@ -13,13 +14,24 @@ FACTORS: Final = (2, 2, 3, EVERYWHERE)
 _SHARED_PIECES: Final = 12
 _SMALL_CHUNK_BYTES: Final = 4096
 _DEFAULT_CHUNK_BYTES: Final = 262_144
+_MIB: Final = 2**20
+_BOUNDARY: Final = "boundary-of-the-content-chaos"
+_FORM_HEAD: Final = (
+    f'--{_BOUNDARY}\r\nContent-Disposition: form-data; name="file"; filename="upload"\r\n'
+    "Content-Type: application/octet-stream\r\n\r\n"
+).encode()
+_FORM_TAIL: Final = f"\r\n--{_BOUNDARY}--\r\n".encode()
 
 Pieces = tuple[tuple[int, int], ...]
 """The seed and the size in bytes of each piece of a file."""
 
 
-def content(pieces: Pieces) -> bytes:
-    return b"".join(random.Random(seed).randbytes(size_bytes) for seed, size_bytes in pieces)
+def content(pieces: Pieces, max_bytes: int = sys.maxsize) -> bytes:
+    data = bytearray()
+    for seed, size_bytes in pieces:
+        if len(data) < max_bytes:
+            data += random.Random(seed).randbytes(size_bytes)
+    return bytes(data[:max_bytes])
 
 
 @dataclass(slots=True)
@@ -34,10 +46,26 @@ class Upload:
     unknown_factors: set[int] = field(default_factory=set)
     """Those of requests that failed, and may have taken effect."""
     root: bytes = b""
+    is_streamed: bool = False
+    """Whether the request hides its length, as an upload from a pipe does. Only for a single file."""
 
     @property
     def size_bytes(self) -> int:
         return sum(size_bytes for pieces in self.files.values() for _, size_bytes in pieces)
+
+    def request(self) -> dict[str, Any]:
+        """Return the arguments for httpx. A single file is made while it is sent, because it may be huge."""
+        if "" not in self.files:
+            return {"files": self.parts()}
+        headers = {"Content-Type": f"multipart/form-data; boundary={_BOUNDARY}"}
+        if not self.is_streamed:
+            headers["Content-Length"] = str(len(_FORM_HEAD) + self.size_bytes + len(_FORM_TAIL))
+        return {"headers": headers, "content": self._form()}
+
+    def _form(self) -> Iterator[bytes]:
+        yield _FORM_HEAD
+        yield from (content((piece,)) for piece in self.files[""])
+        yield _FORM_TAIL
 
     def parts(self) -> list[tuple[str, tuple[str, bytes, str]]]:
         """Return the form for ``POST /add``, as httpx takes it."""
@@ -56,6 +84,17 @@ def plain_file(dice: random.Random, size_bytes: int, factor: int, *holders: str)
     """Return a file that shares no block. Without ``holders``, the cluster chooses them."""
     options = {"user-allocations": ",".join(holders)} if holders else {}
     return Upload({"": ((dice.getrandbits(64), size_bytes),)}, options, factor)
+
+
+def large_file(dice: random.Random, mebibytes: int, factor: int) -> Upload:
+    pieces = tuple((dice.getrandbits(64), _MIB) for _ in range(mebibytes))
+    return Upload({"": pieces}, {}, factor, is_streamed=dice.random() < 0.7)
+
+
+def folder_version(dice: random.Random, factor: int) -> Upload:
+    """Return a new version of one folder. All versions share 8 MiB."""
+    files = {f"/photos/{number}": ((_SHARED_PIECES + number, 2 * _MIB),) for number in range(4)}
+    return Upload({"/notes": ((dice.getrandbits(64), 200_000),), **files}, {}, factor)
 
 
 def make_upload(dice: random.Random) -> Upload:

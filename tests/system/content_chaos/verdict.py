@@ -102,13 +102,13 @@ def judge(
                 whole = {h for h in holders if read(h, upload.root, path) == data}
             else:
                 whole = {h for h in holders if all(map(stores[h].is_good, blocks))}
-            if not whole and (block := _lost_block(upload.root, stores, links)):
+            if not whole and (block := lost_block(upload.root, stores, links)):
                 verdict.lost.append(f"{name}: no disk has the block {cid_text(block)}")
             elif missing := shortage(upload, placement, stores, whole.__contains__):
                 verdict.short.append(f"{name}: {missing}")
     return verdict
 
 
-def _lost_block(root: bytes, stores: Mapping[str, Store], links: Links) -> bytes | None:
+def lost_block(root: bytes, stores: Mapping[str, Store], links: Links) -> bytes | None:
     blocks = sorted(below(root, links))
     return next((b for b in blocks if not any(s.is_good(b) for s in stores.values())), None)

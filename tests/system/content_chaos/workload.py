@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from functools import partial
 from itertools import count
 from threading import Event, Lock
-from typing import Final
+from typing import Any, Final
 
 from pinstate.cid import cid_text, parse_cid
 from tests.system.content_chaos.disks import Links
@@ -17,6 +17,7 @@ from tests.system.content_chaos.hard_pins import HardPins
 from tests.system.content_chaos.journal import Journal
 from tests.system.content_chaos.last_copies import EVERYWHERE
 from tests.system.content_chaos.machines import Failed, Machine, Machines
+from tests.system.content_chaos.space_rules import is_refusal
 from tests.system.content_chaos.uploads import FACTORS, Upload, make_upload
 from tests.system.content_chaos.verdict import without_whole_copy
 
@@ -46,34 +47,41 @@ class Workload:
         hard_pins: HardPins | None,
     ) -> None:
         self.acknowledged: list[Upload] = list(hard_pins.uploads) if hard_pins else []
+        self.temporary: list[Upload] = []
+        """Acknowledged uploads whose pins a client will remove. The faults spare them, too."""
+        self.refused: dict[str, Upload] = {}
+        """The uploads whose answer says that nothing was committed, by their names."""
         self.links: Links = hard_pins.links if hard_pins else {}
         self.hard_pins = hard_pins
         self.errors: list[str] = []
-        """Describes each unhandled exception, and each drain that went wrong while the faults paused."""
+        """Describes each unhandled exception, each pin of a refused upload, and each drain that went wrong while the faults paused."""
         self.is_over = Event()
         self.turn = Lock()
         """Is held during a fault, and during a drain that is to reach its end."""
         self.collecting = Lock()
         """Is held during a garbage collection."""
-        self.uploading_since: dict[int, float] = {}
-        """When the request of each busy uploader began."""
+        self.uploading_since: dict[str, float] = {}
+        """When each running upload began, by its name."""
         self.wanted_moves: list[tuple[Upload, Machine]] = []
         """The next moves: each pin is to get that machine as a holder."""
         self._machines = machines
         self._journal = journal
         self._seed = seed
         self._seconds = seconds
+        self._max_bytes = _MAX_HARD_CONTENT_BYTES if hard_pins else _MAX_CONTENT_BYTES
         self._drained: set[Machine] = set()
         self._failed_names: set[str] = set()
         """The names of the uploads that failed. Their pins may exist, but no fault spares their content."""
 
-    def clients(self) -> list[Callable[[], None]]:
+    def _loops(self) -> list[Callable[[random.Random], None]]:
         loops = [partial(self._upload_files, number) for number in range(_UPLOADERS)]
         loops += [self._move_pins, self._drain_members, self._collect_garbage]
-        loops += [self._rebalance] if self.hard_pins else []
+        return loops + ([self._rebalance] if self.hard_pins else [])
+
+    def clients(self) -> list[Callable[[], None]]:
         return [
             partial(loop, random.Random(f"{self._seed} {number}"))
-            for number, loop in enumerate(loops)
+            for number, loop in enumerate(self._loops())
         ]
 
     def choose_upload(self, dice: random.Random) -> Upload:
@@ -111,27 +119,48 @@ class Workload:
 
     def _upload_files(self, number: int, dice: random.Random) -> None:
         pause_s, serials = 0.0, count()
-        max_bytes = _MAX_HARD_CONTENT_BYTES if self.hard_pins else _MAX_CONTENT_BYTES
         while not self.is_over.wait(pause_s):
             upload, asked = make_upload(dice), dice.choice(self._machines.serving())
             name = f"upload {number} {next(serials)}"
-            upload.options = {**upload.options, "name": name}
-            self.uploading_since[number] = time.monotonic()
-            details = f"{upload.size_bytes} bytes, factor {upload.factor}, at {asked}"
-            if self._try("upload", details, partial(self.upload, upload, asked)):
-                self._journal.write("acknowledged", f"{cid_text(upload.root)}, {details}")
-            else:
-                self._failed_names.add(name)
-            del self.uploading_since[number]
-            share = max(1 / _MAX_UPLOADS, upload.size_bytes / max_bytes)
+            self._upload_as("upload", name, upload, asked, self.acknowledged)
+            share = max(1 / _MAX_UPLOADS, upload.size_bytes / self._max_bytes)
             pause_s = max(1.0, share * _UPLOADERS * self._seconds)
+
+    def _upload_as(
+        self, kind: str, name: str, upload: Upload, asked: Machine, kept: list[Upload]
+    ) -> bool:
+        """Send a new upload, and tell whether it was acknowledged. If so, it is added to ``kept``."""
+
+        def request() -> None:
+            try:
+                self.send(upload, upload.factor, asked)
+            except Failed as error:
+                if is_refusal(error.status):
+                    self.refused[name] = upload
+                self._failed_names.add(name)
+                raise
+            kept.append(upload)
+
+        upload.options = {**upload.options, "name": name}
+        self.uploading_since[name] = time.monotonic()
+        details = f"{name}, {upload.size_bytes} bytes, factor {upload.factor}, at {asked}"
+        if is_done := self._try(kind, details, request):
+            self._journal.write("acknowledged", f"{cid_text(upload.root)}, {details}")
+        del self.uploading_since[name]
+        return is_done
+
+    def list_pins(self, asked: Machine) -> list[dict[str, Any]]:
+        """Return the pinset, or raise ``Failed``. A pin of a refused upload is added to ``errors``."""
+        pins = asked.ask("GET /allocations?consistency=linearizable&timeout=5s")
+        for pin in pins:
+            if self.refused.pop(pin["name"], None):
+                self.errors.append(f"{pin['name']} was refused, but left the pin {pin['cid']}")
+        return pins
 
     def send(self, upload: Upload, factor: int, asked: Machine) -> None:
         """Send ``upload`` and set its root, or raise ``Failed``."""
         query = {**upload.options, "replication": factor, "stream-channels": "false"}
-        (added,) = asked.ask(
-            "POST /add", params=query, files=upload.parts(), timeout_s=_LONG_CALL_S
-        )
+        (added,) = asked.ask("POST /add", params=query, timeout_s=_LONG_CALL_S, **upload.request())
         upload.root = parse_cid(next(each["cid"] for each in added if each["name"] == "upload"))
 
     def _move_pins(self, dice: random.Random) -> None:
@@ -196,7 +225,7 @@ class Workload:
         while any(since < began_at for since in list(self.uploading_since.values())):
             time.sleep(0.2)  # Each request has a timeout.
         asked = self._machines.serving()[0]
-        for pin in asked.ask("GET /allocations?consistency=linearizable&timeout=5s"):
+        for pin in self.list_pins(asked):
             if pin["name"] in self._failed_names:
                 asked.ask(f"DELETE /pins/{pin['cid']}")
                 self._journal.write("pin of a failed upload removed", pin["cid"])
