@@ -167,6 +167,29 @@ def test_no_command_deletes_the_repository(tmp_path, stack):
 
 
 @pytest.mark.long
+def test_content_and_limit_survive_a_lost_configuration_and_datastore(tmp_path, stack):
+    [peer] = stack.enter_context(made_peers(tmp_path, ipfs=("managed",)))
+    ipfs(peer, "config", "Datastore.StorageMax", "77MB")
+    start(peer)
+    cid, repository = add(peer, "content"), peer.folder / "kubo/repo"
+    own = ipfs(peer, "add", "-Q", stdin="the operator's")
+    peer.stop()
+
+    os.truncate(repository / "config", 0)
+    start(peer)
+    assert shows(peer, "config was damaged")
+    assert {cid, own} <= set(ipfs(peer, "pin", "ls", "-q").split())
+    assert "77MB" == ipfs(peer, "config", "Datastore.StorageMax")
+    assert "none" == ipfs(peer, "config", "Routing.Type")
+    peer.stop()
+
+    (repository / "datastore").rename(tmp_path / "datastore")
+    start(peer)
+    until(lambda: cid in ipfs(peer, "pin", "ls"))
+    assert "content" == run(peer, "cat", cid)
+
+
+@pytest.mark.long
 def test_survivor_serves_its_content_after_recover_cluster(tmp_path, stack):
     survivor, lost = stack.enter_context(made_peers(tmp_path, 2, ipfs=("managed",) * 2))
     start(survivor, lost)
@@ -259,7 +282,7 @@ def test_only_copy_is_brought_over_from_an_ordinary_kubo_and_from_a_broken_repos
     start(peer)
     assert peer.command("pin", "verify").returncode
     peer.stop()
-    [recipe] = re.findall("`(cp -a .*?)`", _MANUAL.read_text())
+    [recipe] = re.findall("`(cp -alf .*?)`", _MANUAL.read_text())
     subprocess.check_call(["sh", "-c", recipe.replace("OLD", str(old))], cwd=peer.folder)
     start(peer)
     until(lambda: not peer.command("pin", "verify").returncode)
@@ -287,14 +310,14 @@ def test_pins_can_be_removed_and_collected_on_a_disk_without_a_free_byte(tmp_pat
     if missing := missing_for_namespaces():
         pytest.skip(missing)
     [peer] = stack.enter_context(made_peers(tmp_path, ipfs=("managed",)))
-    mount = 'mount -t tmpfs -o size=40m none "$0" && exec "$@"'
+    mount = 'mount -t tmpfs -o size=120m none "$0" && exec "$@"'
     peer.program = ("unshare", "-m", "sh", "-c", mount, str(peer.folder / "kubo"), *peer.program)
     start(peer)
     disk = Path(f"/proc/{peer.process.pid}/root{peer.folder}/kubo")
     kept, large = add(peer, "kept"), add(peer, os.urandom(5_000_000).hex())
     small = [add(peer, str(number)) for number in range(20)]
     with suppress(OSError):
-        (disk / "filler").write_bytes(bytes(40 << 20))
+        (disk / "filler").write_bytes(bytes(120 << 20))
     assert 0 == shutil.disk_usage(disk).free
 
     run(peer, "pin", "rm", *small, large)  # Kubo's journal needs a new page for that many.
