@@ -19,6 +19,7 @@ import trio
 from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.api.allocator import Allocator
+from node.blocks.admission import Admission
 from node.blocks.serving import block_methods
 from node.blocks.sources import BlockSources
 from node.config import NodeConfig
@@ -153,7 +154,9 @@ class Member:
         )
         parts = parts_of(tracker)
         space = IPFSSpace(ipfs, parts, folder.path / _FULL_DISK_FILE)
-        disk = DiskSpace(consensus, (folder.path, config.data_folder))
+        managed = config.ipfs.managed if ipfs.headroom.is_enforced else None
+        kubo = (managed.repository, ipfs.headroom) if managed else None
+        disk = DiskSpace(consensus, (folder.path, config.data_folder), kubo)
 
         # Which members can take a pin.
         floodsub = Floodsub(
@@ -276,6 +279,7 @@ class Member:
             | directory.methods()
             | services.methods()
             | block_methods(ipfs, parts.guard)
+            | Admission(ipfs, sources, folder.path).methods()
             | status_methods(consensus, tracker)
             | verify_method(tracker)
             | cordon.methods()

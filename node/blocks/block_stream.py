@@ -11,6 +11,7 @@ from contextlib import aclosing
 from typing import Final, NamedTuple
 
 from keys.peer_id import PeerID
+from node.blocks.admission import admit_blocks
 from node.ipfs.daemon import IPFSDaemon
 from node.rpc.client import RpcClient
 from node.rpc.errors import RemoteError
@@ -88,14 +89,20 @@ async def store_blocks(
     # Go's importer sends the root as one of its last two blocks. A CAR usually has it first or last.
     possible_roots: list[bytes] = []
     with ipfs.activity.putting():
-        async with ipfs.gate.receiving(), aclosing(_batches_of_blocks(arguments)) as batches:
-            async for blocks in batches:
-                await ipfs.put_blocks(blocks)
-                ipfs.activity.stored(len(blocks), sum(len(data) for _, data in blocks))
-                possible_roots += (cid for cid, _ in blocks)
-                del possible_roots[1:-2]
-            if go_sender and possible_roots:
-                ipfs.gate.awaited_pins.note_upload(go_sender, possible_roots)
+        async with aclosing(_batches_of_blocks(arguments)) as batches:
+            # The gate expects garbage after each stream that passes it. One that is refused here leaves none.
+            if blocks := await anext(batches, None):
+                await admit_blocks(ipfs, blocks, has_begun=False)
+            async with ipfs.gate.receiving():
+                while blocks:
+                    await ipfs.put_blocks(blocks)
+                    ipfs.activity.stored(len(blocks), sum(len(data) for _, data in blocks))
+                    possible_roots += (cid for cid, _ in blocks)
+                    del possible_roots[1:-2]
+                    if blocks := await anext(batches, None):
+                        await admit_blocks(ipfs, blocks, has_begun=True)
+                if go_sender and possible_roots:
+                    ipfs.gate.awaited_pins.note_upload(go_sender, possible_roots)
 
 
 async def _batches_of_blocks(

@@ -72,8 +72,9 @@ class DagRepair:
     _: KW_ONLY
     is_recursive: bool
     on_altered: Callable[[Block], None]
-    may_fetch: bool = True
-    """Whether the daemon searches the network for the blocks that no member hands out."""
+    heals: bool = True
+    """Whether the DAG is a damaged copy. The daemon then searches the network for the blocks that no member
+    hands out, and the walk goes on below the floor of a managed Kubo."""
 
     def __post_init__(self) -> None:
         self.stored_count = 0
@@ -82,7 +83,7 @@ class DagRepair:
         """The first faulty block that was found nowhere."""
         self.altered_count = 0
         """The blocks that ``on_altered`` got."""
-        self._vain_fetches = 0 if self.may_fetch else _VAIN_FETCHES
+        self._vain_fetches = 0 if self.heals else _VAIN_FETCHES
 
     async def run(self) -> None:
         """Visit the blocks of the list that were not visited yet."""
@@ -127,7 +128,9 @@ class DagRepair:
         return flaws
 
     async def _store(self, blocks: Sequence[Block], flaws: dict[bytes, Flaw]) -> None:
-        await self._ipfs.put_blocks([b for b in blocks if flaws[b.cid] is not Flaw.ALTERED])
+        if new := [block for block in blocks if flaws[block.cid] is not Flaw.ALTERED]:
+            self._ipfs.headroom.check_write(is_spared=self.heals)
+            await self._ipfs.put_blocks(new)
         self.stored_count += sum(flaws[block.cid] is Flaw.MISSING for block in blocks)
         for block in blocks:
             if (flaw := flaws.pop(block.cid)) is Flaw.ALTERED:
@@ -149,5 +152,5 @@ class DagRepair:
             await self._ipfs.fetch_block(cid)
             waiting.deadline = trio.current_time() + _FETCH_S
 
-        with trio.move_on_after(_FETCH_S) as waiting:
+        with self._ipfs.headroom.writing(is_spared=True), trio.move_on_after(_FETCH_S) as waiting:
             await ask_all(cids, fetch)

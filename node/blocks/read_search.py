@@ -108,6 +108,7 @@ class ReadSearch:
             with trio.move_on_after(_SEARCH_S):
                 for cid in cids:
                     try:
+                        self._ipfs.headroom.check_write(is_spared=True)
                         data = await self._ipfs.find_block(cid)
                     except IPFSError:
                         break

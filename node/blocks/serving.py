@@ -14,6 +14,7 @@ from keys.peer_id import PeerID
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.integrity import Flaw
+from node.ipfs.links import is_plain_leaf
 from node.rpc.blocks import FULL_REPLY_BYTES, READ_BLOCKS, BlocksReply, BlocksRequest
 from node.rpc.limits import SERVED_S
 from node.rpc.remote_method import Method
@@ -77,6 +78,8 @@ async def read_own(
             # A store may have a block that the daemon beside it lacks.
             may_have = ipfs.is_store or data is Flaw.UNREADABLE
             blocks.append(data if isinstance(data, bytes) else may_have)
+            if request.skips_leaves and isinstance(data, bytes) and is_plain_leaf(cid, data):
+                blocks[-1] = b""
             size_bytes += len(data)
         if size_bytes >= FULL_REPLY_BYTES or trio.current_time() > until:
             break

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple, Protocol
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.blocks import hash_of
 from node.ipfs.daemon import IPFSDaemon
-from node.ipfs.integrity import ALTERED_ADVICE, Flaw
+from node.ipfs.integrity import ALTERED_ADVICE, Flaw, stated_bytes
 from node.ipfs.repo_info import encode_block
 from node.work.batches import batched
 from pinstate.cid import cid_text
@@ -85,6 +85,8 @@ class UploadContent:
         self.small: list[Block] = []
         """All blocks, if :meth:`read` has put them into memory."""
         self.small_bytes = 0
+        self.stated_bytes = 0
+        """The size that the root states for the blocks below it, once that root was read."""
         self.has_large_blocks = False
         """Whether the content is not small, and begins with large blocks."""
 
@@ -169,6 +171,8 @@ class UploadContent:
                 if not (self.is_verified or await self._ipfs.is_intact(cid, data)):
                     self.altered = cid
                     raise AlteredBlock(cid)
+                if cid == self.cid:
+                    self.stated_bytes = stated_bytes(data)
                 batch.append(Block(cid, hash_of(cid), encode_block(cid, data)))
                 size_bytes += len(batch[-1].encoded)
                 if _is_full(len(batch), size_bytes):

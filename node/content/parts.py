@@ -42,6 +42,7 @@ from node.content.status.surveyor import Surveyor
 from node.content.sweeper import Sweeper
 from node.content.transfer.block_pushes import BlockPushes
 from node.content.transfer.delivery import Delivery
+from node.content.transfer.upload_room import UploadRoom
 from node.content.transfer.uploads import Uploads
 from node.content.upkeep.expiry import Expiry
 from node.content.upkeep.garbage_collection import GarbageCollection
@@ -131,6 +132,9 @@ class ContentParts:
         self.call_groups = groups = CallGroups(CALL_FAILED)
         delivery = partial(Delivery, consensus.peer_id, trackers, ipfs, client, directory, groups)
         self.uploads = Uploads(consensus, pins, moves, trackers, owned_pins, ipfs, groups, delivery)
+        self.upload_room = UploadRoom(
+            consensus.peer_id, ipfs, client, candidates, directory.name_of
+        )
         pushes = BlockPushes(
             consensus,
             trackers,

@@ -264,13 +264,16 @@ class BlockCommands(Commands):
         """Ask the daemon for the size of the repository.
 
         Some datastores take many seconds for that, and concurrent questions would pile up. So the other
-        parts of a member call ``IPFSSpace.repo_stat``, which shares one answer.
+        parts of a member call ``IPFSSpace.repo_stat``, which shares one answer. A managed Kubo is asked
+        directly, too, because its datastore keeps a running total.
         """
-        return await self._ask(
+        stat = await self._ask(
             "repo/stat",
             {"size-only": "true"},
             lambda a: RepoStat(size_bytes=int(a["RepoSize"]), max_bytes=int(a["StorageMax"])),
         )
+        self.headroom.note_size(stat.size_bytes, stat.max_bytes)
+        return stat
 
     async def probe_disk(self) -> list[bytes]:
         """Store ``PROBE_BYTES`` of new data without a pin, and return the CIDs of its blocks."""

@@ -20,6 +20,7 @@ from node.config.settings import IPFSConfig
 from node.errors import Cause, IPFSError, IPFSUnavailable
 from node.ipfs.dialer import route_to
 from node.ipfs.disk import Disk, WatchedClient
+from node.ipfs.headroom import Headroom
 from node.ipfs.http_client import HTTPClient, Query
 from node.kubo.health import Health
 from node.kubo.supervisor import ManagedKubo
@@ -99,6 +100,9 @@ class Commands:
     answers with an error.
     """
 
+    is_store = False
+    """True if a program's own store holds the pins (``node.ipfs.store``). It has no direct pins."""
+
     def __init__(
         self, http: HTTPClient, config: IPFSConfig, kubo: ManagedKubo | None = None
     ) -> None:
@@ -107,6 +111,7 @@ class Commands:
         """The supervisor of the daemon, if this peer runs it."""
         self.health = kubo.health if kubo else Health()
         self.disk = Disk(self.health)
+        self.headroom = Headroom(is_enforced=bool(config.managed) and not self.is_store)
         self.sized = Notice[[bytes, int]]()
         """Sent with the root and the size in bytes of each whole DAG that was checked or pinned."""
         self.address = config.node_multiaddr

@@ -107,9 +107,6 @@ class IPFSDaemon(IntegrityCommands):
     answers with an error.
     """
 
-    is_store = False
-    """True if a program's own store holds the pins (``node.ipfs.store``). It has no direct pins."""
-
     @classmethod
     @asynccontextmanager
     async def open(

@@ -19,7 +19,7 @@ from node.ipfs.walk import Leaves, WalkCommands
 from node.rpc.causes import WRONG_HASH
 from pinstate.cid import cid_texts, parse_cid
 
-__all__ = ["ALTERED_ADVICE", "Fault", "Flaw", "IntegrityCommands"]
+__all__ = ["ALTERED_ADVICE", "Fault", "Flaw", "IntegrityCommands", "stated_bytes"]
 
 ALTERED_ADVICE: Final = (
     "run `raft-node pin verify`, and repeat the upload with --keep-options; "
@@ -85,7 +85,7 @@ class IntegrityCommands(WalkCommands):
                     blocks[root][cid] = len(data)
                     link_counts[root] += len(links)
                     has_few_links = links and link_counts[root] <= _SMALL_DAG_LINKS
-                    if has_few_links and (size_bytes := _bytes_below(data)) <= spare_bytes:
+                    if has_few_links and (size_bytes := stated_bytes(data)) <= spare_bytes:
                         spare_bytes -= size_bytes
                         below += [(root, link) for link in links]
             level = below
@@ -141,7 +141,8 @@ class IntegrityCommands(WalkCommands):
         return False
 
 
-def _bytes_below(data: bytes) -> int:
+def stated_bytes(data: bytes) -> int:
+    """Return the size that a block states for all blocks below it, or 0."""
     with suppress(ValueError):  # Only DAG-PB states sizes.
         return linked_bytes(data)
     return 0

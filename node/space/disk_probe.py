@@ -5,6 +5,7 @@
 3. After ``_FREE_PROBES`` such blocks, each further one doubles the pause. A collection ends that pause.
 4. Only a full disk is probed. So pins that nobody provides cause no probe.
 5. A daemon that needs a restart is not probed. It would store the block, but still refuse each pin.
+6. A managed Kubo is not probed below its floor, because the block would take the room of Raft.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ class DiskProbe:
     @property
     def due_at(self) -> float:
         """When :meth:`run` is to be called next."""
-        if not self._was_full:
+        if not self._was_full or self._ipfs.headroom.is_at_floor:
             return math.inf
         return self._paused_at + (
             _HURRIED_PAUSE_S if self._ipfs.disk.wants_probe else self._pause_s

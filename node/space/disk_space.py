@@ -2,6 +2,8 @@
 
 Raft alone notices too late. Its log has space set aside, and changes of the pinset wait in memory. Meanwhile
 the peer cannot record the pins on its IPFS daemon, take a snapshot, or start again.
+
+The disk of a managed Kubo is measured here, too, and many times a second while content nears its floor.
 """
 
 from __future__ import annotations
@@ -16,6 +18,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from node.ipfs.headroom import Headroom
 from node.rpc.peer_report import DiskReport
 from node.work.backoff import Backoff
 from node.work.task import TaskFailed
@@ -36,13 +39,43 @@ MAX_LOW_BYTES: Final = 1024 * MIB
 """Space is low below a tenth of the disk, unless this much is free."""
 _MARGIN: Final = 1.1
 """Space is not low any more at this multiple of the limit. A disk at the limit would fill the log."""
+_SPARE_INODES: Final = 2048
+_INODE_BYTES: Final = 1 * MIB
+"""Each block is a file. Kubo's importer makes no larger block, so this bounds what a free inode can store."""
+
+
+def floor_bytes(total_bytes: int, pinset_bytes: int) -> int:
+    """Return the free space that content must leave on a disk of ``total_bytes``.
+
+    The first part is for the log. ``pinset_bytes`` is the size of the pinset's database. It counts twice,
+    because a peer that receives a snapshot also builds a new database from it.
+    """
+    log_bytes = max(RESERVED_DISK_BYTES, min(LOW_SHARE * total_bytes, MAX_LOW_BYTES))
+    return int(log_bytes) + 2 * pinset_bytes
+
+
+def content_disk(folder: Path) -> tuple[int, int]:
+    """Return the size of a disk, and the space that blocks could fill. Raises ``OSError``."""
+    disk = os.statvfs(folder)
+    total_bytes, free_bytes = disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize
+    # Small blocks use up the inodes first, which Raft needs, too.
+    if disk.f_files and disk.f_favail > 0:
+        inode_bytes = (disk.f_favail - _SPARE_INODES) * _INODE_BYTES
+        free_bytes = min(free_bytes, max(floor_bytes(total_bytes, 0) + inode_bytes, 0))
+    return total_bytes, free_bytes
 
 
 class DiskSpace:
     """Measures the file systems of a peer's folders."""
 
-    def __init__(self, consensus: Consensus, folders: Sequence[Path]) -> None:
-        """The folder of the database is measured, too."""
+    def __init__(
+        self,
+        consensus: Consensus,
+        folders: Sequence[Path],
+        kubo: tuple[Path, Headroom] | None = None,
+    ) -> None:
+        """The folder of the database is measured, too. ``kubo`` is a managed repository and its headroom."""
+        self._kubo = kubo
         self._consensus = consensus
         self._folders = folders
         self._measured = DiskReport(is_full=False)
@@ -51,6 +84,8 @@ class DiskSpace:
         self._one_thread = trio.CapacityLimiter(1)
         retry = Backoff(CHECK_S, CHECK_S)
         self.tasks = (Worker("disk-space", self._check, interval_s=CHECK_S, retry=retry),)
+        if kubo:
+            kubo[1].began_writing.listen(self.tasks[0].wake)
 
     def report(self) -> DiskReport:
         """Return the state of the disk. The free space is up to ``CHECK_S`` old."""
@@ -59,24 +94,36 @@ class DiskSpace:
             return replace(self._measured, is_full=True, is_low=True)  # for example at a quota
         return self._measured
 
-    async def _check(self) -> None:
+    async def _check(self) -> float:
         database, self._error = self._consensus.database, ""
+        path = database.path if database else None
         # A disk that hangs must not stop the heartbeats.
-        self._measured = await trio.to_thread.run_sync(
-            self._measure,
-            database.path if database else None,
+        self._measured, found = await trio.to_thread.run_sync(
+            lambda: (self._measure(path), self._measure_repository(path)),
             abandon_on_cancel=True,
             limiter=self._one_thread,
         )
+        pause_s = CHECK_S
+        if self._kubo and found:
+            _, headroom = self._kubo
+            headroom.note_disk(*found)
+            pause_s = min(pause_s, headroom.watch_pause_s)
         if self._error:
             raise TaskFailed(self._error)
+        return pause_s
+
+    def _measure_repository(self, database: Path | None) -> tuple[int, int] | None:
+        """Return the free space and the floor of a managed Kubo's disk, if that disk tells its size."""
+        if self._kubo:
+            with suppress(OSError):  # Kubo's supervisor reports a missing repository.
+                total_bytes, free_bytes = content_disk(self._kubo[0])
+                if total_bytes:
+                    return free_bytes, floor_bytes(total_bytes, _size_of(database))
+        return None
 
     def _measure(self, database: Path | None) -> DiskReport:
-        folders, needed_bytes, disks = list(self._folders), RESERVED_DISK_BYTES, []
-        if database is not None:
-            folders.append(database.parent)
-            with suppress(OSError):  # A snapshot may have replaced the file.
-                needed_bytes += database.stat().st_size  # more than the next snapshot takes
+        folders, disks = [*self._folders, *([database.parent] if database else [])], []
+        needed_bytes = RESERVED_DISK_BYTES + _size_of(database)  # more than the next snapshot takes
         for folder in folders:
             try:
                 if (disk := shutil.disk_usage(folder)).total:  # Some file systems tell no sizes.
@@ -96,6 +143,12 @@ class DiskSpace:
             ),
             free_bytes=min((disk.free for disk in disks), default=None),
         )
+
+
+def _size_of(database: Path | None) -> int:
+    with suppress(OSError):  # A snapshot may have replaced the file.
+        return database.stat().st_size if database else 0
+    return 0
 
 
 def describe_low(free_bytes: int | None) -> str:

@@ -6,17 +6,19 @@ Kubo goes on storing beyond ``StorageMax``, but the cluster allocates no more pi
    share its result. A caller that gives up cancels no measurement.
 2. A slow daemon is asked rarely, and callers get its latest size. They still get an error if it is down.
 3. This peer's disk is full from a refused write (``node.ipfs.disk``) until a successful probe.
+4. A managed Kubo offers the smaller of what its limit and its disk allow (``node.ipfs.headroom``).
 """
 
 from __future__ import annotations
 
 import math
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 import trio
 
-from node.errors import IPFSError, IPFSUnavailable
+from node.errors import Cause, IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon, RepoStat
 from node.ipfs.disk import PROBE_BYTES
 from node.rpc.errors import CALL_FAILED
@@ -50,7 +52,7 @@ class IPFSSpace:
     def __init__(self, ipfs: IPFSDaemon, parts: TrackerParts, flag: Path | None = None) -> None:
         """The file ``flag`` exists while the IPFS disk is full."""
         self._ipfs = ipfs
-        self._disk = ipfs.disk
+        self._disk, self._headroom = ipfs.disk, ipfs.headroom
         self._parts = parts
         self.changed = Notice[[]]()
         """Sent when this peer may have become full."""
@@ -66,6 +68,7 @@ class IPFSSpace:
         self.tasks: tuple[Worker, ...] = ()
         if self._ipfs.is_configured:
             ipfs.disk.changed.listen(self._note_change)
+            ipfs.headroom.changed.listen(self._note_change)
             # The step waits for its own work, so that a caller need not wait for a pause after a failure.
             worker = Worker(
                 "ipfs-space", self._step, errors=CALL_FAILED, interval_s=0, retry=Backoff(0, 0)
@@ -79,8 +82,9 @@ class IPFSSpace:
 
     @property
     def is_full(self) -> bool:
-        """Whether this peer has reached its limit, or its disk is full."""
-        return self.is_disk_full or self._disk.is_at_limit
+        """Whether this peer has reached its limit or its floor, or its disk is full."""
+        stat = self._stat and self._within_disk(self._stat)
+        return self.is_disk_full or bool(stat and stat.is_at_limit)
 
     @property
     def is_measured(self) -> bool:
@@ -112,9 +116,16 @@ class IPFSSpace:
         """Return the latest measurement, unless it has failed."""
         if self._stat is None or self._error:
             return SpaceReport()
-        return space_report(
-            self._stat, self.totals, is_store=self._ipfs.is_store, is_disk_full=self.is_disk_full
-        )
+        stat, is_store = self._within_disk(self._stat), self._ipfs.is_store
+        report = space_report(stat, self.totals, is_store=is_store, is_disk_full=self.is_disk_full)
+        return report if is_store else replace(report, limit_bytes=_in_range(self._stat.max_bytes))
+
+    def _within_disk(self, stat: RepoStat) -> RepoStat:
+        """Return ``stat``. For a managed Kubo, return its latest size, and the size that it may reach."""
+        if not self._headroom.is_enforced:
+            return stat
+        size_bytes, free_bytes = self._headroom.size_bytes, int(self._headroom.free_bytes)
+        return RepoStat(size_bytes=size_bytes, max_bytes=max(size_bytes + free_bytes, 1))
 
     async def repo_stat(self, wait_s: float | None = None) -> RepoStat:
         """Return the size of this peer's repository, after at most ``wait_s``. Raises ``IPFSError``."""
@@ -132,7 +143,7 @@ class IPFSSpace:
             self._ipfs.recent.forget()
         if is_cached or is_overdue:  # Callers take the answer as a sign of life.
             await self._ipfs.recent.identity()
-        return self._stat
+        return self._within_disk(self._stat)
 
     async def refresh(self) -> None:
         """Have this peer's daemon measured unless that was done within ``CHECK_S``, and wait briefly."""
@@ -170,17 +181,23 @@ class IPFSSpace:
         interval_s = CHECK_S if self._disk.has_grown or self.is_full else CURRENT_S
         return self._asked_at + max(interval_s, self._pause_s)
 
+    def _due_at(self) -> float:
+        return min(self._measurement_due_at(), self._probe.due_at, self._headroom.retry_at)
+
     async def _step(self) -> None:
-        """Wait until a measurement or a probe is due, and make it."""
-        while (due_at := min(self._measurement_due_at(), self._probe.due_at)) > trio.current_time():
+        """Wait until a measurement, a probe or a retry of the waiting pins is due, and make it."""
+        while (due_at := self._due_at()) > trio.current_time():
             self._woken = trio.Event()
             with trio.move_on_at(due_at):
                 await self._woken.wait()
+        if self._headroom.retry_at <= trio.current_time():
+            self._headroom.begin_retry()
+            await self._parts.retry_refused(Cause.NO_ROOM)
         if self._probe.due_at > trio.current_time() or self._is_wanted:
             await self._measure()
         if self._probe.due_at <= trio.current_time() and await self._probe.run():
             self._disk.set_full(is_full=False)
-            await self._parts.retry_refused()
+            await self._parts.retry_refused(Cause.NO_SPACE)
 
     async def _measure(self) -> None:
         collections, began_at = self._disk.collections, trio.current_time()

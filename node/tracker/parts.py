@@ -8,6 +8,7 @@ from functools import partial
 
 import trio
 
+from node.errors import Cause
 from node.tracker.copy_sizes import CopySizes
 from node.tracker.integrity.crash_guard import CrashGuard
 from node.tracker.integrity.scrub import Scrub
@@ -19,14 +20,18 @@ from node.tracker.tracker import IPFSTracker
 from node.work.task import BackgroundTask
 
 
+async def _retry_nothing(_cause: Cause) -> None:
+    await trio.lowlevel.checkpoint()
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TrackerParts:
     """A tracker, and its parts. A program's own tracker has no such parts, so it gets the defaults."""
 
     tracker: PinTracker
     retry_failed: Callable[[], AsyncIterator[PinInfo]]
-    retry_refused: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
-    """Queues the operations that a full disk has failed."""
+    retry_refused: Callable[[Cause], Awaitable[None]] = _retry_nothing
+    """Queues the operations that have failed with a cause, such as a full disk."""
     kills_daemon: Callable[[bytes], bool] = lambda _cid: False
     """Tells whether the IPFS daemon has died too often while it read this pin."""
     tasks: Sequence[BackgroundTask] = ()

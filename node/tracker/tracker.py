@@ -334,6 +334,8 @@ class IPFSTracker:
                 is_wanted = op.type == LogOpType.PIN and self._share.contains(op.subject)
                 self.owned_pins.note_write(op.subject.cid)
                 wanted[op.subject.cid] = op.subject if is_wanted else None
+            if op.type == LogOpType.UNPIN:
+                self._ipfs.room_requests.removed.send(op.subject.cid)
         self._scheduler.plan_changed(wanted)
         pinned = (op.subject.cid for op in ops if op.type == LogOpType.PIN)
         self._ipfs.gate.awaited_pins.note_pins(pinned)

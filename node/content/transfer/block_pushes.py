@@ -14,6 +14,7 @@ Invariants:
    daemon is known to be down, because a store takes no blocks, or because this copy is known to be damaged.
 7. Each push reads the whole content, and makes the holder read it. So the pauses between the pushes of a
    pin grow to ``pin_recover_interval``. A copy whose check has killed the IPFS daemon is not pushed.
+8. A pin that waits for room is not pushed. Its holder gets the blocks by itself when they fit.
 """
 
 from __future__ import annotations
@@ -53,6 +54,7 @@ from pinstate.cid import cid_text
 logger = logging.getLogger(__name__)
 
 _UNSTORED: Final = TrackerStatus.PIN_QUEUED | TrackerStatus.PINNING | TrackerStatus.PIN_ERROR
+_REFUSALS: Final = Cause.TAKES_NO_BLOCKS | Cause.NO_ROOM
 _MAX_PUSHES: Final = 4096
 _MAX_LOOKS: Final = 256
 _RETRY: Final = Backoff(2.0, 60.0)
@@ -189,7 +191,7 @@ class BlockPushes:
 
     def _fail_unless_normal(self, peer: PeerID, what: str, error: Exception) -> None:
         are_up = all(self._directory.latest(each).ipfs.id for each in (self._own, peer))
-        is_normal = isinstance(error, MethodMissing) or Cause.TAKES_NO_BLOCKS in causes_of(error)
+        is_normal = isinstance(error, MethodMissing) or causes_of(error) & _REFUSALS
         if are_up and not is_normal:
             raise TaskFailed(
                 f"{self._directory.name_of(peer)} {what}: {reason_of(error)}"
@@ -229,7 +231,7 @@ class BlockPushes:
         timeout_s = silence_s(pinset_of(self._consensus))
         async with self._trackers.statuses(peer, _UNSTORED, timeout_s=timeout_s) as infos:
             async for info in infos:
-                if info.status & _UNSTORED:
+                if info.status & _UNSTORED and not info.has_cause(Cause.NO_ROOM):
                     holder.backlog_pins += 1
                     page[info.cid] = info.status is TrackerStatus.PIN_ERROR
                 if len(page) == PAGE_PINS:

@@ -4,10 +4,12 @@ Blocks travel over the cluster's connections (``IPFSConnector.BlockStream``), so
 not reach each other. Only content with many large blocks is left to a connected daemon, which fetches it
 faster. Bitswap is slower for small blocks.
 A holder with a store of its own may take no blocks, and fetches the content after the commit.
+Large content is offered first. A managed Kubo refuses what does not fit, and gets pushed what barely fits.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import aclosing, nullcontext, suppress
 from dataclasses import dataclass
@@ -20,6 +22,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.blocks.admission import OFFER, Offer
 from node.blocks.block_stream import BLOCK_S, Parcel, send_parcels
 from node.blocks.fan_out import Batches, FanOut
 from node.blocks.upload_content import AlteredBlock, Block, UploadContent
@@ -32,6 +35,7 @@ from node.peers.directory import Directory
 from node.rpc.client import RpcClient
 from node.rpc.errors import CALL_FAILED, RemoteError, RpcError, causes_of, reason_of
 from node.rpc.methods import BLOCK_STREAM, PIN_TRACKER_STATUSES
+from node.rpc.peer_report import MAX_BYTES
 from node.work.backoff import Backoff
 from node.work.call_groups import CallGroups
 from node.work.task import first_error
@@ -43,6 +47,7 @@ FAILED_SPARE_HOLDER_S: Final = 0.25
 """How long to wait for a spare holder's first response if it or its IPFS daemon was last seen down."""
 BATCHES_AT_ONCE: Final = 2
 """The unacknowledged batches of one holder. One travels while the holder stores the other."""
+_FULL: Final = Cause.NO_ROOM | Cause.NO_SPACE
 _HASH: Final = attrgetter("hash")
 _STREAM_PAUSES: Final = Backoff(0.1, limits.MAX_STATUS_PAUSE_S)
 """After a stream to a working holder broke. A peer resets streams while it serves too many."""
@@ -83,6 +88,8 @@ class Recipient:
     transfer_s: float = 0.0
     active_at: float | None = None
     """The time of the last progress, while blocks are sent to it."""
+    offered_at: float | None = None
+    """When the content was offered, until the answer has come."""
     ipfs_id: str = ""
     """The ID of its IPFS daemon, if its latest report has named one."""
 
@@ -132,7 +139,8 @@ class Delivery:
         async def offer(holder: Recipient) -> None:
             if holder.peer == self._own:
                 return
-            if holder.peer in fetching:
+            wants_push = is_pinned and not holder.has_blocks and await self._wants_push(holder)
+            if holder.peer in fetching and not wants_push:
                 holder.may_fetch = True
                 await self.probe(holder)
             elif not holder.has_blocks:
@@ -143,7 +151,7 @@ class Delivery:
             with single_error():
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(read.run)
-                    await self.gather(peers, needed, offer)
+                    await self.gather(peers, needed, offer, is_before_commit=is_pinned)
                     nursery.cancel_scope.cancel()
         except TooFewCopies:
             if not self.content.altered:
@@ -159,11 +167,19 @@ class Delivery:
     # -- all holders
 
     async def gather(
-        self, peers: Sequence[PeerID], needed: int, work: Callable[[Recipient], Awaitable[None]]
+        self,
+        peers: Sequence[PeerID],
+        needed: int,
+        work: Callable[[Recipient], Awaitable[None]],
+        *,
+        is_before_commit: bool = False,
     ) -> list[PeerID]:
         """Run ``work`` for each peer, until enough have succeeded and no other one takes blocks.
 
         Return those that succeeded, or raise ``TooFewCopies``. ``work`` may raise ``GaveUp``.
+
+        Before its commit, a pin for everywhere needs only one holder, because the working members are
+        counted afterwards. But a full member will still be full then, so its refusal counts at once.
         """
         holders = [self.recipient(peer) for peer in peers]
         done: list[PeerID] = []
@@ -182,16 +198,21 @@ class Delivery:
             ended.release()
 
         def copies() -> int:
+            is_any_full = any(causes_of(error) & _FULL for error in failed.values())
+            if needed < 0 and is_before_commit and not is_any_full:
+                return 1
             working = self._daemons(p for p in peers if not isinstance(failed.get(p), _NoDaemon))
             return needed_everywhere(working) if needed < 0 else max(1, needed)
 
         async with trio.open_nursery() as nursery:
             for holder in holders:
                 nursery.start_soon(run, holder)
-            while len(done) < copies() and len(done) + len(failed) < len(peers):
-                await ended.acquire()
-            while (wait_s := _spare_wait_s(holders)) > 0:
-                with trio.move_on_after(wait_s):
+            while len(done) + len(failed) < len(peers):
+                awaits_offers = needed < 0 and len(done) < limits.EVERYWHERE_COPIES
+                spare_s = _spare_wait_s(holders, awaits_offers=awaits_offers)
+                if len(done) >= copies() and spare_s <= 0:
+                    break
+                with trio.move_on_after(spare_s if len(done) >= copies() else math.inf):
                     await ended.acquire()
             nursery.cancel_scope.cancel()
         if len(done) < copies():
@@ -239,6 +260,23 @@ class Delivery:
                     holder.patience_s = max(holder.patience_s, SPARE_HOLDER_S)
                     return stat.size_bytes
         raise _NoDaemon(reason)
+
+    async def _wants_push(self, holder: Recipient) -> bool:
+        """Offer large content, and tell whether ``holder`` must not fetch it. Raises ``GaveUp``."""
+        if self.content.small:
+            return False
+        size_bytes = min(self.content.stated_bytes or MAX_BYTES, MAX_BYTES)
+        offer = Offer(cid=self.content.cid, size_bytes=size_bytes)
+        holder.offered_at = trio.current_time()
+        try:
+            reply = await OFFER.call(self._client, holder.peer, offer, timeout_s=SPARE_HOLDER_S)
+        except RpcError as error:
+            if Cause.NO_ROOM in error.causes:
+                raise GaveUp(reason_of(error), error.causes) from error
+            return False  # Go takes no offers. The next call shows any other failure.
+        finally:
+            holder.offered_at = None
+        return reply.wants_push
 
     async def _send_blocks(self, holder: Recipient, batches: Batches) -> None:
         began = holder.active_at = trio.current_time()
@@ -298,8 +336,9 @@ class Delivery:
             await trio.sleep(pause_s)
 
 
-def _spare_wait_s(holders: Sequence[Recipient]) -> float:
-    """Return how long to wait for the next progress of the holders that are taking blocks."""
-    now = trio.current_time()
-    waits_s = (h.active_at + h.patience_s - now for h in holders if h.active_at is not None)
-    return max(waits_s, default=0.0)
+def _spare_wait_s(holders: Sequence[Recipient], *, awaits_offers: bool) -> float:
+    """Return how long to wait for the holders that are taking blocks, or that may still refuse them."""
+    ends = [h.active_at + h.patience_s for h in holders if h.active_at is not None]
+    if awaits_offers:
+        ends += [h.offered_at + h.patience_s for h in holders if h.offered_at is not None]
+    return max(ends, default=-math.inf) - trio.current_time()

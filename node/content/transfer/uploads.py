@@ -18,6 +18,7 @@ collection may remove them at any moment. :meth:`Uploads.store` does the rest, w
 6. Each root takes these steps by itself, and has its own outcome. Roots share only single calls, through
    ``CallGroups``, and only if they are tiny. What a shared call does not achieve is repeated alone.
 7. A holder that collects its garbage has not failed. The upload waits for it, up to ``upload_wait_s``.
+8. A full member does not lower the needed copies. If it leaves too few, nothing is committed.
 
 With a program's own tracker there is no ``OwnedPins``. The reports of the holders are then the only
 evidence, also for a local upload.
@@ -41,9 +42,8 @@ from node.consensus import Consensus
 from node.content.cluster_pins import Amend, ClusterPins, PinConflict
 from node.content.members.member_trackers import MemberTrackers
 from node.content.moves import Moves
-from node.content.placement.allocation import CannotAllocate, NotEnoughPeers, choose_allocations
+from node.content.placement.allocation import CannotAllocate, NotEnoughPeers
 from node.content.placement.copy_rules import is_version_of
-from node.content.placement.planner import Candidates
 from node.content.transfer.confirmation import Confirmation, send_after_collection
 from node.content.transfer.delivery import Delivery, TooFewCopies
 from node.errors import IPFSError
@@ -63,8 +63,6 @@ PAGE_BYTES: Final = 4 * 1024 * 1024
 """The roots of one request are stored in pages. A page ends when this much of it is in memory."""
 _RELEASE_S: Final = 5.0
 """For the tracker to remove the temporary pin of a failed upload."""
-_NEW_ROOM_S: Final = 5.0
-"""How long an upload waits for the metrics to show the room that a garbage collection has made."""
 _FAILED: Final = (CannotAllocate, PinConflict, TooFewCopies, IPFSError, RaftError)
 
 _log = logging.getLogger(__name__)
@@ -83,6 +81,7 @@ class _Upload(NamedTuple):
     content: UploadContent
     delivery: Delivery
     confirmation: Confirmation
+    is_only_root: bool
 
 
 @dataclass(eq=False, repr=False)
@@ -97,35 +96,6 @@ class Uploads:
     _ipfs: IPFSDaemon
     _groups: CallGroups
     _delivery_of: Callable[[UploadContent], Delivery]
-
-    async def check_room(self, options: Pin) -> None:
-        """Raise ``NotEnoughPeers`` if a member is full, and the others are too few for a new pin.
-
-        Call this before an upload's blocks are imported. Otherwise refused uploads fill this peer's disk.
-        The check waits for this peer's garbage collection, and raises ``DaemonBusy`` if that takes too long.
-        """
-        gate = self._ipfs.gate
-        await gate.until_uploads_may_run()
-        deadline = trio.current_time() - gate.open_for_s + _NEW_ROOM_S
-        while (candidates := self._moves.candidates()).full:
-            try:
-                self._check_candidates(options, candidates)
-            except NotEnoughPeers:
-                if trio.current_time() >= deadline:
-                    _log.warning("an upload was refused, because too few members have room")
-                    raise
-                await trio.sleep(_NEW_ROOM_S / 50)
-            else:
-                return
-
-    def _check_candidates(self, options: Pin, candidates: Candidates) -> None:
-        is_full = self._consensus.peer_id.multihash in candidates.full
-        # Kubo does not enforce its limit, and a managed one would fill the disk that Raft needs.
-        if is_full and options.is_everywhere and self._ipfs.kubo:
-            raise NotEnoughPeers(
-                "this peer's managed Kubo is full; `raft-node status` names the step that helps"
-            )
-        choose_allocations(options, (), candidates.metrics, excluded=candidates.full)
 
     async def store(
         self,
@@ -179,7 +149,7 @@ class Uploads:
         while unread and not failures:
             page: list[_Upload] = []
             while unread and not (failures or _is_full(page)):
-                page.append(self._upload_of(unread.popleft(), source))
+                page.append(self._upload_of(unread.popleft(), source, is_only_root=len(roots) == 1))
                 try:
                     note_blocks(await self._read(page[-1], is_local=is_local))
                 except _FAILED as error:
@@ -190,13 +160,13 @@ class Uploads:
             await self._fail(failures, stored, len(roots))
         return [results[root] for root in roots]
 
-    def _upload_of(self, root: bytes, source: BlockSource) -> _Upload:
+    def _upload_of(self, root: bytes, source: BlockSource, *, is_only_root: bool) -> _Upload:
         content, own = UploadContent(root, self._ipfs, source), self._consensus.peer_id
         delivery = self._delivery_of(content)
         confirmation = Confirmation(
             delivery, own, self._pins, self._trackers, self._groups, self._ipfs.gate.upload_wait_s
         )
-        return _Upload(content, delivery, confirmation)
+        return _Upload(content, delivery, confirmation, is_only_root)
 
     async def _fail(
         self, failures: Sequence[tuple[_Upload, Exception]], stored: int, total: int
@@ -287,7 +257,10 @@ class Uploads:
         send = partial(self._send, pin, upload, is_local=is_local, is_pinned=True)
         if is_local or not (upload.content.small and self._consensus.raft.is_in_sync):
             await kept.enter_async_context(keeping)
-            return await send()
+            # The temporary pin now protects all blocks of the request, so a collection need not wait for it.
+            is_covered = owned_pins and upload.is_only_root and self._ipfs.headroom.is_enforced
+            with self._ipfs.gate.upload_aside() if is_covered else nullcontext():
+                return await send()
         sent: list[Pin | Exception] = []
 
         async def send_meanwhile() -> None:
@@ -309,8 +282,7 @@ class Uploads:
         pin = self._allocate(pin, is_local=is_local)
         if is_local:
             return pin
-        # For everywhere, the members with a working IPFS daemon are counted after the commit.
-        needed = 1 if pin.is_everywhere and is_pinned else pin.replication_factor_min
+        needed = pin.replication_factor_min
         failed: set[bytes] = set()
         while True:
             holders = self._holders_of(pin)

@@ -7,7 +7,7 @@ A response names no CID until all content is stored.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterable, Mapping
 from contextlib import aclosing
 from dataclasses import replace
 from typing import Any, Final
@@ -26,6 +26,7 @@ from node.http.proxy.replies import streamed
 from node.http.upload.request import UploadRequest, upload_request
 from node.http.upload.uploader import Uploader, with_failure
 from node.ipfs.commands import checked
+from node.ipfs.headroom import GuardedBody
 from node.ipfs.importer import MAX_ROOTS, query_of
 from node.ipfs.multipart import NO_FILE, BadUpload, boundary_of, checked_body
 from node.rpc.iteration import closing
@@ -90,7 +91,7 @@ class UploadCommands:
         unpinned = command.changed({"pin": "false", "encoding": "json", "enc": None, "local": None})
         lines: list[JSONObject] = []
         roots: dict[bytes, None] = {}
-        await self._uploads.check_room(pin)
+        await self._backend.content.upload_room.check(pin, is_local=is_local)
         async with self._ipfs.gate.uploading():
             async with aclosing(
                 self._run(command.name, dict(unpinned.options), request)
@@ -112,7 +113,8 @@ class UploadCommands:
     async def _fetch_links(self, root: bytes, timeout_s: float) -> None:
         """Fetch the content that a new block links to, as Kubo does for a pin. Other members may hold it."""
         try:
-            await self._ipfs.fetch_dag(root, timeout_s=timeout_s)
+            with self._ipfs.headroom.writing():
+                await self._ipfs.fetch_dag(root, timeout_s=timeout_s)
         except IPFSError as error:
             raise APIError(
                 502, f"nothing was pinned, because a block or its links cannot be read: {error}"
@@ -123,7 +125,10 @@ class UploadCommands:
     ) -> AsyncGenerator[dict[str, Any]]:
         """Yield the daemon's answers to a command with the multipart body of ``request``."""
         boundary = boundary_of(request.headers.get("content-type", ""))
-        body = checked_body(BodyStream(request), boundary)
+        pieces: AsyncIterable[bytes] = BodyStream(request)
+        if options.get("only-hash") != "true":
+            pieces = GuardedBody(pieces, self._ipfs.headroom)
+        body = checked_body(pieces, boundary)
         answers = self._ipfs.upload(
             name, body, f'multipart/form-data; boundary="{boundary}"', options
         )

@@ -25,6 +25,7 @@ from node.http.upload.held_lines import HeldLines
 from node.http.upload.request import UploadRequest
 from node.ipfs.car_import import import_car
 from node.ipfs.daemon import IPFSDaemon, short_question
+from node.ipfs.headroom import GuardedBody
 from node.ipfs.importer import Imported, Progress, import_files
 from node.ipfs.multipart import BadUpload
 from pinstate.cid import cid_text
@@ -40,6 +41,7 @@ class Uploader:
 
     def __init__(self, backend: Backend) -> None:
         self._uploads = backend.content.uploads
+        self._room = backend.content.upload_room
         self._ipfs = backend.ipfs
         self._pins = backend.pins
         self._scratch_folder = backend.scratch_folder
@@ -58,15 +60,19 @@ class Uploader:
         """
         self._pins.check_may_write()
         # Users repair damaged copies with --keep-options, so that must work in a full cluster, too.
-        if not (changes and changes.keeps):
-            await self._uploads.check_room(request.pin)
+        may_heal, is_full = bool(changes and changes.keeps), self._ipfs.headroom.is_full
+        if not may_heal:
+            await self._room.check(request.pin, is_local=request.is_local)
+        body = GuardedBody(
+            body, self._ipfs.headroom, is_spared=may_heal and self._ipfs.headroom.is_at_floor
+        )
         car = CarBlocks(self._ipfs, self._scratch_folder)
         held = HeldLines[tuple[int, JSONObject]](self._scratch_folder)
-        items: AsyncGenerator[Imported | Progress]
-        if request.is_car:
-            items = import_car(self._ipfs, body, content_type, car.add)
-        else:
-            items = import_files(self._ipfs, body, content_type, request.importing)
+        items: AsyncGenerator[Imported | Progress] = (
+            import_car(self._ipfs, body, content_type, car.add)
+            if request.is_car
+            else import_files(self._ipfs, body, content_type, request.importing)
+        )
         roots: list[bytes] = []
         async with aclosing(car), aclosing(held), aclosing(items):
             async with self._ipfs.gate.uploading():
@@ -81,6 +87,8 @@ class Uploader:
                             roots.append(item.cid)
                             self._ipfs.activity.block_bytes += item.car_bytes or item.size_bytes
                         item = await anext(items, None)
+                if may_heal and is_full and not all(map(self._pins.find, roots)):
+                    await self._room.check(request.pin, is_local=request.is_local, waits=False)
                 stored = await self._distribute(
                     request, roots, car if request.is_car else None, changes
                 )

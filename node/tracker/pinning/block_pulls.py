@@ -22,12 +22,14 @@ from typing import Final
 import trio
 
 from node import limits
+from node.blocks.admission import refresh_if_tight
 from node.blocks.dag_repair import DagRepair, may_have_links
 from node.blocks.sources import BlockSearch, BlockSources
 from node.ipfs.block_list import BlockList
 from node.ipfs.car import Block
 from node.ipfs.commands import suppress_unless_outage
 from node.ipfs.daemon import IPFSDaemon
+from node.ipfs.headroom import NoRoom
 from node.pinset.scratch_tables import ScratchFailed
 from node.rpc.causes import ipfs_error
 from node.tracker.share import Share
@@ -111,14 +113,19 @@ class BlockPulls:
         """Store the absent ``roots`` that a member has. Call ``on_arrival`` for each, and count them."""
         if not roots:
             return 0
-        count = 0
+        count, headroom = 0, self._ipfs.headroom
         search = BlockSearch(self._sources, self._ipfs, self._share.wanted(roots[0]))
         async with aclosing(search.find(roots)) as found:
             async for blocks in found:
                 pins = {block: pin for block in blocks if (pin := self._share.wanted(block.cid))}
-                await self._ipfs.put_blocks(list(pins))
+                await refresh_if_tight(self._ipfs)
+                if (
+                    not headroom.is_full
+                ):  # Otherwise each pin starts again, and then waits for room.
+                    headroom.check_write()
+                    await self._ipfs.put_blocks(list(pins))
                 nodes = [b for b, pin in pins.items() if pin.max_depth and may_have_links(b.cid)]
-                if nodes:
+                if nodes and not headroom.is_tight():
                     await self._pull_below(nodes, search)
                 for block in pins:
                     on_arrival(block.cid)
@@ -145,7 +152,7 @@ class BlockPulls:
             blocks,
             is_recursive=is_recursive,
             on_altered=lambda _block: None,  # The healer replaces it.
-            may_fetch=False,
+            heals=False,
         )
 
     async def _pull(self, cids: list[bytes]) -> None:
@@ -163,6 +170,9 @@ class BlockPulls:
                 if lost and (walk.lost is None or walk.lost.cid != lost):
                     await blocks.add([cid])
                     await walk.run()
+        except NoRoom:
+            self._on_arrival(cid, True)  # noqa: FBT003 - The pin starts again, and then waits for room.
+            return
         finally:
             self._walks.pop(cid, None)
         self._queue.pause(cid)

@@ -136,15 +136,17 @@ class MissingRoots:
         self._rounds.wake()
         self._ipfs.disk.hurry()
 
-    def retry_refused(self) -> None:
-        """Repeat the failed searches now, if a full disk has failed them."""
-        if self._searches.consecutive_failures and Cause.NO_SPACE in self._searches.last_causes:
+    def retry_refused(self, cause: Cause) -> None:
+        """Repeat the failed searches now, if they have failed with ``cause``."""
+        if self._searches.consecutive_failures and cause in self._searches.last_causes:
             self._searches.skip_pauses()
 
     # -- the daemon's network
 
     async def wait_for(self, operation: Operation, pin: Pin) -> bool:
         """Have the daemon fetch the root of ``pin``. Tell whether it has arrived. Raises ``IPFSError``."""
+        if self._ipfs.headroom.is_full:
+            raise self._ipfs.headroom.make_wait(pin.cid, 1)
         began_at = trio.current_time()
         brief_s = min(_BRIEF_WAIT_S, self._ipfs.pin_timeout_s)
         patience_s = brief_s if self.queue.untried else self._ipfs.pin_timeout_s

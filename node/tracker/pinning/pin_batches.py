@@ -12,6 +12,7 @@ Each new pin passes through here. One call first tells which root blocks the dae
 - A pin that arrives alone skips the batches if a worker is idle. In a burst, pins wait up to ``GATHER_S``
   for each other, but not while somebody polls a status, as each upload does.
 - The backlog on disk moves on only when no pin waits for a fetch. So new pins do not queue behind it.
+- A batch does not know how much it fetches. So all pins skip the batches while a managed Kubo is nearly full.
 """
 
 from __future__ import annotations
@@ -145,6 +146,7 @@ class PinBatches:
         self._running_pins += len(operations)
         await look_up(self._share.state, [operation.cid for operation in operations])
         batch, deaths = {}, self._owned_pins.damage.deaths
+        is_skipped = is_skipped or self._ipfs.headroom.is_tight()
         for operation in self._release(operations):
             # A batch reads each root, and only a worker can tell whether a pin ends the daemon.
             is_single = is_skipped or operation.daemon_stops or deaths.count(operation.cid)
@@ -190,7 +192,8 @@ class PinBatches:
         if batch and not self.queue.is_paused:
             with self._size.adapting(len(batch)), trio.move_on_after(limits.BATCH_S) as waiting:
                 try:
-                    await self._owned_pins.pin_present(list(batch.values()), stored.add)
+                    with self._ipfs.headroom.writing():
+                        await self._owned_pins.pin_present(list(batch.values()), stored.add)
                 except IPFSUnavailable as error:
                     self._report_outage(error)
                 except (IPFSError, StorageError) as error:
@@ -221,6 +224,10 @@ class PinBatches:
         # Content of one raw block comes first, so it never waits for a DAG.
         if roots := sorted((operation.cid for operation in batch), key=may_have_links):
             # A later attempt at each single pin shows any error.
-            with suppress(IPFSError), trio.move_on_after(limits.FETCH_S):
+            with (
+                suppress(IPFSError),
+                self._ipfs.headroom.writing(),
+                trio.move_on_after(limits.FETCH_S),
+            ):
                 await self._ipfs.fetch_small(roots, whole.add)
         return whole

@@ -21,6 +21,7 @@ from typing import Final
 import trio
 
 from node import limits
+from node.blocks.admission import Admission
 from node.blocks.sources import BlockSources
 from node.config.settings import TrackerConfig
 from node.errors import NO_CAUSE, Cause, IPFSError, IPFSUnavailable
@@ -88,6 +89,7 @@ class Scheduler:
             batch_keys=PAGE_PINS,
         )
         """Pins that fetched nothing. They fail after ``pin_timeout``, also while they wait for a worker."""
+        self._admission = Admission(ipfs, self._sources, self._scratch)
         self.pulls = BlockPulls(ipfs, share, self._sources, self._scratch, self._start_again)
         self._unpin_batches = UnpinBatches(
             owned_pins, share, operations, self._unpin_queue, self._end, report_outage
@@ -195,6 +197,7 @@ class Scheduler:
             self._plan_pin(cid, pin, old if old and old.is_pin else None, keeps_error=keeps_error)
 
     def _plan_unpin(self, cid: bytes, old: Operation | None) -> None:
+        self._admission.forget(cid)
         moved = self._share.state.get(cid)
         if self._ipfs.is_configured and self._owned_pins.must_release(cid, is_moved=bool(moved)):
             moved_time = old.moved_time if old and old.moved == moved else trio.current_time()
@@ -258,6 +261,7 @@ class Scheduler:
             return False
         if Cause.NO_SPACE in operation.causes:
             self._ipfs.disk.hurry()
+        self._admission.forget(cid)
         if operation.failure is Failure.REFUSED:
             return False
         self.pulls.allow(cid)
@@ -273,15 +277,15 @@ class Scheduler:
         if operation and not self.restart(cid) and operation.failure:
             self.plan(cid, self._share.wanted(cid))
 
-    async def retry_refused(self) -> None:
-        """Queue the operations that a full disk has failed. Other failed ones keep their pauses."""
-        self.roots.retry_refused()
+    async def retry_refused(self, cause: Cause = Cause.NO_SPACE) -> None:
+        """Queue the operations that have failed with ``cause``. Other failed ones keep their pauses."""
+        self.roots.retry_refused(cause)
         turn = -1
         # An operation that fails again returns to the end of the lane.
         for _ in range(0, self._operations.parked_in(_FAILED), PAGE_PINS):
             page, turn = self._operations.page_of(_FAILED, turn, PAGE_PINS)
             for cid, operation in self._operations.among(page).items():
-                if Cause.NO_SPACE in operation.causes:
+                if cause in operation.causes:
                     self.pulls.allow(cid)
                     self.plan(cid, self._share.wanted(cid), keeps_error=True)
             await trio.lowlevel.checkpoint()
@@ -357,7 +361,7 @@ class Scheduler:
             except (IPFSError, RaftError) as error:
                 causes = Cause.NO_SPACE if isinstance(error, DiskFull) else causes_of(error)
                 operation.fail(str(error), causes)
-                if pin is not None:
+                if pin is not None and Cause.NO_ROOM not in causes:
                     self._operations.pin_failed.send(cid)
         self.running.remove(operation)
         if has_root or operation.must_repeat:
@@ -371,17 +375,22 @@ class Scheduler:
         elif operation.has_failed:
             self._operations.park([operation], _FAILED)
             # The pull of a large DAG may need longer than ``pin_timeout`` to reach the missing block.
-            if operation.failure is Failure.REFUSED and not self.pulls.is_arriving(operation.cid):
+            goes_on = (
+                self.pulls.is_arriving(operation.cid) and Cause.NO_ROOM not in operation.causes
+            )
+            if operation.failure is Failure.REFUSED and not goes_on:
                 self.pulls.discard(operation.cid)
         else:
             self._operations.remove(operation)
             self.pulls.discard(operation.cid)
+            self._admission.forget(operation.cid)
             self._operations.succeeded.send(operation.cid)
 
     async def _pin(self, operation: Operation, pin: Pin) -> bool:
         """Make one attempt. Return False if the daemon lacks the root block."""
+        attempt = partial(self._fetch_and_pin, pin, partial(self._report_progress, operation))
         try:
-            return await self._fetch_and_pin(pin, partial(self._report_progress, operation))
+            return await self._admission.fetch(pin, attempt)
         except NoProviderError:
             operation.note_daemon_survived()
             if not self.pulls.is_arriving(pin.cid):

@@ -430,13 +430,13 @@ def _pubsub_streams() -> list[bytes]:
 
 @cache
 def _app() -> Any:
-    async def check_room(_pin: object) -> None:
+    async def check(_pin: object, **_options: object) -> None:
         """Accept each upload."""
 
     consensus = FakeConsensus()
     config = api_config(_folder().path, basic_auth=None)
-    uploads = SimpleNamespace(check_room=check_room)
-    return build_app(fake_backend(consensus, config, uploads=uploads))
+    room = SimpleNamespace(check=check)
+    return build_app(fake_backend(consensus, config, upload_room=room))
 
 
 @cache

@@ -22,6 +22,7 @@ from node.content.parts import ContentParts
 from node.content.placement.metric_store import Metric
 from node.errors import IPFSError
 from node.ipfs.daemon import RemovedBlock, RepoStat
+from node.ipfs.headroom import Headroom
 from node.ipfs.pin_gate import PinGate
 from node.ipfs.repo_info import REPO_SIZE
 from node.rpc.client import MissingMethods
@@ -239,6 +240,7 @@ class IPFS:
     is_store = False
     kubo = None
     garbage: Iterable[RemovedBlock] = ()
+    headroom: Headroom = field(default_factory=lambda: Headroom(is_enforced=False))
     gate: PinGate = field(default_factory=lambda: PinGate(trio.lowlevel.checkpoint, 1))
     error: IPFSError | None = None
     connected: list[PeerID] = field(default_factory=list)

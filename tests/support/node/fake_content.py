@@ -13,6 +13,7 @@ from keys.peer_id import PeerID
 from node.content.members.go_services import ContentServices
 from node.ipfs.commands import Activity
 from node.ipfs.daemon import RemovedBlock, RepoStat
+from node.ipfs.headroom import Headroom
 from node.ipfs.pin_gate import PinGate
 from node.rpc.peer_description import PeerDescription
 from node.tracker.interface import PinInfo, TrackerStatus
@@ -37,6 +38,7 @@ class FakeContent:
     """The filters of ``status_all``."""
     blocks: list[tuple[bytes, bytes]] = field(default_factory=list)
     """The stored blocks, each with its CID."""
+    headroom: Headroom = field(default_factory=lambda: Headroom(is_enforced=False))
 
     @cached_property
     def gate(self) -> PinGate:

@@ -43,6 +43,7 @@ from node.http.rest.app import build_app
 from node.ipfs.commands import Activity
 from node.ipfs.daemon import IPFSDaemon, RemovedBlock
 from node.ipfs.disk import Disk
+from node.ipfs.headroom import Headroom
 from node.ipfs.pin_gate import PinGate
 from node.ipfs.repo_info import PeerGarbage
 from node.kubo.health import Health
@@ -458,6 +459,7 @@ class FakeIPFS:
     address = ""
     disk: Disk = field(default_factory=lambda: Disk(Health()))
     activity: Activity = field(default_factory=Activity)
+    headroom: Headroom = field(default_factory=lambda: Headroom(is_enforced=False))
     gate: PinGate = field(default_factory=lambda: PinGate(trio.lowlevel.checkpoint, 1))
     resolved: dict[str, bytes] = field(default_factory=dict)
     uploads: list[tuple[bytes, str, Mapping[str, str]]] = field(default_factory=list)
@@ -602,7 +604,11 @@ class FakeContent:
     def __init__(
         self, space=None, counts=lambda: None, clock_offsets_s=dict, repair_after_s=None, **fields
     ) -> None:
-        self.space = space or space_of(SimpleNamespace(is_configured=False, disk=Disk(Health())))
+        self.space = space or space_of(
+            SimpleNamespace(
+                is_configured=False, disk=Disk(Health()), headroom=Headroom(is_enforced=False)
+            )
+        )
         self.refresh = self.space.refresh
         self._counts, self._offsets_s = counts, clock_offsets_s
         self.fields = {"repair_after_s": lambda: repair_after_s, **fields}
@@ -677,7 +683,7 @@ def fake_backend(consensus: FakeConsensus, config: APIConfig, **parts: object) -
         "garbage": pins,
         "outcomes": Outcomes(pins, getattr(pins, "surveyor", None)),
         "repinning": FakeRepinning(),
-        **dict.fromkeys(("moves", "uploads", "repair", "restore")),
+        **dict.fromkeys(("moves", "uploads", "upload_room", "repair", "restore")),
         "drain": FakeDrain(),
         "tracker": tracker,
         "owned_pins": None,

@@ -44,7 +44,7 @@ async def test_walk_makes_concurrent_calls_only_over_a_fast_link(
     members.add(daemon_of(Kubo(1, BLOCKS)))
     search = BlockSearch(members.sources, ipfs, None)
     async with aclosing(BlockList(None)) as blocks:
-        walk = DagRepair(ipfs, search, blocks, is_recursive=True, on_altered=print, may_fetch=False)
+        walk = DagRepair(ipfs, search, blocks, is_recursive=True, on_altered=print, heals=False)
         kubo.add_blocks({cids[1]: BLOCKS[cids[1]]})
         for page in (cids[:1], [*cids, lost := raw_sha256_cid(b"lost")]):  # as a healing does
             await blocks.add(page)

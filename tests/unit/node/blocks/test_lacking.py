@@ -48,7 +48,7 @@ async def test_each_absent_block_counts_once(autojump_clock, absent) -> None:
     assert sum(len(dag.blocks[dag.cid]) for dag in absent) == found
 
 
-@pytest.mark.parametrize("dag", [FILE])
+@pytest.mark.parametrize("dag", [FILE, FOLDER])
 async def test_count_downloads_no_leaf(autojump_clock, dag) -> None:
     assert (await count(dag.cid, {}, dag.blocks))[1] < A.size_bytes
 

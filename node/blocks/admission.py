@@ -1,0 +1,228 @@
+"""Decides whether a managed Kubo may take the blocks of a pin or of another member's upload. Invariants:
+
+1. Content whose blocks are all here needs no room, so it is never refused.
+2. The size that a root block states is only an upper bound. If it does not fit, the absent blocks count.
+3. A fetch begins only if it fits. Content that states no size begins while the member is not full.
+4. While room is tight, each decision reads the size of the repository anew.
+5. If the floor ends the fetch of a pin repeatedly, that pin waits for more room than it had, or for a growing
+   pause. Otherwise content that is larger on disk than it states would be fetched and collected for ever.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated, Final, NamedTuple
+
+import trio
+from msgspec import Meta, Struct
+
+from keys.peer_id import PeerID
+from node import limits
+from node.blocks.dag_repair import may_have_links
+from node.blocks.lacking import lacking_bytes
+from node.blocks.sources import BlockSearch, BlockSources
+from node.errors import Cause, IPFSError
+from node.ipfs.commands import suppress_unless_outage
+from node.ipfs.daemon import IPFSDaemon
+from node.ipfs.headroom import TIGHT_BYTES, NoRoom
+from node.ipfs.integrity import stated_bytes
+from node.ipfs.pin_gate import COLLECTING
+from node.rpc.codecs import message
+from node.rpc.peer_report import MAX_BYTES
+from node.rpc.remote_method import Method, RemoteMethod
+from node.work.backoff import Backoff
+from pinstate.pin import Pin, PinMode
+
+ANSWER_S: Final = 3.0
+"""A holder that cannot decide about an upload in this time asks for its blocks, and decides about each."""
+_RIVAL_UPLOADS: Final = 8
+"""A holder fetches an upload after its commit only if this many of that size would fit."""
+_CUT_PAUSES: Final = Backoff(600.0, 86_400.0, growth=4)
+_MORE_ROOM: Final = 1.25
+_MAX_CUT_PINS: Final = 4096
+
+
+class Offer(Struct, frozen=True, kw_only=True):
+    """Content that a member is about to send. Before the import of an upload, its CID is not known."""
+
+    cid: bytes = b""
+    size_bytes: Annotated[int, Meta(ge=1, le=MAX_BYTES)] = 1
+
+
+class Acceptance(Struct, frozen=True, kw_only=True):
+    """The reply of a member that has room. One without room answers with an error."""
+
+    wants_push: bool = False
+    """Whether the blocks must come before the commit. A later fetch might find the room taken."""
+
+
+OFFER: Final = RemoteMethod(
+    "IPFSConnector",
+    "Offer",
+    message("offer of content", Offer, cids=lambda offer: filter(None, [offer.cid])),
+    message("acceptance of content", Acceptance),
+)
+
+
+class _Cut(NamedTuple):
+    """A fetch that the floor has ended."""
+
+    at: float
+    pause_s: float
+    needed_bytes: int
+    """The room that ends the pause."""
+
+
+async def refresh_if_tight(ipfs: IPFSDaemon, size_bytes: int = 0) -> None:
+    """Read the size of the repository, unless the last one leaves ample room for ``size_bytes``."""
+    headroom = ipfs.headroom
+    if headroom.is_enforced and (headroom.is_tight(size_bytes) or not headroom.size_bytes):
+        await ipfs.repo_stat()
+
+
+def ask_for_room(ipfs: IPFSDaemon, needed_bytes: int, room_bytes: float) -> IPFSError:
+    """Ask for a collection, and return the refusal. If one comes, the refusal makes its reader wait."""
+    refusal = ipfs.headroom.refusal(needed_bytes)
+    if ipfs.room_requests.ask(int(needed_bytes - room_bytes)):
+        return NoRoom(f"{refusal}; {COLLECTING}", Cause.NO_ROOM | Cause.COLLECTING)
+    return refusal
+
+
+async def admit_blocks(
+    ipfs: IPFSDaemon, blocks: Sequence[tuple[bytes, bytes]], *, has_begun: bool
+) -> None:
+    """Raise ``NoRoom`` unless the daemon may store the (CID, data) pairs that another member has sent."""
+    headroom, size_bytes = ipfs.headroom, sum(len(data) for _, data in blocks)
+    await refresh_if_tight(ipfs)
+    has_begun = has_begun or headroom.is_push_running
+    if size_bytes >= headroom.push_bytes(has_begun=has_begun):
+        if not (absent := await ipfs.absent_among([cid for cid, _ in blocks])):
+            return
+        size_bytes = sum(len(data) for cid, data in blocks if cid in absent)
+    if size_bytes > (room_bytes := headroom.push_bytes(has_begun=has_begun)):
+        raise ask_for_room(ipfs, size_bytes, room_bytes)
+    headroom.check_write()
+    if headroom.is_push_running:
+        headroom.note_push()
+
+
+@dataclass(eq=False, repr=False)
+class Admission:
+    """Compares whole DAGs with the room of this member."""
+
+    _ipfs: IPFSDaemon
+    _sources: BlockSources
+    _scratch: Path
+
+    def __post_init__(self) -> None:
+        self._headroom = self._ipfs.headroom
+        self._cuts: dict[bytes, _Cut] = {}
+
+    # -- uploads
+
+    def methods(self) -> dict[str, Method]:
+        """Return the RPC method that other members call."""
+        return OFFER.handler(self._answer)
+
+    async def _answer(self, _sender: PeerID, offer: Offer) -> Acceptance:
+        headroom, needed_bytes = self._headroom, offer.size_bytes
+        with trio.move_on_after(ANSWER_S):
+            await refresh_if_tight(self._ipfs, needed_bytes)
+            if offer.cid and needed_bytes > headroom.push_bytes(has_begun=False):
+                needed_bytes = await self._lacking_bytes(Pin.of(offer.cid))
+            room_bytes = headroom.push_bytes(has_begun=False)
+            if needed_bytes > max(room_bytes, 0):
+                raise ask_for_room(self._ipfs, needed_bytes, room_bytes)
+        if offer.cid and not headroom.is_full:
+            headroom.note_push()
+        is_tight = headroom.is_tight(_RIVAL_UPLOADS * offer.size_bytes)
+        return Acceptance(wants_push=is_tight or self._ipfs.disk.is_full)
+
+    # -- pins
+
+    async def fetch(self, pin: Pin, attempt: Callable[[], Awaitable[bool]]) -> bool:
+        """Return the result of ``attempt``, which makes ``pin``, or False if the root block does not arrive.
+
+        Raises:
+            NoRoom: the pin must wait. ``Headroom.retry_at`` tells when to call this again.
+
+        """
+        headroom = self._headroom
+        if not headroom.is_enforced:
+            return await attempt()
+        while needed_bytes := await self._needed_bytes(pin):
+            if needed_bytes > headroom.unbooked_bytes:
+                raise headroom.make_wait(pin.cid, needed_bytes)
+            headroom.forget_waiting(pin.cid)
+            room_bytes = headroom.free_bytes
+            try:
+                with headroom.booking(needed_bytes):
+                    with headroom.writing():
+                        has_root = await attempt()
+                    # The end of the booking would otherwise free the bytes that have just arrived.
+                    await refresh_if_tight(self._ipfs)
+                    return has_root
+            except NoRoom:
+                self._note_cut(pin.cid, room_bytes)
+        return needed_bytes is not None and await attempt()
+
+    def forget(self, cid: bytes) -> None:
+        """Forget the attempts of a pin that is stored or removed, or that a user wants tried again."""
+        self._cuts.pop(cid, None)
+        self._headroom.forget_waiting(cid)
+
+    def _note_cut(self, cid: bytes, room_bytes: float) -> None:
+        # Another program, or other content, may have taken the room. So the first cut causes no pause.
+        earlier = self._cuts.pop(cid, None)
+        pause_s = _CUT_PAUSES.after(earlier.pause_s) if earlier else 0
+        self._cuts[cid] = _Cut(trio.current_time(), pause_s, int(_MORE_ROOM * room_bytes) + 1)
+        if len(self._cuts) > _MAX_CUT_PINS:
+            del self._cuts[next(iter(self._cuts))]
+
+    async def _needed_bytes(self, pin: Pin) -> int | None:
+        """Return the room that ``pin`` needs, or None if its root block does not arrive."""
+        ipfs, headroom = self._ipfs, self._headroom
+        cut = self._cuts.get(pin.cid)
+        least_bytes = cut.needed_bytes if cut and trio.current_time() < cut.at + cut.pause_s else 1
+        await refresh_if_tight(ipfs)
+        size_bytes = 0 if headroom.is_full else await self._stated_bytes(pin)
+        if size_bytes is not None and max(size_bytes, least_bytes) <= headroom.unbooked_bytes:
+            return max(size_bytes, least_bytes)
+        if await ipfs.pin_mode(pin.cid) in {PinMode.RECURSIVE, pin.mode}:
+            return 0
+        if size_bytes is None:
+            return None
+        if await ipfs.absent_among(
+            [pin.cid]
+        ):  # A long backlog must not cost the members a call each.
+            return least_bytes
+        size_bytes = await self._lacking_bytes(pin)
+        return size_bytes and max(size_bytes, least_bytes)
+
+    async def _stated_bytes(self, pin: Pin) -> int | None:
+        """Fetch the root of ``pin``, and return the size that it states. None if it does not arrive soon."""
+        ipfs = self._ipfs
+        if pin.max_depth and may_have_links(pin.cid):
+            with suppress_unless_outage():  # The pin that follows reports the error.
+                self._headroom.check_write()
+                with trio.move_on_after(limits.FIRST_BLOCK_S):
+                    async with ipfs.connecting(pin.origins or ()):
+                        return stated_bytes(await ipfs.find_block(pin.cid))
+                if await ipfs.absent_among([pin.cid]):
+                    return None
+                return stated_bytes(await ipfs.get_block(pin.cid))
+        return 0
+
+    async def _lacking_bytes(self, pin: Pin) -> int:
+        """Count the absent bytes, but stop far beyond the free space. An unknown size counts as one byte."""
+        size_bytes = await lacking_bytes(
+            self._ipfs,
+            BlockSearch(self._sources, self._ipfs, pin),
+            pin.cid,
+            is_recursive=bool(pin.max_depth),
+            enough_bytes=int(2 * max(self._headroom.push_bytes(has_begun=True), 0)) + TIGHT_BYTES,
+            scratch=self._scratch,
+        )
+        return 1 if size_bytes is None else size_bytes

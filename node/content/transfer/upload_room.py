@@ -1,0 +1,102 @@
+"""Refuses an upload before its import if too few members have room. Its blocks would only become garbage."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+import trio
+
+from keys.peer_id import PeerID
+from node import limits
+from node.blocks.admission import OFFER, Offer, ask_for_room, refresh_if_tight
+from node.content.placement.allocation import NotEnoughPeers, choose_allocations
+from node.content.placement.planner import Candidates
+from node.errors import Cause
+from node.ipfs.daemon import IPFSDaemon
+from node.rpc.asking import ask_all
+from node.rpc.client import RpcClient
+from node.rpc.errors import causes_of, reason_of
+from pinstate.pin import Pin
+
+_NEW_ROOM_S: Final = 5.0
+"""How long an upload waits for the metrics to show the room that a garbage collection has made."""
+_PAUSE_S: Final = 0.25
+
+_log = logging.getLogger(__name__)
+
+
+@dataclass(eq=False, repr=False)
+class UploadRoom:
+    """Checks the members that are known to be full. ``Delivery`` finds those with too little room."""
+
+    _own: PeerID
+    _ipfs: IPFSDaemon
+    _client: RpcClient
+    _candidates: Callable[[], Candidates]
+    _name_of: Callable[[PeerID], str]
+
+    async def check(self, options: Pin, *, is_local: bool = False, waits: bool = True) -> None:
+        """Raise ``NotEnoughPeers`` if full members keep a new pin with ``options`` from its copies.
+
+        The check waits for the garbage collections that can help. It raises ``DaemonBusy`` if that of this
+        peer takes too long. A running upload passes ``waits=False``, because a collection waits for it.
+        """
+        gate = self._ipfs.gate
+        give_up_at = trio.current_time() + (gate.upload_wait_s if waits else 0)
+        if waits:
+            await gate.until_uploads_may_run()
+        collected_at = trio.current_time() - gate.open_for_s
+        while True:
+            problem, may_end = await self._obstacle(options, is_local=is_local)
+            if not problem:
+                return
+            collected_at = trio.current_time() if may_end else collected_at
+            if trio.current_time() >= min(collected_at + _NEW_ROOM_S, give_up_at):
+                _log.warning("an upload was refused, because too few members have room")
+                raise NotEnoughPeers(problem)
+            await trio.sleep(_PAUSE_S)
+
+    async def _obstacle(self, options: Pin, *, is_local: bool) -> tuple[str, bool]:
+        """Return why a new upload cannot get its copies now, if so, and whether a collection is coming."""
+        await refresh_if_tight(self._ipfs)
+        headroom, candidates = self._ipfs.headroom, self._candidates()
+        full, problem = sorted(map(PeerID.from_bytes, candidates.full)), ""
+        # An upload for other holders only passes through this peer, so the limit does not stop it.
+        if headroom.is_at_floor or (headroom.is_full and (is_local or options.is_everywhere)):
+            full, problem = [self._own], "this peer's managed Kubo is full"
+        elif options.is_everywhere:
+            if is_local or len(candidates.members) - len(full) >= limits.EVERYWHERE_COPIES:
+                return "", False
+        elif not (problem := _why_unallocated(options, candidates)):
+            return "", False
+        answers = await ask_all(full, self._offer)
+        refusals = {p: a for p, a in answers.items() if a and Cause.NO_ROOM in causes_of(a)}
+        if not problem:  # Only a managed Kubo refuses a pin for everywhere at its limit.
+            if not refusals or len(candidates.members) - len(refusals) >= limits.EVERYWHERE_COPIES:
+                return "", False
+            problem = f"an upload needs {limits.EVERYWHERE_COPIES} copies"
+        reasons = [
+            f"{self._name_of(p)}: {reason_of(refusals[p]) if p in refusals else 'IPFS is full'}"
+            for p in full
+        ]
+        text = "; ".join([problem, *reasons, "`raft-node status` names the step that helps"])
+        return text, any(Cause.COLLECTING in causes_of(each) for each in refusals.values())
+
+    async def _offer(self, peer: PeerID) -> None:
+        if peer != self._own:
+            await OFFER.call(self._client, peer, Offer(), timeout_s=limits.STATUS_S)
+        elif self._ipfs.headroom.is_full:
+            raise ask_for_room(self._ipfs, 1, self._ipfs.headroom.free_bytes)
+
+
+def _why_unallocated(options: Pin, candidates: Candidates) -> str:
+    """Return why a pin gets too few holders. Without a full member, the pin's own commit tells that."""
+    try:
+        if candidates.full:
+            choose_allocations(options, (), candidates.metrics, excluded=candidates.full)
+    except NotEnoughPeers as error:
+        return str(error)
+    return ""
