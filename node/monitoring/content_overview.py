@@ -65,7 +65,13 @@ class ContentSources:
             ipfs_error=ipfs.recent.health.error or self._tracker.tracker.outage,
             gc_obstacle=self.parts.collector.obstacle,
             kubo=kubo_report(ipfs.kubo),
+            why_waiting=self.space.why_waiting(collects=self.parts.collector.will_collect),
         )
+
+    @property
+    def has_default_factor(self) -> bool:
+        """Whether new pins go to some of the members by default, and not to all."""
+        return self._config.replication_factor_max > 0
 
     async def refresh(self) -> None:
         """Refresh the IPFS space and the copy counts, which are rarely measured between status requests.
@@ -216,9 +222,11 @@ def _shared_daemons(body: OverviewBody) -> Iterator[str]:
             yield f"{', '.join(names)} and {last} share one IPFS daemon"
 
 
-def content_problems(body: OverviewBody) -> Iterator[str]:
+def content_problems(
+    body: OverviewBody, reports: Mapping[str, ContentReport], counts: CopyCounts | None
+) -> Iterator[str]:
     """Yield a sentence for wrong limits, damage, shared daemons, missing copies, clocks and leftovers."""
-    yield from _limit_problems(body)
+    yield from _limit_problems(body, reports)
     yield from check_problems(body)
     for shared in _shared_daemons(body):
         yield f"{shared}, which is one copy; give each its own"
@@ -229,11 +237,7 @@ def content_problems(body: OverviewBody) -> Iterator[str]:
         if copies["none"]:
             yield f"{_pins_have(copies['none'])} no copy; see `raft-node pin status --filter error,queued`"
         if copies["too_few"]:
-            pins_have = _pins_have(copies["too_few"])
-            if repairs_by_itself(body):
-                yield f"{pins_have} too few copies; automatic repair adds holders where it can"
-            else:
-                yield f"{pins_have} too few copies; see `raft-node pin status`, `pin repair`"
+            yield f"{_pins_have(copies['too_few'])} too few copies; {_cure(body, reports, counts)}"
     for member in body["members"]:
         if offset_s := member.get("clock_offset_s"):
             side = "ahead" if offset_s > 0 else "behind"
@@ -243,9 +247,35 @@ def content_problems(body: OverviewBody) -> Iterator[str]:
             yield f"{member['name']}: {count} leftover {pins}; run `raft-node pin leftovers` there"
 
 
-def _limit_problems(body: OverviewBody) -> Iterator[str]:
+def _cure(
+    body: OverviewBody, reports: Mapping[str, ContentReport], counts: CopyCounts | None
+) -> str:
+    """Return what gives the pins their missing copies."""
+    if counts and _only_room_helps(body, reports, counts):
+        return "their holders need more room"
+    if repairs_by_itself(body):
+        return "automatic repair adds holders where it can"
+    return "see `raft-node pin status`, `pin repair`"
+
+
+def _only_room_helps(
+    body: OverviewBody, reports: Mapping[str, ContentReport], counts: CopyCounts
+) -> bool:
+    """Tell whether all members that lack a copy, or could take it over, are short of room."""
+    short = {member["id"] for member in body["members"] if member["ipfs"] == "full"}
+    short |= {peer for peer, report in reports.items() if report.why_waiting}
+    if not counts.lacking or counts.movable is UNSET:
+        return False
+    places = {place for peer in counts.lacking for place in counts.movable.get(peer, ())}
+    takers = {peer for place, peer in enumerate(counts.movable) if place in places}
+    return takers.union(counts.lacking) <= short
+
+
+def _limit_problems(body: OverviewBody, reports: Mapping[str, ContentReport]) -> Iterator[str]:
     """Yield a sentence for each member whose disk is full below its limit."""
     for member in body["members"]:
+        if (report := reports.get(member["id"])) and report.kubo:
+            continue  # A managed Kubo stops at the floor of its disk, whatever its limit is.
         is_below = (member.get("used_bytes") or 0) < (member.get("limit_bytes") or 0)
         if is_below and Cause.FULL_IPFS_DISK in problem_causes(member):
             yield f"{member['name']}: set Kubo's Datastore.StorageMax to a size that fits its disk"

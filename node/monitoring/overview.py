@@ -6,13 +6,14 @@ peer asks all members. Values of Go peers, and of peers that do not answer in ti
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass, replace
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
 import trio
+from msgspec import UNSET
 
 from keys.peer_id import PeerID
 from node import limits
@@ -73,7 +74,7 @@ from node.rpc.peer_report import (
 )
 from node.rpc.remote_method import Method
 from node.rpc.wire import ErrorType
-from node.space.advice import LIMIT_REACHED, LIMIT_REACHED_IN_0_4
+from node.space.advice import LIMIT_REACHED, LIMIT_REACHED_IN_0_4, without_moves
 from node.space.disk_space import describe_low
 from node.tracker.interface import PinTracker
 from node.work.task import BackgroundTask
@@ -212,11 +213,8 @@ class Overview:
                 since=led.since if led else since,
                 reason=led.reason if led else reason,
             )
-        checks = {
-            str(peer): each.content.checks
-            for peer, each in answers.items()
-            if each and each.content and each.content.checks
-        }
+        contents = {str(p): each.content for p, each in answers.items() if each and each.content}
+        checks = {peer: each.checks for peer, each in contents.items() if each.checks}
         body["copies"] = copies_view(
             self.content.parts.counter.counts, body, self._consensus.raft.applied_index, checks
         )
@@ -240,6 +238,7 @@ class Overview:
         )
         body["problems"] = problems_of(
             body,
+            content_problems(body, contents, self.content.parts.counter.counts),
             is_removed=self._raft_monitor.is_removed,
             is_excluded=is_excluded,
             is_loading=core.is_loading,
@@ -406,7 +405,7 @@ class Overview:
     def _ipfs(
         self, peer: PeerID, report: PeerReport | None
     ) -> tuple[Literal["ok", "none", "down", "full"] | None, str]:
-        """Return the state of the IPFS daemon of ``peer``, and why it is down or full."""
+        """Return the state of the IPFS daemon of ``peer``, and why it is down or lacks room."""
         ipfs = self._directory.latest(peer).ipfs
         if report is not None and not report.has_ipfs:
             return "none", ""
@@ -414,11 +413,20 @@ class Overview:
         if error := (content and content.ipfs_error) or ipfs.error:
             return "down", error
         if why_full := content.why_full if content else self._other_space.why_full(peer):
-            return "full", LIMIT_REACHED if why_full == LIMIT_REACHED_IN_0_4 else why_full
+            why_full = LIMIT_REACHED if why_full == LIMIT_REACHED_IN_0_4 else why_full
+            return "full", self._helpful(why_full, peer)
         # A Go member describes itself only after its IPFS daemon has answered.
         if report is None and isinstance(self._directory.latest(peer), SilentPeer):
             return None, "it did not describe itself in time; check whether its IPFS daemon hangs"
-        return ("ok" if ipfs.id else None), ""
+        why_waiting = self._helpful(content.why_waiting, peer) if content else ""
+        return ("ok" if ipfs.id else None), why_waiting
+
+    def _helpful(self, advice: str, peer: PeerID) -> str:
+        """Return ``advice``, without a new member and a rebalance unless a copy of ``peer`` can move."""
+        counts, can_move = self.content.parts.counter.counts, self.content.has_default_factor
+        if counts and counts.movable is not UNSET:
+            can_move = bool(counts.movable.get(str(peer)))
+        return advice if can_move else without_moves(advice)
 
     def _pins(self) -> PinsView:
         total = None
@@ -511,6 +519,7 @@ def _advice(status: RaftStatus) -> str:
 
 def problems_of(
     body: OverviewBody,
+    of_content: Iterable[str],
     *,
     is_removed: bool,
     is_excluded: bool,
@@ -557,7 +566,7 @@ def problems_of(
     if pins["failed"] > damaged:  # Damaged copies have a sentence of their own.
         noun = "pin" if pins["failed"] == 1 else "pins"
         problems.append(f"{pins['failed']} {noun} failed on this peer: {pins['error']}")
-    return [*problems, *content_problems(body)]
+    return [*problems, *of_content]
 
 
 def _event(event: Event) -> EventView:

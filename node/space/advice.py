@@ -1,4 +1,8 @@
-"""Tells the operator what to do about a full IPFS daemon or store, and about a collection that waits."""
+"""Tells the operator what to do about a full IPFS daemon or store, and about a collection that waits.
+
+Advice names only steps that can help. A member knows what bounds its own space, and whether it has garbage.
+The member that shows the status knows whether copies can move, and applies :func:`without_moves` if not.
+"""
 
 from __future__ import annotations
 
@@ -6,6 +10,7 @@ from itertools import islice
 from typing import Final
 
 from node.ipfs.disk import DISK_IS_FULL
+from node.ipfs.headroom import Headroom
 from node.rpc.peer_report import SpaceReport
 from node.space.collection_rules import Obstacle, Reason
 from pinstate.cid import cid_text
@@ -29,24 +34,56 @@ HELD_BACK: Final = "the automatic garbage collection waits, because"
 _NAMED_PINS: Final = 3
 _MUCH_UNPINNED: Final = 0.1
 """The share of a repository that makes a collection the first step."""
+_RECORDS_BYTES: Final = 1_000_000
+"""Kubo's own records and folders look like garbage in a repository that is nearly empty."""
 
 
-def advice(
-    space: SpaceReport, *, is_disk_full: bool, collects: bool, unstored_pins: int = 0
-) -> str:
-    """Return the problem of a full member. ``collects`` tells that its automatic collection is due."""
+def garbage_estimate(space: SpaceReport, unstored_pins: int = 0) -> int | None:
+    """Return the bytes without a pin if they are worth a collection, or else 0. None means unknown."""
+    # A failed or running pin has no size, and its blocks are not pinned.
+    if space.unsized_pins is None or space.unsized_pins > unstored_pins:
+        return None
     used_bytes = space.used_bytes or 0
     unpinned_bytes = used_bytes - (space.pinned_bytes or 0)
-    # A failed or running pin has no size, and its blocks are not pinned.
-    is_known = space.unsized_pins is not None and space.unsized_pins <= unstored_pins
-    if collects and not (is_known or is_disk_full):
+    return unpinned_bytes if unpinned_bytes > _MUCH_UNPINNED * used_bytes else 0
+
+
+def advice(garbage_bytes: int | None, *, is_disk_full: bool, collects: bool) -> str:
+    """Return the problem of a full member. ``collects`` tells that its automatic collection is due."""
+    if collects and garbage_bytes is None and not is_disk_full:
         return "IPFS is full; wait for the automatic collection, or run `raft-node ipfs gc`"
-    if not is_known or unpinned_bytes <= _MUCH_UNPINNED * used_bytes:
+    if not garbage_bytes:
         return DISK_FULL if is_disk_full else LIMIT_REACHED
     if is_disk_full:  # The disk may fill below the watermark of the automatic collection.
         return f"{DISK_IS_FULL}, {_UNPINNED}; run `raft-node ipfs gc`, or free other space"
     wait = "wait for the automatic collection, or " if collects else ""
     return f"IPFS is full, {_UNPINNED}; {wait}run `raft-node ipfs gc`; see `raft-node usage`"
+
+
+def managed_advice(
+    headroom: Headroom, garbage_bytes: int | None, *, is_disk_full: bool, collects: bool
+) -> str:
+    """Return the problem of a member whose managed Kubo is full, or whose pins wait for room."""
+    needed_bytes = 1
+    if is_disk_full:
+        state = DISK_IS_FULL
+    elif headroom.is_at_floor:
+        state = "IPFS is full, as Raft needs the rest of the disk"
+    elif headroom.is_full:
+        state = "IPFS is full"
+    else:
+        state, needed_bytes = "pins wait for room", headroom.waiting_bytes
+    if (garbage_bytes or 0) >= max(needed_bytes - headroom.free_bytes, _RECORDS_BYTES):
+        step = "wait for the automatic collection" if collects else "run `raft-node ipfs gc`"
+        return f"{state}, but much of the content is not pinned; {step}"
+    lacks_disk = is_disk_full or headroom.above_floor_bytes < needed_bytes
+    step = "free disk space" if lacks_disk else "raise StorageMax"
+    return f"{state}; {step}, {_GROW}, or remove pins; see `raft-node usage`"
+
+
+def without_moves(text: str) -> str:
+    """Shorten the advice ``text``, also that of release 0.5, for a member whose copies cannot move."""
+    return text.replace(f"{_GROW}, ", "")
 
 
 def why_held_back(obstacle: Obstacle) -> str:

@@ -23,7 +23,14 @@ from node.ipfs.daemon import IPFSDaemon, RepoStat
 from node.ipfs.disk import PROBE_BYTES
 from node.rpc.errors import CALL_FAILED
 from node.rpc.peer_report import MAX_BYTES, SpaceReport
-from node.space.advice import NEEDS_RESTART, STORE_FULL, WILL_RESTART, advice
+from node.space.advice import (
+    NEEDS_RESTART,
+    STORE_FULL,
+    WILL_RESTART,
+    advice,
+    garbage_estimate,
+    managed_advice,
+)
 from node.space.disk_probe import DiskProbe
 from node.tracker.ownership.size_record import SizeTotals
 from node.tracker.parts import TrackerParts
@@ -107,10 +114,23 @@ class IPFSSpace:
             return STORE_FULL
         if self._ipfs.health.needs_restart:
             return WILL_RESTART if self._ipfs.kubo else NEEDS_RESTART
+        return self._advice(collects=collects)
+
+    def why_waiting(self, *, collects: bool = False) -> str:
+        """Return advice if pins wait for room although this member is not full, or else an empty text."""
+        is_short = not self.is_full and self._headroom.waiting_bytes > self._headroom.free_bytes
+        return self._advice(collects=collects) if is_short else ""
+
+    def _advice(self, *, collects: bool) -> str:
         unstored = self._parts.tracker.failures[0] + len(self._parts.tracker.pinning)
-        return advice(
-            self.report(), is_disk_full=self.is_disk_full, collects=collects, unstored_pins=unstored
-        )
+        # What a collection has kept is no garbage. It may be leftovers, or the operator's pins.
+        is_collected = self._disk.collections and not self._ipfs.gate.leavings
+        garbage_bytes = 0 if is_collected else garbage_estimate(self.report(), unstored)
+        if self._headroom.is_enforced:
+            return managed_advice(
+                self._headroom, garbage_bytes, is_disk_full=self.is_disk_full, collects=collects
+            )
+        return advice(garbage_bytes, is_disk_full=self.is_disk_full, collects=collects)
 
     def report(self) -> SpaceReport:
         """Return the latest measurement, unless it has failed."""

@@ -601,6 +601,8 @@ def space_of(ipfs: IPFSDaemon, flag: Path | None = None) -> IPFSSpace:
 class FakeContent:
     """Stands for ``ContentSources``. Each of ``fields`` returns a field of the report."""
 
+    has_default_factor = True
+
     def __init__(
         self, space=None, counts=lambda: None, clock_offsets_s=dict, repair_after_s=None, **fields
     ) -> None:

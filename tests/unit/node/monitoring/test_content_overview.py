@@ -21,6 +21,7 @@ from node.rpc.errors import CallTimedOut, RemoteError
 from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.peer_report import (
     ContentReport,
+    KuboReport,
     LeaderReport,
     MemberReport,
     PeerReport,
@@ -39,6 +40,7 @@ from tests.support.node.fakes import (
     B,
     C,
     FakeConsensus,
+    FakeContent,
     FakeDirectory,
     space_of,
 )
@@ -153,6 +155,57 @@ async def test_full_member_of_release_0_4_gets_advice_that_frees_space() -> None
     body = await gathered(Client({(OTHER, "Cluster.Report"): encode_report(report)}))
 
     assert "`raft-node ipfs gc`" in body["members"][1]["problem"]
+
+
+@pytest.mark.parametrize("movable", [None, {A: (), B: ()}, {A: (), B: (0,)}])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "IPFS is full; raise Datastore.StorageMax, or remove pins",
+        "IPFS is full; add a member and run `raft-node pin rebalance`, raise StorageMax, or remove pins",
+    ],
+    ids=["0.4", "0.5"],
+)
+async def test_rebalance_is_advised_only_if_a_copy_can_move(monkeypatch, text, movable) -> None:
+    monkeypatch.setattr(FakeContent, "has_default_factor", False)
+    content = ContentReport(why_full=text, leftovers=0, is_draining=False)
+    report = PeerReport(has_ipfs=True, is_disk_full=False, leader=None, content=content)
+    client = Client({(OTHER, "Cluster.Report"): encode_report(report)})
+
+    body = await gathered(client, counts=lambda: movable and counts_with(movable=movable))
+
+    problem = body["members"][1]["problem"]
+    assert bool(movable and movable[B]) == ("rebalance" in problem) == ("add a member" in problem)
+    assert "raise StorageMax, or remove pins" in problem
+
+
+@pytest.mark.parametrize(
+    ("lacking", "takers", "helps"), [((A,), (), False), ((A,), (1,), True), ((A, B), (), True)]
+)
+async def test_repair_is_not_advised_for_pins_that_only_wait_for_room(
+    lacking, takers, helps
+) -> None:
+    counts = counts_with(too_few=1, lacking=lacking, movable={A: takers, B: ()})
+
+    body = await gathered(counts=lambda: counts, why_waiting=lambda: "pins wait for room")
+
+    assert "node-a: pins wait for room" in body["problems"]
+    assert helps == ("repair" in " ".join(body["problems"]))
+
+
+async def test_managed_kubo_on_a_full_disk_needs_no_other_limit() -> None:
+    content = ContentReport(
+        why_full=DISK_FULL,
+        leftovers=0,
+        is_draining=False,
+        space=SpaceReport(used_bytes=1, limit_bytes=9),
+        kubo=KuboReport(key_fingerprint=""),
+    )
+    report = PeerReport(has_ipfs=True, is_disk_full=False, leader=None, content=content)
+
+    body = await gathered(Client({(OTHER, "Cluster.Report"): encode_report(report)}))
+
+    assert [f"node-b: {DISK_FULL}"] == body["problems"][1:]
 
 
 async def test_obstacle_of_the_automatic_collection_is_a_problem_of_its_member() -> None:

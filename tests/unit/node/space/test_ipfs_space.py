@@ -19,7 +19,7 @@ from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.disk import DISK_IS_FULL, PROBE_BYTES
 from node.ipfs.store import StoreConnector
 from node.rpc.peer_report import SpaceReport
-from node.space.advice import DISK_FULL, LIMIT_REACHED, STORE_FULL, advice
+from node.space.advice import DISK_FULL, LIMIT_REACHED, STORE_FULL, advice, garbage_estimate
 from node.space.disk_probe import PAUSES
 from node.space.ipfs_space import CHECK_S, FRESH_S, PAUSE_FACTOR, IPFSSpace
 from node.tracker.ownership.pin_record import PinRecord
@@ -463,7 +463,7 @@ def test_advice_names_the_step_that_helps(
 ) -> None:
     space = SpaceReport(used_bytes=100, pinned_bytes=pinned_bytes, unsized_pins=unsized_pins)
 
-    text = advice(space, is_disk_full=is_disk_full, collects=collects)
+    text = advice(garbage_estimate(space), is_disk_full=is_disk_full, collects=collects)
 
     assert step in text
     assert "`raft-node ipfs gc`" in text
