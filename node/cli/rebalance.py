@@ -24,7 +24,8 @@ def rebalance_command(options: Options, *, dry_run: bool, stall_timeout: float |
     size is not known. A member keeps each copy until the new holder has verified its own. Holders that
     you chose with --allocations may be replaced, too. It does not start while a holder is down.
 
-    The space returns with `raft-node ipfs gc`, or by itself with the setting gc_watermark.
+    The space returns with `raft-node ipfs gc`. It returns by itself with the setting gc_watermark, and
+    when a managed Kubo needs it.
 
     Exit code 1 if pins are stuck, or if lack of room keeps a member from its share. If this command is
     interrupted, run it again on any member.

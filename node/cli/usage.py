@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 import click
+from msgspec.structs import replace
 
 from node.api.sizes import size_text
 from node.api.usage_results import LargePin, Space, Usage
@@ -30,7 +31,8 @@ def usage_command(options: Options) -> None:
 
     USED is the size of a member's IPFS repository. PINNED is the sum of its copies of known size, and
     UNSIZED counts its other copies. OTHER is an estimate of the rest: garbage, your own pins, and the
-    unsized copies. Pins can share blocks, so PINNED can exceed USED.
+    unsized copies. Pins can share blocks, so PINNED is never shown above USED; --json has the
+    full sum.
 
     A ? stands for a number that is not known, and a + marks a sum that lacks such a number.
     """
@@ -40,7 +42,9 @@ def usage_command(options: Options) -> None:
         print_json(usage.to_json())
         return
     if usage.members:
-        spaces = [*((member.name, member) for member in usage.members), ("total", usage.total)]
+        spaces = [(member.name, _capped(member, member.used_bytes)) for member in usage.members]
+        total = _capped(usage.total, sum(space.pinned_bytes or 0 for _, space in spaces))
+        spaces.append(("total", total))
         rows = [(name, *(_cell(space, f) for f in _COLUMNS.values())) for name, space in spaces]
         print_fitted(("member", *_COLUMNS), rows, right=tuple(_COLUMNS))
         click.echo()
@@ -48,6 +52,12 @@ def usage_command(options: Options) -> None:
         _print_largest(usage.largest)
         click.echo()
     print_notes(list(usage.notes))
+
+
+def _capped(space: Space, max_bytes: int | None) -> Space:
+    """Return ``space`` with at most ``max_bytes`` as pinned. The sum counts a shared block for each pin."""
+    is_above = max_bytes is not None and (space.pinned_bytes or 0) > max_bytes
+    return replace(space, pinned_bytes=max_bytes) if is_above else space
 
 
 def _print_largest(pins: Sequence[LargePin]) -> None:

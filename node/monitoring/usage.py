@@ -145,6 +145,10 @@ def _notes(views: Sequence[MemberView], daemons: Sequence[Sequence[MemberView]])
             f"Copies of unknown size: {count}. They are not stored or not measured yet, or their holder "
             "tells no sizes. Their blocks do not count as pinned"
         )
+    if versioned := [
+        v for v in views if 0 < (v.get("used_bytes") or 0) < (v.get("pinned_bytes") or 0)
+    ]:
+        yield f"{_names(versioned)}: pins share blocks, so PINNED may include garbage"
     for sharing in daemons:
         if len(sharing) > 1:
             yield f"{_names(sharing)}: one IPFS daemon, which counts once in the total"

@@ -14,6 +14,8 @@ export async function showUsage() {
   dueAt = Infinity;
   try {
     const { members, total, notes } = await get("raft/usage");
+    for (const member of members) cap(member, member.used_bytes);
+    cap(total, members.reduce((sum, member) => sum + member.pinned_bytes, 0));
     const rows = members.map((member) => row(visible(member.name), member, bar(member)));
     replace("usage", [
       element("ul", {}, ...rows, members.length > 1 ? row("Total", total) : undefined),
@@ -25,6 +27,11 @@ export async function showUsage() {
   } finally {
     dueAt = performance.now() + REFRESH_MS;
   }
+}
+
+/** The sum of the pins counts a shared block for each pin, so it can exceed what the disk holds. */
+function cap(space, most) {
+  if (most !== null && space.pinned_bytes > most) space.pinned_bytes = most;
 }
 
 function row(name, space, picture) {
@@ -48,7 +55,7 @@ function bar({ limit_bytes: limit, used_bytes: used, pinned_bytes: pinned, other
   // The page's security policy allows no inline styles, so the widths are attributes of an SVG.
   const isKnown = limit !== null && used !== null;
   const whole = Math.max(limit, used, 1);
-  const own = Math.min(pinned ?? 0, used);
+  const own = pinned ?? 0;
   // "used" is what cannot be split, such as the repository of a Go member.
   const parts = { pinned: own, other: other ?? 0, used: used - own - (other ?? 0), free: free ?? 0 };
   let start = 0;

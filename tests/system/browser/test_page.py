@@ -286,7 +286,8 @@ async def test_page_draws_a_bar_for_each_member_and_says_its_numbers(
         "pinned 50.0 MB other 20.0 MB free 30.0 MB limit 100.0 MB",
         "node-2 used 50.0 MB free 150.0 MB limit 200.0 MB",
         "node-4 pinned unknown other unknown free unknown limit unknown",
-        "Total pinned at least 350.0 MB",
+        "node-3 pinned 200.0 MB",
+        "Total pinned at least 250.0 MB",
         "node-2: Go peers tell no sizes of pins.",
     ):
         assert text in shown

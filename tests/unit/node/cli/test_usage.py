@@ -37,6 +37,18 @@ def test_usage_marks_what_is_unknown_and_escapes_names(run: Run, daemon: FakeDae
     assert USAGE == json.loads(run("--host", daemon.url, "usage", "--json").out)
 
 
+def test_usage_shows_no_more_pinned_bytes_than_a_member_stores(
+    run: Run, daemon: FakeDaemon
+) -> None:
+    usage = usage_of([view("a", pinned_bytes=320), view("b")], [])
+    daemon.answers["GET /raft/usage"] = ndjson(usage.to_json())
+
+    out = run("--host", daemon.url, "usage").out
+
+    assert ["70", "50", "120"] == [line.split()[5] for line in out.splitlines()[1:4]]
+    assert "a: pins share blocks" in out
+
+
 def test_usage_fits_80_columns_and_keeps_whole_cids(
     run: Run, daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
