@@ -20,7 +20,7 @@ def kubo_report(kubo: ManagedKubo | None) -> KuboReport | None:
     """Return what the other members learn about this peer's managed Kubo, if it has one."""
     if kubo is None:
         return None
-    failed_at = kubo.task.failed_at
+    failed_at = kubo.last_error_at
     is_recent = failed_at is not None and trio.current_time() - failed_at < _RECENT_S
     return KuboReport(
         key_fingerprint=key_fingerprint(kubo.config),
