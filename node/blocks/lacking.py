@@ -12,8 +12,8 @@ Invariants:
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
-from contextlib import aclosing, suppress
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import aclosing, contextmanager, suppress
 from dataclasses import dataclass
 from itertools import chain, repeat, zip_longest
 from pathlib import Path
@@ -51,10 +51,23 @@ async def lacking_bytes(
     enough_bytes: int,
     scratch: Path | None,
 ) -> int | None:
-    """Do as :meth:`LackingBlocks.count`, for a single DAG."""
+    """Return the bytes that a pin of ``root`` lacks, or None if nothing tells the size of such a block.
+
+    The count may end as soon as it exceeds ``enough_bytes``. Raises ``IPFSError``.
+    """
     async with aclosing(BlockList(scratch)) as blocks:
         lacking = LackingBlocks(ipfs, search, blocks)
-        return await lacking.count(root, is_recursive=is_recursive, enough_bytes=enough_bytes)
+        with _scratch_errors():
+            found = await lacking.count(root, 0, enough_bytes, is_recursive=is_recursive)
+    return None if found == math.inf else int(found)
+
+
+@contextmanager
+def _scratch_errors() -> Iterator[None]:
+    try:
+        yield
+    except ScratchFailed as error:
+        raise ipfs_error(str(error)) from error
 
 
 @dataclass(eq=False, repr=False)
@@ -64,40 +77,61 @@ class LackingBlocks:
     _ipfs: IPFSDaemon
     _search: BlockSearch
     _blocks: BlockList
+    _absent_among: Callable[[Sequence[bytes]], Awaitable[set[bytes]]] | None = None
+    """Set this to count for any member. The search then provides the present nodes, too."""
 
-    async def count(self, root: bytes, *, is_recursive: bool, enough_bytes: float) -> int | None:
-        """Return the bytes that a pin of ``root`` lacks, or None if nothing tells the size of such a block.
+    def includes(self, cid: bytes) -> bool:
+        """Tell whether the block ``cid`` has been counted."""
+        with suppress(ScratchFailed):
+            return cid in self._blocks
+        return False
 
-        The count may end as soon as it exceeds ``enough_bytes``. Raises ``IPFSError``.
-        """
-        total_bytes = 0.0
-        try:
-            await self._blocks.add([root])
-            while page := self._blocks.take_sized(MAX_READ_BLOCKS):
-                total_bytes += await self._visit(page, is_root=page[0].cid == root)
-                if not is_recursive or total_bytes > max(enough_bytes, 0):
-                    break
-        except ScratchFailed as error:
-            raise ipfs_error(str(error)) from error
-        return None if total_bytes == math.inf else int(total_bytes)
+    async def add(self, root: bytes, size_bytes: int, max_bytes: float) -> int | None:
+        """Count a whole DAG. If it lacks more than ``max_bytes``, forget its blocks and return None."""
+        mark = self._blocks.mark
+        with _scratch_errors():
+            try:
+                found = await self.count(root, size_bytes, max_bytes, is_recursive=True)
+                if found > max_bytes or found == math.inf:
+                    return None
+                mark = self._blocks.mark
+                return int(found)
+            finally:
+                await self._blocks.rewind(mark)
 
-    async def _visit(self, page: Sequence[SizedLink], *, is_root: bool) -> float:
-        absent = await self._ipfs.absent_among([link.cid for link in page])
+    async def count(
+        self, root: bytes, size_bytes: int, enough_bytes: float, *, is_recursive: bool
+    ) -> float:
+        """Return the lacking bytes, or infinity. ``size_bytes`` is the size of the DAG, or 0 if unknown."""
+        # A root of unknown size is read even if it is a leaf.
+        total_bytes, is_sized = 0.0, bool(size_bytes)
+        await self._blocks.add_sized(
+            [SizedLink(root, size_bytes, is_sized and not may_have_links(root))]
+        )
+        while page := self._blocks.take_sized(MAX_READ_BLOCKS):
+            total_bytes += await self._visit(page, skips_leaves=is_sized or page[0].cid != root)
+            if not is_recursive or total_bytes > max(enough_bytes, 0):
+                break
+        return total_bytes
+
+    async def _visit(self, page: Sequence[SizedLink], *, skips_leaves: bool) -> float:
+        absent = await (self._absent_among or self._ipfs.absent_among)([link.cid for link in page])
         nodes = [link.cid for link in page if not link.is_leaf]
-        present = [cid for cid in nodes if cid not in absent and may_have_links(cid)]
-        for cids in batched(present, _READ_AT_ONCE):
-            absent |= await self._follow_own(cids)
-        sizes = {link.cid: link.size_bytes or math.inf for link in page if link.cid in absent}
-        # No link states the size of the root, so it is read even if it is a leaf.
-        wanted = [cid for cid in nodes if cid in absent]
-        async with aclosing(self._search.find(wanted, skips_leaves=not is_root)) as found:
+        if not self._absent_among:
+            present = [cid for cid in nodes if cid not in absent and may_have_links(cid)]
+            for cids in batched(present, _READ_AT_ONCE):
+                absent |= await self._follow_own(cids)
+            nodes = [cid for cid in nodes if cid in absent]
+        charged = absent.union(nodes)
+        sizes = {link.cid: link.size_bytes or math.inf for link in page if link.cid in charged}
+        async with aclosing(self._search.find(nodes, skips_leaves=skips_leaves)) as found:
             async for blocks in found:
                 for cid, data in blocks:
                     # The daemon lists the links of an unknown codec only from a copy of its own.
                     with suppress(IPFSError):
                         await self._blocks.add_sized(await self._links(cid, data))
-                        sizes[cid] = len(data)
-        return sum(1 if cid == _EMPTY else max(size, 1) for cid, size in sizes.items())
+                        sizes[cid] = (len(data) or sizes[cid]) if cid in absent else 0
+        return sum(1 if cid == _EMPTY else size for cid, size in sizes.items())
 
     async def _follow_own(self, cids: Sequence[bytes]) -> set[bytes]:
         """List the links of the daemon's blocks. Return the blocks that have a flaw."""

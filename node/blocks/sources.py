@@ -2,7 +2,7 @@
 
 Invariants:
 
-1. This peer has checked the hash of each block that is yielded.
+1. This peer has checked the hash of each block that is yielded with data.
 2. A member that was slow or silent in any search is asked last. A new search never leaves it out.
 3. Slow replies reduce the concurrent calls to their member, down to one for reads and one for repairs.
 4. Reads and repairs do not wait for each other's calls. The wait for a turn is no part of a call's timeout.
@@ -196,7 +196,14 @@ class BlockSources:
 class BlockSearch:
     """Fetches blocks in any order. It skips a member after a timeout, or if the member serves no blocks."""
 
-    def __init__(self, sources: BlockSources | None, ipfs: IPFSDaemon, pin: Pin | None) -> None:
+    def __init__(
+        self,
+        sources: BlockSources | None,
+        ipfs: IPFSDaemon,
+        pin: Pin | None,
+        *,
+        asks_own: bool = False,
+    ) -> None:
         self.unsure: set[PeerID] = set()
         """The members that did not answer, or could not read a block."""
         self.unable: set[PeerID] = set()
@@ -209,7 +216,8 @@ class BlockSearch:
         self._members: dict[PeerID, bool] = {}
         if sources:
             self._members = sources.in_order([pin] if pin else [])
-            del self._members[sources.own]
+            if not asks_own:
+                del self._members[sources.own]
         self.holders = {member for member, holds in self._members.items() if holds}
 
     async def find(
@@ -217,7 +225,7 @@ class BlockSearch:
     ) -> AsyncGenerator[list[Block]]:
         """Yield those of ``cids`` that a member has, a few at a time. Several tasks may do so at once.
 
-        With ``skips_leaves``, the members need not send blocks without links.
+        With ``skips_leaves``, a block without links may have empty data.
         """
         if self._sources is None:
             return
@@ -227,12 +235,12 @@ class BlockSearch:
         )
         async with aclosing(replies):
             async for member, answers, _, bytes_per_s in replies:
-                found, leaves = {}, set()
+                found = {}
                 for cid, answer in zip(wanted[member], answers, strict=False):
                     if isinstance(answer, bytes):
                         found[cid] = Block(cid, answer)
                     elif answer is Miss.LEAF:
-                        leaves.add(cid)
+                        found[cid] = Block(cid, b"")
                     elif answer is not Miss.LACKS:
                         (self.unable if answer is Miss.UNABLE else self.unsure).add(member)
                 if answers[0] in (Miss.SILENT, Miss.UNABLE):
@@ -243,7 +251,7 @@ class BlockSearch:
                     self.is_fast = bytes_per_s * _PROMPT_S >= FULL_REPLY_BYTES
                 wanted[member] = wanted[member][len(answers) :]
                 for each, rest in wanted.items():
-                    wanted[each] = [cid for cid in rest if cid not in found and cid not in leaves]
+                    wanted[each] = [cid for cid in rest if cid not in found]
                 yield list(found.values())
 
 

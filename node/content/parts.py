@@ -21,6 +21,7 @@ from node.content.members.clocks import Clocks
 from node.content.members.holders import Holders
 from node.content.members.member_trackers import MemberTrackers
 from node.content.members.pin_sizes import PinSizes
+from node.content.members.receivers import Receivers
 from node.content.members.stored_sizes import StoredSizes
 from node.content.moves import Moves
 from node.content.placement.cordon import Cordon
@@ -89,6 +90,7 @@ class ContentParts:
         self.clocks = Clocks(consensus, trackers, clock=clock)
         self.sizes = PinSizes(consensus, client, ipfs, space)
         self.stored_sizes = stored_sizes = StoredSizes(consensus, client, parts.sizes)
+        self.receivers = receivers = Receivers(consensus, client, ipfs, space, parts.guard, scratch)
         self.surveyor = surveyor = Surveyor(
             consensus, directory, trackers, folder=scratch, clock=clock
         )
@@ -146,13 +148,23 @@ class ContentParts:
             config.pin_recover_interval_s,
         )
 
-        reconciler = Reconciler(consensus, moves, holders, trackers, surveyor, stored_sizes)
+        reconciler = Reconciler(
+            consensus, moves, holders, trackers, surveyor, stored_sizes, receivers
+        )
         sweeper = Sweeper(consensus, pins, directory, monitor, interval_s)
         self.repair = Repair(pins, status, reconciler)
         verification = partial(DrainVerification, holders, trackers, scratch)
         self.drain = Drain(consensus, pins, status, reconciler, cordon, verification)
         self.rebalance = Rebalance(
-            consensus, pins, status, reconciler, trackers, stored_sizes, directory, scratch
+            consensus,
+            pins,
+            status,
+            reconciler,
+            trackers,
+            stored_sizes,
+            receivers,
+            directory,
+            scratch,
         )
         repins = may_write and not config.disable_repinning
         self.repinning = Repinning(consensus, pins, reconciler, sweeper, is_enabled=repins)

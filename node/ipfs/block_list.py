@@ -47,6 +47,22 @@ class BlockList(ScratchTables):
             self.write("INSERT OR IGNORE INTO blocks VALUES (?, ?, ?)", page)
             await trio.lowlevel.checkpoint()
 
+    def __contains__(self, cid: bytes) -> bool:
+        return bool(self.read("SELECT 1 FROM blocks WHERE cid = ?", cid))
+
+    @property
+    def mark(self) -> int:
+        """The place to which :meth:`rewind` returns. Take it when all blocks are visited."""
+        return self._last_row
+
+    async def rewind(self, mark: int) -> None:
+        """Forget the blocks that were added after ``mark``, also if cancelled."""
+        self._last_row, self._unvisited = mark, []
+        [(last_row,)] = self.read("SELECT coalesce(max(rowid), 0) FROM blocks")
+        for row in reversed(range(mark, last_row, 16 * _PAGE_BLOCKS)):
+            self.write("DELETE FROM blocks WHERE rowid > ?", [(row,)])
+            await trio.lowlevel.cancel_shielded_checkpoint()
+
     def take_sized(self, max_blocks: int) -> list[SizedLink]:
         """Do as :meth:`take`, and return what the links have stated."""
         cids = self.take(max_blocks)

@@ -1,4 +1,4 @@
-"""Tells from the members' totals whether ``pin rebalance`` would move copies."""
+"""Tells from the members' totals whether ``pin rebalance`` would move copies, and whether room is missing."""
 
 from __future__ import annotations
 
@@ -22,9 +22,17 @@ class _Share(NamedTuple):
     limit_bytes: int
     free_bytes: int
     largest_bytes: int
+    stored_bytes: int
+    """At most the size of the repository. ``pinned_bytes`` is more if the pins share blocks."""
 
     def fill(self, added_bytes: float = 0) -> float:
         return (self.pinned_bytes + added_bytes) / self.limit_bytes
+
+
+def room_notes(counts: CopyCounts | None) -> Iterator[str]:
+    """Yield a sentence if a copy cannot be made now for lack of room."""
+    if counts and not counts.is_stale and counts.waits_for_room is True:
+        yield "a repair waits for room, and goes on by itself then; see `raft-node usage`"
 
 
 def balance_notes(members: Sequence[MemberView], counts: CopyCounts | None) -> Iterator[str]:
@@ -57,6 +65,7 @@ def _shares(members: Sequence[MemberView]) -> dict[str, _Share]:
             limit_bytes,
             each.get("free_bytes") or 0,
             each.get("largest_pin_bytes") or 0,
+            min(pinned_bytes, each.get("used_bytes") or pinned_bytes),
         )
         for each in members
         if (pinned_bytes := each.get("pinned_bytes")) is not None
@@ -70,6 +79,9 @@ def _helps(source: _Share, target: _Share, mean: float) -> bool:
     """Tell whether a move helps, even if the pin is the largest one of ``source``."""
     size_bytes, high, low = source.largest_bytes, source.fill(), target.fill()
     is_far = high > (1 + _ADVISED_FROM) * mean or low < (1 - _ADVISED_FROM) * mean
-    is_nearer = source.fill(-size_bytes / 2) > target.fill(size_bytes / 2)
+    stored = source._replace(pinned_bytes=source.stored_bytes)
+    # Moving one of several versions frees little, so such a source must stay the fuller one.
+    moved_bytes = size_bytes / 2 if stored == source else size_bytes
+    is_nearer = stored.fill(-moved_bytes) > target.fill(moved_bytes)
     has_room = size_bytes <= target.free_bytes
-    return is_far and is_nearer and has_room and high > (1 + _ADVISED_FROM) * low
+    return is_far and is_nearer and has_room and stored.fill() > (1 + _ADVISED_FROM) * low

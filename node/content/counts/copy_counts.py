@@ -53,6 +53,8 @@ class CopyCounts(msgspec.Struct, frozen=True, kw_only=True):
     """
     allocated: dict[str, _Count] | msgspec.UnsetType = msgspec.UNSET
     """The number of pins that each member is to hold, by its ID. Unset if 0.4 or an older release counted."""
+    waits_for_room: bool | msgspec.UnsetType = msgspec.UNSET
+    """Whether a holder, or the automatic repair, has found no room for a copy. Unset up to release 0.5."""
     unknown_members: dict[str, str] = msgspec.field(default_factory=dict)
     """Why members did not tell, by their IDs."""
     holders: tuple[str, ...] = ()

@@ -260,9 +260,11 @@ class CopyCounter:
             min(LACKING_PIN_PAUSE_S * counting.failed_pins, MAX_BACKLOG_PAUSE_S),
         )
         took_s = trio.current_time() - started
+        has_unplaced = bool(self.repair_queue and self.repair_queue.lacks_room(counts))
         counts = replace(
             counts,
             index=index,
+            waits_for_room=missing.lacks_room or has_unplaced,
             age_s=took_s,
             took_s=took_s,
             pause_s=max(PAUSE_FACTOR * cost_s, backlog_pause_s),

@@ -66,6 +66,8 @@ class MissingCopies:
             (min(m.cost_s, most_s) if m.failure else m.cost_s for m in members), default=0
         )
         """The time that the members spent on their lists, without the waits for members that hung."""
+        self.lacks_room = False
+        """Whether :meth:`lacks` has met a holder without room for its copy."""
         self._table = table
 
     def _set_of(self, members: Iterable[Surveyed]) -> int:
@@ -86,4 +88,5 @@ class MissingCopies:
                 members |= 1 << number
                 fetching |= 1 << number if status & _FETCHING and not error else 0
             needs_holder |= bool(error and causes_in(error, Cause.UNHEALABLE))
+            self.lacks_room = self.lacks_room or bool(error and causes_in(error, Cause.NO_ROOM))
         return Lack(cid, members, fetching, needs_holder)

@@ -82,6 +82,8 @@ class RepairQueue:
         """When a count first missed each of the members that are absent now."""
         self.failure = ""
         """Why pins have left this queue unrepaired. The automatic repair reports it."""
+        self.no_room_at = -math.inf
+        """When the automatic repair last found no member with room for a needed copy."""
         self._failed_at = -math.inf
         self._consensus = consensus
         self._folder = folder
@@ -158,6 +160,11 @@ class RepairQueue:
         """Record why pins are not repaired before their next attempt."""
         self.failure, self._failed_at = reason, trio.current_time()
 
+    def lacks_room(self, counts: CopyCounts) -> bool:
+        """Tell whether pins still lack copies, and their latest repair has found no room."""
+        is_recent = self._counted_at < self.no_room_at + self._retry_s + 2 * counts.lifetime_s
+        return is_recent and bool(counts.too_few or counts.unknown)
+
     def length(self) -> int:
         """Return the number of queued pins."""
         with suppress(ScratchFailed):  # The next use of the queue reports this.
@@ -175,15 +182,17 @@ class RepairQueue:
         is_outdated = able != self._searched_able or trio.current_time() >= self._search_at
         return bool(self._queue or absent - self._searched or (absent and is_outdated))
 
-    async def due(self, able: Callable[[], frozenset[bytes]]) -> AsyncGenerator[Due]:
+    async def due(
+        self, able: Callable[[], frozenset[bytes]], full: Collection[bytes] = ()
+    ) -> AsyncGenerator[Due]:
         """Yield the due pins in batches, those with the fewest copies first. Raises ``StorageError``.
 
-        A batch stays queued until the caller asks for the next one.
+        A batch stays queued until the caller asks for the next one. The ``full`` members may make room.
         """
         try:
             while self.has_due(able()):
                 if self._queue is None or self.overdue - able() - self._searched:
-                    await self._search(able())
+                    await self._search(able(), full)
                 if queue := self._queue:
                     query = "SELECT cid, is_overdue FROM queue ORDER BY copies LIMIT ?"
                     rows = queue.read(query, limits.BACKGROUND_BATCH_PINS)
@@ -196,14 +205,15 @@ class RepairQueue:
             self._queue = None
             raise
 
-    async def _search(self, able: frozenset[bytes]) -> None:
+    async def _search(self, able: frozenset[bytes], full: Collection[bytes]) -> None:
         """Queue the pins of the overdue members, unless a repair can do nothing for them."""
         started, overdue = trio.current_time(), self.overdue - able
         members = {peer.multihash for peer in self._consensus.peers()}
+        takers = able.union(full)
 
         def can_repair(pin: Pin, absent: bytes) -> bool:
             staying = (pin.allocations or ())[: max(1, pin.replication_factor_max)]
-            is_replaceable = bool(able.difference(staying)) and absent in {*staying, _NO_HOLDER}
+            is_replaceable = bool(takers.difference(staying)) and absent in {*staying, _NO_HOLDER}
             return is_replaceable or absent not in {*members, _NO_HOLDER}
 
         pace = Pace(self._consensus.raft)

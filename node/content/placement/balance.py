@@ -11,23 +11,25 @@ because that falls only after a garbage collection. Invariants:
    that pin.
 5. If a move lacks room only because of this run's other moves, that room is reported as missing. A second run
    may find it, because a copy takes less than its size if its new holder has some of its blocks.
+6. If the pins of a member share blocks, its fill overstates what it stores. It then gives a copy only to a
+   member that really stores less.
 """
 
 from __future__ import annotations
 
-import math
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Final
 
 from node.content.placement.planner import Candidates
-from node.space.room import Room
+from node.space.room import Copy, Room
 from pinstate.pin import Pin
 
 TOLERANCE: Final = 0.1
 """A member's share of the bytes may differ from its share of the limits by this part of the latter."""
+_SHARING: Final = 1.5
 
 
 @dataclass(eq=False, repr=False)
@@ -43,9 +45,10 @@ class Balance:
     """Each member's estimated bytes in pins of unknown size. They count only when it is to get a copy."""
     _untelling: frozenset[bytes] = frozenset()
     """The members that tell no sizes."""
+    _used: Mapping[bytes, int] = field(default_factory=dict)
+    """The sizes of the repositories before the moves."""
 
     def __post_init__(self) -> None:
-        self._cramped: set[bytes] = set()
         self._refused_bytes: dict[bytes, int] = {}
         """For each member, the size of the smallest pin that did not fit on it. Each move clears this."""
 
@@ -57,6 +60,15 @@ class Balance:
     def _fill(self, member: bytes, added_bytes: float = 0, *, as_target: bool = False) -> float:
         hidden_bytes = self._hidden.get(member, 0) if as_target else 0
         return (self.loads[member] + hidden_bytes + added_bytes) / self.limits[member]
+
+    def stored_bytes(self, member: bytes) -> int:
+        """Return the most that the pins of ``member`` take on its disk after the moves so far."""
+        load = self.loads[member]
+        return min(load, self._used.get(member, load) + self._room.taken_bytes(member))
+
+    def shares_blocks(self, member: bytes) -> bool:
+        """Tell whether the pins of ``member`` certainly take much less than the sum of their sizes."""
+        return self.loads[member] > _SHARING * self.stored_bytes(member)
 
     def _is_high(self, member: bytes) -> bool:
         return self._fill(member) > (1 + TOLERANCE) * self._mean
@@ -72,31 +84,26 @@ class Balance:
     @property
     def missing_bytes(self) -> int:
         """The further free bytes that members would need to accept the moves that did not fit."""
-        lacks = (self._needed_bytes(each) - self._room.left_bytes(each) for each in self._cramped)
+        lacks = (
+            self._needed_bytes(each) - self._room.left_bytes(each) for each in self._refused_bytes
+        )
         return 0 if self.is_even else round(sum(max(lack, 0) for lack in lacks))
 
     def _needed_bytes(self, member: bytes) -> float:
         """Return the free bytes that ``member`` needs to reach the mean fill, or to accept one more pin."""
         to_share_bytes = (self._mean - self._fill(member, as_target=True)) * self.limits[member]
-        copy_bytes = self._refused_bytes.get(member, math.inf)
+        copy_bytes = self._refused_bytes[member]
         # A copy that did not fit before this run may never fit. Counting it would make every run fail.
         has_fitted = copy_bytes <= self._room.free_bytes[member]
         return max(to_share_bytes, copy_bytes) if has_fitted else to_share_bytes
 
-    def move(
-        self,
-        holders: Sequence[bytes],
-        size_bytes: int,
-        pin: Callable[[], Pin],
-        *,
-        is_direct: bool,
-        old: Collection[bytes] = (),
-    ) -> list[bytes] | None:
-        """Move one copy of a pin if that helps, and return its new holders. Raises ``NotEnoughPeers``.
+    def options(
+        self, holders: Sequence[bytes], size_bytes: int, pin: Callable[[], Pin], *, is_direct: bool
+    ) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the source and the target of each move of one copy that would help, the best first.
 
         A direct move goes from above the mean to below it, and overshoots neither tolerance. Other moves may
-        make further ones necessary, so try them only if no direct move is left. The ``old`` holders of the
-        pin still have their copies, so they need no room.
+        make further ones necessary, so try them only if no direct move is left. Raises ``NotEnoughPeers``.
         """
         sources = sorted(self.limits.keys() & holders, key=lambda m: (-self._fill(m), m))
         others = sorted(self.limits.keys() - holders, key=lambda m: (self._fill(m), m))
@@ -108,27 +115,29 @@ class Balance:
                 if self._helps(source, each, size_bytes, is_direct=is_direct)
                 and self._candidates.keeps_spread(holders, source, each)
                 and not self._untelling.issuperset([*rest, each])
-                and (each in old or self._takes(each, size_bytes))
             ]
-            if targets and self._candidates.rank:
-                accepted = self._candidates.rank(pin(), rest, targets)
-                targets = [each for each in targets if each in accepted]
-            for target in targets:
-                self.loads[source] -= size_bytes
-                self.loads[target] += size_bytes
-                self._room.book({target}.difference(old), size_bytes)
-                self._refused_bytes.clear()
-                return [*rest, target]
-        return None
-
-    def _takes(self, member: bytes, size_bytes: int) -> bool:
-        if not self._room.fits(member, size_bytes):
-            self._cramped.add(member)
-            self._refused_bytes[member] = min(
-                size_bytes, self._refused_bytes.get(member, size_bytes)
+            able, rank = (
+                [each for each in targets if each in self._candidates.able],
+                self._candidates.rank,
             )
-            return False
-        return member in self._candidates.able
+            refused = set(able).difference(rank(pin(), rest, able)) if able and rank else ()
+            yield from ((source, each) for each in targets if each not in refused)
+
+    def move(self, source: bytes, target: bytes, copy: Copy, *, needs_room: bool) -> bool:
+        """Make one of the :meth:`options`, unless ``target`` cannot take the copy."""
+        size_bytes = copy.size_bytes
+        if needs_room:
+            if not self._room.fits(target, size_bytes):
+                refused_bytes = self._refused_bytes.get(target, size_bytes)
+                self._refused_bytes[target] = min(size_bytes, refused_bytes)
+                return False
+            if target not in self._candidates.able:
+                return False
+            self._room.book([target], size_bytes, copy)
+        self.loads[source] -= size_bytes
+        self.loads[target] += size_bytes
+        self._refused_bytes.clear()
+        return True
 
     def _helps(self, source: bytes, target: bytes, size_bytes: int, *, is_direct: bool) -> bool:
         def fills(moved_bytes: float) -> tuple[float, float]:
@@ -136,6 +145,10 @@ class Balance:
 
         if not (self._is_high(source) or self._is_low(target)):
             return False
+        if self.shares_blocks(source):
+            high, low = (self.stored_bytes(each) / self.limits[each] for each in (source, target))
+            if high <= (1 + TOLERANCE) * low:
+                return False
         (high, low), halfway, after = fills(0), fills(size_bytes / 2), fills(size_bytes)
         if not size_bytes or halfway[0] <= halfway[1]:
             return False

@@ -54,10 +54,17 @@ class Candidates:
         others = among.difference(holders, self.cramped)
         return best_candidates(pin, holders, others, self.metrics, self.rank)
 
-    def within(self, room: Room, size_bytes: int | None) -> Candidates:
-        """Return the candidates for a pin of this size, with the space that ``room`` has left."""
-        cramped = frozenset(member for member in self.members if not room.fits(member, size_bytes))
-        return replace(self, metrics=weighed(self.metrics, room), cramped=cramped)
+    def within(self, room: Room, cramped: Collection[bytes]) -> Candidates:
+        """Return the candidates for one pin, with the space that ``room`` has left."""
+        return replace(self, metrics=weighed(self.metrics, room), cramped=frozenset(cramped))
+
+    def with_full(self, members: Collection[bytes]) -> Candidates:
+        """Return the candidates for a pin for which its holders ``members`` have found no room."""
+        return replace(self, full=self.full.union(members)) if members else self
+
+    def with_room_on(self, member: bytes) -> Candidates:
+        """Return the candidates as they will be when ``member`` has collected its garbage."""
+        return replace(self, full=self.full - {member}, cramped=self.cramped - {member})
 
     def keeps_spread(self, holders: Sequence[bytes], source: bytes, target: bytes) -> bool:
         """Tell whether ``target`` would share its group with no more ``holders`` than ``source`` does."""

@@ -1,7 +1,7 @@
 """Changes the holders of stored pins.
 
-``reconciler`` does the work, with the ``known_copies`` and a ``budget`` of space. The other files only give
-it pins and a goal:
+``reconciler`` does the work, with the ``known_copies`` and a ``budget`` of space. ``shared_blocks`` finds
+the room that a copy really needs. The other files only give the reconciler pins and a goal:
 
 - On request: ``manual_repair``, ``drain`` with ``drain_verification``, and ``rebalance`` with
   ``rebalance_plan``. All report a ``progress``.

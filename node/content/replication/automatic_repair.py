@@ -50,8 +50,9 @@ class AutomaticRepair:
         if self._queue.has_due(self._able()):
             await self._pins.latest_state()
             self._consensus.index.check_complete()
+            full = self._reconciler.candidates().full
             results, budget = Results(), self._reconciler.budget()
-            async with aclosing(self._queue.due(self._able)) as batches:
+            async with aclosing(self._queue.due(self._able, full)) as batches:
                 async for overdue, unhealable in batches:
                     began = trio.current_time()
                     results.add(await self._repair(overdue, budget, is_overdue=True))
@@ -81,6 +82,8 @@ class AutomaticRepair:
         for plan in plans:
             if plan.allocator_error:
                 self._queue.note_failure(plan.allocator_error)
+            if plan.copies_without_room:
+                self._queue.no_room_at = trio.current_time()
         # If no copy verifies, the fault may lie in the content, and would harm one member after another.
         damaged = [p.old for p in plans if p.new != p.old and known.unhealable(p.old)]
         unverified = await self._without_whole_copy(damaged) if damaged else set()

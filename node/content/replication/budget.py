@@ -2,28 +2,36 @@
 
 The free space is measured once, when the first copy needs a place. From then on, each new copy counts with
 its size. The sum is not corrected as copies arrive, because nobody knows which bytes have arrived.
-Pins can share blocks, so the sum may be too high. A command therefore takes a new budget when all its copies
-have arrived.
+The sum may therefore be too high, and a command takes a new budget when all its copies have arrived.
+
+A copy that does not fit has two more chances:
+
+1. Only the blocks that the receiver lacks count (``shared_blocks``).
+2. If the pin would stay below its minimum, it goes to a managed Kubo whose garbage is in the way. The pin
+   waits there for the collection that it causes, so the repair needs no further command.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
-from contextlib import aclosing
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import aclosing, suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
 import trio
 
 from keys.peer_id import PeerID
-from node.consensus import Consensus
 from node.content.members.member_trackers import MemberTrackers
+from node.content.members.receivers import Receivers
 from node.content.members.stored_sizes import MAX_MEASURING_S, StoredSizes
 from node.content.placement.allocation import FREE_SPACE
 from node.content.placement.planner import Candidates, Plan
+from node.content.replication.shared_blocks import SharedBlocks
 from node.ipfs.blocks import RepoStat
+from node.pinset.holders import is_holder
 from node.rpc.asking import ask_all
-from node.space.room import Room
+from node.rpc.errors import CALL_FAILED
+from node.space.room import Copy, Room
 from pinstate.pin import Pin
 
 REPO_STAT_S: Final = 1.0
@@ -36,9 +44,9 @@ MEASURING_S: Final = 10.0
 class Budget:
     """The room of the members, and the sizes of the pins that move."""
 
-    _consensus: Consensus
     _trackers: MemberTrackers
     _sizes: StoredSizes
+    _receivers: Receivers
 
     def __post_init__(self) -> None:
         self._room = Room()
@@ -52,6 +60,9 @@ class Budget:
         self._is_measured = False
         self._measuring_s = MEASURING_S
         self._silent: set[bytes] = set()
+        self._shared = SharedBlocks(self._receivers)
+        self._possible_bytes: dict[bytes, int] = {}
+        """A member that can make room is asked again for each batch, because its collection may end."""
 
     async def fit(
         self,
@@ -59,12 +70,15 @@ class Budget:
         candidates: Candidates,
         plan_among: Callable[[Candidates, Pin], Plan],
         failed: Collection[bytes],
+        refusing: Mapping[bytes, frozenset[bytes]],
     ) -> list[Plan]:
         """Plan those of ``drafts`` anew that need a place, each with the room that the others leave.
 
-        The ``failed`` members are not asked for sizes. Pass the plans that are carried out to :meth:`book`.
+        The ``failed`` members are not asked for sizes. ``refusing`` has the holders that report no room,
+        by CID. Pass the plans that are carried out to :meth:`book`.
         """
         open_ = {d.old.cid for d in drafts if d.new != d.old or d.has_too_few_holders}
+        open_.update(cid for cid, members in refusing.items() if members)
         watches = self.counts_arrivals or bool(candidates.able - self._room.roomy)
         sized = [d.old for d in drafts if d.old.cid in open_ or (watches and d.is_fetching)]
         if open_:
@@ -74,20 +88,79 @@ class Budget:
             replace(d, size_bytes=sizes[d.old.cid]) if d.old.cid in sizes else d for d in drafts
         ]
         room = self._room.copy()
+        self._shared.begin_batch()
+        self._possible_bytes = {m: 0 for m, size in self._possible_bytes.items() if not size}
         for plan in plans:
-            room.book(self._arriving(plan), plan.size_bytes or 0)
+            self._book(room, plan, arriving=self._arriving(plan))
         for place, draft in enumerate(plans):
             if draft.old.cid in open_:
-                plan = plan_among(candidates.within(room, draft.size_bytes), draft.old)
-                plans[place] = replace(plan, size_bytes=draft.size_bytes)
-                room.book(plan.added, draft.size_bytes)
+                plan = await self._place(
+                    draft, room, candidates, plan_among, refusing[draft.old.cid]
+                )
+                plans[place] = plan = replace(plan, size_bytes=draft.size_bytes)
+                self._book(room, plan, arriving=self._arriving(plan) - draft.holders)
+                room.book(
+                    self._shared.uncounted(plan.added, plan.old.cid), plan.size_bytes, _copy(plan)
+                )
         return plans
+
+    async def _place(
+        self,
+        draft: Plan,
+        room: Room,
+        candidates: Candidates,
+        plan_among: Callable[[Candidates, Pin], Plan],
+        refusing: frozenset[bytes],
+    ) -> Plan:
+        """Return a plan whose new holders have room, or can make it."""
+        pin, copy, shared = draft.old, _copy(draft), self._shared
+        doubtful = {m for m in candidates.members if not room.fits(m, draft.size_bytes)}
+        cramped = {member for member in doubtful if not shared.can_count(member)}
+        among = candidates.with_full(refusing).within(room, cramped)
+        plan = plan_among(among, pin)
+        while member := min(plan.added & doubtful, default=None):
+            doubtful.remove(member)
+            if not await shared.admit(room, member, copy):
+                among = replace(among, cramped=among.cramped | {member})
+                plan = plan_among(among, pin)
+        closed = refusing if pin.is_everywhere else (among.full | among.cramped) - plan.holders
+        # An allocated member comes first, so that the pin does not move on while that member collects.
+        for member in sorted(closed, key=lambda m: (not is_holder(m, pin), -room.left_bytes(m), m)):
+            is_needed = plan.copies_without_room or pin.is_everywhere
+            if is_needed and (possible_bytes := await self._possible_on(member)):
+                hoped = plan_among(among.with_room_on(member), pin)
+                extra_bytes = possible_bytes - room.free_bytes.setdefault(member, 0)
+                if member in hoped.holders and (
+                    0 < copy.size_bytes <= room.left_bytes(member) + extra_bytes
+                    or await shared.admit(room, member, copy, extra_bytes)
+                ):
+                    among, plan = among.with_room_on(member), hoped
+        return plan
+
+    async def _possible_on(self, member: bytes) -> int:
+        """Return the free space that ``member`` can reach by itself, or 0."""
+        if member not in self._possible_bytes:
+            self._possible_bytes[member] = 0
+            with suppress(*CALL_FAILED):
+                self._possible_bytes[member] = await self._receivers.possible_bytes(PeerID(member))
+        return self._possible_bytes.get(member, 0)
+
+    def _book(
+        self,
+        room: Room,
+        plan: Plan,
+        arriving: frozenset[bytes],
+        added: frozenset[bytes] = frozenset(),
+    ) -> None:
+        """Count copies that are on their way. Only the ``added`` ones count if their size is unknown."""
+        if members := arriving | added if plan.size_bytes else added:
+            copy = _copy(plan)._replace(is_on_its_way=True)
+            room.book(self._shared.uncounted(members, copy.cid), plan.size_bytes, copy)
 
     def book(self, plans: Sequence[Plan]) -> None:
         """Count the copies that the holders of ``plans`` are to fetch."""
         for plan in plans:
-            self._room.book(self._arriving(plan), plan.size_bytes or 0)
-            self._room.book(plan.added, plan.size_bytes)
+            self._book(self._room, plan, self._arriving(plan), plan.added)
             if plan.size_bytes and (plan.added or plan.is_fetching):
                 self.has_placed = self.is_awaited = True
 
@@ -104,23 +177,18 @@ class Budget:
 
         if not self._is_measured:
             with trio.move_on_after(REPO_STAT_S) as waiting:
-                await ask_all(self._connected(), ask)
+                await ask_all(self._receivers.connected(), ask)
             self._room.measure(repos, has_all=not waiting.cancelled_caught)
             self._is_measured = True
         for member, metric in candidates.metrics.get(FREE_SPACE, {}).items():
             if member in candidates.able:
                 self._room.free_bytes.setdefault(member, metric.weight)
 
-    def _connected(self) -> list[PeerID]:
-        links, own = self._consensus.status().links, self._consensus.peer_id
-        connected = {peer for peer, link in links.items() if link.is_connected}
-        return [peer for peer in self._consensus.peers() if peer == own or str(peer) in connected]
-
     async def _sizes_of(
         self, pins: Sequence[Pin], candidates: Candidates, failed: Collection[bytes]
     ) -> dict[bytes, int]:
         """Return the known sizes of a batch of ``pins``. The ``failed`` members are not asked."""
-        absent = set(candidates.members) - {peer.multihash for peer in self._connected()}
+        absent = set(candidates.members) - {peer.multihash for peer in self._receivers.connected()}
         found = await self._sizes.of(pins, without=absent.union(failed, self._silent))
         if self._is_measured and self._measuring_s > 0 and candidates.able - self._room.roomy:
             began = trio.current_time()
@@ -132,3 +200,7 @@ class Budget:
                 self._measuring_s -= took_s
         self._silent |= found.failed | found.unable
         return found.by_cid
+
+
+def _copy(plan: Plan) -> Copy:
+    return Copy(plan.size_bytes or 0, plan.old.cid, is_recursive=plan.old.max_depth != 0)

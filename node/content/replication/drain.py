@@ -32,6 +32,7 @@ from node.content.replication.drain_verification import DrainVerification, Store
 from node.content.replication.known_copies import KnownCopies
 from node.content.replication.progress import (
     BATCH_PINS,
+    MEMBER_FULL,
     NO_COPY,
     NOT_STORED,
     NOT_VERIFIED,
@@ -312,6 +313,8 @@ def _count_unfinished(plan: Plan, peer: PeerID, known: KnownCopies, progress: Pr
         progress.add_unplaced(plan, known.budget, is_waiting=plan.is_fetching)
     elif not plan.is_fetching and inquiry.distinct(plan.holders) != plan.holders:
         progress.add(pin, SHARED, is_stuck=True, is_waiting=False)
+    elif pin.is_everywhere and not plan.is_fetching and known.without_room(pin):
+        progress.add(pin, MEMBER_FULL, is_stuck=True, is_waiting=False)
     elif not is_holder(peer, pin):
         progress.add(pin, NOT_HELD)
     elif plan.is_fetching or plan.holders.issuperset(others[: pin.replication_factor_max]):

@@ -88,6 +88,10 @@ class KnownCopies:
         """Return those members of :meth:`lacks` that cannot heal their damaged copy."""
         return [peer for peer, info in self.lacks(pin).items() if info.has_cause(Cause.UNHEALABLE)]
 
+    def without_room(self, pin: Pin) -> frozenset[bytes]:
+        """Return those members of :meth:`lacks` whose managed Kubo has no room for ``pin``."""
+        return frozenset(m for m, info in self.lacks(pin).items() if info.has_cause(Cause.NO_ROOM))
+
     def _surveyed(self, pin: Pin) -> frozenset[bytes]:
         """Return the members that store ``pin`` by the survey, if they are its holders."""
         survey = self._survey

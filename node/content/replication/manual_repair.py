@@ -16,6 +16,7 @@ from node.content.placement.copy_rules import needed_copies
 from node.content.placement.planner import Goal, Plan
 from node.content.replication.known_copies import KnownCopies
 from node.content.replication.progress import (
+    MEMBER_FULL,
     NO_COPY,
     NOT_STORED,
     NOT_VERIFIED,
@@ -87,15 +88,21 @@ class Repair:
         candidates, inquiry = self._reconciler.candidates(), known.inquiry
         # A member that takes no new pins still stores those for everywhere.
         storing = frozenset(candidates.members) - inquiry.without_ipfs
+        down = inquiry.failed - candidates.able
         for plan in plans:
             pin = plan.old
             holders = storing if pin.is_everywhere else plan.holders
-            lacking = holders - plan.copies
+            lacking, full = holders - plan.copies, known.without_room(pin) - plan.holders
             progress.without_copy += not plan.copies
             if plan.allocator_error or len(holders) < needed_copies(pin):
                 progress.add_unplaced(plan, known.budget, is_waiting=bool(lacking))
-            elif pin.is_everywhere and lacking and lacking <= inquiry.failed - candidates.able:
-                progress.add(pin, MEMBER_DOWN, is_stuck=True, is_waiting=False)
+            elif pin.is_everywhere and lacking and lacking <= down | full:
+                progress.add(
+                    pin,
+                    MEMBER_DOWN if lacking & down else MEMBER_FULL,
+                    is_stuck=True,
+                    is_waiting=False,
+                )
             elif lacking:
                 progress.add(pin, NOT_STORED if plan.copies else NO_COPY)
             elif not pin.is_everywhere and inquiry.distinct(holders) != holders:

@@ -28,7 +28,8 @@ ROUND_GAP_S: Final = 300.0
 TOO_FEW: Final = (
     "too few members take pins (see `status`); add one, or lower the replication factor"
 )
-NO_ROOM: Final = "no member has room for it (see `usage`); add a member, or run `ipfs gc`"
+NO_ROOM: Final = "no member has room; add one, or run `ipfs gc` if `usage` shows much as OTHER"
+MEMBER_FULL: Final = "the pin is for all members, but one has no room for it; see `status`"
 ALLOCATOR_FAILED: Final = "the program's allocator failed; the program's log has its first error"
 SHARED: Final = "holders share an IPFS daemon, which is one copy; give each member its own"
 NOT_STORED: Final = "a holder does not store the content yet"
@@ -47,7 +48,7 @@ class Unfinished:
 
 @dataclass(frozen=True, slots=True)
 class MemberShare:
-    """The bytes that are allocated to a member before and after a rebalance."""
+    """The most that the pins of a member take on its disk, before and after a rebalance."""
 
     id: str
     name: str

@@ -23,6 +23,7 @@ from keys.peer_id import PeerID
 from node.consensus import Consensus
 from node.content.cluster_pins import ClusterPins
 from node.content.members.member_trackers import MemberTrackers
+from node.content.members.receivers import Receivers
 from node.content.members.stored_sizes import StoredSizes
 from node.content.moves import rest
 from node.content.placement.pin_placement import has_surplus
@@ -36,6 +37,7 @@ from node.content.replication.progress import (
 )
 from node.content.replication.rebalance_plan import Move, RebalancePlan
 from node.content.replication.reconciler import LOST, Reconciler
+from node.content.replication.shared_blocks import SharedBlocks
 from node.content.status.cluster_status import ClusterStatus
 from node.ipfs.blocks import RepoStat
 from node.peers.directory import Directory
@@ -83,6 +85,7 @@ class Rebalance:
     _reconciler: Reconciler
     _trackers: MemberTrackers
     _sizes: StoredSizes
+    _receivers: Receivers
     _directory: Directory
     _scratch: Path | None
 
@@ -113,7 +116,8 @@ class Rebalance:
         state = await self._pins.latest_state(timeout_s=timeout_s)
         progress, pace = Progress(total=len(state)), Pace(self._consensus.raft)
         repos, began = await self._repositories(progress), trio.current_time()
-        plan = RebalancePlan(state, self._reconciler.candidates(), repos, self._scratch)
+        shared = SharedBlocks(self._receivers)
+        plan = RebalancePlan(state, self._reconciler.candidates(), repos, shared, self._scratch)
         async with aclosing(plan):
             for steps in (plan.measure(self._sizes, progress, pace), plan.choose(progress, pace)):
                 async with aclosing(steps):
@@ -139,7 +143,7 @@ class Rebalance:
                     async for _ in steps:
                         yield progress
         for member, repo in repos.items():
-            peer, before, after = PeerID(member), plan.before[member], plan.after[member]
+            peer, (before, after) = PeerID(member), plan.shares[member]
             name = self._directory.name_of(peer)
             progress.shares.append(MemberShare(str(peer), name, repo.max_bytes, before, after))
         await progress.complete(self._status)

@@ -20,10 +20,11 @@ from node.content.placement.balance import Balance
 from node.content.placement.pin_placement import has_surplus
 from node.content.placement.planner import Candidates
 from node.content.replication.progress import BATCH_PINS, Progress
+from node.content.replication.shared_blocks import SharedBlocks
 from node.ipfs.blocks import RepoStat
 from node.pinset.scratch_tables import ScratchTables
 from node.pinset.stored_state import look_up, reading
-from node.space.room import Room
+from node.space.room import Copy, Room
 from node.work.pace import Pace
 from pinstate.pin import Pin
 from pinstate.state import PinState
@@ -33,7 +34,9 @@ MAX_PASSES: Final = 16
 """Over the table, to choose moves. One is usually enough, and groups may need a few."""
 _LINE_S: Final = 1.0
 """The time between two reports of progress while moves are chosen."""
-_SCHEMA: Final = "CREATE TABLE pins (cid BLOB, size INT, old BLOB, new BLOB, copies INT)"
+_SCHEMA: Final = (
+    "CREATE TABLE pins (cid BLOB, size INT, old BLOB, new BLOB, copies INT, is_deep INT)"
+)
 """Holders are stored as their numbers, one byte each. ``copies`` is the number of copies that move. It is 0
 for a move that has begun earlier, and NULL for a pin that stays."""
 _MAX_MEMBERS: Final = 256
@@ -47,6 +50,7 @@ class Move(NamedTuple):
     """Of all copies that move."""
     old: tuple[bytes, ...]
     new: tuple[bytes, ...]
+    is_recursive: bool
 
 
 class RebalancePlan:
@@ -57,6 +61,7 @@ class RebalancePlan:
         state: PinState,
         candidates: Candidates,
         repos: Mapping[bytes, RepoStat],
+        shared: SharedBlocks,
         folder: Path | None,
     ) -> None:
         """The members of ``repos`` give and get copies."""
@@ -64,12 +69,14 @@ class RebalancePlan:
             raise ProposalRefused(f"a rebalance works with at most {_MAX_MEMBERS} members")
         self.before = Counter[bytes]()
         """The allocated bytes of each member."""
-        self.after = Counter[bytes]()
+        self.shares: dict[bytes, tuple[int, int]] = {}
+        """The most that the pins take on each member, before and after the moves."""
         self.short_pins = 0
         """The pins that cannot move, because they have fewer holders than their maximum."""
         self._state = state
         self._candidates = candidates
         self._repos = repos
+        self._shared = shared
         self._members = sorted(candidates.members)
         self._numbers = {member: number for number, member in enumerate(self._members)}
         self._room = Room()
@@ -124,22 +131,25 @@ class RebalancePlan:
                 self.short_pins += 1  # A further holder would stay beside the old ones.
             else:
                 numbers = self._encode(holders)
-                rows.append(
-                    (pin.cid, size_bytes, numbers, numbers, 0 if has_surplus(pin) else None)
-                )
+                copies, is_deep = 0 if has_surplus(pin) else None, pin.max_depth != 0
+                rows.append((pin.cid, size_bytes, numbers, numbers, copies, is_deep))
                 if has_surplus(pin):  # The newest holder is the last one that stays.
-                    self._room.book(holders[-1:], size_bytes)
-        self._table.write("INSERT INTO pins VALUES (?, ?, ?, ?, ?)", rows)
+                    copy = Copy(size_bytes, pin.cid, is_deep, is_on_its_way=True)
+                    self._room.book(holders[-1:], size_bytes, copy)
+        self._table.write("INSERT INTO pins VALUES (?, ?, ?, ?, ?, ?)", rows)
 
     async def choose(self, progress: Progress, pace: Pace) -> AsyncGenerator[None]:
         """Choose the moves, and yield now and then. Raises ``NotEnoughPeers`` if an allocator fails."""
-        self.after = self.before.copy()
+        loads, used = self.before.copy(), {m: repo.size_bytes for m, repo in self._repos.items()}
         limits = {member: repo.max_bytes for member, repo in self._repos.items()}
         hidden = {
             member: max(0, self._repos[member].size_bytes - self.before[member])
             for member in self.hiding.intersection(self._repos)
         }
-        balance = Balance(limits, self.after, self._candidates, self._room, hidden, self._untelling)
+        balance = Balance(
+            limits, loads, self._candidates, self._room, hidden, self._untelling, used
+        )
+        stored = {member: balance.stored_bytes(member) for member in limits}
         is_direct, line_at = True, trio.current_time() + _LINE_S
         for _ in range(MAX_PASSES):
             has_moved = False
@@ -154,6 +164,7 @@ class RebalancePlan:
             if not (has_moved or is_direct):
                 break
             is_direct = has_moved
+        self.shares = {member: (stored[member], balance.stored_bytes(member)) for member in limits}
         progress.missing_bytes = balance.missing_bytes
 
     async def _choose_in(
@@ -162,13 +173,24 @@ class RebalancePlan:
         if self._candidates.rank:
             await look_up(self._state, [move.cid for _, move in page])
         rows = []
+        self._shared.begin_batch()
         for row, move in page:
             pin = partial(self._pin, move.cid)
-            if new := balance.move(
-                move.new, move.size_bytes, pin, is_direct=is_direct, old=move.old
+            copy = Copy(move.size_bytes, move.cid, move.is_recursive)
+            for source, target in balance.options(
+                move.new, move.size_bytes, pin, is_direct=is_direct
             ):
-                copies = len(set(new).difference(move.old))
-                rows.append((self._encode(new if copies else move.old), copies or None, row))
+                needs_room = target not in move.old  # An old holder still has its copy.
+                is_doubtful = balance.shares_blocks(source) or not self._room.fits(
+                    target, move.size_bytes
+                )
+                if needs_room and is_doubtful and target in self._candidates.able:
+                    needs_room = not await self._shared.admit(self._room, target, copy)
+                if balance.move(source, target, copy, needs_room=needs_room):
+                    new = [*(each for each in move.new if each != source), target]
+                    copies = len(set(new).difference(move.old))
+                    rows.append((self._encode(new if copies else move.old), copies or None, row))
+                    break
         self._table.write("UPDATE pins SET new = ?, copies = ? WHERE rowid = ?", rows)
         return bool(rows)
 
@@ -184,13 +206,13 @@ class RebalancePlan:
     def _pages(self, condition: str, size: str = "size") -> Iterator[list[tuple[int, Move]]]:
         [(last_row,)] = self._table.read("SELECT ifnull(max(rowid), 0) FROM pins")
         query = (
-            f"SELECT rowid, cid, {size}, old, new FROM pins "  # noqa: S608 - only constants are put in
+            f"SELECT rowid, cid, {size}, old, new, is_deep FROM pins "  # noqa: S608 - only constants are put in
             f"WHERE rowid > ? AND rowid <= ? AND ({condition})"
         )
         for after in range(0, last_row, BATCH_PINS):
             yield [
-                (row, Move(cid, size_bytes, self._decode(old), self._decode(new)))
-                for row, cid, size_bytes, old, new in self._table.read(
+                (row, Move(cid, size_bytes, self._decode(old), self._decode(new), is_deep))
+                for row, cid, size_bytes, old, new, is_deep in self._table.read(
                     query, after, after + BATCH_PINS
                 )
             ]

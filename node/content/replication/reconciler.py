@@ -21,6 +21,7 @@ from node import limits
 from node.consensus import Consensus
 from node.content.members.holders import Holders
 from node.content.members.member_trackers import MemberTrackers
+from node.content.members.receivers import Receivers
 from node.content.members.stored_sizes import StoredSizes
 from node.content.moves import Moves
 from node.content.placement.copy_rules import needed_to_be_safe
@@ -62,10 +63,11 @@ class Reconciler:
     _trackers: MemberTrackers
     _surveyor: Surveyor
     _sizes: StoredSizes
+    _receivers: Receivers
 
     def budget(self) -> Budget:
         """Return a budget of space for one command, or for one round of a background task."""
-        return Budget(self._consensus, self._trackers, self._sizes)
+        return Budget(self._trackers, self._sizes, self._receivers)
 
     def known_copies(self, budget: Budget | None = None) -> KnownCopies:
         """Return an empty record of copies, which one pass over the pins shares between its plans."""
@@ -89,8 +91,11 @@ class Reconciler:
             return [plan_among(candidates, pin) for pin in pins]
         # The drafts only show which pins need a place, so a program's allocator is not asked for them.
         unranked = replace(candidates, rank=None)
-        drafts = [plan_among(unranked, pin) for pin in pins]
-        return await known.budget.fit(drafts, candidates, plan_among, known.inquiry.failed)
+        refusing = {pin.cid: known.without_room(pin) for pin in pins}
+        drafts = [plan_among(unranked.with_full(refusing[pin.cid]), pin) for pin in pins]
+        return await known.budget.fit(
+            drafts, candidates, plan_among, known.inquiry.failed, refusing
+        )
 
     async def with_whole_copy(
         self, pins: Sequence[Pin], began: Mapping[bytes, float]

@@ -14,6 +14,7 @@ from keys.peer_id import PeerID
 from node.consensus.interface import pinset_of
 from node.content.cluster_pins import ClusterPins
 from node.content.members.member_trackers import MemberTrackers
+from node.content.members.receivers import ABSENT_BLOCKS, POSSIBLE_ROOM
 from node.content.members.status_service import Settled, reply_with
 from node.content.members.stored_sizes import STORED_SIZES, SizesReply
 from node.content.members.verify_service import verify
@@ -252,6 +253,9 @@ class IPFS:
         await trio.lowlevel.checkpoint()
         return ROOMY
 
+    async def absent_among(self, _cids: object) -> set[bytes]:
+        raise IPFSError("this daemon has no blocks to look at")
+
     async def pinned_among(self, _cids: object) -> dict:
         return {}
 
@@ -337,6 +341,11 @@ class Client:
         return reply
 
 
+def _answer_as_release_0_5(method: ServiceID) -> None:
+    if method in {ABSENT_BLOCKS, POSSIBLE_ROOM}:
+        raise RemoteError(f"rpc: can't find method {method.method}", ErrorType.SERVER)
+
+
 @dataclass
 class Member:
     """The parts of ``OWN``."""
@@ -395,6 +404,7 @@ class Member:
         ) -> bytes:
             if method == REPO_SIZE:
                 return REPO_SIZE.reply.encode(await repo_stat(peer))
+            _answer_as_release_0_5(method)
             if method == STORED_SIZES:
                 cids = STORED_SIZES.argument.decode(argument).cids
                 sizes = {cid: self.sizes[cid] for cid in cids if cid in self.sizes}

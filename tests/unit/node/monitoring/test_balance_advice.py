@@ -35,6 +35,8 @@ def test_empty_member_beside_a_full_one_gets_the_advice_also_with_dead_pins() ->
         {"old": {"largest_pin_bytes": 900}},
         {"old": {"ipfs_id": "one"}, "new": {"ipfs_id": "one"}},
         {"movable": {"o": (), "n": (0,)}},
+        {"old": {"used_bytes": 300}, "new": {"pinned_bytes": 300}},
+        {"old": {"used_bytes": 101, "largest_pin_bytes": 100}},
         {"age_s": 1000.0},
     ],
     ids=str,

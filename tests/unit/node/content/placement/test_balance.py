@@ -13,7 +13,7 @@ from node.content.placement.allocation import Rank
 from node.content.placement.balance import TOLERANCE, Balance
 from node.content.placement.metric_store import Metric
 from node.content.placement.planner import Candidates
-from node.space.room import Room
+from node.space.room import Copy, Room
 from pinstate.pin import Pin
 from tests.support.node.cluster_fakes import OWN
 
@@ -52,8 +52,11 @@ class Cluster:
             assert passes < 16
             moves = 0
             for (size, held), old in zip(self.pins, before, strict=True):
-                if new := self.balance.move(held, size, Pin, is_direct=is_direct, old=old):
-                    held[:], moves = new, moves + 1
+                copy = Copy(size, b"", is_recursive=False)
+                for source, target in self.balance.options(held, size, Pin, is_direct=is_direct):
+                    if self.balance.move(source, target, copy, needs_room=target not in old):
+                        held[:], moves = [*(m for m in held if m != source), target], moves + 1
+                        break
             if not (moves or is_direct):
                 break
             is_direct = bool(moves)

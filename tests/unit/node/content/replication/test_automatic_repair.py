@@ -17,6 +17,8 @@ from node.consensus.services import consensus_methods
 from node.content.members.go_services import ContentServices
 from node.content.members.member_trackers import MemberTrackers
 from node.content.parts import ContentParts
+from node.ipfs.headroom import NO_ROOM
+from node.monitoring.balance_advice import room_notes
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
@@ -111,6 +113,24 @@ async def repairing(settings: Sequence[float | None] = (AFTER_S,) * 3) -> AsyncI
             nursery.start_soon(parts.run)
         yield cluster
         nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("is_allocated", [True, False])
+async def test_repair_that_waits_for_room_says_so_and_goes_on(
+    autojump_clock, is_allocated: bool
+) -> None:
+    async with repairing() as cluster:
+        cluster.monitor.full = {cluster.peers[name] for name in "bc"}
+        if is_allocated:
+            cluster.trackers["b"].fail(NO_ROOM)
+        await cluster.pin("ab" if is_allocated else "a", 2)
+        await trio.sleep(AFTER_S + 2 * LATE_S)
+        assert "waits for room" in "".join(room_notes(cluster.parts["c"].counter.counts))
+
+        cluster.monitor.full = set() if is_allocated else {cluster.peers["b"]}
+        await trio.sleep(AFTER_S + 2 * LATE_S)
+
+        assert ("ac", []) == (cluster.holders(), [*room_notes(cluster.parts["c"].counter.counts)])
 
 
 async def test_move_to_an_absent_member_is_undone(autojump_clock) -> None:
