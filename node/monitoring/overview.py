@@ -22,7 +22,7 @@ from node.consensus.services import VERSION
 from node.consensus.topology import Topology
 from node.content.members.member_space import MemberSpace
 from node.errors import Cause
-from node.monitoring.balance_advice import balance_notes
+from node.monitoring.balance_advice import balance_notes, room_notes
 from node.monitoring.block_checks import checked_members, checks_view, notes_of
 from node.monitoring.condition_monitor import IS_JOINING
 from node.monitoring.connections import (
@@ -220,6 +220,7 @@ class Overview:
         )
         body["notes"] = [*notes_of(body), *spread_notes(body["copies"]), *relayed_notes(body)]
         body["notes"] += balance_notes(members, self.content.parts.counter.counts)
+        body["notes"] += room_notes(self.content.parts.counter.counts)
         body["notes"] += kubo_notes(members, answers)
         body["notes"] += [
             note
