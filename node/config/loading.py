@@ -46,8 +46,6 @@ _Values: TypeAlias = Mapping[str, Any]
 _Tables: TypeAlias = Mapping[tuple[str, ...], _Values]
 _MIN_COMMIT_TIMEOUT_S: Final = 0.005
 """The smallest commit timeout that ``RaftConfig`` allows. hashicorp/raft allows 1 ms."""
-GC_WATERMARK: Final = 90.0
-"""The default of ``gc_watermark`` with a managed Kubo, which holds nothing but the cluster's blocks."""
 _IP_ADDRESS: Final = re.compile(r"/ip[46]/[^/]+")
 
 
@@ -87,7 +85,7 @@ def load_config(
     is_set = partial(_is_set, service, environ)
     unused = () if kubo else filter(is_set, ("ipfs_network", "ipfs_listen_multiaddress"))
     if kubo and not is_set("gc_watermark"):
-        own["gc_watermark"] = GC_WATERMARK
+        own["gc_watermark"] = None
     for key, problem in (*_contradictions(tables), *kubo_contradictions(kubo)):
         reader.refuse_combination(key, problem)
     if service.has_api("ipfsproxy"):

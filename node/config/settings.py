@@ -96,8 +96,9 @@ class ClusterConfig:
     leave_on_shutdown: bool = False
     repair_after_s: float = 0.0
     """A pin that has lacked copies for this time gets new holders; 0 for never."""
-    gc_watermark: float = 0.0
-    """Above this percentage of ``StorageMax``, this peer collects its IPFS daemon's garbage; 0 for never."""
+    gc_watermark: float | None = 0.0
+    """Above this percentage of ``StorageMax``, this peer collects its IPFS daemon's garbage; 0 for never.
+    With None, it collects only when its managed Kubo needs room."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -15,6 +15,8 @@ class RoomRequests:
         """Sent with the missing bytes of each request, before the request is answered."""
         self.offered_bytes = 0.0
         """The most that a collection could free now. Only the collection of a managed Kubo offers any."""
+        self.is_changing = False
+        """Whether a refusal would come too early, because the garbage or the free space is about to grow."""
         self.removed = Notice[[bytes]]()
         """Sent with each CID that has left the pinset. Its unpin follows later."""
         self.unpinned = Notice[[Sequence[bytes]]]()
@@ -30,4 +32,4 @@ class RoomRequests:
         """
         missing_bytes = max(missing_bytes, 1)
         self.asked.send(missing_bytes)
-        return missing_bytes <= self.offered_bytes
+        return self.is_changing or missing_bytes <= self.offered_bytes

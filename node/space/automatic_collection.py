@@ -1,9 +1,9 @@
-"""Collects the garbage of this peer's IPFS daemon when it is above ``gc_watermark``.
+"""Collects the garbage of this peer's IPFS daemon above ``gc_watermark``, or when its room is needed.
 
 Invariants:
 
-1. A collection is *due* if garbage is expected, and the repository is above the watermark or its disk is
-   full. The repository's size is read only while garbage is expected.
+1. With a watermark, a collection is *due* if garbage is expected, and the repository is above the watermark
+   or its disk is full. The repository's size is read only while garbage is expected.
 2. Garbage is expected after an unpin, also one before a restart. It is also expected after a failed upload,
    and after pushes that no pin accounts for. After a collection that freed little, only an unpin counts.
    Unpinned copies of uploads cause a collection when they exceed 1 % of the repository, or after an hour.
@@ -18,6 +18,9 @@ Invariants:
    of them is at risk any more. The pauses between unsuccessful attempts grow.
 7. A member that shares its IPFS daemon does not collect. It could not pause the other member's pins.
 8. No collection runs while an upload through a Go member awaits its pin: see ``AwaitedPins``.
+9. The collection of a managed Kubo is also due when it is *needed*: see ``RoomNeeds``. A user may be waiting
+   then. So there is no random delay, no pause between two collections, and only a short one before a retry.
+   The time after a start passes only if a moved copy or an upload through Go may have preceded the start.
 """
 
 from __future__ import annotations
@@ -44,9 +47,10 @@ from node.rpc.limits import MAX_LISTED_GARBAGE
 from node.space.advice import HELD_BACK, why_held_back
 from node.space.collection_rules import Facts, Reason, obstacle_to
 from node.space.ipfs_space import IPFSSpace
+from node.space.room_needs import RoomNeeds
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.work.backoff import Backoff
-from node.work.task import BackgroundTask, TaskFailed
+from node.work.task import TaskFailed
 from node.work.worker import Worker
 from pinstate.cid import cid_text
 
@@ -66,6 +70,11 @@ _SPREAD_S: Final = 8.0
 _BLOCKED_CHECK_S: Final = 15.0
 _PAUSES: Final = Backoff(10.0, 600.0)
 """The pauses after unsuccessful attempts."""
+_NEEDED_PAUSE_S: Final = 20.0
+"""The longest pause before a needed collection is tried again."""
+_HOPEFUL_S: Final = 60.0
+"""Requests for room are refused when the attempts have failed for this time. The upload that waits may be the
+one that makes them fail."""
 _PATIENCE: Final = Backoff(10.0, 240.0)
 """How long successive attempts wait for running uploads. New uploads wait meanwhile, and fail after
 ``ipfs_request_timeout``, which is 5 minutes by default."""
@@ -110,15 +119,16 @@ class AutomaticCollection:
     _ipfs: IPFSDaemon
     _garbage: Collector
     _: KW_ONLY
-    watermark: float
-    """A percentage of the daemon's ``StorageMax``; 0 for off."""
+    watermark: float | None
+    """A percentage of the daemon's ``StorageMax``; 0 for off; None for needed collections only."""
     marker: Path | None
     """See ``Folder.collected``."""
 
     def __post_init__(self) -> None:
         self.obstacle = ""
         """Why a collection that is due does not run, for the operator."""
-        self.tasks: tuple[BackgroundTask, ...] = ()
+        self.tasks: tuple[Worker, ...] = ()
+        self._needs: RoomNeeds | None = None
         self._gate = self._ipfs.gate
         self._blocking: Mapping[bytes, str] = {}
         self._has_failed = False
@@ -130,13 +140,17 @@ class AutomaticCollection:
         self._blocked_attempts, self._last_blocker = 0, b""
         self._pause_s = 0.0
         self._retry_at = self._verify_at = self._measure_at = -math.inf
+        self._started_at = self._needed_retry_at = -math.inf
+        self._failing_since = math.inf
+        self._may_have_moved = True
+        """Whether this peer may have given up a moved copy just before its start."""
         self._quiet_from: float | None = None
         """When this task began, or its last collection ended."""
         self._is_marked = True
         """Whether ``marker`` may exist."""
         self._gate.unpins.listen(self._unmark)  # The setting may be on again after the next start.
         if (
-            self.watermark
+            self.watermark != 0
             and self._owned_pins
             and self._ipfs.is_configured
             and not self._ipfs.is_store
@@ -149,6 +163,11 @@ class AutomaticCollection:
                 has_failed_work=lambda: self._has_failed,
             )
             self.tasks = (worker,)
+            if self._ipfs.headroom.is_enforced:
+                self._needs = RoomNeeds(self._ipfs, self._space, self._owned_pins)
+                self._ipfs.room_requests.asked.listen(self._note_request)
+                self._ipfs.room_requests.removed.listen(self._note_removal)
+                self._ipfs.headroom.changed.listen(worker.wake)
         elif self.watermark:
             logger.warning("gc_watermark has no effect, because this peer does not pin on Kubo")
 
@@ -161,11 +180,28 @@ class AutomaticCollection:
     def will_collect(self) -> bool:
         """Whether this peer is about to collect, provided that it is above its watermark."""
         can_run = self.is_enabled and not (self.obstacle or self._has_failed)
-        return can_run and self._expects_garbage(self._leavings)
+        return can_run and (self._is_needed() or self._expects_garbage(self._leavings))
+
+    def _note_request(self, missing_bytes: int) -> None:
+        if self._needs and self._needs.request(missing_bytes):
+            self.tasks[0].wake()
+        self._offer()
+
+    def _note_removal(self, cid: bytes) -> None:
+        if cid in self._blocking:  # The next upload must not be refused because of this pin.
+            self.tasks[0].wake()
+
+    def _offer(self) -> None:
+        """Bring the answer to requests for room up to date."""
+        if self._needs:
+            is_stuck = self.obstacle or trio.current_time() > self._failing_since + _HOPEFUL_S
+            self._ipfs.room_requests.offered_bytes = 0 if is_stuck else self._needs.garbage_bytes()
+            self._ipfs.room_requests.is_changing = self._needs.is_changing
 
     async def _step(self) -> float | None:
         if self._quiet_from is None:
             await self._recall_unpins()
+        self._offer()
         if not await self._is_due():
             self._forget_attempts()
             return None
@@ -177,25 +213,49 @@ class AutomaticCollection:
         if obstacle := obstacle_to(facts):
             self.obstacle = why_held_back(obstacle)
             return None if obstacle.reason is Reason.LATE_UPLOAD else _BLOCKED_CHECK_S
-        if trio.current_time() >= self._retry_at:
-            await trio.sleep(_random_s(_GATHER_S))
+        if trio.current_time() >= (self._needed_retry_at if self._is_needed() else self._retry_at):
+            await self._linger(_random_s(_GATHER_S))
             async with self._gate.copies_kept() as moved_at:
-                await trio.sleep_until(max(moved_at, self._quiet_from or 0) + QUIET_S)
-                await trio.sleep(_random_s(_SPREAD_S))
+                await trio.sleep_until(max(moved_at, self._risky_start_at()) + QUIET_S)
+                rested_s = trio.current_time() - (self._quiet_from or 0)
+                await self._linger(max(0, QUIET_S - rested_s) + _random_s(_SPREAD_S))
                 if await self._is_due() and not obstacle_to(Facts(sharer=self._sharer())):
                     await self._attempt()
         return None
 
+    async def _linger(self, delay_s: float) -> None:
+        """Wait for ``delay_s``, which guards no data, or until the collection is needed."""
+        with trio.move_on_after(delay_s):
+            while not self._is_needed():  # noqa: ASYNC110 - a need has several sources
+                await trio.sleep(1 if self._needs else math.inf)
+
+    def _risky_start_at(self) -> float:
+        """Return the time of this task's start, if that may have hidden a move or an upload through Go."""
+        others = set(self._consensus.peers()) - {self._consensus.peer_id}
+        is_risky = any(self._may_have_moved or not self._directory.keeps_uploads(p) for p in others)
+        return self._started_at if is_risky else -math.inf
+
     # -- whether to collect
+
+    def _is_needed(self) -> bool:
+        if self._needs is None:
+            return False
+        # A quota refuses writes above the floor. A pin beyond it would be fetched and collected endlessly.
+        has_rested = trio.current_time() >= (self._quiet_from or 0) + self._unprompted_s
+        is_full = self._ipfs.disk.is_full and (has_rested or bool(self._gate.leavings & _UNPINS))
+        return self._needs.is_unmet() or (is_full and self._needs.garbage_bytes() > 0)
 
     @property
     def _leavings(self) -> Leavings:
         """The events that may have left garbage. During the backoff after a collection, only unpins count."""
-        leavings = self._gate.leavings
+        leavings = self._gate.leavings if self.watermark else Leavings(0)
         return leavings if trio.current_time() >= self._unprompted_at else leavings & _UNPINS
 
     async def _is_due(self) -> bool:
-        if not (leavings := self._leavings):
+        if self._is_needed():
+            self._stat = await self._ipfs.repo_stat()
+            return self._is_needed()
+        if not (self.watermark and (leavings := self._leavings)):
             return False
         if trio.current_time() >= self._measure_at:
             self._stat = await self._space.repo_stat()
@@ -235,12 +295,16 @@ class AutomaticCollection:
 
     async def _recall_unpins(self) -> None:
         began = trio.current_time()
-        if self._owned_pins and await self._owned_pins.has_ever_unpinned():
-            with suppress(OSError):
-                self._is_marked = bool(self.marker and self.marker.exists())
-            if not self._is_marked:
-                self._gate.leavings |= Leavings.UNPIN
-        self._quiet_from = began
+        has_unpinned = self._owned_pins and await self._owned_pins.has_ever_unpinned()
+        with suppress(OSError):
+            self._is_marked = bool(self.marker and self.marker.exists())
+            self._may_have_moved = not self._is_marked
+        if has_unpinned and not self._is_marked:
+            self._gate.leavings |= Leavings.UNPIN
+        elif self._needs and (totals := self._space.totals) and not any(totals):
+            self._may_have_moved = False  # This member has never had a copy.
+            self._mark()
+        self._quiet_from = self._started_at = began
 
     def _mark(self) -> None:
         if self.marker and not self._gate.leavings & _UNPINS:
@@ -278,6 +342,8 @@ class AutomaticCollection:
             took_s = trio.current_time() - began
             rest_s = _REST_FACTOR * took_s if took_s > QUIET_S else 0
             self._retry_at = trio.current_time() + max(self._pause_s, rest_s)
+            self._needed_retry_at = trio.current_time() + min(self._pause_s, _NEEDED_PAUSE_S)
+            self._failing_since = min(self._failing_since, began) if self._has_failed else math.inf
 
     def _note_collected(self, blocks: int, *, follows_unpin: bool) -> None:
         is_counted = blocks < MAX_LISTED_GARBAGE
@@ -291,9 +357,11 @@ class AutomaticCollection:
         self._unprompted_at = math.inf if has_freed_little else now + self._unprompted_s
         self._forget_attempts()
         self._mark()
+        self._offer()
 
     def _forget_attempts(self) -> None:
         self._has_failed, self._pause_s, self._blocked_attempts = False, 0.0, 0
+        self._failing_since = math.inf
         self._note_blocking({})
 
     def _note_blocking(self, pins: Mapping[bytes, str]) -> None:

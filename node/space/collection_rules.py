@@ -8,7 +8,8 @@ block may be the last good one of a pin that is lost, damaged or still being fet
    for a node without links, and deletes the blocks below it.
 2. A member without a copy of an exposed pin collects only if it certainly has no block of that pin. Only
    a pin of one block allows that proof. Without the root, nobody knows which blocks belong to a DAG.
-3. A holder does not collect while a pin whose root block it has is queued or being fetched.
+3. A holder does not collect while a pin whose root block it has is queued or being fetched. If the pin
+   waits for room, the holder collects as soon as another holder has verified its copy, and not before.
 4. A member that cannot tell which blocks it has, or which pins it lacks, counts as having these blocks.
 5. If too many pins are exposed to look at each, no member collects.
 6. The operator can force a collection past invariants 1 to 5, but not past a pin that the member is making.
@@ -31,6 +32,7 @@ from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
 
 _NAMED_PINS: Final = 5
+_UNVERIFIED: Final = "it waits for room, and no other holder has verified its copy yet"
 _UNSTORED: Final = (
     TrackerStatus.PIN_QUEUED | TrackerStatus.PINNING | TrackerStatus.UNEXPECTEDLY_UNPINNED
 )
@@ -44,6 +46,13 @@ class Risk(NamedTuple):
     members: frozenset[PeerID]
     """The members on which a collection could harm it."""
     is_exposed: bool
+    without_room: frozenset[PeerID] = frozenset()
+    """Those of ``members`` on which the pin waits for room."""
+
+    def sparing(self, peers: Collection[PeerID]) -> Risk:
+        """Return this risk without those of ``peers`` on which the pin waits for room."""
+        spared = self.without_room.intersection(peers)
+        return self._replace(members=self.members - spared, without_room=self.without_room - spared)
 
 
 def risk_of(pin: Pin, infos: Mapping[PeerID, PinInfo], members: Collection[PeerID]) -> Risk | None:
@@ -56,8 +65,10 @@ def risk_of(pin: Pin, infos: Mapping[PeerID, PinInfo], members: Collection[PeerI
     if is_damaged or not copies:
         reason = "a copy is damaged" if is_damaged else "no holder reports a copy"
         return Risk(pin, reason, frozenset(members) - copies, is_exposed=True)
-    if restoring := [peer for peer, info in held.items() if info.status & _UNSTORED]:
-        return Risk(pin, "it waits to be stored here", frozenset(restoring), is_exposed=False)
+    waiting = frozenset(peer for peer, info in held.items() if info.has_cause(Cause.NO_ROOM))
+    if restoring := waiting | {peer for peer, info in held.items() if info.status & _UNSTORED}:
+        reason = _UNVERIFIED if restoring == waiting else "it waits to be stored here"
+        return Risk(pin, reason, restoring, is_exposed=False, without_room=waiting)
     return None
 
 

@@ -207,8 +207,8 @@ RAFT_NODE: Final = Component(
             0,
             "A percentage of Kubo's `StorageMax`, such as `90`. Above it, or on a full disk, this peer "
             "collects the garbage of its own Kubo after pins were removed or moved. **That also deletes "
-            "unpinned blocks that the cluster did not store.** From `1` to `100`; `0` is off. With a "
-            "managed Kubo, the default is `90`.",
+            "unpinned blocks that the cluster did not store.** From `1` to `100`; `0` is off. Unless you "
+            "set `0`, a peer with a managed Kubo also collects whenever the room is needed.",
             is_optional=True,
         ),
         Setting(

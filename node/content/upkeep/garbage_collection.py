@@ -17,6 +17,7 @@ the collecting member verifies its copies. The survey still restores lost pins.
 from __future__ import annotations
 
 import logging
+import math
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
@@ -30,6 +31,7 @@ from node import limits
 from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.consensus.loading import until_loaded
+from node.content.members.holders import Holders
 from node.content.members.member_trackers import MemberTrackers
 from node.content.placement.copy_rules import as_holder_of, is_without_ipfs, with_failure_shown
 from node.content.status.survey_result import Survey
@@ -76,6 +78,9 @@ COMMIT_S: Final = 2.0
 """For the pin that follows pushed blocks to be committed. A later pin gets its blocks again."""
 GO_COMMIT_S: Final = 30.0
 """How long other uploads are held for the pin of an upload through Go. Then the collection is put off."""
+VERIFIED_GAP_S: Final = 60.0
+"""The verification of a large copy outlasts an attempt to collect. So it counts for the following attempts,
+until this peer has collected, or has not asked for this time."""
 _BATCH_PINS: Final = 32
 _PAUSES: Final = Backoff(0.1, 2.0)
 
@@ -92,6 +97,8 @@ class _Risks:
     has_more_restoring: bool = False
     error: RaftError | None = None
     """Why there was no survey."""
+    others_until: float = -math.inf
+    """Until when copies are verified for the pins that wait for room on other members."""
 
     def facts(self, peer: PeerID, *, is_forced: bool = False) -> Facts:
         """Return the findings that concern a collection on ``peer``."""
@@ -115,6 +122,9 @@ class GarbageCollection:
     _ipfs: IPFSDaemon
     _surveyor: Surveyor
     _trackers: MemberTrackers
+
+    def __post_init__(self) -> None:
+        self._verified_from = self._verified_at = -math.inf
 
     async def collect(self, *, is_local: bool = False, force: bool = False) -> list[PeerGarbage]:
         """Have all members, or only this peer, delete the blocks that no pin needs.
@@ -218,7 +228,7 @@ class GarbageCollection:
     ) -> _Risks:
         """Return the risks that remain after a wait. With ``member``, only that one is to collect."""
         while True:
-            risks = await self._survey()
+            risks = await self._survey(others_until=-math.inf if member else until)
             if member:
                 risks.by_cid = {c: r for c, r in risks.by_cid.items() if member in r.members}
             count = len(risks.by_cid)
@@ -245,22 +255,26 @@ class GarbageCollection:
             async for _ in self._trackers.verifications({peer: pending}, began):
                 pass
 
-    async def _survey(self) -> _Risks:
+    async def _survey(self, *, others_until: float) -> _Risks:
         survey = await self._surveyor.unusual(is_fresh=True)
         async with aclosing(survey.table):
             risks = _Risks(
                 failures={m.peer: m.failure for m in survey.members if m.failure},
                 without_ipfs={m.peer for m in survey.members if not m.has_ipfs},
+                others_until=others_until,
             )
-            exposed_count, restoring = 0, Counter[PeerID]()
+            exposed_count, restoring = 0, Counter[tuple[PeerID, bool]]()
             async for batch in reading(survey.state, batched(self._suspects(survey), _BATCH_PINS)):
                 found = [risk for risk in batch if risk and not risk.is_exposed]
+                found = await self._spare_waiting(found, risks)
                 found += await self._ask([r.pin.cid for r in batch if r and r.is_exposed], risks)
                 for risk in found:
-                    restoring.update(() if risk.is_exposed else risk.members)
+                    # Pins that wait for room must not take the places of those that are being fetched.
+                    lanes = [(peer, peer in risk.without_room) for peer in risk.members]
+                    restoring.update(() if risk.is_exposed else lanes)
                     exposed_count += risk.is_exposed
                     if risk.is_exposed or any(
-                        restoring[peer] <= MAX_RESTORING_PINS for peer in risk.members
+                        restoring[lane] <= MAX_RESTORING_PINS for lane in lanes
                     ):
                         risks.by_cid[risk.pin.cid] = risk
                     else:
@@ -318,7 +332,27 @@ class GarbageCollection:
             if error is not None:
                 risks.failures[peer] = reason_of(error) or type(error).__name__
         members = self._consensus.peers()
-        return [risk for cid, pin in pins.items() if (risk := risk_of(pin, infos[cid], members))]
+        found = [risk for cid, pin in pins.items() if (risk := risk_of(pin, infos[cid], members))]
+        return await self._spare_waiting(found, risks)
+
+    async def _spare_waiting(self, found: list[Risk], risks: _Risks) -> list[Risk]:
+        """Return ``found`` without the members that wait for room, and whose blocks no pin relies on."""
+        own, now = self._consensus.peer_id, trio.current_time()
+        # A small member may wait for most of the pinset. Only the pins that it has begun cost a verification.
+        if here := [risk.pin.cid for risk in found if own in risk.without_room]:
+            with suppress(IPFSError):
+                absent = await self._ipfs.absent_among(here)
+                found = [r.sparing([own]) if r.pin.cid in absent else r for r in found]
+        served = set(self._consensus.peers()) if now < risks.others_until else {own}
+        if pins := [risk.pin for risk in found if risk.without_room & served]:
+            if now > self._verified_at + VERIFIED_GAP_S:
+                self._verified_from = now
+            self._verified_at = now
+            began = {pin.cid: self._verified_from for pin in pins}
+            holders = Holders(self._consensus, self._trackers)
+            whole = await holders.verified(pins, began, needed=lambda _pin: 1)
+            found = [r.sparing(r.members) if whole.get(r.pin.cid) else r for r in found]
+        return [risk for risk in found if risk.members or risk.is_exposed]
 
     async def _settle(self, risks: _Risks, until: float, settle_s: float) -> None:
         """Wait while the ``risks`` get fewer, with at most ``settle_s`` between two changes."""
@@ -365,11 +399,23 @@ class GarbageCollection:
             async with self.pins_paused():
                 if present := await self._present_among(cids):
                     return present
-                with self._ipfs.gate.collecting():
-                    return self._result(own, removed=await removed_blocks(self._ipfs))
+                return self._result(own, removed=await self._remove_garbage())
         except DaemonBusy as error:
             peername = self._directory.latest(own).peername
             return Refusal(peer=own, peername=peername, error=f"{REFUSED} {error}")
+
+    async def _remove_garbage(self) -> list[RemovedBlock]:
+        """Collect, and measure what is left. The caller pauses pins and uploads, which would add to it."""
+        ipfs, before_bytes = self._ipfs, self._ipfs.activity.block_bytes
+        self._verified_at = -math.inf
+        ipfs.room_requests.collecting.send()
+        with ipfs.gate.collecting():
+            removed = await removed_blocks(ipfs)
+        if ipfs.headroom.is_enforced:
+            stat = await ipfs.repo_stat()
+            pushed_bytes = ipfs.activity.block_bytes - before_bytes  # `ipfs gc` holds no push.
+            ipfs.room_requests.collected.send(stat.size_bytes - pushed_bytes)
+        return removed
 
     @asynccontextmanager
     async def pins_paused(self) -> AsyncIterator[None]:

@@ -26,6 +26,7 @@ from node.ipfs.daemon import RemovedBlock, RepoStat
 from node.ipfs.headroom import Headroom
 from node.ipfs.pin_gate import PinGate
 from node.ipfs.repo_info import REPO_SIZE
+from node.ipfs.room_requests import RoomRequests
 from node.rpc.client import MissingMethods
 from node.rpc.errors import CallNotSent, RemoteError
 from node.rpc.methods import PIN_TRACKER_STATUSES, PIN_TRACKER_UNUSUAL, PIN_TRACKER_VERIFY
@@ -243,6 +244,7 @@ class IPFS:
     garbage: Iterable[RemovedBlock] = ()
     headroom: Headroom = field(default_factory=lambda: Headroom(is_enforced=False))
     gate: PinGate = field(default_factory=lambda: PinGate(trio.lowlevel.checkpoint, 1))
+    room_requests: RoomRequests = field(default_factory=RoomRequests)
     error: IPFSError | None = None
     connected: list[PeerID] = field(default_factory=list)
     dialled: list[tuple[str, ...]] = field(default_factory=list)

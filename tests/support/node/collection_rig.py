@@ -20,6 +20,7 @@ from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
 from node.tracker.interface import PinInfo, TrackerStatus
+from node.tracker.ownership.size_record import Size
 from node.tracker.verification import DAMAGED, Finding, Verification
 from node.work.task import run_all
 from pinstate.cid import raw_sha256_cid
@@ -115,11 +116,23 @@ class Tracker(survey_rig.Tracker):
 class Member:
     """The real content parts of one member. Its Kubo starts with a block that no pin needs."""
 
-    def __init__(self, swarm: MemorySwarm, peer: PeerID, go: Collection[PeerID], watermark: float):
+    def __init__(
+        self,
+        swarm: MemorySwarm,
+        peer: PeerID,
+        go: Collection[PeerID],
+        watermark: float | None,
+        *,
+        is_managed: bool,
+    ):
         self.peer, self.consensus = peer, _Consensus(peer_id=peer)
         self.kubo = KuboModel(len(swarm.handlers), lambda: 0)
         self.kubo.add_blocks(_RUBBISH)
         self.ipfs = daemon_of(self.kubo)
+        self.ipfs.headroom.is_enforced = is_managed
+        self.sizes: dict[bytes, Size] = {}
+        """The record of this member's copies."""
+        self.space = SimpleNamespace(repo_stat=self.ipfs.repo_stat, totals=None)
         self.tracker, self.directory = Tracker(self.consensus), _Directory(own=peer, go=go)
         self.client, self.monitor = RpcClient(swarm.host(peer)), cluster_fakes.MetricStore()
         self.content = cluster_fakes.Member(
@@ -131,8 +144,12 @@ class Member:
             ipfs=self.ipfs,
         ).content(
             settings={"gc_watermark": watermark},
-            space=SimpleNamespace(repo_stat=self.ipfs.repo_stat, totals=None),
-            owned_pins=SimpleNamespace(has_ever_unpinned=trio.lowlevel.checkpoint),
+            space=self.space,
+            owned_pins=SimpleNamespace(
+                has_ever_unpinned=trio.lowlevel.checkpoint,
+                is_recorded=self.sizes.__contains__,
+                histories=SimpleNamespace(sizes=SimpleNamespace(among=lambda _cids: self.sizes)),
+            ),
         )
         services = ContentServices(self.tracker, self.ipfs, self.directory, self.ipfs)
         methods, streams = services.methods(), services.streams()
@@ -160,8 +177,18 @@ class Member:
 
 
 class Cluster:
-    def __init__(self, swarm: MemorySwarm, go: Collection[PeerID], watermark: float) -> None:
-        self.members = [Member(swarm, peer, go, watermark) for peer in (OWN, OTHER, THIRD)]
+    def __init__(
+        self,
+        swarm: MemorySwarm,
+        go: Collection[PeerID],
+        watermark: float | None,
+        *,
+        is_managed: bool,
+    ) -> None:
+        self.members = [
+            Member(swarm, peer, go, watermark, is_managed=is_managed)
+            for peer in (OWN, OTHER, THIRD)
+        ]
         self.own, self.other, self.third = self.members
         self.down, self.start_soon = swarm.down, swarm.nursery.start_soon
 
@@ -199,14 +226,14 @@ class Cluster:
 
 @asynccontextmanager
 async def collecting(
-    *, go: Collection[PeerID] = (), watermark: float = 0
+    *, go: Collection[PeerID] = (), watermark: float | None = 0, is_managed: bool = False
 ) -> AsyncIterator[Cluster]:
     """Yield a cluster of three members. Those in ``go`` serve only the RPC methods of a Go peer.
 
     With a ``watermark``, the member ``OWN`` collects its garbage automatically.
     """
     async with trio.open_nursery() as nursery:
-        cluster = Cluster(MemorySwarm(nursery), go, watermark)
+        cluster = Cluster(MemorySwarm(nursery), go, watermark, is_managed=is_managed)
         nursery.start_soon(run_all, cluster.own.content.collector.tasks)
         with trio.fail_after(3600):
             yield cluster

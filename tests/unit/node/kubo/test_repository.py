@@ -307,7 +307,7 @@ def test_only_a_managed_kubo_collects_garbage_by_default(config):
     def watermark(environ, **options):
         return load_config(config.folder, environ, **options).cluster.gc_watermark
 
-    assert 90 == watermark({})
+    assert watermark({}) is None
     assert 0 == watermark({"CLUSTER_IPFSHTTP_NODEMULTIADDRESS": "/ip4/127.0.0.1/tcp/5001"})
     assert 0 == watermark({"CLUSTER_RAFTNODE_GCWATERMARK": "0"})
     assert 0 == watermark({}, settings={"consensus.raft_node.gc_watermark": 0})

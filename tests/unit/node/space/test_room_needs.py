@@ -1,0 +1,241 @@
+"""The garbage of a managed Kubo goes when its room is needed, and stays until then."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+from node.ipfs.headroom import NO_ROOM
+from node.ipfs.pin_gate import Leavings
+from node.space.automatic_collection import CHECK_S, QUIET_S
+from node.space.room_needs import REQUEST_S
+from node.tracker.interface import TrackerStatus
+from node.tracker.ownership.size_record import Size, SizeTotals
+from pinstate.cid import raw_sha256_cid
+from tests.support.kubo.model import KuboPin
+from tests.support.node.cluster_fakes import OTHER, OWN, THIRD
+from tests.support.node.collection_rig import FILE, FILE_BLOCKS, Cluster, Member, collecting
+
+SOON_S = CHECK_S + 1
+
+
+async def store(member: Member, size_bytes: int, *, is_pinned: bool = False) -> bytes:
+    cid = raw_sha256_cid(bytes(size_bytes))
+    member.kubo.add_blocks({cid: bytes(size_bytes)})
+    if is_pinned:
+        member.kubo.pins[cid], member.sizes[cid] = KuboPin("recursive"), Size(size_bytes)
+    await member.ipfs.repo_stat()
+    return cid
+
+
+async def unpin(member: Member, cid: bytes, *, is_moved: bool = False) -> None:
+    with member.ipfs.gate.unpinning(Leavings.UNPIN, is_moved=is_moved):
+        await member.ipfs.unpin(cid)
+    member.sizes.pop(cid, None)
+
+
+async def goes(member: Member, cid: bytes, within_s: float = SOON_S) -> bool:
+    await trio.sleep(within_s)
+    return not member.kubo.has_intact(cid)
+
+
+@asynccontextmanager
+async def full(watermark: float | None = None) -> AsyncIterator[tuple[Cluster, Member, bytes]]:
+    """Yield a member without garbage that is at its limit, and one of its pins, which has 100 bytes."""
+    async with collecting(watermark=watermark, is_managed=True) as cluster:
+        own = cluster.own
+        await store(own, 900, is_pinned=True)
+        cid = await store(own, 100, is_pinned=True)
+        await cluster.collect(is_local=True)
+        own.kubo.limit_bytes = own.kubo.size_bytes
+        own.monitor.full.add(OWN)
+        await own.ipfs.repo_stat()
+        await trio.sleep(QUIET_S)
+        yield cluster, own, cid
+
+
+async def test_refused_request_causes_no_collection_after_a_later_removal(autojump_clock) -> None:
+    async with full() as (_, own, cid):
+        assert not own.ipfs.room_requests.ask(1)
+        await unpin(own, cid)
+
+        assert not await goes(own, cid, 2 * QUIET_S)
+        assert 100 == own.ipfs.room_requests.offered_bytes
+
+
+@pytest.mark.parametrize("missing_bytes", [100, 101])
+@pytest.mark.parametrize("asker", ["upload", "pin"])
+async def test_removed_pin_goes_only_for_a_need_that_it_can_meet(
+    autojump_clock, asker, missing_bytes
+) -> None:
+    async with full() as (_, own, cid):
+        await unpin(own, cid)
+        if asker == "pin":
+            own.ipfs.headroom.make_wait(FILE, missing_bytes)
+        else:
+            assert (missing_bytes == 100) == own.ipfs.room_requests.ask(missing_bytes)
+
+        assert (missing_bytes == 100) == await goes(own, cid)
+
+
+async def test_removed_pin_of_unknown_size_may_meet_any_need_beside_the_largest_pin(
+    autojump_clock,
+) -> None:
+    async with full() as (_, own, cid):
+        own.sizes.clear()
+        own.space.totals = SizeTotals(5000, 9, 0, largest_bytes=600)
+        await unpin(own, cid)
+
+        assert [False, True] == [own.ipfs.room_requests.ask(n) for n in (401, 400)]
+
+
+@pytest.mark.parametrize("need", ["floor", "refused write"])
+async def test_full_disk_takes_any_garbage_and_then_rests(autojump_clock, need) -> None:
+    async with full() as (_, own, cid):
+        if need == "floor":
+            own.ipfs.headroom.note_disk(0, 10_000)
+        else:
+            own.ipfs.disk.set_full(is_full=True)
+        await unpin(own, cid)
+        assert await goes(own, cid)
+
+        assert not await goes(own, await store(own, 5), 2 * QUIET_S)
+
+
+@pytest.mark.parametrize("watermark", [None, 0, 90])
+async def test_request_is_served_at_once_unless_collections_are_off(
+    autojump_clock, watermark
+) -> None:
+    async with full(watermark) as (_, own, cid):
+        await unpin(own, cid)
+
+        assert (watermark != 0) == own.ipfs.room_requests.ask(1) == await goes(own, cid, 1.5)
+
+
+async def test_kubo_that_is_not_managed_offers_no_room(autojump_clock) -> None:
+    async with collecting(watermark=90) as cluster:
+        await store(cluster.own, 100)
+
+        assert not cluster.own.ipfs.room_requests.ask(1)
+
+
+async def test_blocks_without_a_pin_go_at_each_request_and_only_then(autojump_clock) -> None:
+    async with full() as (_, own, _):
+        for _ in range(3):
+            assert not await goes(own, cid := await store(own, 500))
+            assert own.ipfs.room_requests.ask(500)
+            assert await goes(own, cid, 3)
+
+
+@pytest.mark.parametrize("asks_again", [True, False])
+async def test_request_waits_for_a_queued_unpin(autojump_clock, asks_again) -> None:
+    async with full() as (_, own, cid):
+        own.ipfs.room_requests.removed.send(cid)
+        await trio.sleep(10)
+        assert own.ipfs.room_requests.ask(100)
+        await unpin(own, cid)
+
+        assert not asks_again or own.ipfs.room_requests.ask(100)
+        assert asks_again == await goes(own, cid)
+
+
+async def test_needed_collection_waits_until_a_moved_copy_is_on_disk(autojump_clock) -> None:
+    async with full() as (_, own, cid):
+        await unpin(own, cid, is_moved=True)
+        assert own.ipfs.room_requests.ask(1)
+
+        assert [False, True] == [await goes(own, cid, s) for s in (QUIET_S - 1, 2)]
+
+
+@pytest.mark.parametrize(
+    ("copies", "go", "waits"), [(0, (), False), (1, (), True), (0, (OTHER,), True)]
+)
+async def test_start_delays_a_needed_collection_after_a_possible_move_or_go_upload(
+    autojump_clock, copies, go, waits
+) -> None:
+    async with collecting(watermark=None, is_managed=True, go=go) as cluster:
+        cluster.own.space.totals = SizeTotals(0, 0, copies, 0)
+        cid = await store(cluster.own, 100)
+        assert cluster.own.ipfs.room_requests.ask(100)
+
+        assert [not waits, True] == [await goes(cluster.own, cid, s) for s in (QUIET_S - 1, 2)]
+
+
+async def test_request_is_refused_and_expires_while_a_pin_has_no_copy(autojump_clock) -> None:
+    async with full() as (cluster, own, cid):
+        cluster.pin(FILE, OTHER)
+        cluster.other.tracker.report(FILE, TrackerStatus.PIN_ERROR, NO_ROOM)
+        await unpin(own, cid)
+        own.ipfs.room_requests.ask(1)
+        await trio.sleep(20)
+        assert not own.ipfs.room_requests.ask(1)
+
+        await trio.sleep(REQUEST_S + 1)
+        cluster.other.tracker.report(FILE, TrackerStatus.PINNED)
+        assert not await goes(own, cid, 20)
+
+
+@pytest.mark.parametrize("uploads", [1, 2])
+async def test_collection_goes_past_only_the_upload_that_has_stepped_aside(
+    autojump_clock, uploads
+) -> None:
+    async with full() as (cluster, own, _):
+        for _ in range(uploads):
+            cluster.hold(own.ipfs.gate.uploading(), 1000)
+        cid = await store(own, 500)
+        await trio.sleep(20)
+        with own.ipfs.gate.upload_aside():
+            assert own.ipfs.room_requests.ask(1)
+
+            assert (uploads == 1) == await goes(own, cid, 70)
+            assert not own.ipfs.room_requests.ask(1)
+
+
+# -- pins that wait for room
+
+
+@pytest.mark.parametrize("status", [TrackerStatus.PIN_ERROR, TrackerStatus.PIN_QUEUED])
+@pytest.mark.parametrize("copy", ["whole", "damaged", "being verified"])
+async def test_pin_that_waits_for_room_loses_its_blocks_only_to_a_verified_copy(
+    autojump_clock, status, copy
+) -> None:
+    async with collecting() as cluster:
+        cluster.pin(FILE, OWN, OTHER)
+        cluster.own.kubo.add_blocks(FILE_BLOCKS)
+        cluster.own.tracker.report(FILE, status, NO_ROOM)
+        if copy != "whole":
+            cluster.other.tracker.damage_found_at[FILE] = 0 if copy == "damaged" else 1000
+        await cluster.own.content.garbage.collect_unattended(patience_s=1)
+
+        assert (copy != "whole") == cluster.own.has(FILE_BLOCKS)
+
+
+async def test_waiting_pin_without_blocks_here_costs_no_verification(autojump_clock) -> None:
+    async with collecting() as cluster:
+        cluster.pin(FILE, OWN, OTHER, THIRD)
+        for member in (cluster.own, cluster.third):
+            member.tracker.report(FILE, TrackerStatus.PIN_ERROR, NO_ROOM)
+        cluster.other.tracker.damage_found_at[FILE] = 0
+        await cluster.own.content.garbage.collect_unattended(patience_s=1)
+
+        assert (True, {}) == (cluster.own.has_collected, cluster.other.tracker.errors)
+
+
+@pytest.mark.parametrize("is_verified", [True, False])
+async def test_verified_copy_frees_the_member_that_waits_but_not_one_that_fetches(
+    autojump_clock,
+    is_verified,
+) -> None:
+    async with collecting() as cluster:
+        cluster.pin(FILE, OWN, OTHER, THIRD)
+        cluster.other.tracker.report(FILE, TrackerStatus.PIN_ERROR, NO_ROOM)
+        cluster.third.tracker.report(FILE, TrackerStatus.PINNING)
+        for member in cluster.members:
+            member.kubo.add_blocks(FILE_BLOCKS)
+        if not is_verified:
+            cluster.own.tracker.damage_found_at[FILE] = 1000
+
+        assert ({OWN, OTHER} if is_verified else {OWN}) == await cluster.collect()
