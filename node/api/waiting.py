@@ -86,7 +86,13 @@ class Waiter:
             # A Go member says "unexpectedly_unpinned" for a moment after it has applied the pin.
             failed_at = math.inf if alive >= needed else min(failed_at, self.now())
             if self.now() - failed_at > _FAILING_S or self.now() >= deadline:
-                raise ClusterError(f"{progress}. See `raft-node pin status {cid}`")
+                advice = f"See `raft-node pin status {cid}`"
+                if states and "pinned" not in states:
+                    advice += (
+                        f". If the content is gone, run `raft-node pin rm {cid}`, "
+                        "because a pin without a copy blocks garbage collections"
+                    )
+                raise ClusterError(f"{progress}. {advice}")
             show(progress)
             pause_s = await self.pause(pause_s, deadline)
 

@@ -11,24 +11,31 @@ import shlex
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from itertools import islice
-from typing import TYPE_CHECKING, Any, BinaryIO
+from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 import click
 
 from node import limits
+from node.api.errors import ClusterError
 from node.api.pin_query import EXPIRE_IN, PinFields
 from node.cli.cluster_clock import cluster_clock
 from node.cli.console import new_console, print_json, progress_bar
 from node.cli.list_options import dialect_of
 from node.cli.list_preview import Change, catch_up, changes_of, check_addition
 from node.cli.options import Options
-from node.cli.pin_list import send
+from node.cli.pin_list import find_pin, send
+from node.cli.undo import print_undo, undo_commands
+from node.cli.waiting import until_pinned
+from node.client.answers import Unreachable
 from node.errors import NodeError
 from node.escaping import escape_controls
 from node.pinlist.reader import Entry, PinList
+from pinstate.pin_json import pin_to_json
 
 if TYPE_CHECKING:
     from node.client.json_client import JSONClient
+
+_ONE_POLL_S: Final = 1e-6
 
 
 class ListChange:
@@ -50,6 +57,7 @@ class ListChange:
         self._defaults = defaults
         self._skip: int = flags["skip"]
         self._is_dry_run: bool = flags["dry_run"]
+        self._waits: bool = flags.get("wait", False)
         self._options = options
         self._clock = cluster_clock(client)
         self._list = PinList(
@@ -70,10 +78,36 @@ class ListChange:
         if self._is_dry_run:
             self._preview(total)
             return
-        self._send(total)
+        removed = self._removed(total) if self._is_removal else ()
+        undo = undo_commands(self._client, removed, self._options)
+        try:
+            self._send(total)
+        finally:
+            print_undo(undo)
         for line in self._list.summary():  # Pins may have expired since the check.
             if line not in summary:
                 click.echo(escape_controls(line), err=True)
+
+    def wait(self, limit: int | None, timeout_s: float | None) -> None:
+        """Wait for the copies of each added pin. Name all pins that lack them, and raise ``NodeError``."""
+        catch_up(self._client)
+        failed = 0
+        for entry in self._entries():
+            pin = find_pin(self._client, entry.pin.cid_text) or entry.fields
+            try:
+                # The members work on all pins at once, so the others have had their time after one failure.
+                until_pinned(self._client, pin, limit, _ONE_POLL_S if failed else timeout_s)
+            except Unreachable:
+                raise
+            except ClusterError as error:
+                failed += 1
+                click.echo(escape_controls(str(error)), err=True)
+        if failed:
+            raise NodeError(f"the pins were added, but {failed} of them lack copies")
+
+    def _removed(self, total: int) -> Iterator[PinFields]:
+        changes = changes_of(self._client, self._clock, self._entries(), total, is_removal=True)
+        return (pin_to_json(change.old) for change in changes if change.old)
 
     def _entries(self) -> Iterator[Entry]:
         for entry in self._list:
@@ -91,6 +125,8 @@ class ListChange:
         direct: set[bytes] = set()
         for entry in self._entries():
             total += 1
+            if self._waits and not entry.pin.cid:
+                raise click.UsageError(f"--wait needs a list of CIDs; line {entry.line} has a path")
             if entry.fields.get("mode") == "direct" and len(direct) <= limits.MAX_CLIENT_LIST_PINS:
                 direct.add(entry.pin.cid)
             if not self._is_removal:

@@ -63,6 +63,8 @@ class Change(NamedTuple):
     """The old and the new value of each option that changes."""
     read: dict[str, object]
     """The options that the list and the flags give."""
+    old: Pin | None = None
+    """The pin before the change."""
 
     def as_json(self) -> dict[str, object]:
         changes = self.options
@@ -135,7 +137,7 @@ def changes_of(
                     continue
                 new = None if is_removal else _pin_after(entry, old, clock)
                 pinset.put(cid, new)
-                yield _change(entry, old, new, pinset)
+                yield _change(entry, old, new, pinset)._replace(old=old)
     except sqlite3.Error as error:
         raise NodeError(f"cannot keep the pinset in TMPDIR or /var/tmp: {error}") from error
 

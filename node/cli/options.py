@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass, fields
 from functools import wraps
@@ -46,6 +47,11 @@ class Options:
     @property
     def is_json(self) -> bool:
         return self.json or self.enc == "json"
+
+    @property
+    def is_for_terminal(self) -> bool:
+        """Whether a person reads the output."""
+        return not self.is_json and bool(sys.stdout and sys.stdout.isatty())
 
     def folder(self) -> Folder:
         """Return the peer's folder."""

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 import click
@@ -113,7 +113,7 @@ def pin_add(options: Options, *, items: tuple[str, ...], **flags: object) -> Non
     with options.client(is_local=bool(flags["adopt"])) as client:
         fields = fields_for(client, fields, is_list=items == ("-",))
         if items == ("-",):
-            _change_list(client, "POST", _stdin(flags), fields, flags, options)
+            _change_list(client, "POST", sys.stdin.buffer, fields, flags, options)
         else:
             refuse_list_options(flags)
             _change_each(client, "POST", items, query_of(fields), flags, options)
@@ -135,12 +135,16 @@ def pin_rm(options: Options, *, items: tuple[str, ...], **flags: object) -> None
 
     The peers then remove the content from their IPFS daemons. With --wait, this command waits for
     that. With -, read a list from standard input, in any form that `raft-node pin import` reads.
+
+    In a terminal, this prints the command that undoes the removal until the next garbage collection.
     """
+    if flags["wait"] and items == ("-",):
+        raise click.UsageError("--wait does not work with a list; use `raft-node pin status`")
     if flags["force"] and "-" in items:
         raise click.UsageError("--force reads no list; pass the CIDs as arguments, or use xargs")
     with options.client() as client:
         if items == ("-",):
-            _change_list(client, "DELETE", _stdin(flags), {}, flags, options)
+            _change_list(client, "DELETE", sys.stdin.buffer, {}, flags, options)
         else:
             refuse_list_options(flags)
             query = {"force": "true"} if flags["force"] else {}
@@ -195,7 +199,10 @@ def _change_list(
     from node.pinlist.reader import seekable
 
     with seekable(file) as copy:
-        ListChange(client, method, copy, fields, flags, options).run()
+        change = ListChange(client, method, copy, fields, flags, options)
+        change.run()
+        if flags.get("wait") and not flags["dry_run"]:
+            change.wait(flags["wait_limit"], flags["wait_timeout"])
 
 
 def _change_each(
@@ -212,29 +219,29 @@ def _change_each(
     route = adopt_path if flags.get("adopt") else pin_path
     if method == "POST":
         query = query | {SHOW_REPLACED: "true"}
-    pins = []
-    for item in items:
-        try:
-            pin = client.change(method, route_for(route(item), flags), query)
-        except Unreachable:
-            raise
-        except ClusterError as error:
-            text = f"{item}: {error}"
-            if error.exit_code is ExitCode.OUTCOME_UNKNOWN:
-                check = "Run" if flags.get("adopt") else "Check with `raft-node pin ls`, or run"
-                text += f". {check} the command again, which is harmless"
-            raise NodeError(text, error.exit_code) from error
-        pins.append(pin)
-        warn_of_replaced(pin, flags)
-        warn_of_unused_allocations(pin, flags)
-        if flags.get("force") and pin.get("type") == "meta-pin":
-            _warn_of_left_parts(client, pin)
-        is_asked = method == "POST" and not (flags["wait"] or flags["no_status"])
-        text = f"{_DONE[method]}  {pin['cid']}"
-        if is_asked and not options.is_json:
-            with suppress(NodeError):  # The pin is added all the same.
-                text += f"  {waiting.progress_of(client.get(pin_path(pin['cid'])))}"
-        print_answer(pin, text, is_json=options.is_json)
+    with _undo_shown(client, method, options) as pins:
+        for item in items:
+            try:
+                pin = client.change(method, route_for(route(item), flags), query)
+            except Unreachable:
+                raise
+            except ClusterError as error:
+                text = f"{item}: {error}"
+                if error.exit_code is ExitCode.OUTCOME_UNKNOWN:
+                    check = "Run" if flags.get("adopt") else "Check with `raft-node pin ls`, or run"
+                    text += f". {check} the command again, which is harmless"
+                raise NodeError(text, error.exit_code) from error
+            pins.append(pin)
+            warn_of_replaced(pin, flags)
+            warn_of_unused_allocations(pin, flags)
+            if flags.get("force") and pin.get("type") == "meta-pin":
+                _warn_of_left_parts(client, pin)
+            is_asked = method == "POST" and not (flags["wait"] or flags["no_status"])
+            text = f"{_DONE[method]}  {pin['cid']}"
+            if is_asked and not options.is_json:
+                with suppress(NodeError):  # The pin is added all the same.
+                    text += f"  {waiting.progress_of(client.get(pin_path(pin['cid'])))}"
+            print_answer(pin, text, is_json=options.is_json)
     if waits_for_removal:
         waiting.until_removed(client, pins, parts, flags["wait_timeout"])
         return
@@ -245,6 +252,19 @@ def _change_each(
         )
 
 
+@contextmanager
+def _undo_shown(client: JSONClient, method: str, options: Options) -> Iterator[list[PinFields]]:
+    """Yield a list for the changed pins. Removals get their undo, even if a later one fails."""
+    pins: list[PinFields] = []
+    try:
+        yield pins
+    finally:
+        if method == "DELETE" and options.is_for_terminal:
+            from node.cli.undo import print_undo, undo_commands
+
+            print_undo(undo_commands(client, pins, options))
+
+
 def _warn_of_left_parts(client: JSONClient, root: PinFields) -> None:
     with suppress(NodeError):  # Usually the cluster DAG was removed with its root.
         client.get(f"/allocations/{root.get('reference')}", {"consistency": "linearizable"})
@@ -252,9 +272,3 @@ def _warn_of_left_parts(client: JSONClient, root: PinFields) -> None:
             f"the parts of {root['cid']} cannot be read, and stay pinned. List them with "
             "`raft-node pin ls --filter shard-pin,clusterdag-pin`, and remove them with --force"
         )
-
-
-def _stdin(flags: Mapping[str, Any]) -> BinaryIO:
-    if flags["wait"]:
-        raise click.UsageError("--wait does not work with a list; use `raft-node pin status`")
-    return sys.stdin.buffer

@@ -301,7 +301,7 @@ def test_exit_code_tells_the_outcome_of_a_failed_pin(
         (("add", "zzz"), 2, "error decoding Cid"),
         (("add", CID_V0, "--metadata", "nothing"), 2, "KEY=VALUE"),
         (("add", CID_V0, "--expire-in", "soon"), 2, "--expire-in"),
-        (("add", "-", "--wait"), 2, "--wait does not work with a list"),
+        (("rm", "-", "--wait"), 2, "--wait does not work with a list"),
         (("add",), 2, "Missing argument"),
     ],
 )
