@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from node.config.settings import KuboConfig
+from raft_over_libp2p.limits import MIB
 
 _KEY_LABEL: Final = b"raft-over-libp2p managed Kubo swarm key 1"
 """Members derive their swarm key with this label, so it must be the same in all releases."""
@@ -37,6 +38,8 @@ def apply_settings(document: dict[str, Any], config: KuboConfig, *, was_public: 
     values: dict[str, object] = {
         "Addresses.API": [],  # A flag names the socket, because the folder may move.
         "Addresses.Swarm": list(config.listen_multiaddrs),
+        # Kubo still writes the buffered blocks of a CAR file after the disk's floor has ended the upload.
+        "Import.BatchMaxSize": 4 * MIB,
         "Plugins.Plugins.telemetry.Disabled": True,
     }
     if config.is_private:

@@ -44,6 +44,7 @@ def test_new_repository_syncs_and_has_a_limit_that_fits_the_disk(tmp_path, tools
 
     mounts = [{"type": "flatfs", "sync": True}]
     assert {"Spec": {"mounts": mounts}, "StorageMax": "400MB"} == document(config)["Datastore"]
+    assert {"BatchMaxSize": 4 << 20} == document(config)["Import"]
 
 
 def test_folder_of_the_socket_becomes_private_again(config):

@@ -185,7 +185,9 @@ async def test_rebalance_is_advised_only_if_a_copy_can_move(monkeypatch, text, m
 async def test_repair_is_not_advised_for_pins_that_only_wait_for_room(
     lacking, takers, helps
 ) -> None:
-    counts = counts_with(too_few=1, lacking=lacking, movable={A: takers, B: ()}, waits_for_room=True)
+    counts = counts_with(
+        too_few=1, lacking=lacking, movable={A: takers, B: ()}, waits_for_room=True
+    )
 
     body = await gathered(counts=lambda: counts, why_waiting=lambda: "pins wait for room")
 
