@@ -316,6 +316,7 @@ def test_pins_can_be_removed_and_collected_on_a_disk_without_a_free_byte(tmp_pat
     disk = Path(f"/proc/{peer.process.pid}/root{peer.folder}/kubo")
     kept, large = add(peer, "kept"), add(peer, os.urandom(5_000_000).hex())
     small = [add(peer, str(number)) for number in range(20)]
+    run(peer, "ipfs", "gc")  # Otherwise the collection at the floor would make room for the unpins.
     with suppress(OSError):
         (disk / "filler").write_bytes(bytes(120 << 20))
     assert 0 == shutil.disk_usage(disk).free
@@ -323,7 +324,10 @@ def test_pins_can_be_removed_and_collected_on_a_disk_without_a_free_byte(tmp_pat
     run(peer, "pin", "rm", *small, large)  # Kubo's journal needs a new page for that many.
     until(lambda: shows(peer, "it refused all pins after its disk was full"))
     until(lambda: peer.command("ipfs", "gc") and shutil.disk_usage(disk).free > 8_000_000)
-    until(lambda: not shows(peer, "disk is full"))
-
     assert "kept" == run(peer, "cat", kept)
+    until(lambda: shows(peer, "; free disk space, or remove pins"))  # It is still below its floor.
+    assert not shows(peer, "StorageMax")
+
+    (disk / "filler").unlink()
+    until(lambda: not shows(peer, "is full"))
     assert "new" == run(peer, "cat", add(peer, "new"))
