@@ -16,6 +16,8 @@ from node import limits
 from node.api.errors import InvalidRequest, NotDone
 from node.api.upload_stream import AsyncStream, BlockingStream, stream_of
 
+EXPECTED_LENGTH: Final = "X-Expected-Entity-Length"
+"""Tells about how large a chunked upload is, so that a managed Kubo can collect its garbage beforehand."""
 _FILE: Final = "application/octet-stream"
 _NAME: Final = "content"
 """The name of a file that has none. It does not affect the CID."""
@@ -121,6 +123,8 @@ class Upload:
         self._advance = advance
         self._boundary = secrets.token_hex(16)
         self.content_type = f"multipart/form-data; boundary={self._boundary}"
+        self.expected_bytes = sum(part.expected_bytes for part in self._parts)
+        self.headers = {EXPECTED_LENGTH: str(self.expected_bytes)}
         self._has_opened_pipe = False
         contents = (part.content for part in self._parts)
         self._streams = [each for each in contents if not isinstance(each, bytes | Path)]

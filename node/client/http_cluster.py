@@ -94,7 +94,9 @@ class HTTPCluster(HTTPContent, Cluster):
         # A streamed answer would have its error in a trailer, which httpx drops.
         call = _call("POST", "/add", {**query, "stream-channels": "false"}, timeout_s)
         daemon_s = min(self._timeout_s, limits.MAX_OPERATION_TIMEOUT_S)
-        call = replace(call, body=body, content_type=body.content_type, daemon_s=daemon_s)
+        call = replace(
+            call, body=body, content_type=body.content_type, headers=body.headers, daemon_s=daemon_s
+        )
         return await self._daemons.fetch(call, _root_of)
 
     async def _get(self, cid: str, query: Mapping[str, str], timeout_s: float) -> Pin:

@@ -114,7 +114,9 @@ class JSONClient:
 
     def upload(self, path: str, params: Mapping[str, str], body: Upload) -> list[dict[str, Any]]:
         """Send ``body`` in pieces and return the JSON list in the answer."""
-        call = Call("POST", path, params, body, body.content_type, timeout_s=math.inf)
+        call = Call(
+            "POST", path, params, body, body.content_type, headers=body.headers, timeout_s=math.inf
+        )
         return self._fetch(call, list)
 
     def _call(self, method: str, path: str, params: Mapping[str, str] | None) -> Call:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import math
+import re
 from typing import Final, Self
 
 from starlette.requests import ClientDisconnect, Request
 
+from node.api.upload import EXPECTED_LENGTH
 from node.http.errors import APIError
 
 _INCOMPLETE: Final = "the body is incomplete"
@@ -38,6 +40,9 @@ class BodyStream:
         """Remove the limit from the body of ``request``."""
         # The server reads this value. All other requests keep the limit.
         request.state.max_body_bytes = math.inf
+        length = request.headers.get("content-length") or request.headers.get(EXPECTED_LENGTH, "")
+        self.expected_bytes = int(length) if re.fullmatch("[0-9]{1,18}", length) else 0
+        """The size that the client has announced, or 0. It is only a hint."""
         self._receive = request.receive
         self._is_complete = False
 

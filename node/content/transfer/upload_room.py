@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Final
 
@@ -16,6 +17,7 @@ from node.content.placement.allocation import NotEnoughPeers, choose_allocations
 from node.content.placement.planner import Candidates
 from node.errors import Cause
 from node.ipfs.daemon import IPFSDaemon
+from node.ipfs.headroom import NoRoom
 from node.rpc.asking import ask_all
 from node.rpc.client import RpcClient
 from node.rpc.errors import causes_of, reason_of
@@ -58,6 +60,32 @@ class UploadRoom:
                 _log.warning("an upload was refused, because too few members have room")
                 raise NotEnoughPeers(problem)
             await trio.sleep(_PAUSE_S)
+
+    async def make_room(self, size_bytes: int) -> None:
+        """Wait for a collection if an import of ``size_bytes`` would reach the floor because of garbage.
+
+        A collection during the import would delete its blocks. The size refuses nothing, because the daemon
+        may have most of the blocks already.
+        """
+        ipfs = self._ipfs
+        with trio.move_on_after(ipfs.gate.upload_wait_s):
+            while (missing_bytes := size_bytes - ipfs.headroom.above_floor_bytes) > 0:
+                if not ipfs.room_requests.ask(int(missing_bytes)):
+                    return
+                await trio.sleep(_PAUSE_S)
+
+    @asynccontextmanager
+    async def uploading(self) -> AsyncIterator[None]:
+        """Do as ``PinGate.uploading``. If the floor ends the upload, have its blocks collected."""
+        try:
+            async with self._ipfs.gate.uploading():
+                yield
+        except NoRoom as error:
+            await refresh_if_tight(self._ipfs)
+            text = f"{self._name_of(self._own)}: {error}"
+            if self._ipfs.room_requests.ask(1):
+                text += "; it now collects its garbage, and `raft-node status` then shows the free space"
+            raise NoRoom(text, error.causes) from error
 
     async def _obstacle(self, options: Pin, *, is_local: bool) -> tuple[str, bool]:
         """Return why a new upload cannot get its copies now, if so, and whether a collection is coming."""

@@ -51,6 +51,7 @@ class UploadCommands:
     def __init__(self, backend: Backend) -> None:
         self._uploader = Uploader(backend)
         self._uploads = backend.content.uploads
+        self._room = backend.content.upload_room
         self._ipfs = backend.ipfs
         self._backend = backend
 
@@ -91,8 +92,8 @@ class UploadCommands:
         unpinned = command.changed({"pin": "false", "encoding": "json", "enc": None, "local": None})
         lines: list[JSONObject] = []
         roots: dict[bytes, None] = {}
-        await self._backend.content.upload_room.check(pin, is_local=is_local)
-        async with self._ipfs.gate.uploading():
+        await self._room.check(pin, is_local=is_local)
+        async with self._room.uploading():
             async with aclosing(
                 self._run(command.name, dict(unpinned.options), request)
             ) as answers:

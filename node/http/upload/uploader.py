@@ -7,17 +7,19 @@ response contains no CID at all until the whole upload has succeeded. Only progr
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncGenerator, AsyncIterable
+from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from pathlib import Path
 from typing import Final
 
 import trio
 
+from node.api.upload import Upload
 from node.blocks.upload_content import MissingBlocks
 from node.content.transfer.uploads import Stored
 from node.errors import IPFSError
 from node.http.backend import Backend
+from node.http.body import BodyStream
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
 from node.http.json_objects import JSONObject, with_error_line
 from node.http.option_changes import OptionChanges
@@ -50,7 +52,7 @@ class Uploader:
         self,
         request: UploadRequest,
         content_type: str,
-        body: AsyncIterable[bytes],
+        body: BodyStream | Upload,
         changes: OptionChanges | None = None,
     ) -> AsyncGenerator[list[JSONObject]]:
         """Store the multipart ``body``, then yield a line for each file and folder.
@@ -63,19 +65,20 @@ class Uploader:
         may_heal, is_full = bool(changes and changes.keeps), self._ipfs.headroom.is_full
         if not may_heal:
             await self._room.check(request.pin, is_local=request.is_local)
-        body = GuardedBody(
+        await self._room.make_room(body.expected_bytes)
+        pieces = GuardedBody(
             body, self._ipfs.headroom, is_spared=may_heal and self._ipfs.headroom.is_at_floor
         )
         car = CarBlocks(self._ipfs, self._scratch_folder)
         held = HeldLines[tuple[int, JSONObject]](self._scratch_folder)
         items: AsyncGenerator[Imported | Progress] = (
-            import_car(self._ipfs, body, content_type, car.add)
+            import_car(self._ipfs, pieces, content_type, car.add)
             if request.is_car
-            else import_files(self._ipfs, body, content_type, request.importing)
+            else import_files(self._ipfs, pieces, content_type, request.importing)
         )
         roots: list[bytes] = []
         async with aclosing(car), aclosing(held), aclosing(items):
-            async with self._ipfs.gate.uploading():
+            async with self._room.uploading():
                 with self._ipfs.activity.putting():
                     item = await self._first_of(items)
                     while item is not None:

@@ -6,7 +6,7 @@ import json
 import math
 import tempfile
 from collections.abc import Callable, Iterable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import cache
 from pathlib import Path
 from types import SimpleNamespace
@@ -435,7 +435,7 @@ def _app() -> Any:
 
     consensus = FakeConsensus()
     config = api_config(_folder().path, basic_auth=None)
-    room = SimpleNamespace(check=check)
+    room = SimpleNamespace(check=check, make_room=check, uploading=nullcontext)
     return build_app(fake_backend(consensus, config, upload_room=room))
 
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.space.disk_space import DiskSpace
+from node.space.disk_space import DiskSpace, content_disk, floor_bytes
 from node.work.task import TaskFailed
 
 MIB = 2**20
@@ -90,3 +90,24 @@ async def test_folder_that_cannot_be_measured_fails_the_task_and_hides_no_other(
 
     disks["missing"] = 200, 100
     await space._check()
+
+
+@pytest.mark.parametrize(
+    ("total", "pinset", "floor"), [(200, 0, 64), (5000, 0, 500), (10**7, 0, 1024), (200, 10, 84)]
+)
+def test_floor_suits_the_disk_and_the_pinset(total, pinset, floor) -> None:
+    assert floor * MIB == floor_bytes(total * MIB, pinset * MIB)
+
+
+@pytest.mark.parametrize(
+    ("inodes", "free_inodes", "free"), [(9000, 8000, 150), (9000, 2048, 64), (0, 0, 150)]
+)
+def test_disk_is_at_its_floor_before_its_last_inodes(
+    monkeypatch, inodes, free_inodes, free
+) -> None:
+    disk = SimpleNamespace(
+        f_frsize=MIB, f_blocks=200, f_bavail=150, f_files=inodes, f_favail=free_inodes
+    )
+    monkeypatch.setattr("os.statvfs", lambda _: disk)
+
+    assert (200 * MIB, free * MIB) == content_disk("repo")

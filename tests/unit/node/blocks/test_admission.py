@@ -1,0 +1,120 @@
+"""A managed Kubo takes only the content that fits, and always the content that it has."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+
+from node.blocks.admission import Admission, Offer, admit_blocks
+from node.errors import Cause
+from node.ipfs.headroom import Headroom, NoRoom
+from node.rpc.causes import causes_in
+from pinstate.pin import Pin
+from tests.support.node.healing_rig import Kubo, Members, daemon_of
+from tests.support.node.sized_dags import file_of, leaf_of
+
+pytestmark = pytest.mark.usefixtures("autojump_clock")
+
+A, B, C = (leaf_of(letter * 2000) for letter in (b"a", b"b", b"c"))
+FILE = file_of(A, B, C)
+FLOOR = 100_000
+
+
+class Member:
+    """A member with the blocks ``present`` of ``FILE``. Another member has all of them."""
+
+    def __init__(self, above_floor, *present) -> None:
+        members = Members()
+        members.add(daemon_of(Kubo(1, FILE.blocks)))
+        self.ipfs = daemon_of(Kubo(0, {dag.cid: FILE.blocks[dag.cid] for dag in present}))
+        self.headroom = self.ipfs.headroom = Headroom(is_enforced=True)
+        self.admission = Admission(self.ipfs, members.sources, None)
+        self.attempts = 0
+        self.set_room(above_floor)
+
+    def set_room(self, above_floor) -> None:
+        self.headroom.note_disk(FLOOR + above_floor, FLOOR)
+
+    async def fetches(self, *, fills_disk=False) -> bool:
+        async def attempt() -> bool:
+            self.attempts += 1
+            if fills_disk:
+                self.set_room(0)
+            await trio.sleep(1)
+            return True
+
+        try:
+            return await self.admission.fetch(Pin.of(FILE.cid), attempt)
+        except NoRoom:
+            return False
+
+    async def offer(self):
+        return await self.admission._answer(None, Offer(cid=FILE.cid, size_bytes=FILE.size_bytes))
+
+
+@pytest.mark.parametrize(
+    ("room", "present", "begins"),
+    [
+        (7000, [FILE], True),
+        (5000, [FILE], False),
+        (3000, [FILE, A, B], True),
+        (1000, [FILE, A, B], False),
+        (0, [], False),
+        (-5000, [FILE, A, B, C], True),
+    ],
+)
+async def test_fetch_begins_only_if_the_absent_blocks_fit(room, present, begins) -> None:
+    member = Member(room, *present)
+
+    assert begins == await member.fetches() == member.attempts
+    assert begins != bool(member.headroom.waiting_bytes)
+
+
+async def test_two_fetches_do_not_count_on_the_same_room() -> None:
+    member = Member(9000, FILE)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(member.fetches)
+        nursery.start_soon(member.fetches)
+
+    assert 1 == member.attempts
+
+
+@pytest.mark.parametrize(("room", "pause_s"), [(9000, 0), (7000, 600)])
+async def test_fetch_that_the_floor_ends_twice_needs_more_room_or_a_pause(room, pause_s) -> None:
+    member = Member(7000, FILE)
+    for _ in range(5):
+        member.set_room(7000)
+        assert not await member.fetches(fills_disk=True)
+    assert 2 == member.attempts
+
+    member.set_room(room)
+    await trio.sleep(pause_s)
+
+    assert await member.fetches()
+
+
+async def test_offer_counts_only_absent_blocks_and_asks_for_a_push_if_room_is_tight() -> None:
+    assert not (await Member(10**12).offer()).wants_push
+    assert (await Member(3000, A, B).offer()).wants_push
+    with pytest.raises(NoRoom):
+        await Member(3000, A).offer()
+
+
+async def test_full_member_accepts_only_blocks_that_it_has() -> None:
+    ipfs = Member(0, A).ipfs
+
+    await admit_blocks(ipfs, [*A.blocks.items()], has_begun=False)
+    with pytest.raises(NoRoom):
+        await admit_blocks(ipfs, [*A.blocks.items(), *B.blocks.items()], has_begun=True)
+
+
+@pytest.mark.parametrize("is_coming", [False, True])
+async def test_refusal_tells_the_sender_whether_to_wait_for_a_collection(is_coming) -> None:
+    member = Member(1000)
+    member.ipfs.room_requests.ask = lambda missing: is_coming and missing == FILE.size_bytes - 1000
+
+    with pytest.raises(NoRoom) as refusal:
+        await member.offer()
+
+    assert is_coming == (Cause.COLLECTING in causes_in(str(refusal.value)))
