@@ -287,6 +287,7 @@ class Member:
             | content.counter.methods()
             | content.sizes.methods()
             | content.stored_sizes.methods()
+            | content.receivers.methods()
             | digests_method(consensus)
             | (self.founders.methods() if self.founders else {})
         )

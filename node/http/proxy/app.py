@@ -31,12 +31,15 @@ from node.http.proxy.uploads import UploadCommands
 from node.http.proxy.upstream import Headers, Upstream
 from node.http.roles import require_role
 from node.ipfs.dialer import route_to
+from node.ipfs.headroom import NoRoom
 from node.kubo.supervisor import ManagedKubo
 
 _Handler: TypeAlias = Callable[[Command, Request], Awaitable[ASGIApp]]
 
 _PUTS: Final = ("block/put", "dag/put")
 """The commands that the cluster handles only with ``pin=true``. Otherwise they go to the IPFS daemon."""
+_STORING: Final = (*_PUTS, "dag/import", "files/write")
+"""Forwarded commands that store their body. They end at the floor of a managed Kubo."""
 _COMMAND_FAILED: Final = 500
 _ONLY_POST: Final = {"Allow": "OPTIONS, POST"}
 
@@ -115,13 +118,13 @@ class _Proxy:
 
     async def _forward(self, request: Request, target: bytes, send: Send) -> None:
         """Pass ``request`` on, and note whether this peer's daemon refuses it for lack of space."""
-        has_failed = False
+        has_begun = has_failed = False
 
         async def send_and_watch(message: Message) -> None:
-            nonlocal has_failed
+            nonlocal has_begun, has_failed
             error = b""
             if message["type"] == "http.response.start":
-                has_failed = message["status"] == _COMMAND_FAILED
+                has_begun, has_failed = True, message["status"] == _COMMAND_FAILED
             elif message["type"] == "http.response.trailers":
                 error = dict(message["headers"]).get(b"x-stream-error", b"")
             elif has_failed:
@@ -132,7 +135,13 @@ class _Proxy:
                 )
             await send(message)
 
-        await self._upstream.forward(request, target, send_and_watch)
+        stores = self._is_own_daemon() and command_in(target.partition(b"?")[0], b"", _STORING)
+        try:
+            with self._ipfs.headroom.writing() if stores else nullcontext():
+                await self._upstream.forward(request, target, send_and_watch)
+        except NoRoom:
+            if not has_begun:  # Otherwise the response stays incomplete, which tells the client.
+                raise
 
     def _is_own_daemon(self) -> bool:
         return self._address.removesuffix("/https") == self._ipfs.address.removesuffix("/https")

@@ -13,8 +13,6 @@ from pinstate.pin import Pin
 from tests.support.node.healing_rig import Kubo, Members, daemon_of
 from tests.support.node.sized_dags import file_of, leaf_of
 
-pytestmark = pytest.mark.usefixtures("autojump_clock")
-
 A, B, C = (leaf_of(letter * 2000) for letter in (b"a", b"b", b"c"))
 FILE = file_of(A, B, C)
 FLOOR = 100_000
@@ -26,7 +24,9 @@ class Member:
     def __init__(self, above_floor, *present) -> None:
         members = Members()
         members.add(daemon_of(Kubo(1, FILE.blocks)))
-        self.ipfs = daemon_of(Kubo(0, {dag.cid: FILE.blocks[dag.cid] for dag in present}))
+        kubo = Kubo(0, {dag.cid: FILE.blocks[dag.cid] for dag in present})
+        kubo.limit_bytes = 10**13
+        self.ipfs = daemon_of(kubo)
         self.headroom = self.ipfs.headroom = Headroom(is_enforced=True)
         self.admission = Admission(self.ipfs, members.sources, None)
         self.attempts = 0
@@ -63,14 +63,16 @@ class Member:
         (-5000, [FILE, A, B, C], True),
     ],
 )
-async def test_fetch_begins_only_if_the_absent_blocks_fit(room, present, begins) -> None:
+async def test_fetch_begins_only_if_the_absent_blocks_fit(
+    autojump_clock, room, present, begins
+) -> None:
     member = Member(room, *present)
 
     assert begins == await member.fetches() == member.attempts
     assert begins != bool(member.headroom.waiting_bytes)
 
 
-async def test_two_fetches_do_not_count_on_the_same_room() -> None:
+async def test_two_fetches_do_not_count_on_the_same_room(autojump_clock) -> None:
     member = Member(9000, FILE)
 
     async with trio.open_nursery() as nursery:
@@ -81,7 +83,9 @@ async def test_two_fetches_do_not_count_on_the_same_room() -> None:
 
 
 @pytest.mark.parametrize(("room", "pause_s"), [(9000, 0), (7000, 600)])
-async def test_fetch_that_the_floor_ends_twice_needs_more_room_or_a_pause(room, pause_s) -> None:
+async def test_fetch_that_the_floor_ends_twice_needs_more_room_or_a_pause(
+    autojump_clock, room, pause_s
+) -> None:
     member = Member(7000, FILE)
     for _ in range(5):
         member.set_room(7000)
@@ -94,14 +98,16 @@ async def test_fetch_that_the_floor_ends_twice_needs_more_room_or_a_pause(room, 
     assert await member.fetches()
 
 
-async def test_offer_counts_only_absent_blocks_and_asks_for_a_push_if_room_is_tight() -> None:
+async def test_offer_counts_only_absent_blocks_and_asks_for_a_push_if_room_is_tight(
+    autojump_clock,
+) -> None:
     assert not (await Member(10**12).offer()).wants_push
     assert (await Member(3000, A, B).offer()).wants_push
     with pytest.raises(NoRoom):
         await Member(3000, A).offer()
 
 
-async def test_full_member_accepts_only_blocks_that_it_has() -> None:
+async def test_full_member_accepts_only_blocks_that_it_has(autojump_clock) -> None:
     ipfs = Member(0, A).ipfs
 
     await admit_blocks(ipfs, [*A.blocks.items()], has_begun=False)
@@ -110,7 +116,9 @@ async def test_full_member_accepts_only_blocks_that_it_has() -> None:
 
 
 @pytest.mark.parametrize("is_coming", [False, True])
-async def test_refusal_tells_the_sender_whether_to_wait_for_a_collection(is_coming) -> None:
+async def test_refusal_tells_the_sender_whether_to_wait_for_a_collection(
+    autojump_clock, is_coming
+) -> None:
     member = Member(1000)
     member.ipfs.room_requests.ask = lambda missing: is_coming and missing == FILE.size_bytes - 1000
 

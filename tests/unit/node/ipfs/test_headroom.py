@@ -42,7 +42,7 @@ async def test_kubo_that_is_not_managed_stores_beyond_its_limit() -> None:
     headroom = Headroom(is_enforced=False)
     headroom.note_size(2000, 1000)
 
-    assert not (headroom.is_full or headroom.is_tight(2**60) or headroom.shortage_bytes)
+    assert (math.inf, 0) == (headroom.unbooked_bytes, headroom.shortage_bytes)
 
 
 async def test_floor_ends_a_running_write_but_the_limit_does_not(autojump_clock) -> None:
@@ -93,7 +93,8 @@ async def test_disk_is_watched_closely_only_while_content_nears_the_floor(autoju
     for each in (near, near, far):
         each.check_write()
 
-    assert near.watch_pause_s < 0.05 < 60 < far.watch_pause_s
+    assert near.watch_pause_s < 0.05
+    assert far.watch_pause_s > 60
     await trio.sleep(5)
     assert ([1], math.inf) == (wakes, near.watch_pause_s)
 

@@ -664,7 +664,7 @@ async def test_one_copy_is_not_enough_if_the_other_daemon_is_full(
 ) -> None:
     cluster.holders = {OTHER: Holder(is_full=True), THIRD: Holder(is_down=True)}
 
-    with pytest.raises(TooFewCopies, match="1 of 2 needed .*other: no space left on device"):
+    with pytest.raises(TooFewCopies, match=r"1 of 2 needed .*other: no space left on device"):
         await store(cluster)
 
 
