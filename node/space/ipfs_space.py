@@ -69,7 +69,7 @@ class IPFSSpace:
         self._asked_at, self._took_s, self._pause_s = -math.inf, math.inf, 0.0
         self._collections = 0
         """``Disk.collections`` when the latest measurement began."""
-        self._is_wanted = False
+        self._is_wanted = self._was_at_floor = False
         self._woken, self._answered = trio.Event(), trio.Event()
         self._probe = DiskProbe(ipfs, flag)
         self.tasks: tuple[Worker, ...] = ()
@@ -190,6 +190,7 @@ class IPFSSpace:
 
     def _note_change(self) -> None:
         self._probe.follow_disk()
+        self._was_at_floor |= self._headroom.is_at_floor
         self._woken.set()
         self.changed.send()
 
@@ -210,6 +211,10 @@ class IPFSSpace:
             self._woken = trio.Event()
             with trio.move_on_at(due_at):
                 await self._woken.wait()
+        if self._was_at_floor and not self._headroom.is_at_floor:
+            # A full disk may have failed the record of pins, and not Kubo. No probe retries those pins.
+            self._was_at_floor = False
+            await self._parts.retry_refused(Cause.NO_SPACE)
         if self._headroom.retry_at <= trio.current_time():
             self._headroom.begin_retry()
             await self._parts.retry_refused(Cause.NO_ROOM)

@@ -468,3 +468,21 @@ def test_advice_names_the_step_that_helps(
     assert step in text
     assert "`raft-node ipfs gc`" in text
     assert len(text) <= 160
+
+
+async def test_pins_that_a_full_disk_has_failed_are_retried_above_the_floor(autojump_clock) -> None:
+    retried = []
+
+    async def retry_refused(cause) -> None:
+        retried.append(cause)
+
+    async with stocked_kubo() as (_, ipfs), trio.open_nursery() as nursery:
+        ipfs.headroom.is_enforced = True
+        space = IPFSSpace(ipfs, SimpleNamespace(retry_refused=retry_refused, sizes=None))
+        nursery.start_soon(run_all, space.tasks)
+        for free_bytes, expected in ((0, []), (150, [Cause.NO_SPACE])):
+            ipfs.headroom.note_disk(free_bytes, 100)
+            await trio.sleep(60)
+            assert expected == retried
+        assert 50 == space.report().free_bytes
+        nursery.cancel_scope.cancel()

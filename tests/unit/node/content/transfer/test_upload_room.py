@@ -1,0 +1,88 @@
+"""An upload is refused before its import if full members leave it too few copies."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from keys.identity import Identity
+from node.content.placement.allocation import NotEnoughPeers
+from node.content.transfer.upload_room import UploadRoom
+from node.ipfs.headroom import NO_ROOM, Headroom, NoRoom
+from node.ipfs.pin_gate import COLLECTING
+from node.rpc.errors import RemoteError
+from node.rpc.wire import ErrorType
+from pinstate.cid import raw_sha256_cid
+from pinstate.pin import Pin
+from tests.support.node.healing_rig import Kubo, daemon_of
+
+PEERS = {name: Identity(name.encode() * 32).peer_id for name in "abc"}
+EVERYWHERE = Pin.of(raw_sha256_cid(b"")).replace(
+    replication_factor_min=-1, replication_factor_max=-1
+)
+GO = "rpc: can't find method Offer"
+
+
+class Cluster:
+    """The member a takes the upload. ``full`` has the error with which each full member answers an offer."""
+
+    def __init__(self, above_floor=1000, **full) -> None:
+        self.full, self.ipfs = full, daemon_of(Kubo(0))
+        self.ipfs.headroom = Headroom(is_enforced=True)
+        self.ipfs.headroom.note_disk(above_floor, 0)
+        self.names = {peer: name for name, peer in PEERS.items()}
+        self.room = UploadRoom(PEERS["a"], self.ipfs, self, self.candidates, self.names.get)
+
+    def candidates(self):
+        return SimpleNamespace(members=[*PEERS], full={PEERS[name].multihash for name in self.full})
+
+    async def call(self, peer, *_, **__):
+        raise RemoteError(self.full[self.names[peer]], ErrorType.SERVER)
+
+    async def refusal(self, **options) -> str:
+        try:
+            await self.room.check(EVERYWHERE, **options)
+        except NotEnoughPeers as error:
+            return str(error)
+        return ""
+
+
+async def test_refusal_comes_at_once_and_names_the_full_members(autojump_clock) -> None:
+    assert f"b: {NO_ROOM}" in await Cluster(b=NO_ROOM, c=NO_ROOM).refusal()
+    assert f"a: {NO_ROOM}" in await Cluster(above_floor=0).refusal(is_local=True)
+    assert trio.current_time() < 0.1
+
+
+async def test_upload_that_can_get_its_copies_goes_on(autojump_clock) -> None:
+    assert "" == await Cluster(b=NO_ROOM).refusal()
+    assert "" == await Cluster(b=NO_ROOM, c=GO).refusal()
+    assert "" == await Cluster(b=NO_ROOM, c=NO_ROOM).refusal(is_local=True)
+
+
+async def test_wait_for_a_collection_has_a_limit(autojump_clock) -> None:
+    cluster = Cluster(b=NO_ROOM, c=f"{NO_ROOM}; {COLLECTING}")
+    cluster.ipfs.gate.upload_wait_s = 7
+
+    assert COLLECTING in await cluster.refusal()
+    assert 7 <= trio.current_time() < 8
+
+
+async def test_import_waits_only_while_a_collection_can_make_its_room(autojump_clock) -> None:
+    cluster = Cluster()
+    cluster.ipfs.room_requests.ask = lambda missing: missing == 500 and trio.current_time() < 3
+
+    await cluster.room.make_room(1000)
+    await cluster.room.make_room(9000)
+    assert 0 == trio.current_time()
+    await cluster.room.make_room(1500)
+    assert 3 == trio.current_time()
+
+
+async def test_upload_that_the_floor_ends_names_this_member(autojump_clock) -> None:
+    cluster = Cluster(above_floor=0)
+
+    with pytest.raises(NoRoom, match=f"^a: {NO_ROOM}"):
+        async with cluster.room.uploading():
+            cluster.ipfs.headroom.check_write()
