@@ -56,6 +56,8 @@ class Acceptance(Struct, frozen=True, kw_only=True):
 
     wants_push: bool = False
     """Whether the blocks must come before the commit. A later fetch might find the room taken."""
+    is_managed: bool = False
+    """False for a member that accepts every offer, even when it is full."""
 
 
 OFFER: Final = RemoteMethod(
@@ -138,7 +140,9 @@ class Admission:
         if offer.cid and not headroom.is_full:
             headroom.note_push()
         is_tight = headroom.is_tight(_RIVAL_UPLOADS * offer.size_bytes)
-        return Acceptance(wants_push=is_tight or self._ipfs.disk.is_full)
+        return Acceptance(
+            wants_push=is_tight or self._ipfs.disk.is_full, is_managed=headroom.is_enforced
+        )
 
     # -- pins
 

@@ -6,9 +6,10 @@ not in sync decides no write from its own copy of the pinset. It waits, or lets 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
+from functools import partial
 from typing import Final, TypeAlias
 from weakref import WeakValueDictionary
 
@@ -19,7 +20,7 @@ from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.content.members.clocks import REUSE_S, Clocks
 from node.content.moves import Moves
-from node.content.placement.allocation import CannotAllocate
+from node.content.placement.allocation import CannotAllocate, NotEnoughPeers
 from node.content.placement.pin_placement import has_surplus
 from node.content.placement.replaced_pins import marked, unmarked
 from node.content.status.shards import UPLOAD_PAUSE_S, may_be_uploading, parts_of, root_of
@@ -91,6 +92,8 @@ class ClusterPins:
     _ipfs: IPFSDaemon
     _temporary_pins: TemporaryPins | None
     _clock: Callable[[], int]
+    _find_stocked: Callable[[bytes], Awaitable[Collection[bytes]]] | None = None
+    """Returns the full members that have the blocks of a CID."""
     _: KW_ONLY
     is_follower: bool
 
@@ -103,13 +106,20 @@ class ClusterPins:
         if self.is_follower:
             raise FollowerMode
 
-    async def pin(self, pin: Pin, *, timeout_s: float, amend: Amend | None = None) -> Pin:
+    async def pin(
+        self,
+        pin: Pin,
+        *,
+        timeout_s: float,
+        amend: Amend | None = None,
+        stocked: Collection[bytes] = (),
+    ) -> Pin:
         """Choose the peers that hold ``pin``, commit it, and return it as it was committed.
 
         Allocations of ``pin``, or else those of the earlier pin of its CID, are kept if these peers
         can hold content. Other holders of the earlier pin stay until the new ones have the content.
         Peers in ``user_allocations`` replace other holders. With ``pin_update`` this does the same as
-        :meth:`update`.
+        :meth:`update`. The ``stocked`` members have the blocks, so they can be holders even when full.
 
         Raises:
             CannotAllocate, PinConflict, NotPinned: nothing was committed.
@@ -119,7 +129,17 @@ class ClusterPins:
             return await self.update(pin.pin_update, pin, timeout_s=timeout_s, amend=amend)
         deadline = self._begin_write(timeout_s)
         await self._sync_for_write(deadline)
-        new = await self._commit(pin, self._moves.allocate, deadline, amend)
+        allocate = partial(self._moves.allocate, stocked=stocked)
+        try:
+            new = await self._commit(pin, allocate, deadline, amend)
+        except NotEnoughPeers:
+            # A full member still has the blocks of a pin that was just removed, so an undo needs no room.
+            found: Collection[bytes] = ()
+            with trio.move_on_at(deadline):
+                found = await self._find_stocked(pin.cid) if self._find_stocked else ()
+            if not found:
+                raise
+            new = await self._commit(pin, partial(allocate, stocked=found), deadline, amend)
         await self.keep(new, deadline)
         return new
 

@@ -85,12 +85,17 @@ class Moves:
         self._free_space: Mapping[bytes, Metric] = {}
 
     def allocate(
-        self, pin: Pin, stored: Pin | None, *, excluded: Collection[bytes] = ()
+        self,
+        pin: Pin,
+        stored: Pin | None,
+        *,
+        excluded: Collection[bytes] = (),
+        stocked: Collection[bytes] = (),
     ) -> tuple[bytes, ...]:
         """Return the allocations for ``pin``, followed by the other holders of the ``stored`` version.
 
         ``excluded`` members get no content. A full member stays a holder of ``stored``, but gets no other
-        pin. Raises ``CannotAllocate``.
+        pin, unless it is ``stocked`` with the blocks. Raises ``CannotAllocate``.
         """
         if pin.is_everywhere and not pin.user_allocations:
             return ()
@@ -101,7 +106,7 @@ class Moves:
         given = [peer for peer in pin.allocations or () if peer in members]
         current = given or [p for p in (stored and stored.allocations) or () if p in members]
         closed = {peer for peer in candidates.full if not (stored and is_holder(peer, stored))}
-        excluded = closed.union(excluded)
+        excluded = closed.difference(stocked).union(excluded)
         chosen = choose_allocations(pin, current, metrics, excluded=excluded, rank=candidates.rank)
         if len(chosen) > pin.replication_factor_max:  # Those that cannot hold content are to leave.
             able = (candidates.able | candidates.full).intersection(members) - excluded

@@ -116,8 +116,18 @@ class ContentParts:
             candidates=candidates,
         )
 
+        self.upload_room = room = UploadRoom(
+            consensus.peer_id, ipfs, client, candidates, directory.name_of
+        )
         self.pins = pins = ClusterPins(
-            consensus, moves, self.clocks, ipfs, temporary_pins, clock, is_follower=not may_write
+            consensus,
+            moves,
+            self.clocks,
+            ipfs,
+            temporary_pins,
+            clock,
+            room.stocked_members,
+            is_follower=not may_write,
         )
         self.garbage = GarbageCollection(consensus, directory, client, ipfs, surveyor, trackers)
         self.collector = AutomaticCollection(
@@ -134,9 +144,6 @@ class ContentParts:
         self.call_groups = groups = CallGroups(CALL_FAILED)
         delivery = partial(Delivery, consensus.peer_id, trackers, ipfs, client, directory, groups)
         self.uploads = Uploads(consensus, pins, moves, trackers, owned_pins, ipfs, groups, delivery)
-        self.upload_room = UploadRoom(
-            consensus.peer_id, ipfs, client, candidates, directory.name_of
-        )
         pushes = BlockPushes(
             consensus,
             trackers,

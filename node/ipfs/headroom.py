@@ -95,7 +95,7 @@ class Headroom:
     def shortage_bytes(self) -> int:
         """What a garbage collection should free for the floor, or for a waiting pin that could ever fit."""
         could_fit = 0 < self.waiting_bytes <= self.size_bytes + self.free_bytes
-        for_pin = self.waiting_bytes - self.free_bytes if could_fit else 0
+        for_pin = self.waiting_bytes - self._booked_bytes - self.free_bytes if could_fit else 0
         return int(max(0, for_pin, 1 - self.above_floor_bytes))
 
     def is_tight(self, size_bytes: int = 0) -> bool:
@@ -201,6 +201,8 @@ class Headroom:
             yield
         finally:
             self._booked_bytes -= size_bytes
+            # The waiting pins may share the blocks that have arrived. A retry finds their true need.
+            self.waiting_bytes = max(self.waiting_bytes - size_bytes, 0)
             self._announce()
 
     @property

@@ -1,4 +1,7 @@
-"""Refuses an upload before its import if too few members have room. Its blocks would only become garbage."""
+"""Asks the full members about new content, before it is imported or pinned.
+
+An upload that too few members have room for is refused early, because its blocks would only become garbage.
+"""
 
 from __future__ import annotations
 
@@ -68,6 +71,9 @@ class UploadRoom:
         may have most of the blocks already.
         """
         ipfs = self._ipfs
+        if (excess_bytes := -ipfs.headroom.push_bytes(has_begun=True)) > 0:
+            # Uploads for other holders leave garbage here. Without a collection, it would grow to the floor.
+            ipfs.room_requests.ask(int(excess_bytes))
         with trio.move_on_after(ipfs.gate.upload_wait_s):
             while (missing_bytes := size_bytes - ipfs.headroom.above_floor_bytes) > 0:
                 if not ipfs.room_requests.ask(int(missing_bytes)):
@@ -86,6 +92,18 @@ class UploadRoom:
             if self._ipfs.room_requests.ask(1):
                 text += "; it now collects its garbage, and `raft-node status` then shows the free space"
             raise NoRoom(text, error.causes) from error
+
+    async def stocked_members(self, cid: bytes) -> set[bytes]:
+        """Return the multihashes of the full members whose managed Kubos need no room for ``cid``."""
+
+        async def is_stocked(peer: PeerID) -> bool:
+            if peer == self._own:  # If other blocks are absent, the pin waits for room.
+                return self._ipfs.headroom.is_enforced and await self._ipfs.has_blocks([cid])
+            reply = await OFFER.call(self._client, peer, Offer(cid=cid), timeout_s=limits.STATUS_S)
+            return reply.is_managed
+
+        answers = await ask_all(sorted(map(PeerID.from_bytes, self._candidates().full)), is_stocked)
+        return {peer.multihash for peer, answer in answers.items() if answer is True}
 
     async def _obstacle(self, options: Pin, *, is_local: bool) -> tuple[str, bool]:
         """Return why a new upload cannot get its copies now, if so, and whether a collection is coming."""

@@ -228,7 +228,10 @@ class Uploads:
             sent = await self._keep_and_send(kept, expected, upload, is_local=is_local)
             pin = pin.replace(allocations=sent.allocations, user_allocations=sent.user_allocations)
             stored = self._pins.find(pin.cid)
-            pin = await self._pins.pin(pin, timeout_s=timeout_s, amend=amend)
+            # The blocks that were just sent may have made their holders full.
+            pin = await self._pins.pin(
+                pin, timeout_s=timeout_s, amend=amend, stocked=sent.allocations or ()
+            )
             try:
                 found = self._pins.find(pin.cid)
                 if found is None or not (found.timestamp and is_version_of(found, pin)):
@@ -310,7 +313,13 @@ class Uploads:
         prefers_own = is_local and not (pin.user_allocations or pin.is_everywhere)
         if prefers_own:
             pin = pin.replace(user_allocations=(own,))
-        found = self._moves.allocate(pin, self._pins.find(pin.cid), excluded=excluded)
+        allocate = partial(self._moves.allocate, pin, self._pins.find(pin.cid), excluded=excluded)
+        try:
+            found = allocate(stocked=pin.allocations or ())
+        except NotEnoughPeers:
+            if excluded or not self._ipfs.headroom.is_enforced:
+                raise
+            found = allocate(stocked=[own])  # The import itself may have made this peer full.
         chosen = found[: pin.replication_factor_max]
         if prefers_own and own not in chosen:
             chosen = (*chosen[:-1], own)

@@ -345,7 +345,7 @@ class FakeClusterPins:
     def check_may_write(self) -> None:
         pass
 
-    async def pin(self, pin: Pin, *, timeout_s: float, amend: object = None) -> Pin:
+    async def pin(self, pin: Pin, *, timeout_s: float, amend: object = None, **_: object) -> Pin:
         if pin.pin_update:
             return await self.update(pin.pin_update, pin, timeout_s=timeout_s)
         if not pin.is_everywhere:

@@ -138,3 +138,14 @@ async def test_no_collection_is_wanted_for_a_pin_that_is_removed_or_can_never_fi
     headroom.forget_waiting(b"small")
     assert 0 == headroom.shortage_bytes
     assert headroom.retry_at < math.inf
+
+
+async def test_waiting_pin_is_retried_after_a_fetch_that_may_share_its_blocks() -> None:
+    headroom = headroom_of()
+
+    with headroom.booking(700):
+        headroom.make_wait(b"next version", 700)
+        headroom.note_size(700, 1000)
+        assert (0, math.inf) == (headroom.shortage_bytes, headroom.retry_at)
+
+    assert headroom.retry_at < math.inf
