@@ -28,7 +28,7 @@ from tests.system.content_chaos.workload import Workload
 _VERSIONS: Final = 14
 """The sum of their sizes exceeds the lowest limit, but they share most blocks."""
 _TEMPORARY_MIB: Final = (1, 6, 12, 25, 50)
-_LIFE_S: Final = (5, 20, 45)
+_LIFE_S: Final = (5, 30, 90)
 _FACTORS: Final = (*FACTORS, EVERYWHERE, EVERYWHERE)
 
 
@@ -43,7 +43,8 @@ class ManagedWorkload(Workload):
 
     def _loops(self) -> list[Callable[[random.Random], None]]:
         loops = [loop for loop in super()._loops() if loop != self._collect_garbage]
-        loops += [self._upload_versions, self._upload_temporary, self._upload_oversized]
+        loops += [self._upload_versions, self._upload_oversized]
+        loops += [self._upload_temporary] * 2  # One may wait a minute for a collection.
         return [*loops, self._remove_pins, *([self._rebalance] if self._is_hard else [])]
 
     def offer(self, kind: str, upload: Upload, asked: Machine, life_s: float = math.inf) -> bool:
@@ -69,6 +70,11 @@ class ManagedWorkload(Workload):
             if pin["name"] in due:
                 asked.ask(f"DELETE /pins/{pin['cid']}")
                 self._journal.write("removal of a pin", f"{pin['cid']}, {pin['name']}")
+
+    def _remove_failed_uploads(self) -> None:
+        """Also end the time of all temporary pins, because the drain that follows needs their room."""
+        super()._remove_failed_uploads()
+        self._removed_at |= dict.fromkeys(self._removed_at.copy(), 0)
 
     def _check_kept(self, upload: Upload, pinned: set[str]) -> None:
         """The verdict does not see a temporary pin, so its blocks are checked before its removal."""
