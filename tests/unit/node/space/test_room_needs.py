@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from unittest.mock import Mock
 
 import pytest
 import trio
 
+from node.content.upkeep.garbage_collection import VERIFIED_GAP_S
 from node.ipfs.headroom import NO_ROOM
 from node.ipfs.pin_gate import Leavings
 from node.space.automatic_collection import CHECK_S, QUIET_S
@@ -194,7 +196,32 @@ async def test_collection_goes_past_only_the_upload_that_has_stepped_aside(
             assert not own.ipfs.room_requests.ask(1)
 
 
+async def test_fetches_that_a_quota_ends_are_collected_rarely(autojump_clock) -> None:
+    async with full() as (_, own, pinned):
+        own.ipfs.disk.set_full(is_full=True)
+        assert await goes(own, await store(own, 500))
+        assert not await goes(own, await store(own, 500), QUIET_S)
+
+        await unpin(own, pinned)
+        assert await goes(own, pinned)
+
+
 # -- pins that wait for room
+
+
+async def test_verification_goes_on_between_attempts_but_an_old_one_does_not_count(
+    autojump_clock,
+) -> None:
+    async with collecting() as cluster:
+        cluster.pin(FILE, OWN, OTHER)
+        cluster.own.kubo.add_blocks(FILE_BLOCKS)
+        cluster.own.tracker.report(FILE, TrackerStatus.PIN_ERROR, NO_ROOM)
+        verify = cluster.other.tracker.verify = Mock(wraps=cluster.other.tracker.verify)
+        for pause_s in (0, 10, VERIFIED_GAP_S + 1):
+            await trio.sleep(pause_s)
+            await cluster.own.content.garbage.still_blocking({FILE: "why"})
+
+        assert [0, 10, 0] == [round(call.kwargs["max_age_s"]) for call in verify.call_args_list]
 
 
 @pytest.mark.parametrize("status", [TrackerStatus.PIN_ERROR, TrackerStatus.PIN_QUEUED])
