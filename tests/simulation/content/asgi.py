@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 from dataclasses import dataclass
 from typing import Any
 
@@ -38,17 +39,22 @@ class Reply:
         return f"{self.status} {problem}" if self.status else "no response"
 
 
-async def send_request(app: ASGIApp, line: str, body: bytes) -> Reply:
+async def send_request(
+    app: ASGIApp, line: str, body: bytes, piece_bytes: int = sys.maxsize
+) -> Reply:
     """Return the response to ``line``, such as ``GET /pins?local=true``."""
     method, target = line.split()
     path, _, query = target.partition("?")
     content_type = MULTIPART if path.endswith("/add") else "application/json"
-    reply, unread = Reply(), [body]
+    reply, unread = (
+        Reply(),
+        [body[n : n + piece_bytes] for n in range(0, len(body) or 1, piece_bytes)],
+    )
 
     async def receive() -> Message:
         if not unread:
             await trio.sleep_forever()
-        return {"type": "http.request", "body": unread.pop()}
+        return {"type": "http.request", "body": unread.pop(0), "more_body": bool(unread)}
 
     async def send(message: Message) -> None:
         reply.status = message.get("status", reply.status)
@@ -61,6 +67,7 @@ async def send_request(app: ASGIApp, line: str, body: bytes) -> Reply:
         "scheme": "http",
         "method": method,
         "path": path,
+        "raw_path": path.encode(),
         "query_string": query.encode(),
         "headers": [(b"host", b"localhost"), (b"content-type", content_type.encode())],
     }

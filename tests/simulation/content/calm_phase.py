@@ -30,7 +30,7 @@ from tests.support.kubo.blockstore import DISK_BYTES
 
 _FIRST_FILES = 10
 """The uploads that crowd one member. The other files race with collections, and meet the full disk."""
-_METRICS_S = 17
+METRICS_S = 17
 """For all members to learn a new limit."""
 _LOOK_EVERY_S = 10
 _COLLECTION_S = 30
@@ -59,16 +59,22 @@ class CalmPhase(Users):
         self._journal.note("run", "begins the calm phase", f"and crowds {self._crowded}")
         cluster.has_had_procedure = True
         await self._remove_dead_pins()
-        async with trio.open_nursery() as nursery:
-            for _ in range(_FIRST_FILES):
-                nursery.start_soon(self.upload, self._files.pop(0))
+        await self._prepare()
         await self._settle()
         for step in cluster.profile.calm_steps:
             self._journal.note("operator", f"begins {step}")
             began_at = trio.current_time()
-            await getattr(self, step)()
+            await self._play_step(step)
             await self._settle()
             space_checks.check_returns(cluster, began_at, allowed=0)
+
+    async def _prepare(self) -> None:
+        async with trio.open_nursery() as nursery:
+            for _ in range(_FIRST_FILES):
+                nursery.start_soon(self.upload, self._files.pop(0))
+
+    async def _play_step(self, step: str) -> None:
+        await getattr(self, step)()
 
     def _options(self, write: Write) -> dict[str, object]:
         factor = min(
@@ -107,7 +113,7 @@ class CalmPhase(Users):
         limits = {m: max(sizes.values()) * self._rng.choice([1.1, 2, 4]) for m in cluster.machines}
         limits[self._crowded] = max(1, sizes[self._crowded]) * self._rng.choice([0.9, 1.1])
         set_limits(cluster, limits)
-        await trio.sleep(_METRICS_S)
+        await trio.sleep(METRICS_S)
         before, manner = list(self._pinset.state.list()), self._rng.choice(cluster.profile.manners)
         async with trio.open_nursery() as nursery:
             if manner != "alone":
@@ -191,7 +197,7 @@ class CalmPhase(Users):
         cluster, full = self._cluster, self._rng.choice(self._keepers)
         kubo, self._favourite = full.kubo, full
         set_limits(cluster, {full: DISK_BYTES})
-        await trio.sleep(_METRICS_S)
+        await trio.sleep(METRICS_S)
         kubo.collect_garbage()
         kubo.max_bytes, refusals = kubo.size_bytes + self._rng.choice([0, 100]), kubo.refusals
         self._journal.note(full, "has a full Kubo")
@@ -235,15 +241,19 @@ class CalmPhase(Users):
         leaving, asked = max(loads, key=loads.get), cluster.any_python()
         rooms = {m: loads[leaving] * self._rng.choice([0.1, 0.3, 0.7]) for m in cluster.machines}
         set_limits(cluster, {m: sizes[m] + rooms[m] + 1 for m in cluster.machines})
-        await trio.sleep(_METRICS_S)
+        await trio.sleep(METRICS_S)
         for retries in ("true", "false"):
             await asked.request(f"POST /raft/drain/{leaving.peer}?retry={retries}")
             await trio.sleep(_LOOK_EVERY_S)
         space_checks.check_limits(cluster, sizes)
+        await self._cancel_drain(leaving)
+        lift_limits(cluster)
+
+    async def _cancel_drain(self, leaving: Machine) -> None:
+        cluster = self._cluster
         if all(m.group != leaving.group for m in cluster.machines if m is not leaving):
             # The drain of a group's only member takes each moved pin out of that group.
             for pin in self._pinset.state.list():
                 if not is_allocated(leaving, pin):
                     cluster.groups_before_outage.get(pin.cid, set()).discard(leaving.group)
         await upkeep.cancel_drain(cluster, leaving)
-        lift_limits(cluster)

@@ -7,7 +7,9 @@ from functools import partial
 from tests.simulation.content import (
     collections_watch,
     fault_scripts,
+    managed_phase,
     rest,
+    room_watch,
     space_checks,
     verdict,
 )
@@ -71,6 +73,13 @@ def _calm(*steps: str, **fields: object) -> dict[str, object]:
     return _brief(**empty | {"calm_steps": steps, "calm_factors": (1,)} | fields)
 
 
+def _managed(step: str, **fields: object) -> dict[str, object]:
+    """Return such fields for one step of managed members, which retry no pin by their timer."""
+    return _calm(step, is_managed=True, pin_recover_interval_s=720, **fields)
+
+
+_HEADROOM = "ipfs.headroom:Headroom"
+_NEEDS = "space.room_needs:RoomNeeds"
 _COLLECTION = "space.automatic_collection:AutomaticCollection"
 
 FAULTS = (
@@ -590,6 +599,120 @@ FAULTS = (
             limits=(1, 1),
             gc_watermark=1,
         ),
+    ),
+    # The room of a managed Kubo.
+    _fault(
+        "the floor ends no fetch",
+        f"{_HEADROOM}.note_disk",
+        "write.cancel()",
+        "pass",
+        room_watch.FLOOR,
+        world=_managed("lose_room"),
+    ),
+    _fault(
+        "the floor ends no upload",
+        f"{_HEADROOM}.check_write",
+        "raise self.refusal()",
+        "pass",
+        room_watch.FLOOR,
+        world=_managed("refuse_upload", bounds=("disk",)),
+    ),
+    _fault(
+        "a copy begins at the limit",
+        f"{_HEADROOM}.note_size",
+        "= size_bytes, limit_bytes",
+        "= size_bytes, 2**40",
+        room_watch.NO_NEW_COPY,
+        world=_managed("await_room", bounds=("limit",)),
+    ),
+    _fault(
+        "a fetch begins although it cannot fit",
+        "blocks.admission:Admission.fetch",
+        "needed_bytes > headroom.unbooked_bytes",
+        "headroom.is_full",
+        room_watch.NO_NEW_COPY,
+        managed_phase.ARRIVES,
+        world=_managed("await_room"),
+    ),
+    _fault(
+        "new room retries no pin",
+        "space.ipfs_space:IPFSSpace._step",
+        "await self._parts.retry_refused(Cause.NO_ROOM)",
+        "pass",
+        managed_phase.ARRIVES,
+        world=_managed("await_room"),
+    ),
+    _fault(
+        "an upload commits although a needed holder is full",
+        "content.transfer.delivery:Delivery.gather",
+        " and not is_any_full",
+        "",
+        managed_phase.REFUSED,
+        world=_managed("refuse_upload", bounds=("limit",)),
+    ),
+    _fault(
+        "a move charges shared blocks",
+        "content.replication.shared_blocks:SharedBlocks.admit",
+        "copy.is_recursive and",
+        "False and",
+        managed_phase.SHARED,
+        world=_managed("move_versions"),
+    ),
+    _fault(
+        "any garbage is a reason to collect",
+        f"{_NEEDS}.is_unmet",
+        "min(self._requested_bytes, short_bytes)",
+        "1",
+        room_watch.NEED,
+        world=_managed("undo_removal"),
+    ),
+    _fault(
+        "a waiting pin is no reason to collect",
+        f"{_NEEDS}.is_unmet",
+        "self._headroom.shortage_bytes or",
+        "",
+        managed_phase.GARBAGE,
+        world=_managed("need_garbage", needs=("pin",), bounds=("limit",)),
+    ),
+    _fault(
+        "the floor is no reason to collect",
+        f"{_NEEDS}.is_unmet",
+        "= 1 if",
+        "= math.inf if",
+        managed_phase.GARBAGE,
+        world=_managed("need_garbage", needs=("floor",)),
+    ),
+    _fault(
+        "an upload asks for no collection",
+        "blocks.admission:ask_for_room",
+        "if ipfs.room_requests",
+        "if False and ipfs.room_requests",
+        managed_phase.GARBAGE,
+        world=_managed("need_garbage", needs=("upload",), bounds=("limit",)),
+    ),
+    _fault(
+        "a restart hides garbage",
+        f"{_NEEDS}.garbage_bytes",
+        "if most_bytes > noise_bytes",
+        "if self._unpinned_bytes",
+        managed_phase.GARBAGE,
+        world=_managed("need_garbage", needs=("floor",)),
+    ),
+    _fault(
+        "a pin that waits for room blocks the collection",
+        "space.collection_rules:Risk.sparing",
+        "self.members - spared",
+        "self.members",
+        managed_phase.GARBAGE,
+        world=_managed("need_garbage", needs=("pin",)),
+    ),
+    _fault(
+        "a collection leaves its need",
+        f"{_NEEDS}._note_collected",
+        "= kept_bytes,",
+        "= 0,",
+        rest.CHECK,
+        world=_managed("churn"),
     ),
 )
 _SCENARIOS = {

@@ -7,7 +7,16 @@ import re
 from keys.identity import Identity
 from pinstate.cid import cid_text
 from tests.simulation.server import journal
-from tests.support.kubo.blocks import chain, long_cid, split
+from tests.support.kubo.blocks import chain, join, long_cid, split
+
+LEAF_BYTES = 2048
+
+
+def large_file(name: str, leaves: int, version: str = "") -> tuple[bytes, dict[bytes, bytes]]:
+    """Return the root and the blocks of a file. Its versions differ only in one small leaf."""
+    large = [f"{name} {n}".ljust(LEAF_BYTES).encode() for n in range(leaves)]
+    return join([*large, f"{name} {version}.".encode()])
+
 
 IDENTITIES = [Identity(bytes([n]) * 32) for n in range(1, 10)]
 """The journal calls these members n1 to n9."""
@@ -20,9 +29,14 @@ RARE_FILES = dict(chain(b"rare %d" % n, 2) for n in range(4))
 """The blocks of r0 to r3, which users pin although no Kubo has them all."""
 CALM_FILES = dict(chain((b"calm %d" % n).ljust(12 + n * 37 % 110), 1 + n // 5) for n in range(14))
 """The blocks of c0 to c13, which differ in size. The last one has more than 100 bytes."""
+BIG_FILES = dict(large_file(f"big {n}", leaves) for n, leaves in enumerate([2, 3, 5, 8, 40]))
+"""The blocks of b0 to b4. The last one is larger than the floor of a managed member."""
+VERSIONS = dict(large_file("versions", 8, str(n)) for n in range(4))
+"""The blocks of v0 to v3."""
 BLOCKS = {cid: split(data)[1] for cid, data in FILES.items()} | _ODD_FILES | RARE_FILES | CALM_FILES
 """The blocks of each file. The journal calls the shared ones s0 to s2, and the other leaves l0 to l39.
 The block o0.2 lies two levels below o0."""
+BLOCKS |= BIG_FILES | VERSIONS
 
 _NAMES = {str(identity.peer_id): f"n{n}" for n, identity in enumerate(IDENTITIES, 1)} | {
     cid_text(cid): name
@@ -31,7 +45,13 @@ _NAMES = {str(identity.peer_id): f"n{n}" for n, identity in enumerate(IDENTITIES
 }
 _NAMES |= {
     cid_text(cid): f"{letter}{n}.{depth}".removesuffix(".0")
-    for letter, files in (("o", _ODD_FILES), ("r", RARE_FILES), ("c", CALM_FILES))
+    for letter, files in (
+        ("o", _ODD_FILES),
+        ("r", RARE_FILES),
+        ("c", CALM_FILES),
+        ("b", BIG_FILES),
+        ("v", VERSIONS),
+    )
     for n, blocks in enumerate(files.values())
     for depth, cid in enumerate(reversed(blocks))
 }

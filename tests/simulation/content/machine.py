@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import shutil
+import sys
 import tempfile
 import traceback
 from collections import defaultdict
@@ -18,6 +19,7 @@ from starlette.types import ASGIApp
 
 from keys.peer_id import PeerID
 from node.config import Folder
+from node.config.settings import KuboConfig
 from node.consensus import Consensus
 from node.http.backend import Backend
 from node.http.pinning_service import build_pinning_service
@@ -32,11 +34,11 @@ from raft_over_libp2p import DataFolder, LogEntry, LogForked
 from raft_over_libp2p.storage.cluster_store import MemberFile
 from tests.simulation.content.asgi import Reply, send_request
 from tests.simulation.content.go_tracker import GoTracker
-from tests.simulation.content.journal import IDENTITIES
+from tests.simulation.content.journal import IDENTITIES, LEAF_BYTES
 from tests.simulation.content.kubo_store import KuboStore
 from tests.simulation.content.network import Host
-from tests.simulation.content.seams import CURRENT
-from tests.support.kubo.client import KuboClient
+from tests.simulation.content.seams import CURRENT, REQUEST, SCALED_MIB
+from tests.support.kubo.client import KuboClient, StreamingClient
 from tests.support.kubo.model import KuboModel
 from tests.support.raft.fake_filesystem import FakeFileSystem
 
@@ -61,19 +63,27 @@ class Process:
         """When it applied each log index."""
         self.stopped_at = math.inf
         self._files = machine.files
+        watermark = 0 if machine.is_go else cluster.config.cluster.gc_watermark
+        managed = KuboConfig(
+            folder=Folder(machine.folder), is_private=True, secret_hex="", listen_multiaddrs=()
+        )
         self._config = replace(
             cluster.config,
             folder=Folder(machine.folder),
-            ipfs=replace(cluster.config.ipfs, scratch_folder=machine.folder),
+            ipfs=replace(
+                cluster.config.ipfs,
+                scratch_folder=machine.folder,
+                managed=managed if machine.is_managed else None,
+            ),
             cluster=replace(
                 cluster.config.cluster,
                 peername=str(machine),
-                gc_watermark=0 if machine.is_go else cluster.config.cluster.gc_watermark,
+                gc_watermark=(watermark or None) if machine.is_managed else watermark,
             ),
             metrics=replace(cluster.config.metrics, tags={"group": machine.group}),
         )
         self._host = Host(cluster.network, machine.peer)
-        self._kubo = KuboClient(machine.kubo)
+        self._kubo = (StreamingClient if machine.is_managed else KuboClient)(machine.kubo)
         self._serving = trio.CancelScope()
         self._apps: dict[str, ASGIApp] = {}
 
@@ -153,9 +163,11 @@ class Process:
 
         async def serve() -> None:
             nonlocal reply
+            REQUEST.set(line)
+            piece_bytes = LEAF_BYTES if self.machine.is_managed else sys.maxsize
             try:
                 with trio.move_on_after(leaves_after_s):
-                    reply = await send_request(self._apps[api], line, body)
+                    reply = await send_request(self._apps[api], line, body, piece_bytes)
             finally:
                 ended.set()
 
@@ -190,6 +202,10 @@ class Machine:
         self.kubo = KuboModel(number, lambda: cluster.rng.random() ** 2 * profile.kubo_s)
         self.kubo.has_drop = not (profile.has_old_kubo and number == 2)
         self.can_verify = not (self.is_go or self.has_store)
+        self.is_managed = profile.is_managed and self.can_verify
+        if self.is_managed:
+            self.kubo.limit_bytes = self.kubo.max_bytes
+            self.kubo.write_bytes_per_s = 100 * SCALED_MIB
         self.pinned_at: dict[bytes, float] = defaultdict(lambda: -math.inf)
         """When its Kubo last got a pin of each CID."""
         self.clock_offset_s = 0.0

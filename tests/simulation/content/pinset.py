@@ -72,6 +72,11 @@ class Pinset:
     def request_count(self, cid: bytes) -> int:
         return sum(write.cid == cid for write in self._writes)
 
+    def wanted(self, since: float) -> set[bytes]:
+        """Return the CIDs that had a pin, or a running request for one, after the time ``since``."""
+        requested = {w.cid for w in self._writes if w.name and w.ended_at > since}
+        return requested | {cid for cid in self._past if any(self.versions(cid, since))}
+
     def versions(self, cid: bytes, since: float) -> list[Pin | None]:
         """Return each pin that ``cid`` had from the time ``since`` until now."""
         return [*(pin for until, pin in self._past[cid] if until > since), self.state.get(cid)]

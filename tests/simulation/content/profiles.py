@@ -64,6 +64,18 @@ PROCEDURES = (
 """The methods of ``Administrator``."""
 CALM_STEPS = ("even_out", "await_space", "stay_idle", "fill_disk", "drain_tightly")
 """Methods of ``CalmPhase``."""
+MANAGED_REQUESTS = ("add_big_file", "add_version", "remove")
+"""Methods of ``ManagedUsers``."""
+MANAGED_STEPS = (
+    "undo_removal",
+    "refuse_upload",
+    "await_room",
+    "need_garbage",
+    "move_versions",
+    "lose_room",
+    "churn",
+)
+"""Methods of ``ManagedPhase``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -116,6 +128,12 @@ class Profile:
     """The ``StorageMax`` of each Kubo during the faults, in its share of one copy of up to twelve files.
     With limits, an operator runs rebalances."""
     gc_watermark: int = 0
+    is_managed: bool = False
+    """Whether each member with our tracker and a Kubo takes that Kubo for a managed one."""
+    bounds: tuple[str, ...] = ("limit", "disk")
+    """What may leave a managed member little room in the calm phase."""
+    needs: tuple[str, ...] = ("pin", "upload", "floor", "move")
+    """What may need the room of its garbage then."""
     calm_steps: tuple[str, ...] = ()
     """What an operator does after the faults, without dead pins."""
     calm_factors: tuple[int, ...] = (1, 1, 2)
@@ -180,6 +198,24 @@ class Profile:
             faults_s=min(self.faults_s, 80),  # The calm phase takes time, too.
             request_pause_s=max(self.request_pause_s, 2),
             garbage_pause_s=rng.choice([self.garbage_pause_s, 1000]),
+        )
+
+    def with_managed_kubos(self, rng: Random) -> Profile:
+        """Return this profile with managed members, large files, and a program that takes disk space."""
+        # The calm phase needs two managed members.
+        is_mixed = self.size - self.has_go_holder - self.has_store >= 2
+        return replace(
+            self,
+            is_managed=True,
+            has_go_holder=self.has_go_holder and is_mixed,
+            has_store=self.has_store and is_mixed,
+            calm_steps=tuple(rng.sample(MANAGED_STEPS, 2)),
+            factors=rng.choice([self.factors, ((-1, -1),)]),
+            requests=(*self.requests, *MANAGED_REQUESTS * 3),
+            faults_s=min(self.faults_s, 80),  # The calm phase takes time, too.
+            request_pause_s=max(self.request_pause_s, 2),
+            garbage_pause_s=rng.choice([self.garbage_pause_s, 1000, 1000]),
+            kubo_s=min(self.kubo_s, 0.05),  # A large file takes forty steps.
         )
 
     @staticmethod

@@ -11,7 +11,9 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
 from contextvars import ContextVar
 from functools import cache
+from pkgutil import resolve_name
 from random import Random
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 
@@ -20,10 +22,13 @@ import trio.testing
 
 from node.content.moves import Moves
 from node.content.upkeep.garbage_collection import GarbageCollection
+from node.space.disk_space import DiskSpace
 from node.tracker.pinning import operation
 from raft_over_libp2p import DataFolder
+from raft_over_libp2p.limits import MIB
 from raft_over_libp2p.oplog import OpFSM
 from tests.simulation.content.journal import Journal
+from tests.support.kubo.blockstore import DISK_BYTES
 from tests.support.node.fake_floodsub import wall_clock
 
 if TYPE_CHECKING:
@@ -33,6 +38,18 @@ CURRENT: ContextVar[Process | None] = ContextVar("process", default=None)
 """The process to which the current task belongs."""
 UNATTENDED_SINCE: ContextVar[float | None] = ContextVar("collection", default=None)
 """When the automatic collection began that the current task runs."""
+REQUEST: ContextVar[str] = ContextVar("request", default="")
+"""The first line of the HTTP request that the current task serves."""
+SCALED_MIB = 1024
+"""With managed members, this many bytes stand for one MiB."""
+FLOOR_BYTES = 64 * SCALED_MIB
+_SCALED = (
+    "node.blocks.upload_content.BATCH_BYTES",
+    "node.blocks.upload_content.LARGE_BLOCK_BYTES",
+    "node.blocks.upload_content.TINY_BYTES",
+    "node.ipfs.headroom._FASTEST_BYTES_PER_S",
+    "node.space.room_needs.MIB",
+)
 _SEGMENT_BYTES = 8192
 _THREAD_S = 0.02
 PROBE_BYTES = 300
@@ -125,8 +142,29 @@ def _clock_defaults() -> list[tuple[dict[str, Any], str]]:
     return found
 
 
+def _content_disk(_folder: object) -> tuple[int, int]:
+    kubo = CURRENT.get().machine.kubo
+    return DISK_BYTES, max(0, kubo.max_bytes - kubo.size_bytes)
+
+
+def _managed_stand_ins() -> dict[str, object]:
+    """Let the members measure the disks of their model Kubos, and not the real disk."""
+    roomy = SimpleNamespace(total=2**40, used=0, free=2**40)
+    return {name: resolve_name(name) * SCALED_MIB // MIB for name in _SCALED} | {
+        "node.space.disk_space.DiskSpace._check": DiskSpace._check,
+        "node.space.disk_space.content_disk": _content_disk,
+        "node.space.disk_space.floor_bytes": lambda *_: FLOOR_BYTES,
+        # This is more than all files, and less than a disk. So the members take both of their paths.
+        "node.blocks.admission.TIGHT_BYTES": 200 * SCALED_MIB,
+        "node.ipfs.headroom.TIGHT_BYTES": 200 * SCALED_MIB,
+        "shutil.disk_usage": lambda _: roomy,
+    }
+
+
 @contextmanager
-def replaced(rng: Random, journal: Journal, *, has_tiny_limits: bool) -> Iterator[None]:
+def replaced(
+    rng: Random, journal: Journal, *, has_tiny_limits: bool, is_managed: bool = False
+) -> Iterator[None]:
     """Make every member of the block depend on ``rng`` alone."""
     apply, commit = OpFSM._apply, Moves.commit
 
@@ -178,6 +216,8 @@ def replaced(rng: Random, journal: Journal, *, has_tiny_limits: bool) -> Iterato
         "trio._core._run._ALLOW_DETERMINISTIC_SCHEDULING": True,
         "trio._core._run._r": Random(rng.random()),
     }
+    if is_managed:
+        stand_ins |= _managed_stand_ins()
     with ExitStack() as stack:
         for defaults, key in _clock_defaults():
             stack.enter_context(patch.dict(defaults, {key: _time_ns}))

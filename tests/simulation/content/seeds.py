@@ -14,18 +14,20 @@ import trio.testing
 
 from tests.simulation.content import final_checks, seams
 from tests.simulation.content.administrator import Administrator
-from tests.simulation.content.adopting_users import AdoptingUsers
 from tests.simulation.content.calm_phase import CalmPhase
 from tests.simulation.content.cluster import Cluster
 from tests.simulation.content.collections_watch import CollectionsWatch
 from tests.simulation.content.harm import watch_kubo
 from tests.simulation.content.journal import Journal
 from tests.simulation.content.last_outages import LAST_OUTAGES
+from tests.simulation.content.managed_phase import ManagedPhase
+from tests.simulation.content.managed_users import ManagedUsers, take_room_at_random
 from tests.simulation.content.nemesis import Nemesis
 from tests.simulation.content.patience import Patience
 from tests.simulation.content.profiles import Profile
 from tests.simulation.content.rebalances import rebalance_at_random
 from tests.simulation.content.rest import Rest
+from tests.simulation.content.room_watch import watch_room
 from tests.simulation.content.space_checks import check_returns
 from tests.support.kubo.blockstore import DISK_BYTES
 
@@ -38,7 +40,8 @@ def run_seed(seed: int, **fixed: object) -> Journal:
     Without ``fixed``, every fourth seed has a member with a store, every third one has tiny limits, and
     every fifth one keeps the pinset in memory. Four of seven have damaged blocks. In three of eleven,
     a member without a log restores copies. Three of seven have groups and difficult content.
-    Four of thirteen have limits, rebalances, automatic collections and a calm phase.
+    Four of thirteen have limits, rebalances, automatic collections and a calm phase. Four others have
+    managed members.
     """
     rng, journal = Random(seed), Journal()
     by_seed = {
@@ -55,9 +58,13 @@ def run_seed(seed: int, **fixed: object) -> Journal:
         profile = profile.with_hardships(rng)
     if not fixed and seed % 13 % 3 == 1:
         profile = profile.with_limits(rng)
+    if not fixed and seed % 13 % 3 == 2:
+        profile = profile.with_managed_kubos(rng)
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(rng, journal, profile, Path(folder))
-        with seams.replaced(rng, journal, has_tiny_limits=profile.has_tiny_limits):
+        with seams.replaced(
+            rng, journal, has_tiny_limits=profile.has_tiny_limits, is_managed=profile.is_managed
+        ):
             trio.run(_run, cluster, clock=trio.testing.MockClock(autojump_threshold=0))
     return journal
 
@@ -81,6 +88,7 @@ async def _run(cluster: Cluster) -> None:
                 nursery.start_soon(watch_kubo, machine)
                 if machine.can_verify and profile.scrub_interval_s:
                     nursery.start_soon(cluster.damage.watch, machine)
+            watch_room(cluster, nursery)
             if profile.repair_after_s and not profile.repins:
                 nursery.start_soon(Patience(cluster).watch)
             until = _FOUNDING_S + profile.faults_s
@@ -91,10 +99,12 @@ async def _run(cluster: Cluster) -> None:
             await trio.sleep(_FOUNDING_S)
             with trio.move_on_at(until + profile.recovery_s) as waiting:
                 async with trio.open_nursery() as actors:
-                    for actor in (AdoptingUsers(cluster), nemesis, Administrator(cluster)):
+                    for actor in (ManagedUsers(cluster), nemesis, Administrator(cluster)):
                         actors.start_soon(actor.run, until)
                     if profile.limits:
                         actors.start_soon(rebalance_at_random, cluster, until)
+                    if profile.is_managed:
+                        actors.start_soon(take_room_at_random, cluster, until)
                 if profile.loses_member:
                     await Administrator(cluster).lose_member()
             journal.check(
@@ -118,5 +128,6 @@ async def _calm_down(cluster: Cluster, watch: CollectionsWatch) -> None:
     # A repair may still answer the last fault, and the member may then take its pin back.
     check_returns(cluster, cluster.calm_since, allowed=1)
     if cluster.profile.calm_steps:
-        await CalmPhase(cluster, watch).play()
+        phase = ManagedPhase if cluster.profile.is_managed else CalmPhase
+        await phase(cluster, watch).play()
         await final_checks.await_check(cluster, check_all)

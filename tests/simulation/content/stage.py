@@ -23,9 +23,10 @@ from pinstate.cid import cid_text, raw_sha256_cid
 from tests.simulation.content import seams
 from tests.simulation.content.asgi import Reply
 from tests.simulation.content.cluster import Cluster
-from tests.simulation.content.journal import BLOCKS, Journal
+from tests.simulation.content.journal import BLOCKS, Journal, large_file
 from tests.simulation.content.machine import Machine
 from tests.simulation.content.profiles import Profile
+from tests.simulation.content.room_watch import watch_room
 from tests.support.kubo.blocks import chain, long_cid, split
 
 _FOUNDING_S = 20
@@ -42,11 +43,18 @@ _QUIET = {
 
 
 class File:
-    """Content of a root block and three leaves, or of one leaf below a chain of ``depth`` nodes."""
+    """Content of a root block and three leaves, or of one leaf below a chain of ``depth`` nodes.
 
-    def __init__(self, name: str, *, depth: int = 0, has_long_hash: bool = False) -> None:
+    With ``large_leaves``, it has that many leaves of ``LEAF_BYTES``, and a small one.
+    """
+
+    def __init__(
+        self, name: str, *, depth: int = 0, large_leaves: int = 0, has_long_hash: bool = False
+    ) -> None:
         data = "".join(f"{name:.>7}{n}" for n in range(3)).encode()
-        if has_long_hash:
+        if large_leaves:
+            self.cid, self.blocks = large_file(name, large_leaves)
+        elif has_long_hash:
             self.cid, self.blocks = chain(data, depth or 1, long_cid)
         else:
             self.cid, self.blocks = chain(data, depth) if depth else split(data)
@@ -90,6 +98,7 @@ def scenario(
             with cluster.journal.scope:
                 async with trio.open_nursery() as nursery:
                     cluster.connect_kubos([])
+                    watch_room(cluster, nursery)
                     for machine in cluster.machines:
                         nursery.start_soon(machine.keep_running)
                     await trio.sleep(_FOUNDING_S)
@@ -106,7 +115,7 @@ def scenario(
                 nullcontext() if has_transfers else patch.object(BlockPulls, "note_wait"),
                 nullcontext() if has_transfers else patch.object(BlockPulls, "pull_roots"),
                 nullcontext() if has_transfers else patch.object(BlockPushes, "_request"),
-                seams.replaced(rng, journal, has_tiny_limits=False),
+                seams.replaced(rng, journal, has_tiny_limits=False, is_managed=chosen.is_managed),
             ):
                 cluster = Cluster(rng, journal, chosen, Path(folder))
                 if not checks_writes:

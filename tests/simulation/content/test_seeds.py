@@ -12,6 +12,7 @@ from tests.simulation.content.profiles import (
     DISK_FAULTS,
     FAULTS,
     HEALING_REQUESTS,
+    MANAGED_REQUESTS,
     PROCEDURES,
     REQUESTS,
 )
@@ -77,6 +78,17 @@ def test_calm_phase_rebalances_and_frees_space() -> None:
 
     assert journal.violation is None, "\n".join(journal.lines)
     assert journal.events["rebalance moves"]
+    assert journal.events["frees space by itself"]
+
+
+def test_short_run_of_managed_members_keeps_the_floor_and_frees_needed_room() -> None:
+    fixed = _SHORT | {"size": 2, "requests": MANAGED_REQUESTS, "faults_s": 8, "kubo_s": 0.002}
+    calm = {"has_go_holder": False, "loses_member": False, "faults": (), "procedures": ()}
+    managed = {"is_managed": True, "calm_steps": ("need_garbage",), "needs": ("pin",)}
+    journal = run_seed(0, **fixed, **calm, **managed, factors=((-1, -1),), garbage_pause_s=1000)
+
+    assert journal.violation is None, "\n".join(journal.lines)
+    assert journal.events["ends need_garbage"]
     assert journal.events["frees space by itself"]
 
 

@@ -176,9 +176,15 @@ class Users:
             )
 
     async def _upload(
-        self, cid: bytes, machine: Machine, form: dict[str, str], data: bytes
-    ) -> None:
-        write, is_local = self._pinset.expect(cid), self._rng.random() < 0.2
+        self,
+        cid: bytes,
+        machine: Machine,
+        form: dict[str, str],
+        data: bytes,
+        *,
+        local_share: float = 0.2,
+    ) -> Reply:
+        write, is_local = self._pinset.expect(cid), self._rng.random() < local_share
         options = self._options(write) | form | ({"local": "true"} if is_local else {})
         self._journal.note("user", "uploads", cid_text(cid))
         unanswered = self._cluster.known_limits.unanswered_uploads
@@ -186,8 +192,9 @@ class Users:
         reply = await self._send(write, machine, f"POST /add?{urlencode(options)}", multipart(data))
         if not reply.is_unknown:
             del unanswered[write.name]
+        is_refused = reply.status == 400 or not (reply.is_success or reply.is_unknown)
         self._journal.check(
-            not (reply.status == 400 and write.is_committed),
+            not (is_refused and write.is_committed),
             "responses are true",
             f"{write.name} got {reply}",
         )
@@ -210,6 +217,7 @@ class Users:
                 "an upload has its copies",
                 f"{write.name} of {cid_text(cid)} succeeded with copies on {holders}",
             )
+        return reply
 
     async def read_status(self) -> None:
         cid, began_at = self._pinned_cid(), trio.current_time()

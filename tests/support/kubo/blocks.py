@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import lru_cache
 from hashlib import sha256
 
 from blake3 import blake3
 
 from node.errors import IPFSError
-from pinstate.cid import raw_sha256_cid, read_varint
+from pinstate.cid import raw_sha256_cid, read_varint, varint
 
 CHUNK_BYTES = 8
 ADD_OPTIONS = {"chunker": f"size-{CHUNK_BYTES}", "cid-version": "1"}
@@ -81,6 +81,17 @@ def chain(
         cid = node_cid(node)
         blocks[cid] = node
     return cid, blocks
+
+
+def join(leaves: Sequence[bytes]) -> tuple[bytes, dict[bytes, bytes]]:
+    """Like :func:`split`, for a file with these leaves, which may have any size."""
+    sizes = [varint(len(leaf)) for leaf in leaves]
+    cids = list(map(raw_sha256_cid, leaves))
+    links = (b"\x0a\x24%b\x12\x00\x18%b" % pair for pair in zip(cids, sizes, strict=True))
+    unixfs = b"\x20".join([b"\x08\x02\x18" + varint(sum(map(len, leaves))), *sizes])
+    root = b"".join(b"\x12%c%b" % (len(link), link) for link in links)
+    root += b"\x0a" + varint(len(unixfs)) + unixfs
+    return node_cid(root), dict(zip(cids, leaves, strict=True)) | {node_cid(root): root}
 
 
 @lru_cache(1024)

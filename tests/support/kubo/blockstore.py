@@ -70,6 +70,11 @@ class Blockstore:
         """When a command last wrote each block, or skipped the write."""
         self.on_removal: Callable[[str, dict[bytes, bytes]], None] = lambda _command, _blocks: None
         """Called after a command removed blocks."""
+        self.on_write: Callable[[bytes], None] = lambda _cid: None
+        """Called after a command wrote a block that the disk lacked."""
+        self.write_bytes_per_s = math.inf
+        """The speed of the disk, which all commands share."""
+        self._busy_until = -math.inf
         self._cache: set[bytes] = set()
         """The blocks that Kubo believes it has."""
         self._keys: dict[bytes, bytes] = {}
@@ -107,7 +112,15 @@ class Blockstore:
             self.refusals += 1
             raise IPFSError("write blocks: no space left on device")
         self.add_blocks({cid: block})
-        self.stored_at[cid] = trio.current_time()
+        self.stored_at[cid] = now = trio.current_time()
+        if is_new:
+            self._busy_until = max(self._busy_until, now) + len(block) / self.write_bytes_per_s
+            self.on_write(cid)
+
+    async def _await_disk(self) -> None:
+        """Wait until the earlier writes have ended. This is no checkpoint on an idle disk."""
+        while self._busy_until > trio.current_time():  # noqa: ASYNC110 - another write may come first
+            await trio.sleep_until(self._busy_until)
 
     def load(self, cid: bytes) -> bytes:
         if self._key(cid) in self.denied:

@@ -10,8 +10,10 @@ import trio
 
 from node.config.settings import IPFSConfig
 from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.car import CarReader, encode_header, encode_section
 from node.ipfs.http_client import AnswerTooLarge, Query
 from node.rpc.causes import ipfs_error
+from tests.support.kubo.blocks import multipart
 from tests.support.kubo.blockstore import Panic
 from tests.support.kubo.model import Answers, KuboModel, Request
 
@@ -169,3 +171,24 @@ class KuboClient:
                 while kubo.is_frozen:  # noqa: ASYNC110 - the mock clock makes this cheap
                     await trio.sleep(1)
             raise IPFSUnavailable("the IPFS daemon does not answer")
+
+
+class StreamingClient(KuboClient):
+    """Has the blocks of a CAR stored while it arrives, so that the sender can end an import midway."""
+
+    def upload(
+        self, command: str, query: Query, body: AsyncIterable[bytes], kind: str, *, timeout_s: float
+    ) -> Answers:
+        if command == "dag/import":
+            return self._import(query, aiter(body), timeout_s)
+        return super().upload(command, query, body, kind, timeout_s=timeout_s)
+
+    async def _import(self, query: Query, body: AsyncIterator[bytes], timeout_s: float) -> Answers:
+        """The first and the last piece of ``body`` must be the frame of its only file."""
+        boundary, reader, count = (await anext(body)).partition(b"\r\n")[0], CarReader(), 0
+        async for piece in body:
+            if boundary not in piece and (blocks := reader.feed(piece)):
+                car = multipart(encode_header(reader.root) + b"".join(map(encode_section, blocks)))
+                async with self.post("dag/import", query, timeout_s=timeout_s, body=car) as answers:
+                    count += (await anext(answers))["Stats"]["BlockCount"]
+        yield {"Stats": {"BlockCount": count}}

@@ -212,12 +212,13 @@ class KuboModel(Blockstore):
                 raise
         else:
             return True
-        if self._receive(cid) is not None:
+        if await self._receive(cid) is not None:
             return True
         await trio.sleep(self.progress_s)
         return False
 
-    def _receive(self, cid: bytes) -> bytes | None:
+    async def _receive(self, cid: bytes) -> bytes | None:
+        await self._await_disk()
         for peer in self.peers:
             # The receiver computes the CID of a block, so altered bytes are not what it waits for.
             if peer.is_up and peer.has_intact(cid) and cid not in peer.unreadable:
@@ -235,7 +236,7 @@ class KuboModel(Blockstore):
         for cid in () if request.flag("offline") else cids:
             if self._key(cid) not in self.blocks:
                 self._cache.discard(self._key(cid))
-                self._receive(cid)
+                await self._receive(cid)
 
     async def read_linked(self, cid: bytes, request: Request) -> bytes:
         """Read a block as ``refs`` does. It takes a file that it cannot read for a missing one."""
@@ -244,7 +245,7 @@ class KuboModel(Blockstore):
                 return self.load(cid)
             if request.flag("offline") or cid in self.denied:
                 raise IPFSError("failed to fetch all nodes")
-            if (block := self._receive(cid)) is not None:
+            if (block := await self._receive(cid)) is not None:
                 return block
             await trio.sleep(self.progress_s)
 
@@ -263,6 +264,7 @@ class KuboModel(Blockstore):
             cid = raw_sha256_cid(block) if request.query["cid-codec"] == "raw" else node_cid(block)
             if request.query.get("mhtype") == "blake3":
                 cid = long_cid(block)
+            await self._await_disk()
             self._store(cid, block)
             yield {"Key": cid_text(cid), "Size": len(block)}
 
@@ -273,6 +275,7 @@ class KuboModel(Blockstore):
             await trio.sleep(self.delay_s())
             if cid not in {raw_sha256_cid(block), node_cid(block), long_cid(block)}:
                 raise IPFSError("import failed: mismatch in content integrity")
+            await self._await_disk()
             self._store(cid, block)
         yield {"Stats": {"BlockCount": len(blocks)}}
 
