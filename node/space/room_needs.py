@@ -8,7 +8,8 @@ has. The sizes of the pins cannot either, because pins share blocks. Invariants:
    garbage does not matter, and a restart hides none.
 2. A request or a waiting pin needs a collection only if the garbage could cover all that is missing.
    The floor needs any garbage. Being at the limit needs none.
-3. A request that the garbage cannot cover is forgotten at once. A collection ends all requests.
+3. A request that the garbage cannot cover is forgotten at once. Any other request ends with a collection,
+   or when its room has come in another way.
 4. A caller is also told to wait while an unpin is queued, but that alone causes no collection.
 """
 
@@ -53,6 +54,8 @@ class RoomNeeds:
         self._kept_bytes = self._unpinned_bytes = 0.0
         """What the last collection has kept, and what was unpinned since it began."""
         self._requested_bytes = math.inf
+        self._enough_bytes = math.inf
+        """The free space that meets the request."""
         self._requested_at = self._changed_at = -math.inf
         self._removals = deque[tuple[bytes, float]](maxlen=_WATCHED_REMOVALS)
         requests = self._ipfs.room_requests
@@ -76,7 +79,8 @@ class RoomNeeds:
         """Tell whether a request, a waiting pin or the floor needs a collection now."""
         garbage_bytes = self.garbage_bytes()
         is_expired = trio.current_time() > self._requested_at + REQUEST_S
-        if is_expired or self._requested_bytes > garbage_bytes:
+        is_met = self._headroom.free_bytes >= self._enough_bytes
+        if is_expired or is_met or self._requested_bytes > garbage_bytes:
             self._requested_bytes = math.inf
         short_bytes = 1 if self._headroom.is_at_floor else self._headroom.shortage_bytes or math.inf
         return min(self._requested_bytes, short_bytes) <= garbage_bytes
@@ -85,6 +89,7 @@ class RoomNeeds:
         """Note a request if the garbage could cover it, and tell whether it could."""
         if could_cover := missing_bytes <= self.garbage_bytes():
             self._requested_bytes, self._requested_at = missing_bytes, trio.current_time()
+            self._enough_bytes = self._headroom.free_bytes + missing_bytes
         return could_cover
 
     @property

@@ -196,6 +196,17 @@ async def test_collection_goes_past_only_the_upload_that_has_stepped_aside(
             assert not own.ipfs.room_requests.ask(1)
 
 
+@pytest.mark.parametrize("new_bytes", [49, 50])
+async def test_request_ends_when_its_room_comes_in_another_way(autojump_clock, new_bytes) -> None:
+    async with full() as (_, own, cid):
+        await unpin(own, cid, is_moved=True)
+        assert own.ipfs.room_requests.ask(50)
+        await trio.sleep(10)
+        own.kubo.limit_bytes += new_bytes
+
+        assert (new_bytes < 50) == await goes(own, cid, QUIET_S)
+
+
 async def test_fetches_that_a_quota_ends_are_collected_rarely(autojump_clock) -> None:
     async with full() as (_, own, pinned):
         own.ipfs.disk.set_full(is_full=True)
