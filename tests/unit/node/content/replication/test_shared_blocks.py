@@ -162,6 +162,14 @@ async def test_daemon_that_reports_no_absent_block_is_not_believed(autojump_cloc
     assert (5, 0) == ((await drain(cluster.member)).stuck, cluster.received)
 
 
+async def test_blocks_that_arrive_after_the_measurement_stay_charged(autojump_clock) -> None:
+    cluster = Cluster([UNRELATED, LARGE], [UNRELATED], least=2)
+    member, arriving = cluster.member, pin_on(THIRD, OTHER, cid=UNRELATED.cid)
+    member.consensus.pins = PinState([arriving, member.consensus.pins.get(LARGE.cid)])
+    member.repos[OTHER] = RepoStat(size_bytes=0, max_bytes=LIMIT_BYTES)
+    assert (1, 1) == ((await repair(member)).stuck, cluster.received)
+
+
 async def test_repinning_moves_all_versions(autojump_clock) -> None:
     cluster = Cluster(FIVE, [LARGE])
     await cluster.member.content().repinning.vacate(THIRD)
@@ -171,6 +179,7 @@ async def test_repinning_moves_all_versions(autojump_clock) -> None:
 # -- garbage
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_full", [False, True])
 @pytest.mark.parametrize(("garbage_bytes", "received"), [(61_000, 5), (1000, 0)])
 async def test_member_whose_garbage_is_in_the_way_gets_the_pins(
@@ -192,6 +201,13 @@ async def test_garbage_stays_if_another_member_has_room(autojump_clock) -> None:
     cluster.member.monitor.space[OWN] = 1
     cluster.offer(61_000)
     assert (5, 0) == ((await drain(cluster.member)).changed, cluster.received)
+
+
+async def test_garbage_stays_for_a_copy_above_the_minimum(autojump_clock) -> None:
+    cluster = Cluster([LARGE], [UNRELATED])
+    cluster.member.consensus.pins = PinState([pin_on(THIRD, most=2, cid=LARGE.cid)])
+    cluster.offer(61_000)
+    assert (True, 0) == ((await repair(cluster.member)).is_done, cluster.received)
 
 
 async def test_drain_waits_only_until_a_collection_has_freed_too_little(autojump_clock) -> None:
