@@ -12,7 +12,7 @@ because that falls only after a garbage collection. Invariants:
 5. If a move lacks room only because of this run's other moves, that room is reported as missing. A second run
    may find it, because a copy takes less than its size if its new holder has some of its blocks.
 6. If the pins of a member share blocks, its fill overstates what it stores. It then gives a copy only to a
-   member that really stores less.
+   member that really stores less, also with half of that copy moved.
 """
 
 from __future__ import annotations
@@ -30,6 +30,7 @@ from pinstate.pin import Pin
 TOLERANCE: Final = 0.1
 """A member's share of the bytes may differ from its share of the limits by this part of the latter."""
 _SHARING: Final = 1.5
+"""Pins count as sharing blocks if their sizes add up to this many times the size of the repository."""
 
 
 @dataclass(eq=False, repr=False)
@@ -146,7 +147,8 @@ class Balance:
         if not (self._is_high(source) or self._is_low(target)):
             return False
         if self.shares_blocks(source):
-            high, low = (self.stored_bytes(each) / self.limits[each] for each in (source, target))
+            high = (self.stored_bytes(source) - size_bytes / 2) / self.limits[source]
+            low = (self.stored_bytes(target) + size_bytes / 2) / self.limits[target]
             if high <= (1 + TOLERANCE) * low:
                 return False
         (high, low), halfway, after = fills(0), fills(size_bytes / 2), fills(size_bytes)

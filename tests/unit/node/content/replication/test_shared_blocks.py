@@ -264,10 +264,15 @@ async def test_rebalance_leaves_members_alone_that_store_equally_much(autojump_c
     ]
 
 
+async def test_rebalance_does_not_merely_double_the_blocks_of_versions(autojump_clock) -> None:
+    assert 0 == (await Cluster(FIVE).rebalance()).changed
+
+
 async def test_rebalance_charges_versions_only_their_different_blocks(autojump_clock) -> None:
     """The receiver has room for one whole version."""
-    cluster = Cluster(FIVE, [UNRELATED], limit_bytes=125_000)
+    cluster = Cluster(FIVE, [UNRELATED])
+    cluster.member.repos[OTHER] = RepoStat(size_bytes=1_935_000, max_bytes=2_000_000)
     progress = await cluster.rebalance()
 
-    assert (2, 0) == (progress.changed, progress.missing_bytes)
+    assert (4, 0) == (progress.changed, progress.missing_bytes)
     assert all(share.after_bytes < share.limit_bytes for share in progress.shares)
