@@ -69,14 +69,18 @@ class UploadRoom:
 
         A collection during the import would delete its blocks. The size refuses nothing, because the daemon
         may have most of the blocks already.
+
+        The import also waits if garbage keeps this member more than a tenth above its limit. Uploads for
+        other holders leave such garbage, which would otherwise grow to the floor.
         """
         ipfs = self._ipfs
-        if (excess_bytes := -ipfs.headroom.push_bytes(has_begun=True)) > 0:
-            # Uploads for other holders leave garbage here. Without a collection, it would grow to the floor.
-            ipfs.room_requests.ask(int(excess_bytes))
         with trio.move_on_after(ipfs.gate.upload_wait_s):
-            while (missing_bytes := size_bytes - ipfs.headroom.above_floor_bytes) > 0:
-                if not ipfs.room_requests.ask(int(missing_bytes)):
+            while True:
+                for_floor = size_bytes - ipfs.headroom.above_floor_bytes
+                for_limit = -ipfs.headroom.push_bytes(has_begun=True)
+                if not any(
+                    n > 0 and ipfs.room_requests.ask(int(n)) for n in (for_floor, for_limit)
+                ):
                     return
                 await trio.sleep(_PAUSE_S)
 

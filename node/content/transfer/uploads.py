@@ -37,6 +37,7 @@ from typing import Final, NamedTuple, NoReturn
 import trio
 
 from keys.peer_id import PeerID
+from node.blocks.admission import refresh_if_tight
 from node.blocks.upload_content import AlteredBlock, BlockSource, MissingBlocks, UploadContent
 from node.consensus import Consensus
 from node.content.cluster_pins import Amend, ClusterPins, PinConflict
@@ -282,7 +283,8 @@ class Uploads:
 
     async def _send(self, pin: Pin, upload: _Upload, *, is_local: bool, is_pinned: bool) -> Pin:
         """Choose the holders and send them the blocks. Replace holders that fail, if that is needed."""
-        pin = self._allocate(pin, is_local=is_local)
+        await refresh_if_tight(self._ipfs)
+        pin = self._allocate(pin, upload.content, is_local=is_local)
         if is_local:
             return pin
         needed = pin.replication_factor_min
@@ -297,29 +299,37 @@ class Uploads:
                     raise
                 failed |= error.failed
                 try:
-                    pin = self._allocate(pin, excluded=failed)
+                    pin = self._allocate(pin, upload.content, excluded=failed)
                 except NotEnoughPeers:
                     raise error from None
             else:
                 if is_pinned or set(holders).issubset(self._consensus.peers()):
                     return pin
                 # Without a pin, no confirmation would notice that the blocks are on a former member.
-                pin = self._allocate(pin, excluded=failed)
+                pin = self._allocate(pin, upload.content, excluded=failed)
 
     def _allocate(
-        self, pin: Pin, *, is_local: bool = False, excluded: Collection[bytes] = ()
+        self,
+        pin: Pin,
+        content: UploadContent,
+        *,
+        is_local: bool = False,
+        excluded: Collection[bytes] = (),
     ) -> Pin:
         own = self._consensus.peer_id.multihash
         prefers_own = is_local and not (pin.user_allocations or pin.is_everywhere)
         if prefers_own:
             pin = pin.replace(user_allocations=(own,))
-        allocate = partial(self._moves.allocate, pin, self._pins.find(pin.cid), excluded=excluded)
-        try:
-            found = allocate(stocked=pin.allocations or ())
-        except NotEnoughPeers:
-            if excluded or not self._ipfs.headroom.is_enforced:
-                raise
-            found = allocate(stocked=[own])  # The import itself may have made this peer full.
+        # Members that this very content has made full can still hold it.
+        headroom, stocked = self._ipfs.headroom, set(pin.allocations or ())
+        if (
+            headroom.is_enforced
+            and headroom.free_bytes + (content.stated_bytes or content.small_bytes) > 0
+        ):
+            stocked.add(own)
+        found = self._moves.allocate(
+            pin, self._pins.find(pin.cid), excluded=excluded, stocked=stocked
+        )
         chosen = found[: pin.replication_factor_max]
         if prefers_own and own not in chosen:
             chosen = (*chosen[:-1], own)
