@@ -49,6 +49,8 @@ class Offer(Struct, frozen=True, kw_only=True):
 
     cid: bytes = b""
     size_bytes: Annotated[int, Meta(ge=1, le=MAX_BYTES)] = 1
+    may_collect: bool = True
+    """Whether a member without room is to collect its garbage for this content."""
 
 
 class Acceptance(Struct, frozen=True, kw_only=True):
@@ -136,6 +138,8 @@ class Admission:
                 needed_bytes = await self._lacking_bytes(Pin.of(offer.cid))
             room_bytes = headroom.push_bytes(has_begun=False)
             if needed_bytes > max(room_bytes, 0):
+                if not offer.may_collect:
+                    raise headroom.refusal(needed_bytes)
                 raise ask_for_room(self._ipfs, needed_bytes, room_bytes)
         if offer.cid and not headroom.is_full:
             headroom.note_push()

@@ -92,8 +92,8 @@ class ClusterPins:
     _ipfs: IPFSDaemon
     _temporary_pins: TemporaryPins | None
     _clock: Callable[[], int]
-    _find_stocked: Callable[[bytes], Awaitable[Collection[bytes]]] | None = None
-    """Returns the full members that have the blocks of a CID."""
+    _find_stocked: Callable[[bytes, set[bytes]], Awaitable[set[bytes]]] | None = None
+    """Returns the full members that can hold a CID: see ``UploadRoom.stocked_members``."""
     _: KW_ONLY
     is_follower: bool
 
@@ -129,19 +129,28 @@ class ClusterPins:
             return await self.update(pin.pin_update, pin, timeout_s=timeout_s, amend=amend)
         deadline = self._begin_write(timeout_s)
         await self._sync_for_write(deadline)
+        # A full member still has the blocks of a pin that was just removed, so an undo needs no room.
+        named = {*(pin.allocations or ()), *(pin.user_allocations or ())}
+        if named and not stocked:
+            stocked = await self._stocked(pin.cid, named, deadline)
         allocate = partial(self._moves.allocate, stocked=stocked)
         try:
             new = await self._commit(pin, allocate, deadline, amend)
         except NotEnoughPeers:
-            # A full member still has the blocks of a pin that was just removed, so an undo needs no room.
-            found: Collection[bytes] = ()
-            with trio.move_on_at(deadline):
-                found = await self._find_stocked(pin.cid) if self._find_stocked else ()
-            if not found:
+            # The holders in a backup may have given the pin to other members since.
+            members = {peer.multihash for peer in self._consensus.peers() if named}
+            if not (found := await self._stocked(pin.cid, members, deadline)):
                 raise
-            new = await self._commit(pin, partial(allocate, stocked=found), deadline, amend)
+            allocate = partial(allocate, stocked=found.union(stocked))
+            new = await self._commit(pin, allocate, deadline, amend)
         await self.keep(new, deadline)
         return new
+
+    async def _stocked(self, cid: bytes, named: set[bytes], deadline: float) -> set[bytes]:
+        with trio.move_on_at(deadline):
+            if self._find_stocked:
+                return await self._find_stocked(cid, named)
+        return set()
 
     async def adopt(
         self, pin: Pin, owned_pins: OwnedPins, *, timeout_s: float, amend: Amend | None = None

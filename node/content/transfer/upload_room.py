@@ -6,7 +6,7 @@ An upload that too few members have room for is refused early, because its block
 from __future__ import annotations
 
 import logging
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Final
@@ -97,16 +97,26 @@ class UploadRoom:
                 text += "; it now collects its garbage, and `raft-node status` then shows the free space"
             raise NoRoom(text, error.causes) from error
 
-    async def stocked_members(self, cid: bytes) -> set[bytes]:
-        """Return the multihashes of the full members whose managed Kubos need no room for ``cid``."""
+    async def stocked_members(self, cid: bytes, named: Collection[bytes]) -> set[bytes]:
+        """Return the multihashes of the full members whose managed Kubos can hold ``cid`` all the same.
+
+        If members are ``named``, only these are asked. The pin may undo one of several removals, and a
+        collection would make the others final. So members collect only if none is named, and none has the
+        content. The caller limits the wait for these collections.
+        """
 
         async def is_stocked(peer: PeerID) -> bool:
             if peer == self._own:  # If other blocks are absent, the pin waits for room.
                 return self._ipfs.headroom.is_enforced and await self._ipfs.has_blocks([cid])
-            reply = await OFFER.call(self._client, peer, Offer(cid=cid), timeout_s=limits.STATUS_S)
+            offer = Offer(cid=cid, may_collect=False)
+            reply = await OFFER.call(self._client, peer, offer, timeout_s=limits.CONFIRM_S)
             return reply.is_managed
 
-        answers = await ask_all(sorted(map(PeerID.from_bytes, self._candidates().full)), is_stocked)
+        full = sorted(PeerID(p) for p in self._candidates().full if p in named or not named)
+        answers = await ask_all(full, is_stocked)
+        if not (named or True in answers.values()):
+            while _is_any_collecting(answers := await ask_all(full, self._offer)):  # noqa: ASYNC110
+                await trio.sleep(_PAUSE_S)
         return {peer.multihash for peer, answer in answers.items() if answer is True}
 
     async def _obstacle(self, options: Pin, *, is_local: bool) -> tuple[str, bool]:
@@ -123,7 +133,11 @@ class UploadRoom:
         elif not (problem := _why_unallocated(options, candidates)):
             return "", False
         answers = await ask_all(full, self._offer)
-        refusals = {p: a for p, a in answers.items() if a and Cause.NO_ROOM in causes_of(a)}
+        refusals = {
+            p: a
+            for p, a in answers.items()
+            if isinstance(a, Exception) and Cause.NO_ROOM in causes_of(a)
+        }
         if not problem:  # Only a managed Kubo refuses a pin for everywhere at its limit.
             if not refusals or len(candidates.members) - len(refusals) >= limits.EVERYWHERE_COPIES:
                 return "", False
@@ -133,13 +147,21 @@ class UploadRoom:
             for p in full
         ]
         text = "; ".join([problem, *reasons, "`raft-node status` names the step that helps"])
-        return text, any(Cause.COLLECTING in causes_of(each) for each in refusals.values())
+        return text, _is_any_collecting(refusals)
 
-    async def _offer(self, peer: PeerID) -> None:
+    async def _offer(self, peer: PeerID) -> bool:
+        """Tell whether the Kubo of ``peer`` is managed. If it is also full, raise its refusal."""
         if peer != self._own:
-            await OFFER.call(self._client, peer, Offer(), timeout_s=limits.STATUS_S)
-        elif self._ipfs.headroom.is_full:
+            reply = await OFFER.call(self._client, peer, Offer(), timeout_s=limits.STATUS_S)
+            return reply.is_managed
+        if self._ipfs.headroom.is_full:
             raise ask_for_room(self._ipfs, 1, self._ipfs.headroom.free_bytes)
+        return self._ipfs.headroom.is_enforced
+
+
+def _is_any_collecting(answers: Mapping[PeerID, object]) -> bool:
+    errors = (each for each in answers.values() if isinstance(each, Exception))
+    return any(Cause.COLLECTING in causes_of(error) for error in errors)
 
 
 def _why_unallocated(options: Pin, candidates: Candidates) -> str:
