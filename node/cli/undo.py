@@ -9,6 +9,7 @@ import json
 import shlex
 import tempfile
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
 
@@ -42,7 +43,8 @@ def undo_commands(client: JSONClient, removed: Iterable[PinFields], options: Opt
     pins, clock = _addable(removed), cluster_clock(client)
     try:
         first = list(islice(pins, MAX_COMMANDS + 1))
-        commands = [_pin_add(*_words_of(pin, clock), *flags) for pin in first]
+        gone = _former_members(client, first)
+        commands = [_pin_add(*_words_of(pin, clock, gone), *flags) for pin in first]
         if len(first) <= MAX_COMMANDS and all(map(_is_exact, first, commands)):
             return commands
         with tempfile.NamedTemporaryFile(
@@ -72,11 +74,23 @@ def _addable(pins: Iterable[PinFields]) -> Iterator[PinFields]:
             yield pin | {"pin_update": None}
 
 
+def _former_members(client: JSONClient, pins: list[PinFields]) -> set[str]:
+    """Return the holders of ``pins`` that have left. A Python daemon refuses them in ``--allocations``."""
+    from node.cli.status import get_status
+
+    holders = {peer for pin in pins for peer in pin.get("allocations") or ()}
+    with suppress(NodeError):
+        if holders and (status := get_status(client)):
+            return holders - {member["id"] for member in status["members"]}
+    return set()
+
+
 def _pin_add(*words: str) -> str:
     return shlex.join(["raft-node", "pin", "add", *words])
 
 
-def _words_of(pin: PinFields, clock: Clock) -> Iterator[str]:
+def _words_of(pin: PinFields, clock: Clock, gone: set[str]) -> Iterator[str]:
+    holders = (peer for peer in pin.get("allocations") or () if peer not in gone)
     expire_at = pin_from_json(pin).expire_at
     values = {
         "--name": pin.get("name"),
@@ -84,7 +98,7 @@ def _words_of(pin: PinFields, clock: Clock) -> Iterator[str]:
         "--rmax": pin.get("replication_factor_max"),
         "--mode": pin.get("mode") == "direct" and "direct",
         "--expire-in": expire_at and f"{max(1, (expire_at - clock()) // NANOSECONDS_PER_S)}s",
-        "--allocations": ",".join(pin.get("allocations") or ()),  # These members have the blocks.
+        "--allocations": ",".join(holders),  # These members have the blocks.
         "--origins": ",".join(pin.get("origins") or ()),
     }
     yield pin["cid"]

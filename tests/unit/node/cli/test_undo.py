@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from keys.identity import Identity
 from node.cli.undo import MAX_COMMANDS
 from node.client.json_client import JSONClient
 from pinstate.cid import raw_sha256_cid
@@ -97,6 +98,16 @@ def test_undo_without_a_copy_fails_and_names_pin_rm_for_each_pin(terminal, count
 
     assert (1, True) == (ran.code, "--wait-timeout=1m " in removal.out)
     assert all(f"`raft-node pin rm {pin.cid_text}`" in ran.err for pin in pins)
+
+
+def test_undo_names_only_holders_that_are_still_members(terminal, consensus) -> None:
+    member, gone = consensus.peer_id, Identity(b"g" * 32).peer_id
+    factors = {"replication_factor_min": 1, "replication_factor_max": 2}
+
+    removal = terminal.remove(pins_of(1, allocations=(gone.multihash, member.multihash), **factors))
+
+    assert f" --allocations {member} " in removal.out
+    assert [0] == [ran.code for ran in terminal.undo(removal)]
 
 
 def test_removals_before_a_failed_one_get_their_undo(terminal) -> None:
