@@ -21,6 +21,8 @@ Invariants:
 9. The collection of a managed Kubo is also due when it is *needed*: see ``RoomNeeds``. A user may be waiting
    then. So there is no random delay, no pause between two collections, and only a short one before a retry.
    The time after a start passes only if a moved copy or an upload through Go may have preceded the start.
+10. The pins that wait for room fetch their root blocks again after each collection. A pin beyond a disk quota
+    fetches even more. Without a request or other garbage, the growing pauses of invariant 2 therefore apply.
 """
 
 from __future__ import annotations
@@ -240,10 +242,12 @@ class AutomaticCollection:
     def _is_needed(self) -> bool:
         if self._needs is None:
             return False
-        # A quota refuses writes above the floor. A pin beyond it would be fetched and collected endlessly.
+        leavings = self._gate.leavings
         has_rested = trio.current_time() >= (self._quiet_from or 0) + self._unprompted_s
-        is_full = self._ipfs.disk.is_full and (has_rested or bool(self._gate.leavings & _UNPINS))
-        return self._needs.is_unmet() or (is_full and self._needs.garbage_bytes() > 0)
+        if self._needs.is_unmet(only_requests=not (has_rested or leavings)):
+            return True
+        is_over_quota = self._ipfs.disk.is_full and (has_rested or bool(leavings & _UNPINS))
+        return is_over_quota and self._needs.garbage_bytes() > 0
 
     @property
     def _leavings(self) -> Leavings:

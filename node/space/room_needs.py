@@ -75,7 +75,7 @@ class RoomNeeds:
         noise_bytes = 0 if self._unpinned_bytes else min(_NOISE_SHARE * size_bytes, MIB)
         return most_bytes if most_bytes > noise_bytes else 0
 
-    def is_unmet(self) -> bool:
+    def is_unmet(self, *, only_requests: bool) -> bool:
         """Tell whether a request, a waiting pin or the floor needs a collection now."""
         garbage_bytes = self.garbage_bytes()
         is_expired = trio.current_time() > self._requested_at + REQUEST_S
@@ -83,6 +83,8 @@ class RoomNeeds:
         if is_expired or is_met or self._requested_bytes > garbage_bytes:
             self._requested_bytes = math.inf
         short_bytes = 1 if self._headroom.is_at_floor else self._headroom.shortage_bytes or math.inf
+        if only_requests:
+            short_bytes = math.inf
         return min(self._requested_bytes, short_bytes) <= garbage_bytes
 
     def request(self, missing_bytes: int) -> bool:

@@ -220,6 +220,24 @@ async def test_fetches_that_a_quota_ends_are_collected_rarely(autojump_clock) ->
 # -- pins that wait for room
 
 
+@pytest.mark.parametrize("leavings", [Leavings(0), Leavings.FAILED_UPLOAD])
+@pytest.mark.parametrize("bound", ["limit", "floor"])
+async def test_root_blocks_of_waiting_pins_are_collected_rarely(
+    autojump_clock, bound, leavings
+) -> None:
+    async with full() as (_, own, _):
+        own.kubo.limit_bytes += 50
+        own.ipfs.headroom.make_wait(FILE, 1)
+        own.ipfs.headroom.note_disk(0 if bound == "floor" else 2000, 1000)
+        assert await goes(own, await store(own, 60))
+
+        roots = await store(own, 60)
+        own.ipfs.gate.leavings |= leavings
+
+        assert bool(leavings) == await goes(own, roots, QUIET_S)
+        assert await goes(own, roots, QUIET_S + SOON_S)
+
+
 async def test_verification_goes_on_between_attempts_but_an_old_one_does_not_count(
     autojump_clock,
 ) -> None:
