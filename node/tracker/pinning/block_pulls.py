@@ -119,9 +119,8 @@ class BlockPulls:
             async for blocks in found:
                 pins = {block: pin for block in blocks if (pin := self._share.wanted(block.cid))}
                 await refresh_if_tight(self._ipfs)
-                if (
-                    not headroom.is_full
-                ):  # Otherwise each pin starts again, and then waits for room.
+                # On a full member, each pin starts again without its root, and then waits for room.
+                if not headroom.is_full:
                     headroom.check_write()
                     await self._ipfs.put_blocks(list(pins))
                 nodes = [b for b, pin in pins.items() if pin.max_depth and may_have_links(b.cid)]

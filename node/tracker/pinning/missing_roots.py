@@ -147,6 +147,7 @@ class MissingRoots:
         """Have the daemon fetch the root of ``pin``. Tell whether it has arrived. Raises ``IPFSError``."""
         if self._ipfs.headroom.is_full:
             raise self._ipfs.headroom.make_wait(pin.cid, 1)
+        self._ipfs.headroom.check_write()
         began_at = trio.current_time()
         brief_s = min(_BRIEF_WAIT_S, self._ipfs.pin_timeout_s)
         patience_s = brief_s if self.queue.untried else self._ipfs.pin_timeout_s

@@ -12,7 +12,8 @@ Each new pin passes through here. One call first tells which root blocks the dae
 - A pin that arrives alone skips the batches if a worker is idle. In a burst, pins wait up to ``GATHER_S``
   for each other, but not while somebody polls a status, as each upload does.
 - The backlog on disk moves on only when no pin waits for a fetch. So new pins do not queue behind it.
-- A batch does not know how much it fetches. So all pins skip the batches while a managed Kubo is nearly full.
+- A batch does not know how much it fetches. While a managed Kubo is nearly full, the pins therefore share
+  only the question for their roots. When it is full, all go to the workers, which wait for no root.
 """
 
 from __future__ import annotations
@@ -116,16 +117,17 @@ class PinBatches:
 
     async def _run(self, operations: list[Operation], *, is_stalled: bool = False) -> None:
         is_alone = len(operations) == 1 and self._to_workers.has_idle_worker
-        is_skipped = is_alone or self._ipfs.is_store
+        is_skipped = is_alone or self._ipfs.is_store or self._ipfs.headroom.is_full
         if not (batch := await self._begin(operations, is_skipped=is_skipped)):
             return
         absent = await self._absent_in(batch)
         skips_fetch = trio.current_time() < self._vain_until
+        is_tight = self._ipfs.headroom.is_tight()
         to_pin: _Batch = {}
         rootless, to_fetch, single = list[Operation](), list[Operation](), list[Operation]()
         for operation, pin in batch.items():
             is_absent = pin.cid in absent
-            if not self._owned_pins.may_batch(pin) or (is_absent and skips_fetch):
+            if is_tight or not self._owned_pins.may_batch(pin) or (is_absent and skips_fetch):
                 (rootless if is_absent else single).append(operation)
             elif is_absent or (operation.has_late_root and may_have_links(pin.cid)):
                 to_fetch.append(operation)
@@ -146,7 +148,6 @@ class PinBatches:
         self._running_pins += len(operations)
         await look_up(self._share.state, [operation.cid for operation in operations])
         batch, deaths = {}, self._owned_pins.damage.deaths
-        is_skipped = is_skipped or self._ipfs.headroom.is_tight()
         for operation in self._release(operations):
             # A batch reads each root, and only a worker can tell whether a pin ends the daemon.
             is_single = is_skipped or operation.daemon_stops or deaths.count(operation.cid)
@@ -206,7 +207,8 @@ class PinBatches:
         self._pass_on(rest, self._to_workers)
 
     async def _fetch_next(self) -> None:
-        batch = await self._begin(await self._absent.take(self._size.pins))
+        operations = await self._absent.take(self._size.pins)
+        batch = await self._begin(operations, is_skipped=self._ipfs.headroom.is_tight())
         whole = await self._fetch(batch)
         rest = [operation for operation in batch if operation.cid not in whole]
         if absent := await self._absent_in(rest):

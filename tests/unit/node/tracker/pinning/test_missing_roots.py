@@ -360,3 +360,16 @@ async def test_denied_cid_does_not_hide_the_absent_ones(autojump_clock) -> None:
     cids = {each.cid for each in DEAD}
 
     assert cids - {denied} == await daemon_of(kubo).absent_among(sorted(cids))
+
+
+async def test_dead_pins_occupy_no_worker_of_a_nearly_full_member(tmp_path, autojump_clock) -> None:
+    (kubo, member), live = kubos(2), blocks_of(["live"])
+    kubo.add_blocks(live)
+    ipfs, kubo.limit_bytes = daemon_of(kubo, 120), 10**8
+    ipfs.headroom.is_enforced = True
+    await ipfs.repo_stat()
+    async with holder(tmp_path, ipfs, daemon_of(member), pins=()) as peer:
+        await trio.sleep(1)
+        peer.consensus.pin(*DEAD[:100], pin("live"))
+
+        await stored_within(1, kubo, live)
