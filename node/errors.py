@@ -101,6 +101,8 @@ class Cause(Flag):
     NO_DAEMON = auto()
     COLLECTING = auto()
     """The member accepts blocks again after its garbage collection."""
+    PROMISED = auto()
+    """A managed Kubo keeps its room for uploads that are still running."""
     NO_ROOM = auto()
     """The content does not fit within the limit of a managed Kubo, or above the floor of its disk."""
     TAKES_NO_BLOCKS = auto()

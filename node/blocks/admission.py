@@ -6,6 +6,8 @@
 4. While room is tight, each decision reads the size of the repository anew.
 5. If the floor ends the fetch of a pin repeatedly, that pin waits for more room than it had, or for a growing
    pause. Otherwise content that is larger on disk than it states would be fetched and collected for ever.
+6. While room is tight, it is *promised* to the accepted uploads. One that does not fit beside them waits, and
+   asks for no collection. Otherwise all would send a part, fail, and have their parts collected, repeatedly.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ from node.blocks.sources import BlockSearch, BlockSources
 from node.errors import Cause, IPFSError
 from node.ipfs.commands import suppress_unless_outage
 from node.ipfs.daemon import IPFSDaemon
-from node.ipfs.headroom import TIGHT_BYTES, NoRoom
+from node.ipfs.headroom import NO_ROOM, TIGHT_BYTES, NoRoom
 from node.ipfs.integrity import stated_bytes
 from node.ipfs.pin_gate import COLLECTING
 from node.rpc.codecs import message
@@ -35,10 +37,15 @@ from node.rpc.remote_method import Method, RemoteMethod
 from node.work.backoff import Backoff
 from pinstate.pin import Pin, PinMode
 
+PASSING: Final = Cause.COLLECTING | Cause.PROMISED
+"""After a refusal with one of these causes, an upload waits and asks again."""
 ANSWER_S: Final = 3.0
 """A holder that cannot decide about an upload in this time asks for its blocks, and decides about each."""
 _RIVAL_UPLOADS: Final = 8
 """A holder fetches an upload after its commit only if this many of that size would fit."""
+_PROMISE_S: Final = 30.0
+_SLOW_BYTES_PER_S: Final = 1e6
+"""A promise lasts at most ``_PROMISE_S``, plus the time that its content needs at this speed."""
 _CUT_PAUSES: Final = Backoff(600.0, 86_400.0, growth=4)
 _MORE_ROOM: Final = 1.25
 _MAX_CUT_PINS: Final = 4096
@@ -68,6 +75,13 @@ OFFER: Final = RemoteMethod(
     message("offer of content", Offer, cids=lambda offer: filter(None, [offer.cid])),
     message("acceptance of content", Acceptance),
 )
+
+
+class _Promise(NamedTuple):
+    """The room of an accepted upload."""
+
+    size_bytes: int
+    ends_at: float
 
 
 class _Cut(NamedTuple):
@@ -123,6 +137,7 @@ class Admission:
     def __post_init__(self) -> None:
         self._headroom = self._ipfs.headroom
         self._cuts: dict[bytes, _Cut] = {}
+        self._promises: dict[bytes, _Promise] = {}
 
     # -- uploads
 
@@ -132,21 +147,43 @@ class Admission:
 
     async def _answer(self, _sender: PeerID, offer: Offer) -> Acceptance:
         headroom, needed_bytes = self._headroom, offer.size_bytes
-        with trio.move_on_after(ANSWER_S):
+        with trio.move_on_after(ANSWER_S) as counting:
+            await self._end_promises()
             await refresh_if_tight(self._ipfs, needed_bytes)
-            if offer.cid and needed_bytes > headroom.push_bytes(has_begun=False):
+            free_bytes = headroom.push_bytes(has_begun=False) - self._rival_bytes(offer)
+            if offer.cid and needed_bytes > free_bytes:
                 needed_bytes = await self._lacking_bytes(Pin.of(offer.cid))
-            room_bytes = headroom.push_bytes(has_begun=False)
-            if needed_bytes > max(room_bytes, 0):
-                if not offer.may_collect:
-                    raise headroom.refusal(needed_bytes)
-                raise ask_for_room(self._ipfs, needed_bytes, room_bytes)
+        room_bytes, rival_bytes = headroom.push_bytes(has_begun=False), self._rival_bytes(offer)
+        if counting.cancelled_caught:
+            needed_bytes = int(min(needed_bytes, max(room_bytes, 0)))
+        if needed_bytes > max(room_bytes - rival_bytes, 0):
+            if not offer.may_collect:
+                raise headroom.refusal(needed_bytes)
+            if rival_bytes and needed_bytes <= room_bytes + headroom.size_bytes:
+                text = f"{NO_ROOM} until other uploads have ended"
+                raise NoRoom(text, Cause.NO_ROOM | Cause.PROMISED)
+            raise ask_for_room(self._ipfs, needed_bytes, room_bytes)
+        is_tight = headroom.is_tight(_RIVAL_UPLOADS * offer.size_bytes)
         if offer.cid and not headroom.is_full:
             headroom.note_push()
-        is_tight = headroom.is_tight(_RIVAL_UPLOADS * offer.size_bytes)
+            if is_tight:
+                ends_at = trio.current_time() + _PROMISE_S + needed_bytes / _SLOW_BYTES_PER_S
+                self._promises[offer.cid] = _Promise(needed_bytes, ends_at)
         return Acceptance(
             wants_push=is_tight or self._ipfs.disk.is_full, is_managed=headroom.is_enforced
         )
+
+    def _rival_bytes(self, offer: Offer) -> int:
+        return sum(each.size_bytes for cid, each in self._promises.items() if cid != offer.cid)
+
+    async def _end_promises(self) -> None:
+        """Forget the uploads that are pinned here, or that seem to have failed."""
+        if self._promises:
+            pinned = await self._ipfs.pinned_among(list(self._promises))
+            for cid, promise in list(self._promises.items()):
+                is_alive = self._headroom.is_push_running and trio.current_time() < promise.ends_at
+                if cid in pinned or not is_alive:
+                    del self._promises[cid]
 
     # -- pins
 

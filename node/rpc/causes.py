@@ -31,6 +31,7 @@ _TEXTS: Final = {
     Cause.NOT_LOADED: "^this peer is not ready: it is still loading the pinset",
     Cause.NO_DAEMON: "this peer has no IPFS daemon",
     Cause.COLLECTING: "the IPFS daemon is collecting its garbage",
+    Cause.PROMISED: "until other uploads have ended",
     Cause.NO_ROOM: "the managed Kubo has no room",
     Cause.TAKES_NO_BLOCKS: "this member's store takes no blocks",
     Cause.NO_CONNECTION: "cannot connect",

@@ -19,6 +19,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.blocks.admission import PASSING
 from node.content.cluster_pins import ClusterPins
 from node.content.members.member_trackers import MemberTrackers
 from node.content.members.status_service import Settled
@@ -53,14 +54,14 @@ _COLLECTION_PAUSES: Final = Backoff(1.0, 8.0)
 
 
 async def send_after_collection(send: Callable[[], Awaitable[None]], wait_s: float) -> None:
-    """Call ``send``. Repeat it for up to ``wait_s`` while a holder refuses blocks because it collects."""
+    """Call ``send``. Repeat it for up to ``wait_s`` while a holder collects, or has promised its room."""
     give_up_at = math.inf
     for pause_s in _COLLECTION_PAUSES:
         try:
             await send()
         except (GaveUp, TooFewCopies) as error:
             give_up_at = min(give_up_at, trio.current_time() + wait_s)
-            if Cause.COLLECTING not in error.causes or trio.current_time() >= give_up_at:
+            if not error.causes & PASSING or trio.current_time() >= give_up_at:
                 raise
         else:
             return

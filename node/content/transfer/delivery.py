@@ -5,6 +5,7 @@ not reach each other. Only content with many large blocks is left to a connected
 faster. Bitswap is slower for small blocks.
 A holder with a store of its own may take no blocks, and fetches the content after the commit.
 Large content is offered first. A managed Kubo refuses what does not fit, and gets pushed what barely fits.
+The refusal of a holder with a damaged copy does not count, because a full member still heals.
 """
 
 from __future__ import annotations
@@ -36,6 +37,7 @@ from node.rpc.client import RpcClient
 from node.rpc.errors import CALL_FAILED, RemoteError, RpcError, causes_of, reason_of
 from node.rpc.methods import BLOCK_STREAM, PIN_TRACKER_STATUSES
 from node.rpc.peer_report import MAX_BYTES
+from node.tracker.interface import TrackerStatus
 from node.work.backoff import Backoff
 from node.work.call_groups import CallGroups
 from node.work.task import first_error
@@ -85,6 +87,8 @@ class Recipient:
     """How long to wait for its progress if it is not needed."""
     has_blocks: bool = False
     may_fetch: bool = False
+    has_overflowed: bool = False
+    """Whether its room has ended during a transfer. Content can take more room than it states."""
     transfer_s: float = 0.0
     active_at: float | None = None
     """The time of the last progress, while blocks are sent to it."""
@@ -137,15 +141,9 @@ class Delivery:
         read = FanOut(self.content.batches, () if self.content.small else sharing)
 
         async def offer(holder: Recipient) -> None:
-            if holder.peer == self._own:
-                return
-            wants_push = is_pinned and not holder.has_blocks and await self._wants_push(holder)
-            if holder.peer in fetching and not wants_push:
-                holder.may_fetch = True
-                await self.probe(holder)
-            elif not holder.has_blocks:
-                with suppress(_TakesNoBlocks) if is_pinned else nullcontext():
-                    await self._send_blocks(holder, read.batches(holder.peer))
+            if holder.peer != self._own:
+                holder.may_fetch = holder.peer in fetching
+                await self._supply(holder, read, is_pinned=is_pinned)
 
         try:
             with single_error():
@@ -161,6 +159,8 @@ class Delivery:
 
     async def send_again(self, holder: Recipient) -> None:
         """Send all blocks to ``holder``, if it takes blocks. Raises ``GaveUp`` and ``IPFSError``."""
+        if not holder.has_blocks:  # A part of content that does not fit would only fill the holder.
+            await self._wants_push(holder)
         with suppress(_TakesNoBlocks):
             await self._send_blocks(holder, self.content.batches())
 
@@ -208,8 +208,10 @@ class Delivery:
             for holder in holders:
                 nursery.start_soon(run, holder)
             while len(done) + len(failed) < len(peers):
-                awaits_offers = needed < 0 and len(done) < limits.EVERYWHERE_COPIES
-                spare_s = _spare_wait_s(holders, awaits_offers=awaits_offers)
+                # An answer matters if a refusal would leave too few copies, or if blocks follow it.
+                is_short = needed < 0 and len(done) < limits.EVERYWHERE_COPIES
+                asked = [h for h in holders if is_before_commit and (is_short or not h.may_fetch)]
+                spare_s = _spare_wait_s(holders, asked)
                 if len(done) >= copies() and spare_s <= 0:
                     break
                 with trio.move_on_after(spare_s if len(done) >= copies() else math.inf):
@@ -261,6 +263,22 @@ class Delivery:
                     return stat.size_bytes
         raise _NoDaemon(reason)
 
+    async def _supply(self, holder: Recipient, read: FanOut, *, is_pinned: bool) -> None:
+        """Make sure that ``holder`` has the blocks or can get them, or raise ``GaveUp``."""
+        try:
+            if is_pinned and not holder.has_blocks and await self._wants_push(holder):
+                holder.may_fetch = False
+            if holder.may_fetch:
+                await self.probe(holder)
+            elif not holder.has_blocks:
+                with suppress(_TakesNoBlocks) if is_pinned else nullcontext():
+                    await self._send_blocks(holder, read.batches(holder.peer))
+        except GaveUp as error:
+            holder.may_fetch = False
+            if not (is_pinned and Cause.NO_ROOM in error.causes and await self._heals(holder)):
+                raise
+            holder.has_blocks = True
+
     async def _wants_push(self, holder: Recipient) -> bool:
         """Offer large content, and tell whether ``holder`` must not fetch it. Raises ``GaveUp``."""
         if self.content.small:
@@ -277,6 +295,17 @@ class Delivery:
         finally:
             holder.offered_at = None
         return reply.wants_push
+
+    async def _heals(self, holder: Recipient) -> bool:
+        """Tell whether ``holder`` has a copy. Its verification then gets lost blocks from this peer."""
+        holder.offered_at = trio.current_time()
+        try:
+            info = await self._trackers.status(holder.peer, self.content.cid)
+        except CALL_FAILED:
+            return False
+        finally:
+            holder.offered_at = None
+        return info.status is TrackerStatus.PINNED or info.has_cause(Cause.DAMAGED)
 
     async def _send_blocks(self, holder: Recipient, batches: Batches) -> None:
         began = holder.active_at = trio.current_time()
@@ -305,6 +334,12 @@ class Delivery:
         finally:
             holder.active_at = None
         if failures:
+            if Cause.NO_ROOM in causes_of(failures[0]) and not self.content.small:
+                if (
+                    holder.has_overflowed
+                ):  # A further collection would free only these blocks again.
+                    raise GaveUp(str(failures[0]), Cause.NO_ROOM)
+                holder.has_overflowed = True
             raise failures[0]
         holder.has_blocks = True
         holder.transfer_s = max(holder.transfer_s, trio.current_time() - began)
@@ -336,9 +371,8 @@ class Delivery:
             await trio.sleep(pause_s)
 
 
-def _spare_wait_s(holders: Sequence[Recipient], *, awaits_offers: bool) -> float:
-    """Return how long to wait for the holders that are taking blocks, or that may still refuse them."""
+def _spare_wait_s(holders: Sequence[Recipient], asked: Iterable[Recipient]) -> float:
+    """Return how long to wait for the ``holders`` that take blocks, and for the answers of ``asked``."""
     ends = [h.active_at + h.patience_s for h in holders if h.active_at is not None]
-    if awaits_offers:
-        ends += [h.offered_at + h.patience_s for h in holders if h.offered_at is not None]
+    ends += [h.offered_at + h.patience_s for h in asked if h.offered_at is not None]
     return max(ends, default=-math.inf) - trio.current_time()

@@ -15,7 +15,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
-from node.blocks.admission import OFFER, Offer, ask_for_room, refresh_if_tight
+from node.blocks.admission import OFFER, PASSING, Offer, ask_for_room, refresh_if_tight
 from node.content.placement.allocation import NotEnoughPeers, choose_allocations
 from node.content.placement.planner import Candidates
 from node.errors import Cause
@@ -115,12 +115,12 @@ class UploadRoom:
         full = sorted(PeerID(p) for p in self._candidates().full if p in named or not named)
         answers = await ask_all(full, is_stocked)
         if not (named or True in answers.values()):
-            while _is_any_collecting(answers := await ask_all(full, self._offer)):  # noqa: ASYNC110
+            while _is_any_passing(answers := await ask_all(full, self._offer)):  # noqa: ASYNC110
                 await trio.sleep(_PAUSE_S)
         return {peer.multihash for peer, answer in answers.items() if answer is True}
 
     async def _obstacle(self, options: Pin, *, is_local: bool) -> tuple[str, bool]:
-        """Return why a new upload cannot get its copies now, if so, and whether a collection is coming."""
+        """Return why a new upload cannot get its copies now, if so, and whether waiting may help."""
         await refresh_if_tight(self._ipfs)
         headroom, candidates = self._ipfs.headroom, self._candidates()
         full, problem = sorted(map(PeerID.from_bytes, candidates.full)), ""
@@ -147,7 +147,7 @@ class UploadRoom:
             for p in full
         ]
         text = "; ".join([problem, *reasons, "`raft-node status` names the step that helps"])
-        return text, _is_any_collecting(refusals)
+        return text, _is_any_passing(refusals)
 
     async def _offer(self, peer: PeerID) -> bool:
         """Tell whether the Kubo of ``peer`` is managed. If it is also full, raise its refusal."""
@@ -159,9 +159,9 @@ class UploadRoom:
         return self._ipfs.headroom.is_enforced
 
 
-def _is_any_collecting(answers: Mapping[PeerID, object]) -> bool:
+def _is_any_passing(answers: Mapping[PeerID, object]) -> bool:
     errors = (each for each in answers.values() if isinstance(each, Exception))
-    return any(Cause.COLLECTING in causes_of(error) for error in errors)
+    return any(causes_of(error) & PASSING for error in errors)
 
 
 def _why_unallocated(options: Pin, candidates: Candidates) -> str:

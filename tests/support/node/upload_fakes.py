@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 import trio
 
 from keys.peer_id import PeerID
+from node.blocks.admission import OFFER, Acceptance
 from node.content.members.status_service import Settled, reply_with
 from node.content.members.verify_service import verify
 from node.content.parts import ContentParts
@@ -69,6 +70,11 @@ class Holder:
     verified_at_s: float = 0.0
     """Until then its verification is pending."""
     verifications: int = 0
+    offer_s: float = 0.0
+    wants_push: bool = False
+    offer_errors: list[str] = field(default_factory=list)
+    """Its answers to the first offers."""
+    stream_error: str = ""
 
     def has_made(self, _cid: bytes) -> bool:
         return not self.had_pin
@@ -79,6 +85,12 @@ class Holder:
         is_done = trio.current_time() >= self.verified_at_s
         finding = self.finding if is_done else Finding.PENDING
         return dict.fromkeys(cids, Verification(finding, "a reason"))
+
+    async def answer_offer(self) -> bytes:
+        await trio.sleep(self.offer_s)
+        if self.offer_errors:
+            raise RemoteError(self.offer_errors.pop(0), ErrorType(0))
+        return OFFER.reply.encode(Acceptance(wants_push=self.wants_push))
 
     async def reach(self, timeout_s: float) -> None:
         await trio.sleep(timeout_s if self.is_hanging else 0)
@@ -196,12 +208,14 @@ class Cluster(FakeIPFS):
         holder, now = self.holders[peer], trio.current_time()
         await holder.reach(timeout_s)
         holder.calls.append(method)
-        is_private = method in {PIN_TRACKER_STATUSES, PIN_TRACKER_VERIFY}
+        is_private = method in {PIN_TRACKER_STATUSES, PIN_TRACKER_VERIFY, OFFER}
         with self.missing.recording(peer, method):
             if is_private and holder.is_go:
                 raise RemoteError(f"rpc: can't find method {method.method}", ErrorType.SERVER)
         if method == PIN_TRACKER_VERIFY:
             return VERIFY_REPLY.encode(await verify(holder, VERIFY_REQUEST.decode(argument)))
+        if method == OFFER:
+            return await holder.answer_offer()
         if method == REPO_STAT:
             return encode_repo_stat(
                 RepoStat(size_bytes=int(1000 * now / holder.fetch_s), max_bytes=1)
@@ -240,8 +254,8 @@ class Cluster(FakeIPFS):
     async def stream(self, peer: PeerID, _method: ServiceID, blocks, *, timeout_s: float):
         holder, batch = self.holders[peer], []
         await holder.reach(timeout_s)
-        if holder.is_full:
-            raise RemoteError("no space left on device", ErrorType(0))
+        if holder.is_full or holder.stream_error:
+            raise RemoteError(holder.stream_error or "no space left on device", ErrorType(0))
         if holder.resets:
             holder.resets -= 1
             raise CallOutcomeUnknown("stream reset")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest.mock import AsyncMock
+
 import pytest
 import trio
 
@@ -9,7 +11,7 @@ from node.blocks.admission import Admission, Offer, admit_blocks
 from node.errors import Cause
 from node.ipfs.headroom import Headroom, NoRoom
 from node.rpc.causes import causes_in
-from pinstate.pin import Pin
+from pinstate.pin import Pin, PinMode
 from tests.support.node.healing_rig import Kubo, Members, daemon_of
 from tests.support.node.sized_dags import file_of, leaf_of
 
@@ -126,3 +128,25 @@ async def test_refusal_tells_the_sender_whether_to_wait_for_a_collection(
         await member.offer()
 
     assert is_coming == (Cause.COLLECTING in causes_in(str(refusal.value)))
+
+
+@pytest.mark.parametrize("end", ["pin", "silence", "age"])
+async def test_upload_waits_without_a_collection_until_its_rival_has_ended(
+    autojump_clock, end
+) -> None:
+    member, requests = Member(7000), []
+    member.ipfs.room_requests.asked.listen(requests.append)
+    member.ipfs.pinned_among = AsyncMock(return_value={})
+    await member.admission._answer(None, Offer(cid=A.cid, size_bytes=2000))
+
+    with pytest.raises(NoRoom) as refusal:
+        await member.offer()
+    assert (Cause.NO_ROOM | Cause.PROMISED, []) == (causes_in(str(refusal.value)), requests)
+
+    await trio.sleep({"pin": 0, "silence": 11, "age": 31}[end])
+    if end == "pin":
+        member.ipfs.pinned_among.return_value = {A.cid: PinMode.RECURSIVE}
+    if end == "age":
+        member.headroom.note_push()
+    assert (await member.offer()).wants_push
+    assert (await member.offer()).wants_push  # An upload is not its own rival.

@@ -1,0 +1,90 @@
+"""What an upload makes of the answers to its offers."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+
+from node.blocks import upload_content
+from node.blocks.admission import OFFER
+from node.content.transfer.delivery import TooFewCopies
+from node.ipfs.headroom import NO_ROOM
+from node.ipfs.pin_gate import COLLECTING
+from pinstate.cid import raw_sha256_cid
+from pinstate.pin import Pin
+from tests.support.node.cluster_fakes import OTHER, THIRD
+from tests.support.node.upload_fakes import Cluster, Holder
+
+pytestmark = pytest.mark.usefixtures("autojump_clock")
+
+
+@pytest.fixture
+def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    """The three fake blocks stand for large content. The third member is down."""
+    monkeypatch.setattr(upload_content, "BATCH_BYTES", 1)
+    monkeypatch.setattr(upload_content, "LARGE_BLOCK_BYTES", 1)
+    return Cluster(holders={OTHER: Holder(), THIRD: Holder(is_down=True)})
+
+
+async def store(cluster: Cluster, other: Holder, least: int = -1, most: int = -1) -> None:
+    cluster.holders[OTHER] = other
+    pin = Pin.of(raw_sha256_cid(b"root"), replication_factor_min=least, replication_factor_max=most)
+    await cluster.content().uploads.store([pin.cid], pin, timeout_s=10)
+
+
+@pytest.mark.parametrize("is_connected", [False, True])
+async def test_late_refusal_of_a_needed_holder_prevents_the_commit(cluster, is_connected) -> None:
+    with pytest.raises(TooFewCopies, match=f"other: .*{NO_ROOM}"):
+        await store(cluster, Holder(is_connected=is_connected, offer_s=2, offer_errors=[NO_ROOM]))
+
+    assert ([], set()) == (cluster.consensus.committed, cluster.holders[OTHER].blocks)
+
+
+@pytest.mark.parametrize("fault", [{"offer_errors": [NO_ROOM] * 9}, {"is_hanging": True}])
+async def test_spare_holder_that_refuses_or_hangs_gets_no_blocks_and_delays_nothing(
+    cluster, fault
+) -> None:
+    cluster.holders[THIRD] = Holder()
+
+    with trio.fail_after(1):
+        await store(cluster, Holder(is_connected=True, **fault))
+
+    assert {THIRD} == cluster.copies()
+
+
+@pytest.mark.parametrize("kind", [{}, {"is_go": True}, {"wants_push": True}])
+async def test_connected_holder_gets_blocks_only_if_it_asks(cluster, kind) -> None:
+    await store(cluster, holder := Holder(is_connected=True, fetch_s=0.1, **kind))
+
+    assert holder.wants_push == bool(holder.blocks)
+
+
+async def test_spare_holder_that_cannot_fetch_gets_the_blocks_after_its_answer(cluster) -> None:
+    await store(cluster, Holder(offer_s=1), 1, 3)
+
+    assert {OTHER} == cluster.copies()
+
+
+@pytest.mark.parametrize("reason", [COLLECTING, "until other uploads have ended"])
+async def test_offer_is_repeated_while_room_may_come(cluster, reason) -> None:
+    cluster.gate.upload_wait_s = 300
+
+    await store(cluster, Holder(offer_errors=[f"{NO_ROOM} {reason}"] * 3))
+
+    assert {OTHER} == cluster.copies()
+
+
+async def test_content_that_overflows_its_holder_is_sent_only_twice(cluster) -> None:
+    cluster.gate.upload_wait_s = 300
+
+    with pytest.raises(TooFewCopies):
+        await store(cluster, holder := Holder(stream_error=f"{NO_ROOM}; {COLLECTING}"))
+
+    assert (2, []) == (holder.calls.count(OFFER), cluster.consensus.committed)
+
+
+@pytest.mark.parametrize("refusal", [{"offer_errors": [NO_ROOM]}, {"stream_error": NO_ROOM}])
+async def test_full_holder_of_a_copy_heals_it_by_a_verification(cluster, refusal) -> None:
+    await store(cluster, holder := Holder(had_pin=True, **refusal))
+
+    assert 1 == holder.verifications
