@@ -14,7 +14,7 @@ from tests.system.content_chaos.hard_pins import HardPins
 from tests.system.content_chaos.journal import Journal
 from tests.system.content_chaos.last_copies import EVERYWHERE
 from tests.system.content_chaos.machines import Machine
-from tests.system.content_chaos.managed_machines import ManagedMachines
+from tests.system.content_chaos.managed_machines import ManagedMachine, ManagedMachines
 from tests.system.content_chaos.managed_workload import ManagedWorkload
 from tests.system.content_chaos.nemesis import SPACE_TAKEN, Nemesis
 from tests.system.content_chaos.observer import Check, Observer
@@ -61,11 +61,7 @@ class Recovery:
         self._need("drains", lambda: [] if self._workload.cancel_drains() else ["one is not over"])
         self._need("the last removals", self._workload.remove_temporary)
         smallest, *_, largest = self._machines.all
-        smallest.disk.take(space_rules.FLOOR_BYTES // 3)
-        self._journal.write(SPACE_TAKEN, str(smallest))
-        self._observer.sleep(_SHORTAGE_S)
-        self._need("beside one full member", partial(self._upload, largest), _UPLOAD_S)
-        self._observer.sleep(_SHORTAGE_S)
+        self._need("the last shortage", partial(self._miss_upload, smallest, largest), _UPLOAD_S)
         self._nemesis.restore_space(smallest)
 
     def check_uploads(self) -> None:
@@ -89,6 +85,17 @@ class Recovery:
             )
         self._journal.note(f"{len(self._workload.refused)} uploads were refused")
         verdict.errors += self._errors + space_rules.unmet(met)
+
+    def _miss_upload(self, victim: ManagedMachine, asked: Machine) -> list[str]:
+        """Upload while ``victim`` is below its floor. If it collects enough garbage, this must be repeated."""
+        victim.disk.take(space_rules.FLOOR_BYTES // 3)
+        self._journal.write(SPACE_TAKEN, str(victim))
+        self._observer.sleep(_SHORTAGE_S)
+        if problems := self._upload(asked):
+            return problems
+        self._observer.sleep(_SHORTAGE_S)
+        has_copy = self._workload.acknowledged[-1].root in victim.pins()
+        return [f"{victim} stores an upload although it was below its floor"] if has_copy else []
 
     def _upload(self, asked: Machine) -> list[str]:
         file = large_file(self._dice, _FILE_MIB, EVERYWHERE)
