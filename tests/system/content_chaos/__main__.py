@@ -35,7 +35,7 @@ _SHOWN_PROBLEMS: Final = 10
 _WORK: Final = (
     *("upload", "second upload", "new factor", "new holders", "drain", "drain under faults"),
     *("cluster's collection", "Kubo's collection", "rebalance"),
-    *("version", "temporary upload", "oversized upload", "removal of a pin", "last upload"),
+    *("version", "temporary upload", "oversized upload", "removal of a pin", "scripted upload"),
 )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import random
 import time
 from collections import Counter
@@ -24,6 +25,10 @@ from tests.system.content_chaos.verdict import Verdict
 
 _FILE_MIB: Final = 3
 """From 2 MiB, a holder fetches an upload itself."""
+_FILLING_FILES: Final = 16
+_FILLING_MIB: Final = 7
+"""Together, these files exceed the lowest limit and the smallest disk, but fit on two members."""
+_FILLING_LIFE_S: Final = 30.0
 _SHORTAGE_S: Final = 5.0
 _UPLOAD_S: Final = 90.0
 """A member that has room must accept an upload within this time. Its metrics may be 30 s old."""
@@ -54,6 +59,15 @@ class Recovery:
         self._workload.links |= pins.links
         self._workload.acknowledged += pins.uploads
         self._need("unusual DAGs", self._observer.unsettled)
+
+    def fill(self) -> None:
+        """Fill the smaller members with temporary pins. Under faults, few large uploads succeed."""
+        for _ in range(_FILLING_FILES):
+            upload = partial(self._upload, self._machines.all[-1], _FILLING_MIB, _FILLING_LIFE_S)
+            self._need("filling", upload, _UPLOAD_S)
+        for machine in self._machines.all:
+            samples, file_bytes = machine.disk.histories[-1], _FILLING_MIB * space_rules.MIB
+            self._errors += space_rules.passed_limit(str(machine), samples, file_bytes)
 
     def make_room(self) -> None:
         """End all shortages. One member misses a pin in a last one, so the cluster has to recover."""
@@ -97,9 +111,11 @@ class Recovery:
         has_copy = self._workload.acknowledged[-1].root in victim.pins()
         return [f"{victim} stores an upload although it was below its floor"] if has_copy else []
 
-    def _upload(self, asked: Machine) -> list[str]:
-        file = large_file(self._dice, _FILE_MIB, EVERYWHERE)
-        is_done = self._workload.offer("last upload", file, asked)
+    def _upload(
+        self, asked: Machine, mebibytes: int = _FILE_MIB, life_s: float = math.inf
+    ) -> list[str]:
+        file = large_file(self._dice, mebibytes, EVERYWHERE)
+        is_done = self._workload.offer("scripted upload", file, asked, life_s)
         return [] if is_done else [f"{asked} accepts no upload"]
 
     def _pins_of_refused_uploads(self) -> list[str]:

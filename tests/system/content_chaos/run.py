@@ -65,6 +65,7 @@ def _run_managed(plan: Plan, machines: ManagedMachines, journal: Journal) -> Ver
     recovery = Recovery(plan, machines, workload, nemesis, journal)
     if plan.is_hard:
         recovery.add_unusual_pins()
+    recovery.fill()
     _run_clients_and_faults(plan, workload, nemesis)
     recovery.make_room()
     if has_settled := _settle(plan, machines, workload, nemesis, journal):

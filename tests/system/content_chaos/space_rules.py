@@ -55,6 +55,14 @@ def breaches(name: str, samples: Iterable[Sample]) -> list[str]:
     return [f"{worst.new_bytes / 1e6:.1f} MB of new blocks left {left}, below half of the floor"]
 
 
+def passed_limit(name: str, samples: Iterable[Sample], file_bytes: int) -> list[str]:
+    """Judge a member that only got copies of ``file_bytes``. It may finish the one that reaches its limit."""
+    over_bytes = max(sample.content_bytes - sample.limit_bytes for sample in samples)
+    if over_bytes <= file_bytes:
+        return []
+    return [f"{name} began copies at its limit, and passed it by {over_bytes / 1e6:.1f} MB"]
+
+
 def least_left_bytes(samples: Iterable[Sample]) -> float:
     """Return the least free space that content has left."""
     return min((s.free_bytes for s in samples if s.new_bytes > _EXCUSED_BYTES), default=math.inf)

@@ -374,6 +374,11 @@ def test_only_new_content_below_half_of_the_floor_is_a_breach() -> None:
     assert 1 == len(space_rules.breaches("a", [sample(90), sample(31, new_mib=3), sample(90)]))
 
 
+def test_member_may_pass_its_limit_by_one_copy() -> None:
+    assert [] == space_rules.passed_limit("a", [sample(90, content_mib=207)], 7 * MIB)
+    assert space_rules.passed_limit("a", [sample(90, content_mib=208), sample(90)], 7 * MIB)
+
+
 def test_member_gets_time_to_notice_only_if_the_other_program_passed_half_of_the_floor() -> None:
     assert 100 == space_rules.blamed_from(100, 32 * MIB)
     assert 102 == space_rules.blamed_from(100, 31 * MIB)
