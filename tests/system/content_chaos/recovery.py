@@ -10,6 +10,8 @@ from functools import cache, partial
 from itertools import chain
 from typing import Final
 
+from node.limits import UPLOAD_IN_DOUBT_S
+from pinstate.cid import cid_text
 from tests.system.content_chaos import space_rules
 from tests.system.content_chaos.hard_pins import HardPins
 from tests.system.content_chaos.journal import Journal
@@ -74,6 +76,8 @@ class Recovery:
         self._need("the end of the faults", self._nemesis.unfinished_faults)
         self._need("drains", lambda: [] if self._workload.cancel_drains() else ["one is not over"])
         self._need("the last removals", self._workload.remove_temporary)
+        self._need("refused uploads", self._pins_of_refused_uploads, _UPLOAD_S)
+        self._need("interrupted uploads", self._stray_pins, UPLOAD_IN_DOUBT_S + _UPLOAD_S)
         smallest, *_, largest = self._machines.all
         self._need("the last shortage", partial(self._miss_upload, smallest, largest), _UPLOAD_S)
         self._nemesis.restore_space(smallest)
@@ -82,7 +86,7 @@ class Recovery:
         """Call this after the wait for all copies, because an upload could wake a member that is stuck."""
         for machine in self._machines.all:
             self._need("with room", partial(self._upload, machine), _UPLOAD_S)
-        self._need("refused uploads", self._pins_of_refused_uploads)
+        self._need("refused uploads", self._pins_of_refused_uploads, _UPLOAD_S)
 
     def add_to(self, verdict: Verdict) -> None:
         met: Counter[str] = Counter()
@@ -130,6 +134,16 @@ class Recovery:
                 machine.pins() - pinset.keys(),
                 cache(partial(machine.read, length=space_rules.HEAD_BYTES)),
             )
+        ]
+
+    def _stray_pins(self) -> list[str]:
+        """A member keeps an interrupted upload while its commit may still arrive. That room is not free yet."""
+        self._workload.remove_temporary()
+        pinset = self._machines.pinset()
+        return [
+            f"the Kubo of {machine} pins {cid_text(root)}, which the pinset lacks"
+            for machine in self._machines.living()
+            for root in machine.pins() - pinset.keys()
         ]
 
     def _need(self, step: str, check: Check, within_s: float = 0) -> None:
