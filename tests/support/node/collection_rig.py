@@ -135,6 +135,11 @@ class Member:
         self.space = SimpleNamespace(repo_stat=self.ipfs.repo_stat, totals=None)
         self.tracker, self.directory = Tracker(self.consensus), _Directory(own=peer, go=go)
         self.client, self.monitor = RpcClient(swarm.host(peer)), cluster_fakes.MetricStore()
+        self.owned_pins = SimpleNamespace(
+            has_ever_unpinned=trio.lowlevel.checkpoint,
+            is_recorded=self.sizes.__contains__,
+            histories=SimpleNamespace(sizes=SimpleNamespace(among=lambda _cids: self.sizes)),
+        )
         self.content = cluster_fakes.Member(
             self.consensus,
             monitor=self.monitor,
@@ -145,11 +150,7 @@ class Member:
         ).content(
             settings={"gc_watermark": watermark},
             space=self.space,
-            owned_pins=SimpleNamespace(
-                has_ever_unpinned=trio.lowlevel.checkpoint,
-                is_recorded=self.sizes.__contains__,
-                histories=SimpleNamespace(sizes=SimpleNamespace(among=lambda _cids: self.sizes)),
-            ),
+            owned_pins=self.owned_pins,
         )
         services = ContentServices(self.tracker, self.ipfs, self.directory, self.ipfs)
         methods, streams = services.methods(), services.streams()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import trio
@@ -164,6 +164,28 @@ async def test_start_delays_a_needed_collection_after_a_possible_move_or_go_uplo
         assert cluster.own.ipfs.room_requests.ask(100)
 
         assert [not waits, True] == [await goes(cluster.own, cid, s) for s in (QUIET_S - 1, 2)]
+
+
+@pytest.mark.parametrize("has_moved", [True, False])
+async def test_restart_does_not_shorten_the_wait_after_a_move(
+    autojump_clock, tmp_path, has_moved
+) -> None:
+    async with collecting(watermark=None, is_managed=True) as cluster:
+        own = cluster.own
+        own.content.collector.marker, own.space.totals = tmp_path / "m", SizeTotals(0, 0, 0, 0)
+        cid = await store(own, 100, is_pinned=True)
+        await trio.sleep(1)
+        if has_moved:
+            await unpin(own, cid, is_moved=True)
+
+    async with collecting(watermark=None, is_managed=True) as cluster:
+        own = cluster.own
+        own.content.collector.marker, own.space.totals = tmp_path / "m", SizeTotals(0, 0, 0, 0)
+        own.owned_pins.has_ever_unpinned = AsyncMock(return_value=True)
+        cid = await store(own, 100)
+        assert own.ipfs.room_requests.ask(100)
+
+        assert [not has_moved, True] == [await goes(own, cid, s) for s in (QUIET_S - 1, 2)]
 
 
 async def test_request_is_refused_and_expires_while_a_pin_has_no_copy(autojump_clock) -> None:
