@@ -150,3 +150,14 @@ async def test_upload_waits_without_a_collection_until_its_rival_has_ended(
         member.headroom.note_push()
     assert (await member.offer()).wants_push
     assert (await member.offer()).wants_push  # An upload is not its own rival.
+
+
+@pytest.mark.parametrize("may_collect", [True, False])
+async def test_offer_asks_for_a_collection_only_if_it_may(autojump_clock, may_collect) -> None:
+    member, requests = Member(0), []
+    member.ipfs.room_requests.asked.listen(requests.append)
+
+    with pytest.raises(NoRoom):
+        await member.admission._answer(None, Offer(cid=FILE.cid, may_collect=may_collect))
+
+    assert may_collect == bool(requests)

@@ -86,3 +86,13 @@ async def test_upload_that_the_floor_ends_names_this_member(autojump_clock) -> N
     with pytest.raises(NoRoom, match=f"^a: {NO_ROOM}"):
         async with cluster.room.uploading():
             cluster.ipfs.headroom.check_write()
+
+
+@pytest.mark.parametrize("named", ["", "a"])
+async def test_pin_that_may_be_an_undo_asks_for_no_collection(autojump_clock, named) -> None:
+    cluster, requests = Cluster(above_floor=0, a=NO_ROOM), []
+    cluster.ipfs.room_requests.asked.listen(requests.append)
+
+    found = await cluster.room.stocked_members(EVERYWHERE.cid, {PEERS[n].multihash for n in named})
+
+    assert (set(), not named) == (found, bool(requests))
