@@ -226,7 +226,12 @@ class Uploads:
         is_safe_here = is_local and self._owned_pins is not None
         async with AsyncExitStack() as kept:
             expected = amend(pin, self._pins.find(pin.cid)) if amend else pin
-            sent = await self._keep_and_send(kept, expected, upload, is_local=is_local)
+            try:
+                sent = await self._keep_and_send(kept, expected, upload, is_local=is_local)
+            except (trio.Cancelled, BaseExceptionGroup):
+                # No commit was tried. If ``keep`` saw this error, it would hold the room for minutes.
+                await kept.aclose()
+                raise
             pin = pin.replace(allocations=sent.allocations, user_allocations=sent.user_allocations)
             stored = self._pins.find(pin.cid)
             # The blocks that were just sent may have made their holders full.

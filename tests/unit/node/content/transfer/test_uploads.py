@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import asynccontextmanager
 from functools import partial
 from unittest.mock import AsyncMock
 
@@ -697,3 +698,24 @@ async def test_upload_without_a_pin_replaces_a_removed_holder(cluster, autojump_
 async def test_upload_without_a_pin_fails_if_its_named_holder_is_removed(cluster, autojump_clock):
     with pytest.RaisesGroup(pytest.RaisesExc(CannotAllocate, match="not a member")):
         await store_unpinned_during_a_removal(cluster, OTHER)
+
+
+@pytest.mark.parametrize("is_committed", [False, True])
+async def test_cancelled_upload_is_in_doubt_only_from_its_commit_on(
+    cluster: Cluster, autojump_clock: object, is_committed: bool
+) -> None:
+    released = []
+
+    @asynccontextmanager
+    async def keep(*_):
+        yield
+        released.append(ROOT)
+
+    cluster.keep, cluster.holders[OTHER].block_s = keep, 0 if is_committed else 10
+
+    with trio.move_on_after(1) as upload:
+        after_commit(cluster, upload.cancel)
+        await store(cluster, 1, OTHER)
+
+    assert upload.cancelled_caught
+    assert released == ([] if is_committed else [ROOT])
