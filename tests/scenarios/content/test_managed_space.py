@@ -19,7 +19,7 @@ from tests.simulation.content.journal import LEAF_BYTES
 from tests.simulation.content.machine import Machine
 from tests.simulation.content.room_watch import give_room, leave_room, room_of
 from tests.simulation.content.space_checks import usage_of
-from tests.simulation.content.stage import File, scenario
+from tests.simulation.content.stage import File, options_for, scenario
 from tests.support.kubo.blocks import multipart
 from tests.support.long_cases import first_in_ci
 from tests.support.node.cars import car
@@ -30,9 +30,9 @@ _OVERSIZED = 40
 """A file with this many large leaves is larger than the floor."""
 
 
-async def upload(taker: Machine, file: File) -> Reply:
+async def upload(taker: Machine, file: File, options: str = "replication=-1") -> Reply:
     body = multipart(car(file.cid, *map(Block._make, file.blocks.items())))
-    return await taker.request("POST /add?format=car&replication=-1", body)
+    return await taker.request(f"POST /add?format=car&{options}", body)
 
 
 async def pin_everywhere(asked: Machine, file: File, *, provider: Machine) -> None:
@@ -214,3 +214,43 @@ async def test_member_that_gets_room_fetches_only_what_fits(cluster: Cluster, bo
     give_room(full)
     await trio.sleep(20)
     assert {"pinned"} == {await status_on(full, file) for file in files}
+
+
+@managed()
+async def test_upload_that_fills_both_holders_succeeds_and_its_removal_can_be_undone(
+    cluster: Cluster,
+) -> None:
+    (asked, _), file = cluster.machines, File("filling", large_leaves=10)
+    for machine in cluster.machines:
+        leave_room(machine, 10 * LEAF_BYTES, "limit")
+    await trio.sleep(METRICS_S)
+
+    reply = await upload(asked, file, "replication=2")
+    assert reply.is_success, reply
+    assert (await asked.request(f"DELETE /pins/{file.text}")).is_success
+    await trio.sleep(METRICS_S)
+    assert all(room_of(machine) < 0 and not machine.kubo.pins for machine in cluster.machines)
+
+    reply = await asked.request(f"POST /pins/{file.text}?replication=2")
+    await trio.sleep(5)
+
+    assert reply.is_success, reply
+    for machine in cluster.machines:
+        assert (True, "pinned") == (file.is_on(machine), await status_on(machine, file))
+
+
+@pytest.mark.long
+@managed()
+async def test_member_that_passes_uploads_on_collects_them_above_its_limit(cluster: Cluster):
+    """A collection waits a minute for moved copies, and keeps the copies of that minute."""
+    holder, taker = cluster.machines
+    await crowd(taker, 6, "limit")
+    rooms = []
+
+    for number in range(12):
+        reply = await upload(taker, File(str(number), large_leaves=3), options_for(holder))
+        assert reply.is_success, reply
+        rooms.append(room_of(taker) // LEAF_BYTES)
+        await trio.sleep(30)
+
+    assert min(rooms) >= -13, rooms  # That is the size of the four uploads of two minutes.

@@ -40,7 +40,12 @@ class Reply:
 
 
 async def send_request(
-    app: ASGIApp, line: str, body: bytes, piece_bytes: int = sys.maxsize
+    app: ASGIApp,
+    line: str,
+    body: bytes,
+    piece_bytes: int = sys.maxsize,
+    *,
+    has_length: bool = False,
 ) -> Reply:
     """Return the response to ``line``, such as ``GET /pins?local=true``."""
     method, target = line.split()
@@ -71,5 +76,7 @@ async def send_request(
         "query_string": query.encode(),
         "headers": [(b"host", b"localhost"), (b"content-type", content_type.encode())],
     }
+    if has_length:
+        scope["headers"].append((b"content-length", b"%d" % len(body)))
     await app(scope, receive, send)
     return reply

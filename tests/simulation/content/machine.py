@@ -164,10 +164,13 @@ class Process:
         async def serve() -> None:
             nonlocal reply
             REQUEST.set(line)
-            piece_bytes = LEAF_BYTES if self.machine.is_managed else sys.maxsize
+            is_managed = self.machine.is_managed
+            piece_bytes = LEAF_BYTES if is_managed else sys.maxsize
             try:
                 with trio.move_on_after(leaves_after_s):
-                    reply = await send_request(self._apps[api], line, body, piece_bytes)
+                    reply = await send_request(
+                        self._apps[api], line, body, piece_bytes, has_length=is_managed
+                    )
             finally:
                 ended.set()
 

@@ -48,6 +48,8 @@ class ManagedPhase(CalmPhase):
         """Clear the leftovers, which may have the blocks that a step expects a member to lack."""
         for machine in self._cluster.python_machines:
             await upkeep.clear_leftovers(self._cluster, machine)
+        for cid in (*BIG_FILES, *VERSIONS):  # The steps remove these pins, and make others.
+            self._cluster.groups_before_outage.pop(cid, None)
 
     async def _play_step(self, step: str) -> None:
         await self._remove_all([*BIG_FILES, *VERSIONS])
@@ -156,11 +158,7 @@ class ManagedPhase(CalmPhase):
 
     async def _upload_after_collection(self) -> None:
         taker = self._rng.choice([self._crowded, self._roomy])
-        may_reach_floor = taker is self._crowded and self._bound == "disk" and room_of(taker) > 0
         reply = await self._upload_to(_MEDIUM, taker, *self._cluster.machines)
-        if may_reach_floor and not reply.is_success:
-            # No collection runs during an import, so the floor ends it. The user repeats it once.
-            reply = await self._upload_to(_MEDIUM, taker, *self._cluster.machines)
         self._journal.check(reply.is_success, GARBAGE, f"{taker} answers {reply}")
 
     async def await_room(self) -> None:
