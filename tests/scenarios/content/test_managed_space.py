@@ -241,16 +241,28 @@ async def test_upload_that_fills_both_holders_succeeds_and_its_removal_can_be_un
 
 @pytest.mark.long
 @managed()
-async def test_member_that_passes_uploads_on_collects_them_above_its_limit(cluster: Cluster):
-    """A collection waits a minute for moved copies, and keeps the copies of that minute."""
+async def test_member_that_passes_uploads_on_stays_near_its_limit(cluster: Cluster) -> None:
     holder, taker = cluster.machines
     await crowd(taker, 6, "limit")
     rooms = []
 
     for number in range(12):
-        reply = await upload(taker, File(str(number), large_leaves=3), options_for(holder))
+        file = File(str(number), large_leaves=3)
+        reply = await upload(taker, file, options_for(holder))
         assert reply.is_success, reply
-        rooms.append(room_of(taker) // LEAF_BYTES)
-        await trio.sleep(30)
+        rooms.append(room_of(taker))
+        await trio.sleep(2)
 
-    assert min(rooms) >= -13, rooms  # That is the size of the four uploads of two minutes.
+    assert min(rooms) >= -taker.kubo.limit_bytes / 10 - sum(map(len, file.blocks.values())), rooms
+
+
+@pytest.mark.long
+@managed()
+async def test_import_waits_for_the_room_of_garbage_above_the_floor(cluster: Cluster) -> None:
+    _, taker = cluster.machines
+    taker.kubo.add_blocks(File("garbage", large_leaves=8).blocks)
+    await crowd(taker, 2, "disk")
+
+    reply = await upload(taker, File("new", large_leaves=8))
+
+    assert reply.is_success, reply

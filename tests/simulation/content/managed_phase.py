@@ -254,3 +254,15 @@ class ManagedPhase(CalmPhase):
                 await self._expect_copy(root, 0, ARRIVES)
         count = kubo.calls["repo/gc"] - collections
         self._journal.check(not count, RESTS, f"{crowded} has collected {count} times")
+
+    async def spare_holder(self) -> None:
+        """Upload a file for everywhere that is too large for a third member. Two copies are enough."""
+        if len(self._cluster.machines) < 3:
+            return
+        await self._store(_SMALL, self._crowded)
+        await self._leave(self._rng.choice([0, 8, 20]))
+        began_at = trio.current_time()
+        reply = await self._upload_to(_OVERSIZED, self._roomy)
+        self._journal.check(reply.is_success, ARRIVES, f"{self._roomy} answers {reply}")
+        await trio.sleep(START_S)
+        self._check_unfetched(_OVERSIZED, began_at)

@@ -74,6 +74,7 @@ MANAGED_STEPS = (
     "move_versions",
     "lose_room",
     "churn",
+    "spare_holder",
 )
 """Methods of ``ManagedPhase``."""
 
