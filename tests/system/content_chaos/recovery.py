@@ -11,7 +11,7 @@ from itertools import chain
 from typing import Final
 
 from node.limits import UPLOAD_IN_DOUBT_S
-from pinstate.cid import cid_text
+from pinstate.cid import cid_text, parse_cid
 from tests.system.content_chaos import space_rules
 from tests.system.content_chaos.hard_pins import HardPins
 from tests.system.content_chaos.journal import Journal
@@ -25,6 +25,8 @@ from tests.system.content_chaos.plan import Plan
 from tests.system.content_chaos.uploads import large_file
 from tests.system.content_chaos.verdict import Verdict
 
+_EMPTY_FOLDER: Final = parse_cid("QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn")
+"""``ipfs init`` pins it."""
 _FILE_MIB: Final = 3
 """From 2 MiB, a holder fetches an upload itself."""
 _FILLING_FILES: Final = 16
@@ -143,7 +145,7 @@ class Recovery:
         return [
             f"the Kubo of {machine} pins {cid_text(root)}, which the pinset lacks"
             for machine in self._machines.living()
-            for root in machine.pins() - pinset.keys()
+            for root in machine.pins() - pinset.keys() - {_EMPTY_FOLDER}
         ]
 
     def _need(self, step: str, check: Check, within_s: float = 0) -> None:
