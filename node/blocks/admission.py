@@ -30,7 +30,7 @@ from node.ipfs.commands import suppress_unless_outage
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.headroom import NO_ROOM, TIGHT_BYTES, NoRoom
 from node.ipfs.integrity import stated_bytes
-from node.ipfs.pin_gate import COLLECTING
+from node.ipfs.pin_gate import COLLECTING, Leavings
 from node.rpc.codecs import message
 from node.rpc.peer_report import MAX_BYTES
 from node.rpc.remote_method import Method, RemoteMethod
@@ -219,6 +219,7 @@ class Admission:
         self._headroom.forget_waiting(cid)
 
     def _note_cut(self, cid: bytes, room_bytes: float) -> None:
+        self._ipfs.gate.leavings |= Leavings.FAILED_UPLOAD  # Its collection needs no pause.
         # Another program, or other content, may have taken the room. So the first cut causes no pause.
         earlier = self._cuts.pop(cid, None)
         pause_s = _CUT_PAUSES.after(earlier.pause_s) if earlier else 0

@@ -93,6 +93,7 @@ async def test_fetch_that_the_floor_ends_twice_needs_more_room_or_a_pause(
         member.set_room(7000)
         assert not await member.fetches(fills_disk=True)
     assert 2 == member.attempts
+    assert member.ipfs.gate.leavings
 
     member.set_room(room)
     await trio.sleep(pause_s)

@@ -15,8 +15,6 @@ from pinstate.pin import Pin
 from tests.support.node.cluster_fakes import OTHER, THIRD
 from tests.support.node.upload_fakes import Cluster, Holder
 
-pytestmark = pytest.mark.usefixtures("autojump_clock")
-
 
 @pytest.fixture
 def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
@@ -33,7 +31,9 @@ async def store(cluster: Cluster, other: Holder, least: int = -1, most: int = -1
 
 
 @pytest.mark.parametrize("is_connected", [False, True])
-async def test_late_refusal_of_a_needed_holder_prevents_the_commit(cluster, is_connected) -> None:
+async def test_late_refusal_of_a_needed_holder_prevents_the_commit(
+    cluster, autojump_clock, is_connected
+) -> None:
     with pytest.raises(TooFewCopies, match=f"other: .*{NO_ROOM}"):
         await store(cluster, Holder(is_connected=is_connected, offer_s=2, offer_errors=[NO_ROOM]))
 
@@ -42,7 +42,7 @@ async def test_late_refusal_of_a_needed_holder_prevents_the_commit(cluster, is_c
 
 @pytest.mark.parametrize("fault", [{"offer_errors": [NO_ROOM] * 9}, {"is_hanging": True}])
 async def test_spare_holder_that_refuses_or_hangs_gets_no_blocks_and_delays_nothing(
-    cluster, fault
+    cluster, autojump_clock, fault
 ) -> None:
     cluster.holders[THIRD] = Holder()
 
@@ -53,20 +53,25 @@ async def test_spare_holder_that_refuses_or_hangs_gets_no_blocks_and_delays_noth
 
 
 @pytest.mark.parametrize("kind", [{}, {"is_go": True}, {"wants_push": True}])
-async def test_connected_holder_gets_blocks_only_if_it_asks(cluster, kind) -> None:
+async def test_connected_holder_gets_blocks_only_if_it_asks(cluster, autojump_clock, kind) -> None:
     await store(cluster, holder := Holder(is_connected=True, fetch_s=0.1, **kind))
 
     assert holder.wants_push == bool(holder.blocks)
 
 
-async def test_spare_holder_that_cannot_fetch_gets_the_blocks_after_its_answer(cluster) -> None:
+async def test_spare_holder_that_cannot_fetch_gets_the_blocks_before_the_commit(
+    cluster, autojump_clock
+) -> None:
+    log, copies = cluster.consensus._log, []
+    cluster.consensus._log = lambda *entry: (copies.append(cluster.copies()), log(*entry))
+
     await store(cluster, Holder(offer_s=1), 1, 3)
 
-    assert {OTHER} == cluster.copies()
+    assert [{OTHER}] == copies
 
 
 @pytest.mark.parametrize("reason", [COLLECTING, "until other uploads have ended"])
-async def test_offer_is_repeated_while_room_may_come(cluster, reason) -> None:
+async def test_offer_is_repeated_while_room_may_come(cluster, autojump_clock, reason) -> None:
     cluster.gate.upload_wait_s = 300
 
     await store(cluster, Holder(offer_errors=[f"{NO_ROOM} {reason}"] * 3))
@@ -74,7 +79,9 @@ async def test_offer_is_repeated_while_room_may_come(cluster, reason) -> None:
     assert {OTHER} == cluster.copies()
 
 
-async def test_content_that_overflows_its_holder_is_sent_only_twice(cluster) -> None:
+async def test_content_that_overflows_its_holder_is_sent_only_twice(
+    cluster, autojump_clock
+) -> None:
     cluster.gate.upload_wait_s = 300
 
     with pytest.raises(TooFewCopies):
@@ -84,7 +91,9 @@ async def test_content_that_overflows_its_holder_is_sent_only_twice(cluster) -> 
 
 
 @pytest.mark.parametrize("refusal", [{"offer_errors": [NO_ROOM]}, {"stream_error": NO_ROOM}])
-async def test_full_holder_of_a_copy_heals_it_by_a_verification(cluster, refusal) -> None:
+async def test_full_holder_of_a_copy_heals_it_by_a_verification(
+    cluster, autojump_clock, refusal
+) -> None:
     await store(cluster, holder := Holder(had_pin=True, **refusal))
 
     assert 1 == holder.verifications
