@@ -240,9 +240,8 @@ class Admission:
             return 0
         if size_bytes is None:
             return None
-        if await ipfs.absent_among(
-            [pin.cid]
-        ):  # A long backlog must not cost the members a call each.
+        if await ipfs.absent_among([pin.cid]):
+            # This member is full. A count would only cost the other members a call for each waiting pin.
             return least_bytes
         size_bytes = await self._lacking_bytes(pin)
         return size_bytes and max(size_bytes, least_bytes)

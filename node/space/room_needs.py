@@ -67,9 +67,8 @@ class RoomNeeds:
     def garbage_bytes(self) -> float:
         """Return the most that a collection could free."""
         size_bytes, totals = self._headroom.size_bytes, self._space.totals
-        self._kept_bytes = min(
-            self._kept_bytes, size_bytes
-        )  # The operator may have removed blocks.
+        # The operator may have removed blocks.
+        self._kept_bytes = min(self._kept_bytes, size_bytes)
         largest_bytes = totals.largest_bytes if totals else 0
         most_bytes = size_bytes - max(self._kept_bytes - self._unpinned_bytes, largest_bytes)
         noise_bytes = 0 if self._unpinned_bytes else min(_NOISE_SHARE * size_bytes, MIB)

@@ -335,9 +335,8 @@ class Delivery:
             holder.active_at = None
         if failures:
             if Cause.NO_ROOM in causes_of(failures[0]) and not self.content.small:
-                if (
-                    holder.has_overflowed
-                ):  # A further collection would free only these blocks again.
+                if holder.has_overflowed:
+                    # A further collection would free only these blocks again.
                     raise GaveUp(str(failures[0]), Cause.NO_ROOM)
                 holder.has_overflowed = True
             raise failures[0]

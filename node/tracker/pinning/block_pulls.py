@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -71,6 +71,7 @@ class BlockPulls:
         self._lost: dict[bytes, bytes] = {}
         """For each pin, the first block that its latest walk found nowhere."""
         self._helped_at = -math.inf
+        self._turn = trio.Lock()
 
     @property
     def member_count(self) -> int:
@@ -118,11 +119,7 @@ class BlockPulls:
         async with aclosing(search.find(roots)) as found:
             async for blocks in found:
                 pins = {block: pin for block in blocks if (pin := self._share.wanted(block.cid))}
-                await refresh_if_tight(self._ipfs)
-                # On a full member, each pin starts again without its root, and then waits for room.
-                if not headroom.is_full:
-                    headroom.check_write()
-                    await self._ipfs.put_blocks(list(pins))
+                await self._put_roots(list(pins))
                 nodes = [b for b, pin in pins.items() if pin.max_depth and may_have_links(b.cid)]
                 if nodes and not headroom.is_tight():
                     await self._pull_below(nodes, search)
@@ -130,6 +127,16 @@ class BlockPulls:
                     on_arrival(block.cid)
                 count += len(pins)
         return count
+
+    async def _put_roots(self, blocks: Sequence[Block]) -> None:
+        """Store ``blocks``, unless the member is full. Their pins then start again, and wait for room."""
+        headroom = self._ipfs.headroom
+        # Many searches run at once. Together they could pass the floor by far, so they take turns near it.
+        async with self._turn if headroom.is_tight() else nullcontext():
+            await refresh_if_tight(self._ipfs)
+            if not headroom.is_full:
+                headroom.check_write()
+                await self._ipfs.put_blocks(blocks)
 
     async def _pull_below(self, nodes: Sequence[Block], search: BlockSearch) -> None:
         try:
