@@ -651,6 +651,15 @@ FAULTS = (
         world=_managed("refuse_upload", bounds=("limit",)),
     ),
     _fault(
+        "a holder that refused an upload gets it after the commit",
+        "content.transfer.delivery:Delivery.send_again",
+        "await self._wants_push(holder)",
+        "pass",
+        room_watch.NO_NEW_COPY,
+        first_seed=5,
+        world=_managed("spare_holder", size=3),
+    ),
+    _fault(
         "a move charges shared blocks",
         "content.replication.shared_blocks:SharedBlocks.admit",
         "copy.is_recursive and",

@@ -29,6 +29,8 @@ _WALKS_PER_UPDATE = 2
 """Before ``pin/add``, the retry of a new version looks for its root, and tries ``pin/update``."""
 _WALKS_PER_HEALING = 6
 """A verification, the search and another verification. Each may read a block twice."""
+_SMALL_DAG_BLOCKS = 17
+"""A scrub reads the root of a larger DAG twice: with the small DAGs, and in its own walk."""
 _EIO_READS = 4
 """A member repeats a read that fails with EIO, and reads another block each time."""
 _CALLS_PER_ATTEMPT = 8
@@ -91,6 +93,8 @@ class Rest:
                 walks += _WALKS_PER_UPDATE
             checks = scrubs * (is_allocated(machine, pin) and has_copy(machine, pin))
             reads.update(dict.fromkeys(blocks_of(pin), checks + retries * walks))
+            if len(blocks_of(pin)) > _SMALL_DAG_BLOCKS:
+                reads[pin.cid] += checks
             if machine in failing and pin.pin_update:  # Each attempt reads the old version's root.
                 reads[pin.pin_update] += attempts + retries
             calls += 2 * checks + len(failing) * attempts * _CALLS_PER_ATTEMPT
