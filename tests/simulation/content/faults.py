@@ -651,13 +651,21 @@ FAULTS = (
         world=_managed("refuse_upload", bounds=("limit",)),
     ),
     _fault(
-        "a holder that refused an upload gets it after the commit",
+        "a spare holder gets an upload without an offer",
         "content.transfer.delivery:Delivery.send_again",
         "await self._wants_push(holder)",
         "pass",
         room_watch.NO_NEW_COPY,
         first_seed=5,
         world=_managed("spare_holder", size=3),
+        with_=(
+            _fault(
+                "no offer",
+                "content.transfer.delivery:Delivery._supply",
+                "is_pinned and not holder.has_blocks and",
+                "False and",
+            ),
+        ),
     ),
     _fault(
         "a move charges shared blocks",
@@ -721,6 +729,7 @@ FAULTS = (
         "= kept_bytes,",
         "= 0,",
         rest.CHECK,
+        first_seed=4,
         world=_managed("churn"),
     ),
 )

@@ -62,7 +62,7 @@ class _RoomWatch:
         self._machine = machine
         self._kubo = kubo = machine.kubo
         self._journal = machine.cluster.journal
-        self._disk_bytes = kubo.max_bytes
+        self._disk_bytes = self._left_bytes = kubo.max_bytes
         self._taken_at = self._below_limit_at = -math.inf
         self._rooms: list[tuple[float, int]] = []
         kubo.on_write = self._on_write
@@ -77,6 +77,8 @@ class _RoomWatch:
         kubo, now = self._kubo, trio.current_time()
         if kubo.max_bytes < self._disk_bytes:
             self._taken_at = now
+        if kubo.max_bytes != self._disk_bytes or now < self._taken_at + _NOTICE_S:
+            self._left_bytes = kubo.max_bytes - kubo.size_bytes
         if kubo.size_bytes < kubo.limit_bytes:
             self._below_limit_at = now
         self._disk_bytes = kubo.max_bytes
@@ -92,12 +94,14 @@ class _RoomWatch:
             f"{self._machine} wrote {cid_text(cid)}",
             kubo.max_bytes - kubo.size_bytes,
         )
+        is_healing = any(map(kubo.is_recursive, roots))
+        # Healing may use a quarter of the floor, also after another program has taken most of the floor.
+        is_spared = is_healing and free_bytes >= self._left_bytes - FLOOR_BYTES / 4
         self._journal.check(
-            free_bytes >= FLOOR_BYTES / 2 or now < self._taken_at + _NOTICE_S,
+            free_bytes >= FLOOR_BYTES / 2 or is_spared or now < self._taken_at + _NOTICE_S,
             FLOOR,
             f"{deed}, and left {free_bytes} bytes",
         )
-        is_healing = any(map(kubo.is_recursive, roots))
         is_passing = REQUEST.get().startswith("POST /add")  # The upload may be for other holders.
         self._journal.check(
             is_healing or is_passing or now < self._below_limit_at + _BEGUN_S,
