@@ -61,6 +61,7 @@ def leaves_on(machine: Machine, file: File) -> int:
     return len(file.leaves.keys() & machine.kubo.blocks.keys())
 
 
+@pytest.mark.long
 @managed()
 async def test_free_space_is_the_smaller_of_limit_and_disk(cluster: Cluster) -> None:
     asked, member = cluster.machines
@@ -117,6 +118,7 @@ async def test_running_transfer_ends_at_the_floor(cluster: Cluster, way: str) ->
     assert file.cid not in full.kubo.pins
 
 
+@pytest.mark.long
 @managed()
 async def test_member_at_the_floor_votes_reads_removes_and_collects(cluster: Cluster) -> None:
     other, full = cluster.machines

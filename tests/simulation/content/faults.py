@@ -651,21 +651,12 @@ FAULTS = (
         world=_managed("refuse_upload", bounds=("limit",)),
     ),
     _fault(
-        "a spare holder gets an upload without an offer",
-        "content.transfer.delivery:Delivery.send_again",
-        "await self._wants_push(holder)",
-        "pass",
+        "a spare holder gets an upload that it has refused",
+        "content.transfer.delivery:Delivery._wants_push",
+        "raise GaveUp(reason_of(error), error.causes) from error",
+        "return True",
         room_watch.NO_NEW_COPY,
-        first_seed=5,
         world=_managed("spare_holder", size=3),
-        with_=(
-            _fault(
-                "no offer",
-                "content.transfer.delivery:Delivery._supply",
-                "is_pinned and not holder.has_blocks and",
-                "False and",
-            ),
-        ),
     ),
     _fault(
         "a move charges shared blocks",

@@ -262,7 +262,12 @@ class ManagedPhase(CalmPhase):
         await self._store(_SMALL, self._crowded)
         await self._leave(self._rng.choice([0, 8, 20]))
         began_at = trio.current_time()
+        machines = self._cluster.machines
+        # An upload waits for the answer of a spare holder only if that holder cannot fetch.
+        others = [machine for machine in machines if machine is not self._crowded]
+        self._cluster.connect_kubos(self._rng.choice([machines, others]))
         reply = await self._upload_to(_OVERSIZED, self._roomy)
+        self._cluster.connect_kubos(machines)
         self._journal.check(reply.is_success, ARRIVES, f"{self._roomy} answers {reply}")
         await trio.sleep(START_S)
         self._check_unfetched(_OVERSIZED, began_at)
