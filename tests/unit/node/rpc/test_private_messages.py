@@ -7,10 +7,12 @@ from pathlib import Path
 import pytest
 
 from keys.identity import Identity
+from node.blocks.admission import OFFER, Acceptance, Offer
 from node.consensus.conditional import _LOG_CHANGES
 from node.consensus.digests import PINSET_DIGESTS, PinsetDigests
 from node.content.counts.copy_counts import COPY_COUNTS, CopyCounts
 from node.content.members.pin_sizes import PIN_SIZE, PinSize
+from node.content.members.receivers import ABSENT_BLOCKS, POSSIBLE_ROOM, BlockCids, PossibleRoom
 from node.content.members.status_service import SETTLED, Settled
 from node.ipfs.repo_info import REPO_GC_UNLESS, PeerGarbage
 from node.peers.founder_calls import CLAIM_PLACE, REPORT_FOUNDING, Claim, Report
@@ -56,7 +58,7 @@ MEMBER = Identity(bytes(32)).peer_id
 ADDRESS = f"/ip4/127.0.0.1/tcp/9096/p2p/{MEMBER}"
 INFO = PinInfo(cid=ROOT, status=TrackerStatus.PINNED, since=1, peer=MEMBER)
 VECTORS = Path(__file__).with_name("private_messages.txt").read_text().splitlines()
-"""A line for each of ``MESSAGES``, from the encoders of commit e26ef39f. Do not regenerate them."""
+"""A line for each of ``MESSAGES``. Running members depend on these bytes, so do not regenerate them."""
 MESSAGES = [
     (PIN_TRACKER_VERIFY, "argument", VerifyRequest(pins=[(ROOT, 1.5)], wait_s=1.0, heals=False)),
     (PIN_TRACKER_VERIFY, "reply", VerifyReply(results=[("damaged", "why")])),
@@ -115,6 +117,10 @@ MESSAGES = [
     (DEMOTE_PEER, "argument", MEMBER),
     (CHECK_REMOVAL, "argument", MEMBER),
     (LOG_RM_PEER, "argument", MEMBER),
+    (OFFER, "argument", Offer(cid=ROOT, size_bytes=5, may_collect=False)),
+    (OFFER, "reply", Acceptance(wants_push=True, is_managed=True)),
+    (ABSENT_BLOCKS, "argument", BlockCids([ROOT])),
+    (POSSIBLE_ROOM, "reply", PossibleRoom(5)),
 ]
 
 

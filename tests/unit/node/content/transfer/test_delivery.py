@@ -12,6 +12,7 @@ from node.ipfs.headroom import NO_ROOM
 from node.ipfs.pin_gate import COLLECTING
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
+from raft_over_libp2p.errors import OutcomeUnknown
 from tests.support.node.cluster_fakes import OTHER, THIRD
 from tests.support.node.upload_fakes import Cluster, Holder
 
@@ -97,3 +98,15 @@ async def test_full_holder_of_a_copy_heals_it_by_a_verification(
     await store(cluster, holder := Holder(had_pin=True, **refusal))
 
     assert 1 == holder.verifications
+
+
+async def test_holder_that_has_lost_its_room_since_the_commit_gets_no_blocks(
+    cluster, autojump_clock
+) -> None:
+    log, holder = cluster.consensus._log, Holder(is_connected=True)
+    cluster.consensus._log = lambda *entry: (holder.offer_errors.append(NO_ROOM), log(*entry))
+
+    with pytest.raises(OutcomeUnknown, match=f"other: .*{NO_ROOM}"):
+        await store(cluster, holder)
+
+    assert set() == holder.blocks
