@@ -44,6 +44,7 @@ _WITHOUT_PROCEDURE = {
     "Why it is safe",
     "Time and space",
     "Many members",
+    "Room for a new copy",
     "The order of pins, and long queues",
     "Work on the whole pinset",
 }
