@@ -6,17 +6,21 @@ leader transfers leadership only when it is stopped.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
+
+import trio
 
 from keys.peer_id import PeerID
 from node.rpc.client import RpcClient
 from node.rpc.error_codes import decode_error
 from node.rpc.errors import CallNotSent, CallOutcomeUnknown, MethodMissing, RemoteError
 from node.rpc.methods import TRANSFER_LEADERSHIP
-from raft_over_libp2p.errors import ChangeConflict, OutcomeUnknown, ProposalRefused
+from raft_over_libp2p.errors import ChangeConflict, NotLeader, OutcomeUnknown, ProposalRefused
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
+
+_PAUSE_S: Final = 0.2
 
 
 class LeadershipTransfer:
@@ -29,26 +33,35 @@ class LeadershipTransfer:
     async def transfer(self, target: PeerID | None, *, timeout_s: float) -> PeerID:
         """Transfer leadership to ``target``, or to the voter with the longest log.
 
-        Returns the new leader. Does nothing if ``target`` is the leader.
+        Returns the new leader. Does nothing if ``target`` is the leader. If the leader is gone, the call
+        waits for the election. Without a ``target``, another winner is the result.
 
         Raises:
             NoLeader, NotLeader, ProposalRefused: ``target`` is definitely not the leader.
             OutcomeUnknown: ``target`` may be the leader.
 
         """
-        leader = self._consensus.leader()
-        if target == leader:
-            return leader
-        if leader == self._consensus.peer_id:
-            return await self._consensus.transfer_leadership(target, timeout_s=timeout_s)
-        return await self._ask(leader, target, timeout_s)
+        raft, deadline = self._consensus.raft, trio.current_time() + timeout_s
+        first = leader = PeerID.parse(await raft.wait_for_leader(timeout_s=timeout_s))
+        while (leader != target) if target else (leader == first):
+            try:
+                return await self._ask(leader, target, _left_s(deadline))
+            except (NotLeader, CallNotSent) as error:
+                # Followers name a stopped or restarted leader until the next election.
+                if _left_s(deadline) < 2 * _PAUSE_S:
+                    if isinstance(error, NotLeader):
+                        raise
+                    raise ProposalRefused(f"leadership was not transferred: {error}") from error
+            await trio.sleep(_PAUSE_S)
+            leader = PeerID.parse(await raft.wait_for_leader(timeout_s=_left_s(deadline)))
+        return leader
 
     async def _ask(self, leader: PeerID, target: PeerID | None, timeout_s: float) -> PeerID:
+        if leader == self._consensus.peer_id:
+            return await self._consensus.transfer_leadership(target, timeout_s=timeout_s)
         wanted = target.multihash if target else b""
         try:
             return await TRANSFER_LEADERSHIP.call(self._client, leader, wanted, timeout_s=timeout_s)
-        except CallNotSent as error:
-            raise ProposalRefused(f"leadership was not transferred: {error}") from error
         except CallOutcomeUnknown as error:
             raise OutcomeUnknown(f"leadership may have been transferred: {error}") from error
         except MethodMissing as error:
@@ -57,3 +70,7 @@ class LeadershipTransfer:
             ) from error
         except RemoteError as error:
             raise decode_error(str(error)) from error
+
+
+def _left_s(deadline: float) -> float:
+    return max(deadline - trio.current_time(), 0)

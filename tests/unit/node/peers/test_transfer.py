@@ -9,9 +9,10 @@ from keys.identity import Identity
 from node.consensus.services import consensus_methods, transfer_method
 from node.peers.transfer import LeadershipTransfer
 from node.rpc.client import RpcClient
+from node.rpc.errors import CallNotSent
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
-from raft_over_libp2p.errors import NoLeader, ProposalRefused
+from raft_over_libp2p.errors import NoLeader, NotLeader, ProposalRefused
 from tests.support.node.world import PEERS, World, three_peers
 
 NOBODY = Identity(bytes([9]) * 32).peer_id
@@ -111,3 +112,28 @@ async def test_transfer_without_a_leader_raises_no_leader(autojump_clock) -> Non
 
         with pytest.raises(NoLeader):
             await served[alone.peer_id].transfer(None, timeout_s=5)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_target", [True, False])
+@pytest.mark.parametrize("error", [NotLeader(), CallNotSent("cannot connect")])
+async def test_transfer_waits_for_the_successor_of_a_restarted_or_dead_leader(
+    autojump_clock, monkeypatch, error, has_target
+) -> None:
+    async with three_peers() as three:
+        served, old, asked = _served(three), three.leader.peer_id, three.followers[0]
+        call = RpcClient.call
+
+        async def fail_at_old(client, peer, *arguments, **options):
+            if peer == old:
+                raise error
+            return await call(client, peer, *arguments, **options)
+
+        monkeypatch.setattr(RpcClient, "call", fail_at_old)
+        three.cut_off(old)
+
+        target = asked.peer_id if has_target else None
+        new = await served[asked.peer_id].transfer(target, timeout_s=30)
+
+        assert three.peers[new].raft.is_leader
+        assert new == target if has_target else new != old
