@@ -65,6 +65,8 @@ class _RoomWatch:
         self._disk_bytes = self._left_bytes = kubo.max_bytes
         self._taken_at = self._below_limit_at = -math.inf
         self._rooms: list[tuple[float, int]] = []
+        self._dropped: set[bytes] = set()
+        """Damaged blocks that healing has removed. It cannot tell which are garbage, so it replaces all."""
         kubo.on_write = self._on_write
         kubo.on_removal = partial(self._on_removal, kubo.on_removal)
 
@@ -94,7 +96,8 @@ class _RoomWatch:
             f"{self._machine} wrote {cid_text(cid)}",
             kubo.max_bytes - kubo.size_bytes,
         )
-        is_healing = any(map(kubo.is_recursive, roots))
+        is_healing = cid in self._dropped or any(map(kubo.is_recursive, roots))
+        self._dropped.discard(cid)
         # Healing may use a quarter of the floor, also after another program has taken most of the floor.
         is_spared = is_healing and free_bytes >= self._left_bytes - FLOOR_BYTES / 4
         self._journal.check(
@@ -112,6 +115,8 @@ class _RoomWatch:
     def _on_removal(self, proceed, command: str, blocks: Mapping[bytes, bytes]) -> None:
         """Check that the member lacked the room for all wanted content that it has not pinned."""
         proceed(command, blocks)
+        if command == "repo/verify":
+            self._dropped.update(blocks)
         if command != "repo/gc" or (began_at := UNATTENDED_SINCE.get()) is None:
             return
         machine, since = self._machine, began_at - _NEED_S
