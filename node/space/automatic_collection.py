@@ -40,6 +40,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node.consensus import Consensus
+from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon, RepoStat
 from node.ipfs.pin_gate import Leavings
 from node.ipfs.repo_info import PeerGarbage, Refusal
@@ -97,6 +98,8 @@ _BLOCK_BYTES: Final = 256 * 1024
 """The assumed size of a removed block. The size of a pebble repository does not fall at once."""
 _UNPINNED_SHARE: Final = 0.05
 """Pushes count as garbage if the repository exceeds the size of its pins by this share."""
+_NEW_BLOCKS: Final = 1
+"""The blocks of a new repository, which has only the empty folder."""
 _UNPINS: Final = Leavings.UNPIN | Leavings.PASSED_UPLOAD
 
 
@@ -298,15 +301,19 @@ class AutomaticCollection:
     # -- unpins before a restart
 
     async def _recall_unpins(self) -> None:
-        began = trio.current_time()
+        began, is_empty = trio.current_time(), False
+        if self._needs:
+            # A lost record also lists no copy, so only the repository proves that a member is new.
+            with suppress(IPFSError):
+                is_empty = len(await self._ipfs.some_blocks(_NEW_BLOCKS + 1)) <= _NEW_BLOCKS
         has_unpinned = self._owned_pins and await self._owned_pins.has_ever_unpinned()
         with suppress(OSError):
             self._is_marked = bool(self.marker and self.marker.exists())
             self._may_have_moved = not self._is_marked
         if has_unpinned and not self._is_marked:
             self._gate.leavings |= Leavings.UNPIN
-        elif self._needs and (totals := self._space.totals) and not any(totals):
-            self._may_have_moved = False  # This member has never had a copy.
+        elif is_empty:
+            self._may_have_moved = False
             self._mark()
         self._quiet_from = self._started_at = began
 

@@ -39,6 +39,14 @@ async def unpin(member: Member, cid: bytes, *, is_moved: bool = False) -> None:
     member.sizes.pop(cid, None)
 
 
+async def start_empty(member: Member) -> None:
+    """Let a starting member find no block in its repository."""
+    blocks = dict(member.kubo.blocks)
+    member.kubo.blocks.clear()
+    await trio.sleep(0.5)
+    member.kubo.blocks.update(blocks)
+
+
 async def goes(member: Member, cid: bytes, within_s: float = SOON_S) -> bool:
     await trio.sleep(within_s)
     return not member.kubo.has_intact(cid)
@@ -153,13 +161,15 @@ async def test_needed_collection_waits_until_a_moved_copy_is_on_disk(autojump_cl
 
 
 @pytest.mark.parametrize(
-    ("copies", "go", "waits"), [(0, (), False), (1, (), True), (0, (OTHER,), True)]
+    ("is_new", "go", "waits"), [(True, (), False), (False, (), True), (True, (OTHER,), True)]
 )
 async def test_start_delays_a_needed_collection_after_a_possible_move_or_go_upload(
-    autojump_clock, copies, go, waits
+    autojump_clock, is_new, go, waits
 ) -> None:
     async with collecting(watermark=None, is_managed=True, go=go) as cluster:
-        cluster.own.space.totals = SizeTotals(0, 0, copies, 0)
+        cluster.own.space.totals = SizeTotals(0, 0, 0, 0)  # The record is new, or was lost.
+        if is_new:
+            await start_empty(cluster.own)
         cid = await store(cluster.own, 100)
         assert cluster.own.ipfs.room_requests.ask(100)
 
@@ -172,15 +182,15 @@ async def test_restart_does_not_shorten_the_wait_after_a_move(
 ) -> None:
     async with collecting(watermark=None, is_managed=True) as cluster:
         own = cluster.own
-        own.content.collector.marker, own.space.totals = tmp_path / "m", SizeTotals(0, 0, 0, 0)
+        own.content.collector.marker = tmp_path / "m"
+        await start_empty(own)
         cid = await store(own, 100, is_pinned=True)
-        await trio.sleep(1)
         if has_moved:
             await unpin(own, cid, is_moved=True)
 
     async with collecting(watermark=None, is_managed=True) as cluster:
         own = cluster.own
-        own.content.collector.marker, own.space.totals = tmp_path / "m", SizeTotals(0, 0, 0, 0)
+        own.content.collector.marker = tmp_path / "m"
         own.owned_pins.has_ever_unpinned = AsyncMock(return_value=True)
         cid = await store(own, 100)
         assert own.ipfs.room_requests.ask(100)
