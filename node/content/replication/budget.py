@@ -4,11 +4,13 @@ The free space is measured once, when the first copy needs a place. From then on
 its size. The sum is not corrected as copies arrive, because nobody knows which bytes have arrived.
 The sum may therefore be too high, and a command takes a new budget when all its copies have arrived.
 
-A copy that does not fit has two more chances:
+A copy that does not fit has three more chances:
 
 1. Only the blocks that the receiver lacks count (``shared_blocks``).
-2. If the pin would stay below its minimum, it goes to a managed Kubo whose garbage is in the way. The pin
-   waits there for the collection that it causes, so the repair needs no further command.
+2. If the pin would stay below its minimum, it goes to a full member that lacks none of its blocks. After a
+   restore, that member may have the only copy.
+3. Otherwise such a pin goes to a managed Kubo whose garbage is in the way. The pin waits there for the
+   collection that it causes, so the repair needs no further command.
 """
 
 from __future__ import annotations
@@ -124,6 +126,13 @@ class Budget:
                 among = replace(among, cramped=among.cramped | {member})
                 plan = plan_among(among, pin)
         closed = refusing if pin.is_everywhere else (among.full | among.cramped) - plan.holders
+        for member in sorted((closed - refusing) & candidates.full):
+            if not plan.copies_without_room:
+                break
+            hoped = plan_among(among.with_room_on(member), pin)
+            excess_bytes = max(-room.left_bytes(member), 0)
+            if member in hoped.holders and await shared.admit(room, member, copy, excess_bytes):
+                among, plan, closed = among.with_room_on(member), hoped, closed - {member}
         # An allocated member comes first, so that the pin does not move on while that member collects.
         for member in sorted(closed, key=lambda m: (not is_holder(m, pin), -room.left_bytes(m), m)):
             is_needed = plan.copies_without_room or pin.is_everywhere

@@ -196,6 +196,25 @@ async def test_member_whose_garbage_is_in_the_way_gets_the_pins(
     )
 
 
+@pytest.mark.parametrize("receiver", [OWN, OTHER], ids=["own", "other"])
+@pytest.mark.parametrize("excess_bytes", [0, 1000])
+async def test_full_member_with_all_blocks_comes_before_one_that_may_have_garbage(
+    autojump_clock, receiver, excess_bytes
+) -> None:
+    cluster = Cluster(
+        [LARGE], [LARGE], receiver=receiver, limit_bytes=LARGE.size_bytes - excess_bytes
+    )
+    member, [empty] = cluster.member, {OWN, OTHER} - {receiver}
+    member.monitor.space[empty], member.monitor.full = 1, {receiver, empty}
+    member.repos[empty] = RepoStat(size_bytes=LIMIT_BYTES, max_bytes=LIMIT_BYTES)
+    ipfs = cluster.daemons[empty]
+    ipfs.headroom.is_enforced, ipfs.room_requests.offered_bytes = True, LIMIT_BYTES
+
+    await drain(member)
+
+    assert 1 == cluster.received
+
+
 async def test_garbage_stays_if_another_member_has_room(autojump_clock) -> None:
     cluster = Cluster(FIVE, [UNRELATED])
     cluster.member.monitor.space[OWN] = 1
