@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import shlex
 import shutil
 import signal
@@ -278,15 +277,17 @@ def test_only_copy_is_brought_over_from_an_ordinary_kubo_and_from_a_broken_repos
     assert text == ipfs(peer, "--offline", "cat", cid)
 
     peer.stop()
-    old = (peer.folder / "kubo/repo").rename(tmp_path / "old")
+    old = (peer.folder / "kubo/repo").rename(peer.folder / "kubo/repo.old")
+    (old / "blocks/SHARDING").write_text("")
     start(peer)
     assert peer.command("pin", "verify").returncode
     peer.stop()
-    [recipe] = re.findall("`(cp -alf .*?)`", _MANUAL.read_text())
-    subprocess.check_call(["sh", "-c", recipe.replace("OLD", str(old))], cwd=peer.folder)
+    [recipe] = (each for each in blocks(_MANUAL, "sh") if "repo.old" in each)
+    subprocess.check_call(["sh", "-c", recipe], cwd=peer.folder)
     start(peer)
     until(lambda: not peer.command("pin", "verify").returncode)
     assert text == ipfs(peer, "--offline", "cat", cid)
+    assert json.loads(ipfs(peer, "repo", "stat", "--enc=json"))["RepoSize"] > len(text)
 
 
 @pytest.mark.long
