@@ -89,7 +89,8 @@ class Waiter:
                 advice = f"See `raft-node pin status {cid}`"
                 if states and "pinned" not in states:
                     advice += (
-                        f". If the content is gone, run `raft-node pin rm {cid}`, "
+                        ". A member that is down may still have the content. "
+                        f"If it is gone, run `raft-node pin rm {cid}`, "
                         "because a pin without a copy blocks garbage collections"
                     )
                 raise ClusterError(f"{progress}. {advice}")
