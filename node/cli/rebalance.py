@@ -85,9 +85,8 @@ def _print_result(last: Line, *, is_dry_run: bool, has_waited: bool) -> None:
         fields["unknown size"] = f"{count_of(last['unsized'])}, left in place"
     print_fields(fields)
     if has_finished or (last["changed"] and not is_dry_run):
-        print_notes(
-            ["the space returns with `raft-node ipfs gc`, or by itself if gc_watermark is set"]
-        )
+        by_itself = "by itself with gc_watermark, or when a managed Kubo needs it"
+        print_notes([f"the space returns with `raft-node ipfs gc`, or {by_itself}"])
 
 
 def _fill(pinned_bytes: int, limit_bytes: int) -> tuple[str, str]:

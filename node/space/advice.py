@@ -64,10 +64,10 @@ def managed_advice(
     headroom: Headroom, garbage_bytes: int | None, *, is_disk_full: bool, collects: bool
 ) -> str:
     """Return the problem of a member whose managed Kubo is full, or whose pins wait for room."""
-    needed_bytes = 1
+    needed_bytes, limit_room_bytes = 1, headroom.limit_bytes - headroom.size_bytes
     if is_disk_full:
         state = DISK_IS_FULL
-    elif headroom.is_at_floor:
+    elif headroom.is_at_floor and limit_room_bytes > 0:
         state = "IPFS is full, as Raft needs the rest of the disk"
     elif headroom.is_full:
         state = "IPFS is full"
@@ -77,7 +77,10 @@ def managed_advice(
         step = "wait for the automatic collection" if collects else "run `raft-node ipfs gc`"
         return f"{state}, but much of the content is not pinned; {step}"
     lacks_disk = is_disk_full or headroom.above_floor_bytes < needed_bytes
-    step = "free disk space" if lacks_disk else "raise StorageMax"
+    steps = ["free disk space"] if lacks_disk else []
+    if not steps or limit_room_bytes < needed_bytes:
+        steps.append("raise StorageMax")
+    step = " and ".join(steps)
     return f"{state}; {step}, {_GROW}, or remove pins; see `raft-node usage`"
 
 

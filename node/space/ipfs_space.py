@@ -144,8 +144,10 @@ class IPFSSpace:
         """Return ``stat``. For a managed Kubo, return its latest size, and the size that it may reach."""
         if not self._headroom.is_enforced:
             return stat
-        size_bytes, free_bytes = self._headroom.size_bytes, int(self._headroom.free_bytes)
-        return RepoStat(size_bytes=size_bytes, max_bytes=max(size_bytes + free_bytes, 1))
+        room = self._headroom
+        # Below its floor, a member is 100 % full. A smaller maximum could show it as many times full.
+        max_bytes = min(room.limit_bytes, room.size_bytes + max(room.above_floor_bytes, 0))
+        return RepoStat(size_bytes=room.size_bytes, max_bytes=max(int(max_bytes), 1))
 
     async def repo_stat(self, wait_s: float | None = None) -> RepoStat:
         """Return the size of this peer's repository, after at most ``wait_s``. Raises ``IPFSError``."""

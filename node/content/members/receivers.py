@@ -124,6 +124,5 @@ class Receivers:
         # In this order, a collection that ends meanwhile counts twice instead of not at all.
         garbage_bytes = self._ipfs.room_requests.offered_bytes
         repo = await self._space.repo_stat()
-        return PossibleRoom(
-            int(max(0, min(repo.free_bytes + garbage_bytes, repo.max_bytes, 2**53)))
-        )
+        free_bytes = min(repo.free_bytes, self._ipfs.headroom.above_floor_bytes)
+        return PossibleRoom(int(max(0, min(free_bytes + garbage_bytes, 2**53))))

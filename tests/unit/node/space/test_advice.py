@@ -37,7 +37,9 @@ async def member(monkeypatch):
         pytest.param((100, 99, 50, 0), True, "raise StorageMax", id="limit"),
         pytest.param((100, 20, 50, 0), True, "ipfs gc", id="garbage"),
         pytest.param((50, 49, 0, 0), True, "free disk space", id="floor"),
-        pytest.param((100, 99, 0, 0), True, "free disk space", id="floor and limit"),
+        pytest.param(
+            (100, 99, 0, 0), True, "raise StorageMax, free disk space", id="floor and limit"
+        ),
         pytest.param((0.1, 0, 0, 0), True, "free disk space", id="empty"),
         pytest.param((50, 30, -30, 0), True, "free disk space", id="too little garbage"),
         pytest.param((80, 79, 50, 30), False, "raise StorageMax", id="pin above the limit"),
@@ -51,7 +53,7 @@ async def test_managed_member_names_only_the_step_that_makes_room(member, sizes,
     text = space.why_full() + space.why_waiting()
 
     assert is_full == bool(space.why_full())
-    assert step == "".join(each for each in STEPS if each in text)
+    assert step == ", ".join(each for each in STEPS if each in text)
     assert len(text) <= 160
 
 
@@ -62,3 +64,10 @@ async def test_collection_is_not_advised_again_until_there_may_be_new_garbage(me
 
     ipfs.gate.leavings |= Leavings.UNPIN
     assert "ipfs gc" in space.why_full()
+
+
+@pytest.mark.parametrize(("above_floor", "most"), [(-80, 50), (0, 50), (20, 70), (80, 100)])
+async def test_member_below_its_floor_is_not_more_than_full(member, above_floor, most):
+    _, space = await member(50, 49, above_floor, 0)
+
+    assert most * MB == (await space.repo_stat()).max_bytes
