@@ -14,8 +14,9 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from typing import Annotated, Final, NamedTuple
+from typing import Annotated, Final, NamedTuple, TypeAlias
 
 import trio
 from msgspec import Meta, Struct
@@ -30,12 +31,14 @@ from node.ipfs.commands import suppress_unless_outage
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.headroom import NO_ROOM, TIGHT_BYTES, NoRoom
 from node.ipfs.integrity import stated_bytes
-from node.ipfs.pin_gate import COLLECTING, Leavings
+from node.ipfs.pin_gate import COLLECTING, PUSH_WAIT_S, Leavings
 from node.rpc.codecs import message
 from node.rpc.peer_report import MAX_BYTES
 from node.rpc.remote_method import Method, RemoteMethod
 from node.work.backoff import Backoff
 from pinstate.pin import Pin, PinMode
+
+_Blocks: TypeAlias = Sequence[tuple[bytes, bytes]]
 
 PASSING: Final = Cause.COLLECTING | Cause.PROMISED
 """After a refusal with one of these causes, an upload waits and asks again."""
@@ -47,8 +50,16 @@ _PROMISE_S: Final = 30.0
 _SLOW_BYTES_PER_S: Final = 1e6
 """A promise lasts at most ``_PROMISE_S``, plus the time that its content needs at this speed."""
 _CUT_PAUSES: Final = Backoff(600.0, 86_400.0, growth=4)
+_PAUSED: Final = (
+    f"{NO_ROOM}, or had none: its disk filled up during two fetches. "
+    "The next one follows a pause, more room, or `raft-node pin recover`"
+)
 _MORE_ROOM: Final = 1.25
 _MAX_CUT_PINS: Final = 4096
+_SMALL_BYTES: Final = 256 * 1024
+"""While a pin that needs at most this much waits, a full member counts the blocks of no further pin. The
+count would cost the other members a call, and could hardly prevent a collection."""
+_GO_PAUSE_S: Final = 0.25
 
 
 class Offer(Struct, frozen=True, kw_only=True):
@@ -56,6 +67,7 @@ class Offer(Struct, frozen=True, kw_only=True):
 
     cid: bytes = b""
     size_bytes: Annotated[int, Meta(ge=1, le=MAX_BYTES)] = 1
+    """An upper bound. Without a CID, the member cannot count what it lacks, so any room is enough."""
     may_collect: bool = True
     """Whether a member without room is to collect its garbage for this content."""
 
@@ -109,21 +121,40 @@ def ask_for_room(ipfs: IPFSDaemon, needed_bytes: int, room_bytes: float) -> IPFS
 
 
 async def admit_blocks(
-    ipfs: IPFSDaemon, blocks: Sequence[tuple[bytes, bytes]], *, has_begun: bool
+    ipfs: IPFSDaemon, blocks: _Blocks, *, has_begun: bool, garbage_bytes: float = 0
 ) -> None:
     """Raise ``NoRoom`` unless the daemon may store the (CID, data) pairs that another member has sent."""
     headroom, size_bytes = ipfs.headroom, sum(len(data) for _, data in blocks)
     await refresh_if_tight(ipfs)
     has_begun = has_begun or headroom.is_push_running
-    if size_bytes >= headroom.push_bytes(has_begun=has_begun):
+    push_bytes = partial(headroom.push_bytes, has_begun=has_begun, garbage_bytes=garbage_bytes)
+    if size_bytes >= push_bytes():
         if not (absent := await ipfs.absent_among([cid for cid, _ in blocks])):
             return
         size_bytes = sum(len(data) for cid, data in blocks if cid in absent)
-    if size_bytes > (room_bytes := headroom.push_bytes(has_begun=has_begun)):
+    if size_bytes > (room_bytes := push_bytes()):
         raise ask_for_room(ipfs, size_bytes, room_bytes)
     headroom.check_write()
     if headroom.is_push_running:
         headroom.note_push()
+
+
+async def admit_go_upload(ipfs: IPFSDaemon, first_blocks: _Blocks) -> float:
+    """Do as :func:`admit_blocks`, but wait for a collection. Return the garbage that may remain.
+
+    Go sends an upload only once, and a private Kubo cannot fetch from Go. A collection during the stream
+    would delete its first blocks. So the rest of the stream may pass the limit by the returned bytes.
+    """
+    give_up_at = trio.current_time() + PUSH_WAIT_S
+    while True:
+        try:
+            await admit_blocks(ipfs, first_blocks, has_begun=False)
+        except NoRoom as error:
+            if Cause.COLLECTING not in error.causes or trio.current_time() >= give_up_at:
+                raise
+        else:
+            return ipfs.room_requests.offered_bytes
+        await trio.sleep(_GO_PAUSE_S)
 
 
 @dataclass(eq=False, repr=False)
@@ -146,7 +177,7 @@ class Admission:
         return OFFER.handler(self._answer)
 
     async def _answer(self, _sender: PeerID, offer: Offer) -> Acceptance:
-        headroom, needed_bytes = self._headroom, offer.size_bytes
+        headroom, needed_bytes = self._headroom, offer.size_bytes if offer.cid else 1
         with trio.move_on_after(ANSWER_S) as counting:
             await self._end_promises()
             await refresh_if_tight(self._ipfs, needed_bytes)
@@ -157,7 +188,7 @@ class Admission:
         if counting.cancelled_caught:
             needed_bytes = int(min(needed_bytes, max(room_bytes, 0)))
         if needed_bytes > max(room_bytes - rival_bytes, 0):
-            if not offer.may_collect:
+            if not (offer.may_collect and (offer.cid or headroom.could_hold(offer.size_bytes))):
                 raise headroom.refusal(needed_bytes)
             if rival_bytes and needed_bytes <= room_bytes + headroom.size_bytes:
                 text = f"{NO_ROOM} until other uploads have ended"
@@ -199,7 +230,8 @@ class Admission:
             return await attempt()
         while needed_bytes := await self._needed_bytes(pin):
             if needed_bytes > headroom.unbooked_bytes:
-                raise headroom.make_wait(pin.cid, needed_bytes)
+                refusal = headroom.make_wait(pin.cid, needed_bytes)
+                raise NoRoom(_PAUSED, Cause.NO_ROOM) if self._paused_bytes(pin.cid) else refusal
             headroom.forget_waiting(pin.cid)
             room_bytes = headroom.free_bytes
             try:
@@ -227,11 +259,15 @@ class Admission:
         if len(self._cuts) > _MAX_CUT_PINS:
             del self._cuts[next(iter(self._cuts))]
 
+    def _paused_bytes(self, cid: bytes) -> int:
+        """Return the room that ends the pause of a pin whose fetches were cut, or 0 without a pause."""
+        cut = self._cuts.get(cid)
+        return cut.needed_bytes if cut and trio.current_time() < cut.at + cut.pause_s else 0
+
     async def _needed_bytes(self, pin: Pin) -> int | None:
         """Return the room that ``pin`` needs, or None if its root block does not arrive."""
         ipfs, headroom = self._ipfs, self._headroom
-        cut = self._cuts.get(pin.cid)
-        least_bytes = cut.needed_bytes if cut and trio.current_time() < cut.at + cut.pause_s else 1
+        least_bytes = self._paused_bytes(pin.cid) or 1
         await refresh_if_tight(ipfs)
         size_bytes = 0 if headroom.is_full else await self._stated_bytes(pin)
         if size_bytes is not None and max(size_bytes, least_bytes) <= headroom.unbooked_bytes:
@@ -240,8 +276,7 @@ class Admission:
             return 0
         if size_bytes is None:
             return None
-        if await ipfs.absent_among([pin.cid]):
-            # This member is full. A count would only cost the other members a call for each waiting pin.
+        if 0 < headroom.waiting_bytes <= _SMALL_BYTES and await ipfs.absent_among([pin.cid]):
             return least_bytes
         size_bytes = await self._lacking_bytes(pin)
         return size_bytes and max(size_bytes, least_bytes)

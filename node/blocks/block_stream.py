@@ -11,7 +11,7 @@ from contextlib import aclosing
 from typing import Final, NamedTuple
 
 from keys.peer_id import PeerID
-from node.blocks.admission import admit_blocks
+from node.blocks.admission import admit_blocks, admit_go_upload
 from node.ipfs.daemon import IPFSDaemon
 from node.rpc.client import RpcClient
 from node.rpc.errors import RemoteError
@@ -88,10 +88,13 @@ async def store_blocks(
     """
     # Go's importer sends the root as one of its last two blocks. A CAR usually has it first or last.
     possible_roots: list[bytes] = []
+    garbage_bytes = 0.0
     with ipfs.activity.putting():
         async with aclosing(_batches_of_blocks(arguments)) as batches:
             # The gate expects garbage after each stream that passes it. One that is refused here leaves none.
-            if blocks := await anext(batches, None):
+            if (blocks := await anext(batches, None)) and go_sender:
+                garbage_bytes = await admit_go_upload(ipfs, blocks)
+            elif blocks:
                 await admit_blocks(ipfs, blocks, has_begun=False)
             async with ipfs.gate.receiving():
                 while blocks:
@@ -100,7 +103,9 @@ async def store_blocks(
                     possible_roots += (cid for cid, _ in blocks)
                     del possible_roots[1:-2]
                     if blocks := await anext(batches, None):
-                        await admit_blocks(ipfs, blocks, has_begun=True)
+                        await admit_blocks(
+                            ipfs, blocks, has_begun=True, garbage_bytes=garbage_bytes
+                        )
                 if go_sender and possible_roots:
                     ipfs.gate.awaited_pins.note_upload(go_sender, possible_roots)
 

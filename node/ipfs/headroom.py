@@ -7,7 +7,7 @@ Kubo enforces no limit, and by default it shares its disk with Raft. The *limit*
 2. A write ends at the first measurement that finds the disk at its floor.
 3. *Spared* writes go on below the floor, until they have taken a quarter of it. They heal or read a pin.
 4. The room of a running fetch is booked, so that several fetches do not count on the same bytes.
-5. The pins that wait for room are retried when the smallest need fits. A refusal notes the need again.
+5. The pins that wait for room are retried when the smallest need may fit. A refusal notes the need again.
 6. Any other Kubo has endless headroom. It stores beyond its limit, as it does for a Go peer.
 """
 
@@ -33,6 +33,8 @@ _SHORTEST_PAUSE_S: Final = 0.01
 _LINGER_S: Final = 2.0
 """Kubo buffers blocks, so the disk is still watched for this time after a write."""
 _SPARED_SHARE: Final = 0.25
+_MAX_SLACK_FACTOR: Final = 100
+"""A block and its link have at least 40 bytes, and the file of that block takes a page of 4096 bytes."""
 _OVERDRAFT_SHARE: Final = 0.1
 """Pushed blocks may pass the limit by this share, so that an upload does not fail at its last block."""
 _PUSH_GAP_S: Final = 10.0
@@ -57,9 +59,13 @@ class Headroom:
         self.began_writing = Notice[[]]()
         self.size_bytes, self.limit_bytes = 0, math.inf
         self.above_floor_bytes, self._floor_bytes = math.inf, 0
+        self._slack_bytes = 0
+        """The most disk space that the block files take beyond their sizes. Kubo counts only the sizes."""
         self.waiting_bytes = 0
         """The least that one of the waiting pins needs; 0 if none is known to wait."""
         self._waiting_cid, self._refusals = b"", 0
+        self._arrived_bytes = 0
+        """The growth of the repository since pins began to wait. They may share these blocks."""
         self._writes: dict[trio.CancelScope, bool] = {}
         """Whether each running write is spared."""
         self._wrote_at = self._spared_at = self._pushed_at = self._retried_at = -math.inf
@@ -91,10 +97,21 @@ class Headroom:
         """Whether the disk has no more free space than Raft needs."""
         return self.above_floor_bytes <= 0
 
+    def could_hold(self, size_bytes: int) -> bool:
+        """Tell whether ``size_bytes`` might fit if the repository were empty. 1 means an unknown size."""
+        return size_bytes <= max(self.free_bytes + self.gain_bytes(self.size_bytes), 1)
+
+    def gain_bytes(self, garbage_bytes: float) -> float:
+        """Return the most free space that the removal of blocks of ``garbage_bytes`` can add."""
+        unused_limit_bytes = max(self.limit_bytes - self.size_bytes - self.above_floor_bytes, 0)
+        return garbage_bytes + min(
+            self._slack_bytes, _MAX_SLACK_FACTOR * garbage_bytes, unused_limit_bytes
+        )
+
     @property
     def shortage_bytes(self) -> int:
         """What a garbage collection should free for the floor, or for a waiting pin that could ever fit."""
-        could_fit = 0 < self.waiting_bytes <= self.size_bytes + self.free_bytes
+        could_fit = self.waiting_bytes and self.could_hold(self.waiting_bytes)
         for_pin = self.waiting_bytes - self._booked_bytes - self.free_bytes if could_fit else 0
         return int(max(0, for_pin, 1 - self.above_floor_bytes))
 
@@ -102,12 +119,15 @@ class Headroom:
         """Tell whether ``size_bytes`` come so near to the end of the room that each write must be checked."""
         return self.unbooked_bytes < size_bytes + TIGHT_BYTES
 
-    def push_bytes(self, *, has_begun: bool) -> float:
-        """Return how much another member may push. At the limit, only a push that has begun goes on."""
+    def push_bytes(self, *, has_begun: bool, garbage_bytes: float = 0) -> float:
+        """Return how much another member may push. At the limit, only a push that has begun goes on.
+
+        The ``garbage_bytes`` do not count against the limit.
+        """
         if self.is_full and not has_begun:
             return self.free_bytes
         overdrawn_bytes = (1 + _OVERDRAFT_SHARE) * self.limit_bytes - self.size_bytes
-        return min(overdrawn_bytes, self.above_floor_bytes)
+        return min(overdrawn_bytes + garbage_bytes, self.above_floor_bytes)
 
     def refusal(self, needed_bytes: int = 0) -> NoRoom:
         """Return the error for content that needs at least ``needed_bytes``."""
@@ -137,12 +157,14 @@ class Headroom:
     def note_size(self, size_bytes: int, limit_bytes: int) -> None:
         """Note an answer of ``repo/stat``."""
         if self.is_enforced:
+            if self._refusals and not self._booked_bytes:  # A fetch counts when its booking ends.
+                self._arrived_bytes += max(size_bytes - self.size_bytes, 0)
             self.size_bytes, self.limit_bytes = size_bytes, limit_bytes
             self._announce()
 
-    def note_disk(self, free_bytes: int, floor_bytes: int) -> None:
+    def note_disk(self, free_bytes: int, floor_bytes: int, slack_bytes: int = 0) -> None:
         """Note a measurement of the disk, and end the writes that have no room."""
-        before_bytes = min(self.above_floor_bytes, 0)
+        before_bytes, self._slack_bytes = min(self.above_floor_bytes, 0), slack_bytes
         self.above_floor_bytes, self._floor_bytes = free_bytes - floor_bytes, floor_bytes
         taken_bytes = before_bytes - min(self.above_floor_bytes, 0)
         is_sparing = any(self._writes.values()) or trio.current_time() < self._spared_at + _LINGER_S
@@ -233,14 +255,15 @@ class Headroom:
     @property
     def retry_at(self) -> float:
         """When the waiting pins are to be tried again."""
-        if not self._refusals or self.waiting_bytes > max(self.unbooked_bytes, 0):
+        least_bytes = self.waiting_bytes - self._arrived_bytes
+        if not self._refusals or least_bytes > max(self.unbooked_bytes, 0):
             return math.inf
         return self._retried_at + min(_RETRY_S + _RETRY_PIN_S * self._refusals, _MAX_RETRY_S)
 
     def begin_retry(self) -> None:
         """Forget the waiting pins, which the caller queues again."""
         self._waiting_cid, self.waiting_bytes, self._refusals = b"", 0, 0
-        self._retried_at = trio.current_time()
+        self._arrived_bytes, self._retried_at = 0, trio.current_time()
         self._announce()
 
 

@@ -54,15 +54,19 @@ def floor_bytes(total_bytes: int, pinset_bytes: int) -> int:
     return int(log_bytes) + 2 * pinset_bytes
 
 
-def content_disk(folder: Path) -> tuple[int, int]:
-    """Return the size of a disk, and the space that blocks could fill. Raises ``OSError``."""
+def content_disk(folder: Path) -> tuple[int, int, int]:
+    """Return the size of a disk, the space that blocks could fill, and its slack. Raises ``OSError``.
+
+    The slack is an upper bound of the unused bytes in the last pages of all files.
+    """
     disk = os.statvfs(folder)
     total_bytes, free_bytes = disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize
     # Small blocks use up the inodes first, which Raft needs, too.
     if disk.f_files and disk.f_favail > 0:
         inode_bytes = (disk.f_favail - _SPARE_INODES) * _INODE_BYTES
         free_bytes = min(free_bytes, max(floor_bytes(total_bytes, 0) + inode_bytes, 0))
-    return total_bytes, free_bytes
+    files = disk.f_files - disk.f_favail or disk.f_blocks  # Some file systems count no inodes.
+    return total_bytes, free_bytes, files * disk.f_frsize
 
 
 class DiskSpace:
@@ -112,13 +116,13 @@ class DiskSpace:
             raise TaskFailed(self._error)
         return pause_s
 
-    def _measure_repository(self, database: Path | None) -> tuple[int, int] | None:
-        """Return the free space and the floor of a managed Kubo's disk, if that disk tells its size."""
+    def _measure_repository(self, database: Path | None) -> tuple[int, int, int] | None:
+        """Return the free space, floor and slack of a managed Kubo's disk, if that disk tells its size."""
         if self._kubo:
             with suppress(OSError):  # Kubo's supervisor reports a missing repository.
-                total_bytes, free_bytes = content_disk(self._kubo[0])
+                total_bytes, free_bytes, slack_bytes = content_disk(self._kubo[0])
                 if total_bytes:
-                    return free_bytes, floor_bytes(total_bytes, _size_of(database))
+                    return free_bytes, floor_bytes(total_bytes, _size_of(database)), slack_bytes
         return None
 
     def _measure(self, database: Path | None) -> DiskReport:

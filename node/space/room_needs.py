@@ -38,7 +38,8 @@ NEW_ROOM_S: Final = 2.0
 """For this time after a collection or the unpin of a removed pin, some measurements are out of date."""
 _WATCHED_REMOVALS: Final = 16
 _NOISE_SHARE: Final = 0.01
-"""Kubo's own records grow, too. So a growth by this share of the repository, up to 1 MiB, is no garbage."""
+"""Kubo's own records grow, too. So a growth by this share of the repository, up to 1 MiB, is no garbage,
+unless something has left garbage since the last collection."""
 
 
 @dataclass(eq=False, repr=False)
@@ -71,8 +72,9 @@ class RoomNeeds:
         self._kept_bytes = min(self._kept_bytes, size_bytes)
         largest_bytes = totals.largest_bytes if totals else 0
         most_bytes = size_bytes - max(self._kept_bytes - self._unpinned_bytes, largest_bytes)
-        noise_bytes = 0 if self._unpinned_bytes else min(_NOISE_SHARE * size_bytes, MIB)
-        return most_bytes if most_bytes > noise_bytes else 0
+        is_clean = self._kept_bytes and not (self._unpinned_bytes or self._ipfs.gate.leavings)
+        noise_bytes = min(_NOISE_SHARE * size_bytes, MIB) if is_clean else 0
+        return self._headroom.gain_bytes(most_bytes) if most_bytes > noise_bytes else 0
 
     def is_unmet(self, *, only_requests: bool) -> bool:
         """Tell whether a request, a waiting pin or the floor needs a collection now."""

@@ -24,6 +24,7 @@ from node.ipfs.headroom import NoRoom
 from node.rpc.asking import ask_all
 from node.rpc.client import RpcClient
 from node.rpc.errors import causes_of, reason_of
+from node.rpc.peer_report import MAX_BYTES
 from pinstate.pin import Pin
 
 _NEW_ROOM_S: Final = 5.0
@@ -43,19 +44,24 @@ class UploadRoom:
     _candidates: Callable[[], Candidates]
     _name_of: Callable[[PeerID], str]
 
-    async def check(self, options: Pin, *, is_local: bool = False, waits: bool = True) -> None:
+    async def check(
+        self, options: Pin, size_bytes: int = 0, *, is_local: bool = False, waits: bool = True
+    ) -> None:
         """Raise ``NotEnoughPeers`` if full members keep a new pin with ``options`` from its copies.
 
         The check waits for the garbage collections that can help. It raises ``DaemonBusy`` if that of this
         peer takes too long. A running upload passes ``waits=False``, because a collection waits for it.
+        A member does not collect for a pin for everywhere whose ``size_bytes`` exceed all its room.
         """
         gate = self._ipfs.gate
+        # With a replication factor, each root of the upload may go to other members.
+        size_bytes = min(max(size_bytes, 1), MAX_BYTES) if options.is_everywhere else 1
         give_up_at = trio.current_time() + (gate.upload_wait_s if waits else 0)
         if waits:
             await gate.until_uploads_may_run()
         collected_at = trio.current_time() - gate.open_for_s
         while True:
-            problem, may_end = await self._obstacle(options, is_local=is_local)
+            problem, may_end = await self._obstacle(options, size_bytes, is_local=is_local)
             if not problem:
                 return
             collected_at = trio.current_time() if may_end else collected_at
@@ -94,7 +100,7 @@ class UploadRoom:
             await refresh_if_tight(self._ipfs)
             text = f"{self._name_of(self._own)}: {error}"
             if self._ipfs.room_requests.ask(1):
-                text += "; it now collects its garbage, and `raft-node status` then shows the free space"
+                text += "; `raft-node status` shows when a garbage collection has freed the space"
             raise NoRoom(text, error.causes) from error
 
     async def stocked_members(self, cid: bytes, named: Collection[bytes]) -> set[bytes]:
@@ -119,7 +125,7 @@ class UploadRoom:
                 await trio.sleep(_PAUSE_S)
         return {peer.multihash for peer, answer in answers.items() if answer is True}
 
-    async def _obstacle(self, options: Pin, *, is_local: bool) -> tuple[str, bool]:
+    async def _obstacle(self, options: Pin, size_bytes: int, *, is_local: bool) -> tuple[str, bool]:
         """Return why a new upload cannot get its copies now, if so, and whether waiting may help."""
         await refresh_if_tight(self._ipfs)
         headroom, candidates = self._ipfs.headroom, self._candidates()
@@ -132,7 +138,7 @@ class UploadRoom:
                 return "", False
         elif not (problem := _why_unallocated(options, candidates)):
             return "", False
-        answers = await ask_all(full, self._offer)
+        answers = await ask_all(full, lambda peer: self._offer(peer, size_bytes))
         refusals = {
             p: a
             for p, a in answers.items()
@@ -149,14 +155,17 @@ class UploadRoom:
         text = "; ".join([problem, *reasons, "`raft-node status` names the step that helps"])
         return text, _is_any_passing(refusals)
 
-    async def _offer(self, peer: PeerID) -> bool:
+    async def _offer(self, peer: PeerID, size_bytes: int = 1) -> bool:
         """Tell whether the Kubo of ``peer`` is managed. If it is also full, raise its refusal."""
         if peer != self._own:
-            reply = await OFFER.call(self._client, peer, Offer(), timeout_s=limits.STATUS_S)
+            offer = Offer(size_bytes=size_bytes)
+            reply = await OFFER.call(self._client, peer, offer, timeout_s=limits.STATUS_S)
             return reply.is_managed
-        if self._ipfs.headroom.is_full:
-            raise ask_for_room(self._ipfs, 1, self._ipfs.headroom.free_bytes)
-        return self._ipfs.headroom.is_enforced
+        if (headroom := self._ipfs.headroom).is_full:
+            if not headroom.could_hold(size_bytes):
+                raise headroom.refusal()
+            raise ask_for_room(self._ipfs, 1, headroom.free_bytes)
+        return headroom.is_enforced
 
 
 def _is_any_passing(answers: Mapping[PeerID, object]) -> bool:

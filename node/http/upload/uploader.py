@@ -64,7 +64,7 @@ class Uploader:
         # Users repair damaged copies with --keep-options, so that must work in a full cluster, too.
         may_heal, is_full = bool(changes and changes.keeps), self._ipfs.headroom.is_full
         if not may_heal:
-            await self._room.check(request.pin, is_local=request.is_local)
+            await self._room.check(request.pin, body.expected_bytes, is_local=request.is_local)
         await self._room.make_room(body.expected_bytes)
         pieces = GuardedBody(
             body, self._ipfs.headroom, is_spared=may_heal and self._ipfs.headroom.is_at_floor

@@ -146,7 +146,8 @@ class MissingRoots:
     async def wait_for(self, operation: Operation, pin: Pin) -> bool:
         """Have the daemon fetch the root of ``pin``. Tell whether it has arrived. Raises ``IPFSError``."""
         if self._ipfs.headroom.is_full:
-            raise self._ipfs.headroom.make_wait(pin.cid, 1)
+            # A guessed need could cause a useless collection. With 0, a retry counts the true one.
+            raise self._ipfs.headroom.make_wait(pin.cid, 0)
         self._ipfs.headroom.check_write()
         began_at = trio.current_time()
         brief_s = min(_BRIEF_WAIT_S, self._ipfs.pin_timeout_s)

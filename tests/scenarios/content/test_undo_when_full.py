@@ -14,7 +14,7 @@ from tests.simulation.content.cluster import Cluster
 from tests.simulation.content.journal import LEAF_BYTES
 from tests.simulation.content.machine import Machine
 from tests.simulation.content.room_watch import leave_room
-from tests.simulation.content.stage import File, scenario
+from tests.simulation.content.stage import File, pin, scenario
 from tests.support.long_cases import first_in_ci
 
 managed = partial(scenario, is_managed=True, has_transfers=True, pin_recover_interval_s=720)
@@ -61,6 +61,27 @@ async def test_undo_makes_no_other_full_member_collect(cluster: Cluster) -> None
         await trio.sleep(10)
 
     assert (True, True) == (first.cid in asked.kubo.pins, second.cid in other.kubo.pins)
+
+
+@managed()
+async def test_pin_that_can_never_fit_does_not_end_the_undo(cluster: Cluster) -> None:
+    (roomy, full), small, large = (
+        cluster.machines,
+        File("small", large_leaves=3),
+        File("large", large_leaves=40),
+    )
+    full.kubo.add_blocks(small.blocks)
+    await pin(full, small.cid, full)
+    leave_room(full, 0, "limit")
+    await trio.sleep(max(METRICS_S, QUIET_S))
+    roomy.kubo.add_blocks(large.blocks)
+    assert (await roomy.request(f"POST /pins/{large.text}?replication=-1")).is_success
+    await trio.sleep(5)
+
+    assert (await full.request(f"DELETE /pins/{small.text}")).is_success
+    await trio.sleep(2 * QUIET_S)
+
+    assert (True, False) == (small.is_on(full), small.cid in full.kubo.pins)
 
 
 @pytest.mark.long

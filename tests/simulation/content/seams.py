@@ -142,9 +142,9 @@ def _clock_defaults() -> list[tuple[dict[str, Any], str]]:
     return found
 
 
-def _content_disk(_folder: object) -> tuple[int, int]:
+def _content_disk(_folder: object) -> tuple[int, int, int]:
     kubo = CURRENT.get().machine.kubo
-    return DISK_BYTES, max(0, kubo.max_bytes - kubo.size_bytes)
+    return DISK_BYTES, max(0, kubo.max_bytes - kubo.size_bytes), 0
 
 
 def _managed_stand_ins() -> dict[str, object]:

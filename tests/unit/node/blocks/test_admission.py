@@ -74,6 +74,27 @@ async def test_fetch_begins_only_if_the_absent_blocks_fit(
     assert begins != bool(member.headroom.waiting_bytes)
 
 
+@pytest.mark.parametrize("waiting_bytes", [0, 10**6])
+async def test_full_member_knows_the_need_of_a_pin_without_its_root(
+    autojump_clock, waiting_bytes
+) -> None:
+    member = Member(0)
+    if waiting_bytes:
+        member.headroom.make_wait(b"large", waiting_bytes)
+
+    assert not await member.fetches()
+
+    assert FILE.size_bytes == member.headroom.waiting_bytes
+
+
+async def test_full_member_counts_no_further_pin_while_a_small_one_waits(autojump_clock) -> None:
+    member = Member(0)
+    member.headroom.make_wait(b"small", 100)
+    member.admission._lacking_bytes = count = AsyncMock()
+
+    assert (False, 0) == (await member.fetches(), count.call_count)
+
+
 async def test_two_fetches_do_not_count_on_the_same_room(autojump_clock) -> None:
     member = Member(9000, FILE)
 
@@ -94,6 +115,9 @@ async def test_fetch_that_the_floor_ends_twice_needs_more_room_or_a_pause(
         assert not await member.fetches(fills_disk=True)
     assert 2 == member.attempts
     assert member.ipfs.gate.leavings
+    with pytest.raises(NoRoom, match="pin recover") as refusal:
+        await member.admission.fetch(Pin.of(FILE.cid), None)
+    assert Cause.NO_ROOM == causes_in(str(refusal.value))
 
     member.set_room(room)
     await trio.sleep(pause_s)
@@ -162,3 +186,18 @@ async def test_offer_asks_for_a_collection_only_if_it_may(autojump_clock, may_co
         await member.admission._answer(None, Offer(cid=FILE.cid, may_collect=may_collect))
 
     assert may_collect == bool(requests)
+
+
+@pytest.mark.parametrize(("size_bytes", "asks"), [(5000, True), (5001, False)])
+async def test_upload_that_exceeds_the_whole_limit_asks_for_no_collection(
+    autojump_clock, size_bytes, asks
+) -> None:
+    member, requests = Member(10**6), []
+    member.ipfs.room_requests.asked.listen(requests.append)
+    member.ipfs.repo_stat = AsyncMock()
+    member.headroom.note_size(5000, 5000)
+
+    with pytest.raises(NoRoom):
+        await member.admission._answer(None, Offer(size_bytes=size_bytes))
+
+    assert [1] * asks == requests

@@ -2,18 +2,40 @@
 
 from __future__ import annotations
 
+from contextlib import aclosing, nullcontext
+
 import pytest
 import trio
 
 from node.blocks.block_stream import store_blocks
+from node.ipfs.headroom import NoRoom
+from node.ipfs.pin_gate import PUSH_WAIT_S
 from node.ipfs.repo_info import encode_block
+from pinstate.cid import raw_sha256_cid
 from tests.support.node.healing_rig import BLOCKS, PIN, Kubo, daemon_of, holder
 from tests.support.node.tracker_rig import OTHER
 
+UPLOAD = {raw_sha256_cid(data): data for data in (b"%04d" % n for n in range(300))}
+"""Its 1200 bytes are stored in two batches."""
+GARBAGE = {raw_sha256_cid(bytes(10_000)): bytes(10_000)}
 
-async def stream():
-    for block in BLOCKS.items():
+
+def managed(room_bytes: int, garbage_bytes: int):
+    """Return a managed Kubo that has ``room_bytes`` below its limit, and its daemon."""
+    ipfs = daemon_of(kubo := Kubo(0, GARBAGE))
+    kubo.limit_bytes = kubo.size_bytes + room_bytes
+    ipfs.headroom.is_enforced, ipfs.room_requests.offered_bytes = True, garbage_bytes
+    return kubo, ipfs
+
+
+async def stream(blocks=BLOCKS):
+    for block in blocks.items():
         yield encode_block(*block)
+
+
+async def upload(ipfs, go_sender) -> None:
+    async with aclosing(stream(UPLOAD)) as blocks:
+        await store_blocks(ipfs, blocks, go_sender=go_sender)
 
 
 @pytest.mark.parametrize("go_sender", [OTHER, None], ids=["Go", "Python"])
@@ -32,3 +54,37 @@ async def test_blocks_from_a_go_member_are_awaited_until_their_pin_arrives(
         await trio.sleep(1)
 
         assert [] == ipfs.gate.awaited_pins.uploads()
+
+
+@pytest.mark.parametrize(
+    ("go_sender", "garbage_bytes", "is_stored"),
+    [(OTHER, 10_000, True), (OTHER, 0, False), (None, 10_000, False)],
+)
+async def test_garbage_does_not_end_an_upload_that_go_cannot_repeat(
+    autojump_clock, go_sender, garbage_bytes, is_stored
+) -> None:
+    kubo, ipfs = managed(100, garbage_bytes)
+
+    with nullcontext() if is_stored else pytest.raises(NoRoom):
+        await upload(ipfs, go_sender)
+
+    assert is_stored == (UPLOAD.keys() <= kubo.blocks.keys())
+
+
+@pytest.mark.parametrize("collects", [True, False])
+async def test_upload_of_go_waits_at_a_full_member_for_the_collection(
+    autojump_clock, collects
+) -> None:
+    kubo, ipfs = managed(0, 10_000)
+
+    async def collect() -> None:
+        await trio.sleep(5)
+        kubo.limit_bytes += 10_000 * collects
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(collect)
+        with nullcontext() if collects else pytest.raises(NoRoom):
+            await upload(ipfs, OTHER)
+
+    assert len(UPLOAD) * collects == len(UPLOAD.keys() & kubo.blocks.keys())
+    assert (5 if collects else PUSH_WAIT_S) == pytest.approx(trio.current_time(), abs=1)

@@ -149,3 +149,17 @@ async def test_waiting_pin_is_retried_after_a_fetch_that_may_share_its_blocks() 
         assert (0, math.inf) == (headroom.shortage_bytes, headroom.retry_at)
 
     assert headroom.retry_at < math.inf
+
+
+async def test_waiting_pin_is_retried_when_an_upload_may_have_brought_its_blocks() -> None:
+    headroom = headroom_of()
+    headroom.make_wait(b"first version", 2100)
+
+    headroom.note_size(2000, 1000)
+    assert math.inf == headroom.retry_at
+    headroom.note_size(2000, 2100)
+    assert headroom.retry_at < math.inf
+
+    headroom.begin_retry()
+    headroom.make_wait(b"first version", 2100)
+    assert math.inf == headroom.retry_at

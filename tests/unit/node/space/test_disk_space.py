@@ -100,14 +100,15 @@ def test_floor_suits_the_disk_and_the_pinset(total, pinset, floor) -> None:
 
 
 @pytest.mark.parametrize(
-    ("inodes", "free_inodes", "free"), [(9000, 8000, 150), (9000, 2048, 64), (0, 0, 150)]
+    ("inodes", "free_inodes", "free", "slack"),
+    [(9000, 8990, 150, 10), (2060, 2048, 64, 12), (0, 0, 150, 200)],
 )
 def test_disk_is_at_its_floor_before_its_last_inodes(
-    monkeypatch, inodes, free_inodes, free
+    monkeypatch, inodes, free_inodes, free, slack
 ) -> None:
     disk = SimpleNamespace(
         f_frsize=MIB, f_blocks=200, f_bavail=150, f_files=inodes, f_favail=free_inodes
     )
     monkeypatch.setattr("os.statvfs", lambda _: disk)
 
-    assert (200 * MIB, free * MIB) == content_disk("repo")
+    assert (200 * MIB, free * MIB, slack * MIB) == content_disk("repo")

@@ -91,6 +91,44 @@ async def test_removed_pin_goes_only_for_a_need_that_it_can_meet(
         assert (missing_bytes == 100) == await goes(own, cid)
 
 
+@pytest.mark.parametrize(
+    ("bound", "slack_bytes", "most_bytes"),
+    [("disk", 4000, 4100), ("disk", 10**6, 10_100), ("limit", 4000, 100)],
+)
+@pytest.mark.parametrize("is_covered", [True, False])
+async def test_small_blocks_free_whole_pages_of_the_disk(
+    autojump_clock, bound, slack_bytes, most_bytes, is_covered
+) -> None:
+    async with full() as (_, own, cid):
+        own.kubo.limit_bytes += 10**6 * (bound == "disk")
+        await own.ipfs.repo_stat()
+        own.ipfs.headroom.note_disk(1001 if bound == "disk" else 10**6, 1000, slack_bytes)
+        await unpin(own, cid)
+
+        own.ipfs.headroom.make_wait(FILE, (bound == "disk") + most_bytes + (not is_covered))
+
+        assert is_covered == await goes(own, cid)
+
+
+async def test_floor_takes_even_a_few_bytes_that_a_failed_upload_has_left(autojump_clock) -> None:
+    async with full() as (_, own, _):
+        own.ipfs.headroom.note_disk(0, 10_000)
+        cid = await store(own, 5)
+        own.ipfs.gate.leavings |= Leavings.FAILED_UPLOAD
+
+        assert await goes(own, cid)
+
+
+async def test_start_at_the_floor_takes_a_few_bytes_beside_the_only_pin(autojump_clock) -> None:
+    async with collecting(watermark=None, is_managed=True) as cluster:
+        own = cluster.own
+        await store(own, 1000, is_pinned=True)
+        own.space.totals = SizeTotals(1000, 1, 0, largest_bytes=own.kubo.size_bytes)
+        own.ipfs.headroom.note_disk(0, 10_000)
+
+        assert await goes(own, await store(own, 5), QUIET_S + SOON_S)
+
+
 async def test_removed_pin_of_unknown_size_may_meet_any_need_beside_the_largest_pin(
     autojump_clock,
 ) -> None:

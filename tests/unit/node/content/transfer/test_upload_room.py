@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -96,3 +97,16 @@ async def test_pin_that_may_be_an_undo_asks_for_no_collection(autojump_clock, na
     found = await cluster.room.stocked_members(EVERYWHERE.cid, {PEERS[n].multihash for n in named})
 
     assert (set(), not named) == (found, bool(requests))
+
+
+@pytest.mark.parametrize(("size_bytes", "asks"), [(0, True), (5000, True), (5001, False)])
+async def test_full_member_does_not_collect_for_an_upload_above_its_whole_limit(
+    autojump_clock, size_bytes, asks
+) -> None:
+    cluster, requests = Cluster(above_floor=10**6), []
+    cluster.ipfs.room_requests.asked.listen(requests.append)
+    cluster.ipfs.repo_stat = AsyncMock()
+    cluster.ipfs.headroom.note_size(5000, 5000)
+
+    assert NO_ROOM in await cluster.refusal(size_bytes=size_bytes)
+    assert asks == bool(requests)
