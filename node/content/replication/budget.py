@@ -4,13 +4,14 @@ The free space is measured once, when the first copy needs a place. From then on
 its size. The sum is not corrected as copies arrive, because nobody knows which bytes have arrived.
 The sum may therefore be too high, and a command takes a new budget when all its copies have arrived.
 
-A copy that does not fit has three more chances:
+A copy that does not fit has two more chances:
 
 1. Only the blocks that the receiver lacks count (``shared_blocks``).
-2. If the pin would stay below its minimum, it goes to a full member that lacks none of its blocks. After a
-   restore, that member may have the only copy.
-3. Otherwise such a pin goes to a managed Kubo whose garbage is in the way. The pin waits there for the
-   collection that it causes, so the repair needs no further command.
+2. If the pin would stay below its minimum, it goes to a managed Kubo whose garbage is in the way. The pin
+   waits there for the collection that it causes, so the repair needs no further command.
+
+After a restore, all holders of a pin have left. Such a pin has no copy, and would block that collection.
+It goes to a full member only if that member has all its blocks.
 """
 
 from __future__ import annotations
@@ -125,14 +126,9 @@ class Budget:
             if not await shared.admit(room, member, copy):
                 among = replace(among, cramped=among.cramped | {member})
                 plan = plan_among(among, pin)
+        if pin.allocations and not any(member in candidates.members for member in pin.allocations):
+            return await self._place_orphan(plan, copy, room, among, plan_among)
         closed = refusing if pin.is_everywhere else (among.full | among.cramped) - plan.holders
-        for member in sorted((closed - refusing) & candidates.full):
-            if not plan.copies_without_room:
-                break
-            hoped = plan_among(among.with_room_on(member), pin)
-            excess_bytes = max(-room.left_bytes(member), 0)
-            if member in hoped.holders and await shared.admit(room, member, copy, excess_bytes):
-                among, plan, closed = among.with_room_on(member), hoped, closed - {member}
         # An allocated member comes first, so that the pin does not move on while that member collects.
         for member in sorted(closed, key=lambda m: (not is_holder(m, pin), -room.left_bytes(m), m)):
             is_needed = plan.copies_without_room or pin.is_everywhere
@@ -143,6 +139,24 @@ class Budget:
                     0 < copy.size_bytes <= room.left_bytes(member) + extra_bytes
                     or await shared.admit(room, member, copy, extra_bytes)
                 ):
+                    among, plan = among.with_room_on(member), hoped
+        return plan
+
+    async def _place_orphan(
+        self,
+        plan: Plan,
+        copy: Copy,
+        room: Room,
+        among: Candidates,
+        plan_among: Callable[[Candidates, Pin], Plan],
+    ) -> Plan:
+        """Add the full members that have all blocks of a pin whose holders have left."""
+        for member in sorted(among.full):
+            hoped = plan_among(among.with_room_on(member), plan.old)
+            if plan.copies_without_room and member in hoped.holders:
+                room.free_bytes.setdefault(member, 0)
+                # A full member has no room, whatever its limit says.
+                if await self._shared.admit(room, member, copy, -room.left_bytes(member)):
                     among, plan = among.with_room_on(member), hoped
         return plan
 

@@ -9,6 +9,7 @@ from unittest.mock import AsyncMock
 import pytest
 import trio
 
+from keys.identity import Identity
 from node.blocks.serving import block_methods
 from node.content.members.receivers import ABSENT_BLOCKS, Receivers
 from node.content.replication.progress import MEMBER_FULL, NO_ROOM
@@ -35,6 +36,7 @@ LARGE, UNRELATED = (file_of(*(leaf_of(bytes([n, k]) * 10_000) for n in range(3))
 VERSIONS = [folder_of(LARGE, leaf_of(b"day %d" % day)) for day in range(200)]
 FIVE = VERSIONS[:5]
 LIMIT_BYTES = 100_000
+FORMER = Identity(bytes(32)).peer_id
 
 
 class Cluster:
@@ -197,22 +199,26 @@ async def test_member_whose_garbage_is_in_the_way_gets_the_pins(
 
 
 @pytest.mark.parametrize("receiver", [OWN, OTHER], ids=["own", "other"])
-@pytest.mark.parametrize("excess_bytes", [0, 1000])
-async def test_full_member_with_all_blocks_comes_before_one_that_may_have_garbage(
-    autojump_clock, receiver, excess_bytes
+@pytest.mark.parametrize("free_bytes", [-1000, 0, LIMIT_BYTES])
+@pytest.mark.parametrize("has_blocks", [True, False])
+async def test_restored_pin_goes_only_to_the_full_member_that_has_its_blocks(
+    autojump_clock, receiver, free_bytes, has_blocks
 ) -> None:
     cluster = Cluster(
-        [LARGE], [LARGE], receiver=receiver, limit_bytes=LARGE.size_bytes - excess_bytes
+        [LARGE], [LARGE if has_blocks else UNRELATED], receiver=receiver, holders=(FORMER,)
     )
-    member, [empty] = cluster.member, {OWN, OTHER} - {receiver}
-    member.monitor.space[empty], member.monitor.full = 1, {receiver, empty}
-    member.repos[empty] = RepoStat(size_bytes=LIMIT_BYTES, max_bytes=LIMIT_BYTES)
-    ipfs = cluster.daemons[empty]
+    member, [other] = cluster.member, {OWN, OTHER} - {receiver}
+    member.monitor.space, member.monitor.full = {receiver: 1, other: 1}, {receiver, other}
+    member.repos[receiver] = RepoStat(size_bytes=LIMIT_BYTES, max_bytes=LIMIT_BYTES + free_bytes)
+    member.repos[other] = RepoStat(size_bytes=LIMIT_BYTES, max_bytes=LIMIT_BYTES)
+    ipfs = cluster.daemons[other]
     ipfs.headroom.is_enforced, ipfs.room_requests.offered_bytes = True, LIMIT_BYTES
 
-    await drain(member)
+    await repair(member)
 
-    assert 1 == cluster.received
+    assert [(receiver.multihash,)] * has_blocks == [
+        p.allocations for p in member.consensus.committed
+    ]
 
 
 async def test_garbage_stays_if_another_member_has_room(autojump_clock) -> None:
