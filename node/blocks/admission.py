@@ -277,7 +277,7 @@ class Admission:
         if size_bytes is None:
             return None
         if 0 < headroom.waiting_bytes <= _SMALL_BYTES and await ipfs.absent_among([pin.cid]):
-            return least_bytes
+            return max(least_bytes, headroom.waiting_bytes)
         size_bytes = await self._lacking_bytes(pin)
         return size_bytes and max(size_bytes, least_bytes)
 

@@ -59,7 +59,7 @@ class Headroom:
         self.began_writing = Notice[[]]()
         self.size_bytes, self.limit_bytes = 0, math.inf
         self.above_floor_bytes, self._floor_bytes = math.inf, 0
-        self._slack_bytes = 0
+        self.slack_bytes = 0
         """The most disk space that the block files take beyond their sizes. Kubo counts only the sizes."""
         self.waiting_bytes = 0
         """The least that one of the waiting pins needs; 0 if none is known to wait."""
@@ -103,9 +103,11 @@ class Headroom:
 
     def gain_bytes(self, garbage_bytes: float) -> float:
         """Return the most free space that the removal of blocks of ``garbage_bytes`` can add."""
+        if not self.slack_bytes:
+            return garbage_bytes
         unused_limit_bytes = max(self.limit_bytes - self.size_bytes - self.above_floor_bytes, 0)
         return garbage_bytes + min(
-            self._slack_bytes, _MAX_SLACK_FACTOR * garbage_bytes, unused_limit_bytes
+            self.slack_bytes, _MAX_SLACK_FACTOR * garbage_bytes, unused_limit_bytes
         )
 
     @property
@@ -162,9 +164,9 @@ class Headroom:
             self.size_bytes, self.limit_bytes = size_bytes, limit_bytes
             self._announce()
 
-    def note_disk(self, free_bytes: int, floor_bytes: int, slack_bytes: int = 0) -> None:
+    def note_disk(self, free_bytes: int, floor_bytes: int) -> None:
         """Note a measurement of the disk, and end the writes that have no room."""
-        before_bytes, self._slack_bytes = min(self.above_floor_bytes, 0), slack_bytes
+        before_bytes = min(self.above_floor_bytes, 0)
         self.above_floor_bytes, self._floor_bytes = free_bytes - floor_bytes, floor_bytes
         taken_bytes = before_bytes - min(self.above_floor_bytes, 0)
         is_sparing = any(self._writes.values()) or trio.current_time() < self._spared_at + _LINGER_S

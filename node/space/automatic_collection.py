@@ -247,7 +247,7 @@ class AutomaticCollection:
             return False
         leavings = self._gate.leavings
         has_rested = trio.current_time() >= (self._quiet_from or 0) + self._unprompted_s
-        if self._needs.is_unmet(only_requests=not (has_rested or leavings)):
+        if self._needs.is_unmet(only_requests=not (has_rested or leavings & ~Leavings.PUSH)):
             return True
         is_over_quota = self._ipfs.disk.is_full and (has_rested or bool(leavings & _UNPINS))
         return is_over_quota and self._needs.garbage_bytes() > 0

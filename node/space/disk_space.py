@@ -8,6 +8,7 @@ The disk of a managed Kubo is measured here, too, and many times a second while 
 
 from __future__ import annotations
 
+import math
 import os
 import shutil
 from collections.abc import Sequence
@@ -42,6 +43,9 @@ _MARGIN: Final = 1.1
 _SPARE_INODES: Final = 2048
 _INODE_BYTES: Final = 1 * MIB
 """Each block is a file. Kubo's importer makes no larger block, so this bounds what a free inode can store."""
+_SAMPLE_S: Final = 5.0
+_SAMPLED_FOLDERS, _SAMPLED_FILES = 64, 1000
+"""Kubo spreads its blocks evenly over 1024 folders. A sample ends after this many folders or files."""
 
 
 def floor_bytes(total_bytes: int, pinset_bytes: int) -> int:
@@ -54,19 +58,29 @@ def floor_bytes(total_bytes: int, pinset_bytes: int) -> int:
     return int(log_bytes) + 2 * pinset_bytes
 
 
-def content_disk(folder: Path) -> tuple[int, int, int]:
-    """Return the size of a disk, the space that blocks could fill, and its slack. Raises ``OSError``.
-
-    The slack is an upper bound of the unused bytes in the last pages of all files.
-    """
+def content_disk(folder: Path) -> tuple[int, int]:
+    """Return the size of a disk, and the space that blocks could fill. Raises ``OSError``."""
     disk = os.statvfs(folder)
     total_bytes, free_bytes = disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize
     # Small blocks use up the inodes first, which Raft needs, too.
     if disk.f_files and disk.f_favail > 0:
         inode_bytes = (disk.f_favail - _SPARE_INODES) * _INODE_BYTES
         free_bytes = min(free_bytes, max(floor_bytes(total_bytes, 0) + inode_bytes, 0))
-    files = disk.f_files - disk.f_favail or disk.f_blocks  # Some file systems count no inodes.
-    return total_bytes, free_bytes, files * disk.f_frsize
+    return total_bytes, free_bytes
+
+
+def slack_bytes(repository: Path) -> int:
+    """Return a high estimate of the bytes that the block files leave unused in their last pages."""
+    with suppress(OSError):  # Kubo's supervisor reports a missing repository.
+        with os.scandir(repository / "blocks") as entries:
+            folders = [entry.path for entry in entries if entry.is_dir()]
+        files = sampled = 0
+        while sampled < min(len(folders), _SAMPLED_FOLDERS) and files < _SAMPLED_FILES:
+            files += len(os.listdir(folders[sampled]))  # noqa: PTH208 - paths would be slow
+            sampled += 1
+        most_files = (files + 3 * math.sqrt(files)) * len(folders) / max(sampled, 1)
+        return int(most_files * os.statvfs(repository).f_frsize)
+    return 0
 
 
 class DiskSpace:
@@ -85,6 +99,7 @@ class DiskSpace:
         self._measured = DiskReport(is_full=False)
         self._error = ""
         """Why the latest measurement lacks a folder."""
+        self._sample_at = -math.inf
         self._one_thread = trio.CapacityLimiter(1)
         retry = Backoff(CHECK_S, CHECK_S)
         self.tasks = (Worker("disk-space", self._check, interval_s=CHECK_S, retry=retry),)
@@ -109,20 +124,25 @@ class DiskSpace:
         )
         pause_s = CHECK_S
         if self._kubo and found:
-            _, headroom = self._kubo
+            repository, headroom = self._kubo
             headroom.note_disk(*found)
+            if trio.current_time() >= self._sample_at:
+                self._sample_at = trio.current_time() + _SAMPLE_S
+                headroom.slack_bytes = await trio.to_thread.run_sync(
+                    slack_bytes, repository, abandon_on_cancel=True, limiter=self._one_thread
+                )
             pause_s = min(pause_s, headroom.watch_pause_s)
         if self._error:
             raise TaskFailed(self._error)
         return pause_s
 
-    def _measure_repository(self, database: Path | None) -> tuple[int, int, int] | None:
-        """Return the free space, floor and slack of a managed Kubo's disk, if that disk tells its size."""
+    def _measure_repository(self, database: Path | None) -> tuple[int, int] | None:
+        """Return the free space and the floor of a managed Kubo's disk, if that disk tells its size."""
         if self._kubo:
             with suppress(OSError):  # Kubo's supervisor reports a missing repository.
-                total_bytes, free_bytes, slack_bytes = content_disk(self._kubo[0])
+                total_bytes, free_bytes = content_disk(self._kubo[0])
                 if total_bytes:
-                    return free_bytes, floor_bytes(total_bytes, _size_of(database)), slack_bytes
+                    return free_bytes, floor_bytes(total_bytes, _size_of(database))
         return None
 
     def _measure(self, database: Path | None) -> DiskReport:

@@ -44,6 +44,7 @@ SCALED_MIB = 1024
 """With managed members, this many bytes stand for one MiB."""
 FLOOR_BYTES = 64 * SCALED_MIB
 _SCALED = (
+    "node.blocks.admission._SMALL_BYTES",
     "node.blocks.upload_content.BATCH_BYTES",
     "node.blocks.upload_content.LARGE_BLOCK_BYTES",
     "node.blocks.upload_content.TINY_BYTES",
@@ -142,9 +143,9 @@ def _clock_defaults() -> list[tuple[dict[str, Any], str]]:
     return found
 
 
-def _content_disk(_folder: object) -> tuple[int, int, int]:
+def _content_disk(_folder: object) -> tuple[int, int]:
     kubo = CURRENT.get().machine.kubo
-    return DISK_BYTES, max(0, kubo.max_bytes - kubo.size_bytes), 0
+    return DISK_BYTES, max(0, kubo.max_bytes - kubo.size_bytes)
 
 
 def _managed_stand_ins() -> dict[str, object]:

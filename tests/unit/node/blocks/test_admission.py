@@ -93,6 +93,7 @@ async def test_full_member_counts_no_further_pin_while_a_small_one_waits(autojum
     member.admission._lacking_bytes = count = AsyncMock()
 
     assert (False, 0) == (await member.fetches(), count.call_count)
+    assert 100 == member.headroom.waiting_bytes
 
 
 async def test_two_fetches_do_not_count_on_the_same_room(autojump_clock) -> None:

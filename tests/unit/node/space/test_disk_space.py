@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from types import SimpleNamespace
 
 import pytest
 
-from node.space.disk_space import DiskSpace, content_disk, floor_bytes
+from node.ipfs.headroom import Headroom
+from node.space.disk_space import DiskSpace, content_disk, floor_bytes, slack_bytes
 from node.work.task import TaskFailed
 
 MIB = 2**20
@@ -100,15 +102,39 @@ def test_floor_suits_the_disk_and_the_pinset(total, pinset, floor) -> None:
 
 
 @pytest.mark.parametrize(
-    ("inodes", "free_inodes", "free", "slack"),
-    [(9000, 8990, 150, 10), (2060, 2048, 64, 12), (0, 0, 150, 200)],
+    ("inodes", "free_inodes", "free"), [(9000, 8000, 150), (9000, 2048, 64), (0, 0, 150)]
 )
 def test_disk_is_at_its_floor_before_its_last_inodes(
-    monkeypatch, inodes, free_inodes, free, slack
+    monkeypatch, inodes, free_inodes, free
 ) -> None:
     disk = SimpleNamespace(
         f_frsize=MIB, f_blocks=200, f_bavail=150, f_files=inodes, f_favail=free_inodes
     )
     monkeypatch.setattr("os.statvfs", lambda _: disk)
 
-    assert (200 * MIB, free * MIB, slack * MIB) == content_disk("repo")
+    assert (200 * MIB, free * MIB) == content_disk("repo")
+
+
+@pytest.mark.parametrize(("folders", "files"), [(0, 0), (3, 40), (100, 2)])
+def test_slack_covers_a_page_for_each_block_and_for_no_other_file(tmp_path, folders, files) -> None:
+    assert 0 == slack_bytes(tmp_path)
+    (tmp_path / "blocks").mkdir()
+    (tmp_path / "blocks/SHARDING").touch()
+    for folder in range(folders):
+        (tmp_path / f"blocks/{folder}").mkdir()
+        for file in range(files):
+            (tmp_path / f"blocks/{folder}/{file}.data").touch()
+
+    pages = slack_bytes(tmp_path) / os.statvfs(tmp_path).f_frsize
+
+    assert folders * files <= pages <= 1.3 * folders * files
+
+
+async def test_check_tells_the_slack_to_a_managed_kubo(tmp_path) -> None:
+    (tmp_path / "blocks/AA").mkdir(parents=True)
+    (tmp_path / "blocks/AA/block.data").touch()
+    headroom = Headroom(is_enforced=True)
+
+    await DiskSpace(SimpleNamespace(database=None), [], (tmp_path, headroom))._check()
+
+    assert 0 < headroom.slack_bytes == slack_bytes(tmp_path)

@@ -102,7 +102,8 @@ async def test_small_blocks_free_whole_pages_of_the_disk(
     async with full() as (_, own, cid):
         own.kubo.limit_bytes += 10**6 * (bound == "disk")
         await own.ipfs.repo_stat()
-        own.ipfs.headroom.note_disk(1001 if bound == "disk" else 10**6, 1000, slack_bytes)
+        own.ipfs.headroom.note_disk(1001 if bound == "disk" else 10**6, 1000)
+        own.ipfs.headroom.slack_bytes = slack_bytes
         await unpin(own, cid)
 
         own.ipfs.headroom.make_wait(FILE, (bound == "disk") + most_bytes + (not is_covered))
@@ -290,7 +291,7 @@ async def test_fetches_that_a_quota_ends_are_collected_rarely(autojump_clock) ->
 # -- pins that wait for room
 
 
-@pytest.mark.parametrize("leavings", [Leavings(0), Leavings.FAILED_UPLOAD])
+@pytest.mark.parametrize("leavings", [Leavings(0), Leavings.PUSH, Leavings.FAILED_UPLOAD])
 @pytest.mark.parametrize("bound", ["limit", "floor"])
 async def test_root_blocks_of_waiting_pins_are_collected_rarely(
     autojump_clock, bound, leavings
@@ -304,7 +305,7 @@ async def test_root_blocks_of_waiting_pins_are_collected_rarely(
         roots = await store(own, 60)
         own.ipfs.gate.leavings |= leavings
 
-        assert bool(leavings) == await goes(own, roots, QUIET_S)
+        assert (leavings == Leavings.FAILED_UPLOAD) == await goes(own, roots, QUIET_S)
         assert await goes(own, roots, QUIET_S + SOON_S)
 
 
