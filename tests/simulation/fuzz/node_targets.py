@@ -430,7 +430,7 @@ def _pubsub_streams() -> list[bytes]:
 
 @cache
 def _app() -> Any:
-    async def check(_pin: object, **_options: object) -> None:
+    async def check(*_arguments: object, **_options: object) -> None:
         """Accept each upload."""
 
     consensus = FakeConsensus()
