@@ -57,8 +57,8 @@ _PAUSED: Final = (
 _MORE_ROOM: Final = 1.25
 _MAX_CUT_PINS: Final = 4096
 _SMALL_BYTES: Final = 256 * 1024
-"""While a pin that needs at most this much waits, a full member counts the blocks of no further pin. The
-count would cost the other members a call, and could hardly prevent a collection."""
+"""A waiting pin that needs at most this much makes almost any garbage worth a collection. A full member
+then skips the count of absent blocks for other pins, which would cost the other members a call each."""
 _GO_PAUSE_S: Final = 0.25
 
 
@@ -67,7 +67,8 @@ class Offer(Struct, frozen=True, kw_only=True):
 
     cid: bytes = b""
     size_bytes: Annotated[int, Meta(ge=1, le=MAX_BYTES)] = 1
-    """An upper bound. Without a CID, the member cannot count what it lacks, so any room is enough."""
+    """The most room that the content needs. Without a CID, the receiver cannot count the blocks that it
+    lacks, so it accepts unless it is full. A full one collects only if it could ever hold this size."""
     may_collect: bool = True
     """Whether a member without room is to collect its garbage for this content."""
 

@@ -34,7 +34,8 @@ _LINGER_S: Final = 2.0
 """Kubo buffers blocks, so the disk is still watched for this time after a write."""
 _SPARED_SHARE: Final = 0.25
 _MAX_SLACK_FACTOR: Final = 100
-"""A block and its link have at least 40 bytes, and the file of that block takes a page of 4096 bytes."""
+"""A block and the link to it have at least 40 bytes, but the block's file takes a page of 4096 bytes.
+So deleted blocks free up to about this many times their size on the disk."""
 _OVERDRAFT_SHARE: Final = 0.1
 """Pushed blocks may pass the limit by this share, so that an upload does not fail at its last block."""
 _PUSH_GAP_S: Final = 10.0
@@ -65,7 +66,8 @@ class Headroom:
         """The least that one of the waiting pins needs; 0 if none is known to wait."""
         self._waiting_cid, self._refusals = b"", 0
         self._arrived_bytes = 0
-        """The growth of the repository since pins began to wait. They may share these blocks."""
+        """The growth of the repository since pins began to wait. If they share the new blocks, they need
+        less room than ``waiting_bytes``."""
         self._writes: dict[trio.CancelScope, bool] = {}
         """Whether each running write is spared."""
         self._wrote_at = self._spared_at = self._pushed_at = self._retried_at = -math.inf
@@ -98,7 +100,10 @@ class Headroom:
         return self.above_floor_bytes <= 0
 
     def could_hold(self, size_bytes: int) -> bool:
-        """Tell whether ``size_bytes`` might fit if the repository were empty. 1 means an unknown size."""
+        """Tell whether ``size_bytes`` might fit if the repository were empty.
+
+        Callers pass 1 for content of unknown size, so the answer for 1 is always True.
+        """
         return size_bytes <= max(self.free_bytes + self.gain_bytes(self.size_bytes), 1)
 
     def gain_bytes(self, garbage_bytes: float) -> float:
@@ -124,7 +129,7 @@ class Headroom:
     def push_bytes(self, *, has_begun: bool, garbage_bytes: float = 0) -> float:
         """Return how much another member may push. At the limit, only a push that has begun goes on.
 
-        The ``garbage_bytes`` do not count against the limit.
+        The push may exceed the limit by a further ``garbage_bytes``, but it never passes the floor.
         """
         if self.is_full and not has_begun:
             return self.free_bytes

@@ -145,7 +145,7 @@ class IPFSSpace:
         if not self._headroom.is_enforced:
             return stat
         room = self._headroom
-        # Below its floor, a member is 100 % full. A smaller maximum could show it as many times full.
+        # The room below the floor is negative. If it counted, a rebalance would show a fill far above 100 %.
         max_bytes = min(room.limit_bytes, room.size_bytes + max(room.above_floor_bytes, 0))
         return RepoStat(size_bytes=room.size_bytes, max_bytes=max(int(max_bytes), 1))
 

@@ -10,8 +10,8 @@ A copy that does not fit has two more chances:
 2. If the pin would stay below its minimum, it goes to a managed Kubo whose garbage is in the way. The pin
    waits there for the collection that it causes, so the repair needs no further command.
 
-After a restore, all holders of a pin have left. Such a pin has no copy, and would block that collection.
-It goes to a full member only if that member has all its blocks.
+After a restore, a pin is allocated only to former members. A pin without a copy blocks garbage collections,
+so it cannot wait for one. A full member therefore gets such a pin only if it already has all the blocks.
 """
 
 from __future__ import annotations
@@ -150,12 +150,16 @@ class Budget:
         among: Candidates,
         plan_among: Callable[[Candidates, Pin], Plan],
     ) -> Plan:
-        """Add the full members that have all blocks of a pin whose holders have left."""
+        """Return a plan for a pin that is allocated only to former members, as after a restore.
+
+        If the pin has too few holders, a full member becomes one, provided that it has all blocks.
+        """
         for member in sorted(among.full):
             hoped = plan_among(among.with_room_on(member), plan.old)
             if plan.copies_without_room and member in hoped.holders:
                 room.free_bytes.setdefault(member, 0)
-                # A full member has no room, whatever its limit says.
+                # A member with a full disk can be far below its limit. The last argument cancels that
+                # room, so the member is admitted only if it lacks no block.
                 if await self._shared.admit(room, member, copy, -room.left_bytes(member)):
                     among, plan = among.with_room_on(member), hoped
         return plan

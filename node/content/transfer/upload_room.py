@@ -51,10 +51,10 @@ class UploadRoom:
 
         The check waits for the garbage collections that can help. It raises ``DaemonBusy`` if that of this
         peer takes too long. A running upload passes ``waits=False``, because a collection waits for it.
-        A member does not collect for a pin for everywhere whose ``size_bytes`` exceed all its room.
+        If the pin is for all members, a member that could never hold ``size_bytes`` collects no garbage.
         """
         gate = self._ipfs.gate
-        # With a replication factor, each root of the upload may go to other members.
+        # With a replication factor, the roots may go to different members, so none must hold the total.
         size_bytes = min(max(size_bytes, 1), MAX_BYTES) if options.is_everywhere else 1
         give_up_at = trio.current_time() + (gate.upload_wait_s if waits else 0)
         if waits:

@@ -146,7 +146,8 @@ class MissingRoots:
     async def wait_for(self, operation: Operation, pin: Pin) -> bool:
         """Have the daemon fetch the root of ``pin``. Tell whether it has arrived. Raises ``IPFSError``."""
         if self._ipfs.headroom.is_full:
-            # A guessed need could cause a useless collection. With 0, a retry counts the true one.
+            # The size of the pin is unknown here, and a guess could start a useless garbage collection.
+            # A need of 0 bytes makes the tracker retry the pin, and that retry counts its absent blocks.
             raise self._ipfs.headroom.make_wait(pin.cid, 0)
         self._ipfs.headroom.check_write()
         began_at = trio.current_time()
