@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import math
 from copy import copy
 
 import trio
 
+from node.pinset import limits
 from raft_over_libp2p.errors import ProposalRefused, StorageError
 
 
@@ -21,6 +23,7 @@ class Completion:
         self.error: StorageError | None = None
         """Why the build makes no progress, for example a full disk."""
         self._changed = trio.Event()
+        self._scans_wait_until = math.inf
 
     def begin(self) -> None:
         """Record that the indexes are unfinished, and that their build can go on."""
@@ -28,11 +31,21 @@ class Completion:
 
     def fail(self, error: StorageError) -> None:
         """Record that the build has stopped."""
+        self._scans_wait_until = -math.inf
         self._set(is_complete=False, error=error)
 
     def end(self) -> None:
         """Record that the indexes are complete."""
+        self._scans_wait_until = math.inf
         self._set(is_complete=True)
+
+    def defers_scans(self) -> bool:
+        """See ``PinIndex.defers_scans``. A retry or a newer snapshot does not prolong the wait."""
+        if self.is_complete:
+            return False
+        now = trio.current_time()
+        self._scans_wait_until = min(self._scans_wait_until, now + limits.MAX_SCAN_DELAY_S)
+        return now < self._scans_wait_until
 
     def _set(self, *, is_complete: bool, error: StorageError | None = None) -> None:
         self.is_complete, self.error = is_complete, error and copy(error)  # without its frames

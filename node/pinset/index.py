@@ -53,6 +53,9 @@ class DatabaseIndex:
     def check_complete(self) -> None:
         self.completion.check()
 
+    def defers_scans(self) -> bool:
+        return self.completion.defers_scans()
+
     async def wait_until_complete(self) -> None:
         await self.completion.wait()
 

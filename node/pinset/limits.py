@@ -66,6 +66,8 @@ BACKFILL_RETRY_S: Final = 10.0
 BACKFILL_RETRY_FACTOR: Final = 3
 """The pause before a backfill is retried is at least this many times the duration of the failed attempt.
 A full disk may make the retry fail, too."""
+MAX_SCAN_DELAY_S: Final = 300.0
+"""How long background scans wait for a backfill. The peer fetches no old pin and unpins nothing meanwhile."""
 MAX_AHEAD_MS: Final = 24 * 3600 * 1000
 """A later timestamp does not count for ``created``. All pins after it would otherwise have its date."""
 CHECKPOINT_ENTRIES: Final = 128

@@ -28,6 +28,9 @@ class ScanningIndex:
     def check_complete(self) -> None:
         """Do nothing: a scan needs no index."""
 
+    def defers_scans(self) -> bool:
+        return False
+
     async def wait_until_complete(self) -> None:
         """Return at once: a scan needs no index."""
 

@@ -119,6 +119,13 @@ class PinIndex(Protocol):
         """Raise ``IndexesUnfinished`` if a search would wait for the build of the indexes."""
         ...
 
+    def defers_scans(self) -> bool:
+        """Tell whether a background scan of all pins should begin later, because it would slow the build.
+
+        The answer is False once the build has failed, and ``MAX_SCAN_DELAY_S`` after the first call.
+        """
+        ...
+
     async def wait_until_complete(self) -> None:
         """Wait until the indexes are complete.
 

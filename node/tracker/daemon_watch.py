@@ -51,6 +51,8 @@ class DaemonWatch:
             if self._comparisons.is_due:
                 if not self._has_comparison_failed:  # New pins do not wait for a long comparison.
                     self._resume(with_unpins=False)
+                    if self._consensus.index.defers_scans():
+                        return
                 self._has_comparison_failed = True
                 await self._comparisons.repair()
             self._has_comparison_failed = False

@@ -111,6 +111,8 @@ class UnfinishedMoves:
         return True
 
     async def _search_if_due(self) -> None:
+        if self._consensus.index.defers_scans():
+            return
         is_rested = trio.current_time() - self._searched_at >= self._interval_s
         if self._has_missed_changes or (self._has_unwatched and is_rested):
             self._has_missed_changes = self._has_unwatched = False

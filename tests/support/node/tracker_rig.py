@@ -15,6 +15,7 @@ from keys.peer_id import PeerID
 from node.blocks.sources import BlockSources
 from node.config.settings import TrackerConfig
 from node.consensus.history import History
+from node.pinset.completion import Completion
 from node.tracker.interface import ANY_ERROR, PinInfo, TrackerStatus
 from node.tracker.ownership.pin_record import PinRecord
 from node.tracker.pinning.unpin_evidence import MoveEvidence, TakesBack
@@ -72,6 +73,7 @@ class FakeConsensus:
     )
     unseen: list[LogOp] = field(default_factory=list)
     """Acknowledged writes that this peer applies only when it syncs."""
+    index: Completion = field(default_factory=Completion)
     is_ready: trio.Event = field(default_factory=trio.Event)
     _is_shut_down: bool = False
     _changed: trio.Event = field(default_factory=trio.Event)

@@ -6,6 +6,8 @@ import pytest
 import trio
 
 from node.content.placement.replaced_pins import marked
+from node.pinset.completion import Completion
+from node.pinset.scanning import ScanningIndex
 from node.rpc.methods import PIN_TRACKER_STATUSES
 from node.rpc.statuses import STATUSES_REQUEST
 from node.tracker.verification import Finding
@@ -55,6 +57,23 @@ async def test_stuck_moves_do_not_hold_up_those_that_are_not_watched(
         await trio.sleep(SYNC_S + 10)
 
     assert set(cids[2:]) == holders(member).keys()
+
+
+async def test_search_for_earlier_moves_gives_way_to_the_index_build(
+    autojump_clock, monkeypatch
+) -> None:
+    member, build = Member(), Completion()
+    monkeypatch.setattr(ScanningIndex, "defers_scans", lambda _: build.defers_scans())
+    moving = held_by(OTHER_ID, CIDS[0], allocations=(OTHER_ID, THIRD_ID))
+    build.begin()
+
+    async with upkeep(member, moving, disable_repinning=True):
+        await trio.sleep(10)
+        assert not member.consensus.committed
+        build.end()
+        await trio.sleep(10)
+
+    assert {CIDS[0]: (OTHER_ID,)} == holders(member)
 
 
 async def test_holder_with_a_backlog_of_moves_is_asked_about_few_pins_each_second(
