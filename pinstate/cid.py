@@ -87,7 +87,7 @@ def cid_text(cid: bytes) -> str:
     """
     if len(cid) == _V0_BYTES and cid.startswith(_V0_PREFIX):
         return base58_pages.encode_page([cid], _V0_TEXT_CHARS)[0]
-    return "b" + _base32_of(cid).lower()
+    return "b" + base32.encode(cid).decode().lower()
 
 
 def cid_texts(cids: Sequence[bytes]) -> list[str]:
@@ -218,10 +218,6 @@ def _shown(value: str | bytes) -> str:
 
 def _shown_bytes(value: bytes) -> str:
     return value.hex()[:MAX_DIAGNOSTIC_CHARS] or "empty input"
-
-
-def _base32_of(data: bytes) -> str:
-    return base32.encode(data).decode()
 
 
 def _check(cid: bytes) -> None:

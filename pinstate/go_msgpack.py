@@ -19,8 +19,6 @@ from pinstate.pin import NANOSECONDS_PER_S, ZERO_TIME_UNIX_S
 
 NIL: Final = b"\xc0"
 _TIMESTAMP_64_SECONDS_BITS: Final = 34
-_INT64: Final = range(-(1 << 63), 1 << 63)
-_UINT64: Final = range(1 << 64)
 _FIXINTS: Final = {number: number.to_bytes(signed=True) for number in range(-32, 128)}
 
 
@@ -128,7 +126,10 @@ def read_struct(
 
     """
     if type(value) is list:
-        if all([type(key) is bytes and key in fields for key, _ in value]):  # noqa: C419 - faster
+        for key, _ in value:
+            if type(key) is not bytes or key not in fields:
+                break
+        else:
             return value
         named = [(read_bytes(key), item) for key, item in value]
         pairs = [(name, item) for name, item in named if name]
@@ -174,15 +175,15 @@ def read_text(value: object) -> str:
 def read_int(value: object) -> int:
     """Return a Go ``int`` from an integer, a float without a fraction, or nil (0)."""
     number = value if type(value) is int else _integer(value)
-    if number not in _INT64:
+    if not -(1 << 63) <= number < 1 << 63:
         raise ValueError(f"{number} does not fit 64 bits")
     return number
 
 
 def read_uint(value: object) -> int:
     """Return a Go ``uint64`` from an integer, a float without a fraction, or nil (0)."""
-    number = _integer(value)
-    if number not in _UINT64:
+    number = value if type(value) is int else _integer(value)
+    if not 0 <= number < 1 << 64:
         raise ValueError(f"{number} does not fit an unsigned integer of 64 bits")
     return number
 
@@ -191,25 +192,19 @@ def read_time(value: object) -> int | None:
     """Return a timestamp as nanoseconds since 1970 UTC, or None for Go's zero time."""
     if value is None:
         return None
-    if isinstance(value, msgpack.Timestamp):
-        seconds, nanos = int(value.seconds), int(value.nanoseconds)
+    if type(value) is bytes and len(value) == 8:  # noqa: PLR2004 - timestamp 64
+        nanos, seconds = divmod(int.from_bytes(value), 1 << _TIMESTAMP_64_SECONDS_BITS)
+    elif type(value) is bytes and len(value) == 4:  # noqa: PLR2004 - timestamp 32
+        nanos, seconds = 0, int.from_bytes(value)
+    elif type(value) is bytes and len(value) == 12:  # noqa: PLR2004 - timestamp 96
+        nanos, seconds = struct.unpack(">Iq", value)
+    elif isinstance(value, msgpack.Timestamp):
+        nanos, seconds = int(value.nanoseconds), int(value.seconds)
     else:
-        seconds, nanos = _timestamp_payload(value)
+        raise ValueError(f"expected a timestamp, got {_kind(value)}")
     if seconds == ZERO_TIME_UNIX_S and nanos == 0:
         return None
     return seconds * NANOSECONDS_PER_S + nanos
-
-
-def _timestamp_payload(value: object) -> tuple[int, int]:
-    if type(value) is bytes and len(value) == 4:  # noqa: PLR2004 - timestamp 32
-        return int.from_bytes(value, "big"), 0
-    if type(value) is bytes and len(value) == 8:  # noqa: PLR2004 - timestamp 64
-        packed = int.from_bytes(value, "big")
-        return packed & (1 << _TIMESTAMP_64_SECONDS_BITS) - 1, packed >> _TIMESTAMP_64_SECONDS_BITS
-    if type(value) is bytes and len(value) == 12:  # noqa: PLR2004 - timestamp 96
-        nanos, seconds = struct.unpack(">Iq", value)
-        return seconds, nanos
-    raise ValueError(f"expected a timestamp, got {_kind(value)}")
 
 
 def _integer(value: object) -> int:

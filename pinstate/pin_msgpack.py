@@ -37,16 +37,34 @@ def encode_every_field(pin: Pin) -> bytes:
     A nil with the same key precedes each list, map and reference. Without it, Go would add the
     items of a map to those of the previous pin, and reuse the memory of its lists.
     """
-    nil = go_msgpack.NIL
-    parts: list[bytes] = []
-    for (key, pack), value in zip(_PACKERS, _values(pin), strict=True):
-        if value is None:
-            parts.append(key + nil)
-        elif key in _KEYS_RESET_FIRST and (value or key in _KEYS_NULLABLE):
-            parts += (key + nil, key + pack(value))
-        else:
-            parts.append(key + (pack(value) if value or key in _KEYS_WITH_ZERO else nil))
-    return go_msgpack.pack_map_header(len(parts)) + b"".join(parts)
+    nil, pack_int, pack_bytes = go_msgpack.NIL, go_msgpack.pack_int, go_msgpack.pack_bytes
+    repeated = (
+        b"" if pin.user_allocations is None else b"\xa2ua" + _pack_strings(pin.user_allocations),
+        b"" if pin.metadata is None else b"\xa1m" + pack_metadata(pin.metadata),
+        b"" if pin.origins is None else b"\xa1g" + _pack_strings(pin.origins),
+        b"" if pin.allocations is None else b"\xa1a" + _pack_strings(pin.allocations),
+        b"\xa1r" + pack_bytes(pin.reference) if pin.reference else b"",
+    )
+    user_allocations, metadata, origins, allocations, reference = repeated
+    return _EVERY_FIELD % (
+        len(_FIELDS) + len(repeated) - repeated.count(b""),
+        pack_int(pin.replication_factor_min) if pin.replication_factor_min else nil,
+        pack_int(pin.replication_factor_max) if pin.replication_factor_max else nil,
+        go_msgpack.pack_text(pin.name) if pin.name else nil,
+        pack_int(pin.mode) if pin.mode else nil,
+        go_msgpack.pack_uint(pin.shard_size) if pin.shard_size else nil,
+        user_allocations,
+        nil if pin.expire_at is None else go_msgpack.pack_time(pin.expire_at),
+        metadata,
+        pack_bytes(pin.pin_update) if pin.pin_update else nil,
+        origins,
+        pack_bytes(pin.cid) if pin.cid else nil,
+        go_msgpack.pack_uint(pin.type),
+        allocations,
+        pack_int(pin.max_depth),
+        reference,
+        nil if pin.timestamp is None else go_msgpack.pack_time(pin.timestamp),
+    )
 
 
 def decode_pin(data: bytes) -> Pin:
@@ -100,7 +118,7 @@ def pin_of_unpacked(value: object) -> Pin:
 
 
 def _pack_strings(items: Sequence[bytes]) -> bytes:
-    return go_msgpack.pack_array([go_msgpack.pack_bytes(item) for item in items])
+    return go_msgpack.pack_array(list(map(go_msgpack.pack_bytes, items)))
 
 
 def pack_metadata(metadata: Mapping[str, str]) -> bytes:
@@ -139,7 +157,7 @@ def _read_origins(value: object) -> tuple[bytes, ...] | None:
 
 def _read_strings(value: object) -> tuple[bytes, ...] | None:
     items = go_msgpack.read_list(value)
-    return None if items is None else tuple(go_msgpack.read_bytes(item) for item in items)
+    return None if items is None else tuple(map(go_msgpack.read_bytes, items))
 
 
 def _check_multiaddr(data: bytes) -> None:
@@ -160,9 +178,10 @@ def _read_metadata(value: object) -> dict[str, str] | None:
 _CID_KEY: Final = b"\xa1c"
 _KEYS_NULLABLE: Final = frozenset({b"\xa2ua", b"\xa1m", b"\xa1g", b"\xa1a", b"\xa1e", b"\xa1i"})
 """Fields that Go omits only if they are None, and not if they are empty or zero."""
-_KEYS_WITH_ZERO: Final = frozenset({b"\xa1t", b"\xa1d", b"\xa1e", b"\xa1i"})
-"""Fields for which :func:`encode_every_field` writes zero instead of nil."""
-_KEYS_RESET_FIRST: Final = frozenset({b"\xa2ua", b"\xa1m", b"\xa1g", b"\xa1a", b"\xa1r"})
+_EVERY_FIELD: Final = (
+    b"\xde\0%c\xa2rn%b\xa2rx%b\xa1n%b\xa1o%b\xa1s%b\xa2ua\xc0%b\xa1e%b\xa1m\xc0%b\xa2pu%b"
+    b"\xa1g\xc0%b\xa1c%b\xa1t%b\xa1a\xc0%b\xa1d%b\xa1r\xc0%b\xa1i%b"
+)
 _FIELDS: Final[dict[bytes, tuple[str, Callable[[object], object], Callable[[Any], bytes]]]] = {
     b"rn": ("replication_factor_min", go_msgpack.read_int, go_msgpack.pack_int),
     b"rx": ("replication_factor_max", go_msgpack.read_int, go_msgpack.pack_int),
