@@ -35,6 +35,15 @@ def test_the_keystream_runs_on_across_pieces(vector: dict[str, str], piece_bytes
     assert bytes.fromhex(vector["wire"])[24:] == b"".join(cipher.xor(piece) for piece in pieces)
 
 
+def test_short_and_long_messages_share_one_keystream() -> None:
+    sizes = [1, 0, 5000, 700, 5000, 20_000, *[700] * 30, 769, 768, 9000, 3]
+    cipher = XSalsa20(KEY, bytes(24))
+
+    pieces = [cipher.xor(b"x" * size) for size in sizes]
+
+    assert XSalsa20(KEY, bytes(24)).xor(b"x" * sum(sizes)) == b"".join(pieces)
+
+
 @pytest.mark.parametrize("vector", RECORDED)
 async def test_private_network_writes_the_same_bytes_as_go(vector: dict[str, str]) -> None:
     ours, theirs = pipe_pair()
