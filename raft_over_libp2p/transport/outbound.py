@@ -36,6 +36,7 @@ from raft_over_libp2p.transport.streams import (
     StreamRefused,
 )
 from raft_over_libp2p.transport.timing import TransportTiming
+from raft_over_libp2p.transport.watchdog import Watchdog
 from raft_over_libp2p.types import NO_INDEX, CallID, ServerID
 from raft_over_libp2p.wire.framing import DecodedResponse, ResponseReader
 from raft_over_libp2p.wire.protocols import (
@@ -286,7 +287,7 @@ class _LaneStream:
         self._queued_bytes = 0
         self._waiting: deque[_Waiting] = deque()
         self._wake = trio.Event()
-        self._timer: trio.CancelScope | None = None
+        self._watchdog = Watchdog()
         self._is_writing = False
         self._direct: _Direct | None = None
         """Set while the writer task is idle, so that a call can be written directly."""
@@ -308,8 +309,7 @@ class _LaneStream:
         if self._withholds_commit:
             data = self._without_commit(waiting)
         self._waiting.append(waiting)
-        if self._timer is not None and deadline < self._timer.deadline:
-            self._timer.deadline = deadline
+        self._watchdog.move(self._waiting[0].deadline)
         if self._direct is not None and self._direct.stream.write_nowait(data):
             self._direct.reader.expect(request)
             return
@@ -350,7 +350,7 @@ class _LaneStream:
                 self._is_writing = True
                 nursery.start_soon(self._write_all, stream, reader, nursery.cancel_scope)
                 try:
-                    reason = await self._read_all(stream, reader)
+                    reason = await self._read_all(stream, reader, nursery)
                 except StreamRefused as error:
                     reason = str(error)
                     self._refuse(error)
@@ -363,7 +363,7 @@ class _LaneStream:
                 await stream.reset()
                 nursery.cancel_scope.cancel()
         finally:
-            self._timer = self._direct = None
+            self._direct = None
             await stream.reset()
 
     async def _withhold_commit(self, until_ready: UntilReady, nursery: trio.Nursery) -> None:
@@ -413,14 +413,18 @@ class _LaneStream:
                 scope.cancel()
                 return
 
-    async def _read_all(self, stream: RaftStream, reader: ResponseReader) -> str | None:
+    async def _read_all(
+        self, stream: RaftStream, reader: ResponseReader, nursery: trio.Nursery
+    ) -> str | None:
         """Read responses until the stream ends. Return the failure, or None if the peer has closed it.
 
         Raises:
             StreamRefused: the peer does not support the protocol.
 
         """
-        with trio.CancelScope(deadline=self._deadline()) as self._timer:
+        self._watchdog = Watchdog(self._deadline())
+        with trio.CancelScope() as scope:
+            nursery.start_soon(self._watchdog.cancel_when_due, scope)
             return await self._read_responses(stream, reader)
         self._owner.timed_out()
         return "timed out waiting for a response"
@@ -453,8 +457,7 @@ class _LaneStream:
                 # The core assumes that the peer knows the commit index. This event makes it
                 # send the index again.
                 self._owner.deliver(PeerConnected(self._owner.peer))
-        if self._timer is not None:
-            self._timer.deadline = self._deadline()
+        self._watchdog.move(self._deadline())
 
     def _deadline(self) -> float:
         return self._waiting[0].deadline if self._waiting else float("inf")

@@ -21,11 +21,14 @@ from node.http.server.binding import Address
 from node.http.server.request import IncomingRequest
 from node.http.server.response import ResponseWriter
 from raft_over_libp2p.host import sockets
+from raft_over_libp2p.transport.watchdog import Watchdog
 
 Scheme: TypeAlias = Literal["http", "https", "libp2p"]
 """The scheme of the request's URL, as ASGI's scope names it. go-libp2p-http uses ``libp2p``."""
 
 _READ_BYTES: Final = 16 * 1024
+_BODY_READ_BYTES: Final = 256 * 1024
+"""The most that is read at once of a body for which the application waits."""
 _GONE: Final = (trio.BrokenResourceError, trio.ClosedResourceError)
 
 
@@ -131,7 +134,7 @@ class _Exchange:
                 await client.send(b"HTTP/1.1 100 Continue\r\n\r\n")
                 continue
             stalled = trio.current_time() + limits.STALLED_CLIENT_S
-            await client.more(min(self.read_until, stalled))
+            await client.more(min(self.read_until, stalled), request.max_body_bytes)
         self._is_body_received = request.is_complete
         return {"type": "http.request", "body": body, "more_body": not request.is_complete}
 
@@ -183,8 +186,10 @@ class ClientStream:
         self._resets = False
         self._waiting = waiting
         self._scope = trio.CancelScope()
-        self._arrived = trio.Event()
-        self._wanted = trio.Event()
+        self._watchdog = Watchdog()
+        self._arrived = trio.lowlevel.ParkingLot()
+        self._wanted = trio.lowlevel.ParkingLot()
+        self._read_bytes = _READ_BYTES
 
     @asynccontextmanager
     async def open(self) -> AsyncIterator[None]:
@@ -193,6 +198,7 @@ class ClientStream:
             with self._scope:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._read_ahead)
+                    nursery.start_soon(self._watchdog.cancel_when_due, self._scope)
                     yield
                     nursery.cancel_scope.cancel()
         finally:
@@ -214,14 +220,18 @@ class ClientStream:
                 self._transport.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
         self._resets = is_wanted
 
-    async def more(self, until: float) -> None:
-        """Wait until the client sends more bytes or closes its side. Drop it at the time ``until``."""
+    async def more(self, until: float, body_bytes: float = 0) -> None:
+        """Wait until the client sends more bytes or closes its side. Drop it at the time ``until``.
+
+        ``body_bytes`` is the limit of an awaited body. A large limit allows a large read.
+        """
         if self.ended.is_set():
             return
-        self._arrived = trio.Event()
-        self._wanted.set()
-        self._waiting[self] = self._scope.deadline = until
-        await self._arrived.wait()
+        if self._wanted:
+            self._read_bytes = int(max(_READ_BYTES, min(body_bytes, _BODY_READ_BYTES)))
+            self._wanted.unpark()
+        self._begin_wait(until)
+        await self._arrived.park()
         self._end_wait()
 
     async def send(
@@ -245,7 +255,7 @@ class ClientStream:
             if not data:
                 return
         stalled_at = max(now + limits.STALLED_CLIENT_S, due_at)
-        self._waiting[self] = self._scope.deadline = min(until, stalled_at)
+        self._begin_wait(min(until, stalled_at))
         try:
             await self._stream.send_all(data)
         except _GONE:
@@ -253,9 +263,13 @@ class ClientStream:
             await trio.lowlevel.checkpoint()
         self._end_wait()
 
+    def _begin_wait(self, until: float) -> None:
+        self._waiting[self] = until
+        self._watchdog.move(until)
+
     def _end_wait(self) -> None:
         self._waiting.pop(self, None)
-        self._scope.deadline = math.inf
+        self._watchdog.move(math.inf)
 
     async def finish(self) -> None:
         """Close this side and wait briefly for the client to close its own.
@@ -275,14 +289,14 @@ class ClientStream:
 
     async def _read_ahead(self) -> None:
         with suppress(*_GONE):
-            while data := await self._stream.receive_some(_READ_BYTES):
+            while data := await sockets.receive_some(self._stream, self._read_bytes):
+                self._read_bytes = _READ_BYTES
                 self.ahead += data
-                self._arrived.set()
+                self._arrived.unpark_all()
                 if len(self.ahead) >= _READ_BYTES:
-                    self._wanted = trio.Event()
-                    await self._wanted.wait()
+                    await self._wanted.park()
         self.ended.set()
-        self._arrived.set()
+        self._arrived.unpark_all()
         # A client may close its side and still read the response.
         await trio.sleep(limits.HALF_CLOSED_S)
         self.drop()

@@ -46,6 +46,11 @@ class IncomingRequest:
         """Whether the last byte of the body has been read."""
         return self._parts.is_complete
 
+    @property
+    def max_body_bytes(self) -> float:
+        """The current limit of the body."""
+        return float(self._state["max_body_bytes"])
+
     def read_head(self, data: bytearray) -> bool:
         """Remove the head from ``data`` and parse it. Return False if it is incomplete.
 

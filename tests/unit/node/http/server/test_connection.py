@@ -168,6 +168,18 @@ async def test_server_holds_little_of_a_body_of_64_mib(tmp_path: Path) -> None:
     assert most_held <= 2 << 16
 
 
+async def test_upload_is_read_in_pieces_of_256_kib(tmp_path: Path, autojump_clock) -> None:
+    sizes = []
+
+    async def app(scope: Scope, receive: Receive, send: Send) -> None:
+        sizes.extend([len(piece) async for piece in BodyStream(Request(scope, receive))])
+        await respond(send, b"")
+
+    await ask([_POST.replace(b"3", b"1000000") + bytes(1_000_000)], tmp_path, app)
+
+    assert (1_000_000, 256 * 1024) == (sum(sizes), max(sizes))
+
+
 async def test_upload_that_ends_early_is_refused(tmp_path: Path, autojump_clock) -> None:
     [answer] = await ask([_POST + b"ab"], tmp_path, _count)
 
