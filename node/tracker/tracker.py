@@ -34,6 +34,7 @@ from node.tracker.pinning.scheduler import Scheduler
 from node.tracker.share import Share
 from node.tracker.statuses import Statuses
 from node.tracker.verification import Verification
+from node.work.bursts import gather_after
 from node.work.pace import Pace
 from node.work.task import BackgroundTask, TaskFailed, run_all
 from node.work.worker import Worker
@@ -139,6 +140,8 @@ class IPFSTracker:
 
     @property
     def queue_length(self) -> int:
+        if self.owned_pins.histories.has_entered.is_set():  # A replayed log needs no plans.
+            self._share.catch_up()
         return self._scheduler.queue_length
 
     @property
@@ -173,6 +176,7 @@ class IPFSTracker:
                     nursery.start_soon(run_all, [*self._tasks_in_sync, *later_tasks])
                     async for change in changes:
                         self._share.advance(change)
+                        await gather_after(change.ops)
                 nursery.cancel_scope.cancel()
         finally:
             self.daemon.show_outage("the pin tracker does not run")

@@ -2,7 +2,8 @@
 
 A ``Worker`` repeats one step. A ``WorkQueue`` runs a job for each key that is added. Both are a
 ``BackgroundTask``, which records the results. ``Backoff`` computes all growing pauses. ``BatchSize`` and
-``CallGroups`` put many items into one call. ``Pace`` makes a long scan give way to writes. Invariants:
+``CallGroups`` put many items into one call. ``Pace`` makes a long scan give way to writes.
+``gather_after`` lets a follower of the pinset take a burst of writes in batches. Invariants:
 
 1. No task fails silently. An expected error is recorded, and is one warning if it lasts. Any other error
    stops the peer.

@@ -17,6 +17,7 @@ from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.content.placement.pin_placement import Placement, placement_in
 from node.work.batches import batched
+from node.work.bursts import gather_after
 from pinstate.limits import PAGE_PINS
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.state import PinState
@@ -58,6 +59,7 @@ class Versions:
         self._changes = self._consensus.changes()
         async for change in self._changes:
             self._follow(change)
+            await gather_after(change.ops)
 
     def now(self) -> Version:
         """Return the present version. Raises ``InconsistentState``."""

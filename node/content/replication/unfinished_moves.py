@@ -26,6 +26,7 @@ from node.content.placement.replaced_pins import may_be_marked, successor_of
 from node.content.replication.reconciler import Reconciler
 from node.pinset.stored_state import look_up, pages_of
 from node.work.backoff import Backoff
+from node.work.bursts import gather_after
 from node.work.pace import Pace
 from node.work.queue import WorkQueue
 from node.work.worker import Worker
@@ -95,6 +96,8 @@ class UnfinishedMoves:
                         # be removed when a user pins the successor again.
                         self._watched.end_pause(old)
                         self._watched.add(old)
+                if not self._watched.queue_length:  # A watched move must see each write at once.
+                    await gather_after(change.ops)
 
     def _notice(self, pin: Pin, began: float) -> bool:
         """Watch ``pin`` if it is being moved or replaced. Return False if too many are watched already."""

@@ -97,8 +97,10 @@ class PinBatches:
             old = self.queue.take_parked(self._size.pins)
             await self._run(old)
         if not self.queue.is_paused:
-            new = self.queue.take_oldest(self._size.pins)
             is_stalled = self._unbatched_pins > 0
+            # Unbatched pins share only the question for their roots, which needs no small batch.
+            most = max(self._size.pins, min(self._unbatched_pins, limits.BATCH_PINS))
+            new = self.queue.take_oldest(most)
             self._unbatched_pins -= len(new)
             await self._run(new, is_stalled=is_stalled)
         if old or new:
@@ -114,6 +116,7 @@ class PinBatches:
         ):
             count = len(self.queue)
             await trio.sleep(limits.GATHER_PAUSE_S)
+            self._share.catch_up()
 
     async def _run(self, operations: list[Operation], *, is_stalled: bool = False) -> None:
         is_alone = len(operations) == 1 and self._to_workers.has_idle_worker

@@ -175,7 +175,10 @@ class Peer:
         await self.until(lambda: {cid(name) for name in names} <= self.ipfs.pins.keys())
 
     async def until_idle(self) -> None:
-        await self.until(lambda: not (self.tracker._comparisons.is_due or self.tracker._operations))
+        own = self.tracker  # ``queue_length`` has the tracker plan for the latest writes.
+        await self.until(
+            lambda: not (own.queue_length or own._comparisons.is_due or own._operations)
+        )
 
     async def statuses(self, wanted: TrackerStatus | None = None) -> dict[bytes, TrackerStatus]:
         return {info.cid: info.status async for info in self.tracker.status_all(wanted)}
