@@ -13,6 +13,7 @@ from benchmarks.parts import (
     far,
     http,
     large_pinset,
+    log_pin,
     many,
     raft,
     read,
@@ -26,7 +27,7 @@ from benchmarks.runner import run
 
 _MODULES = (
     *(until_held, backlog, far, many, background, commands, large_pinset, verify, read, relay),
-    *(rebalance, raft, http, failover, catch_up, wide),
+    *(rebalance, raft, log_pin, http, failover, catch_up, wide),
 )
 _OPTIONAL = (until_held.TENFOLD, backlog.TENFOLD, large_pinset.TENFOLD)
 PARTS = [*(module.PART for module in _MODULES), *_OPTIONAL]

@@ -3,23 +3,27 @@
 from __future__ import annotations
 
 import json
+import os
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
+from unittest.mock import patch
 
 from benchmarks.daemon_cluster import CLUSTERS, DaemonCluster
 from benchmarks.fake_ipfs import fake_ipfs
 from benchmarks.holders import Holder
 from benchmarks.http_calls import call, port_of
-from benchmarks.kubos import running_kubos
+from benchmarks.kubos import fill_repository, running_kubos
 from benchmarks.plan import CACHE, LeftOut, scratch_folder
 from benchmarks.prepared_pinset import PreparedPinset
 from benchmarks.results import OURS
+from node.config.sections.content import MANAGED
 from tests.support.processes.daemons import Daemon, made_peers
+from tests.support.processes.go_build import build_ipfs
 from tests.support.processes.kubo import Kubo
 
 CALLS: Final = "calls to Kubo"
@@ -35,7 +39,8 @@ class ContentCluster:
     peers: Sequence[Daemon]
     holders: Sequence[Holder]
     kubos: Sequence[Kubo]
-    """Is empty if the peers have stand-ins."""
+    """Is empty if the peers have stand-ins, or manage their Kubo daemons."""
+    has_stand_ins: bool
 
     def calls_to_kubo(self) -> int:
         """Return how many calls the peers have made so far."""
@@ -58,6 +63,7 @@ def content_cluster(
     held_pins: int = 0,
     pin_timeout_s: float = 120,
     has_stand_ins: bool = False,
+    are_managed: bool = False,
     address: str = "127.0.0.1",
 ) -> Iterator[ContentCluster]:
     """Yield a cluster of the contender ``name`` when it is ready for a load.
@@ -72,6 +78,7 @@ def content_cluster(
         held_pins: the number of pins that the pinset and each Kubo have at the start.
         pin_timeout_s: the setting ``pin_timeout``.
         has_stand_ins: whether each Kubo is a stand-in that makes each pin at once.
+        are_managed: whether each peer runs its own Kubo, as after ``init --ipfs managed``.
         address: where peers and Kubo daemons listen for each other. The APIs stay on loopback.
 
     """
@@ -80,8 +87,13 @@ def content_cluster(
     with ExitStack() as stack:
         folder = stack.enter_context(scratch_folder())
         held = PreparedPinset.cached(held_pins, CACHE) if held_pins else None
-        if has_stand_ins:
-            kubos, one_pin = [], PreparedPinset.cached(1, CACHE)
+        kubos: list[Kubo] = []
+        if are_managed:
+            path = f"{build_ipfs().parent}{os.pathsep}{os.environ['PATH']}"
+            stack.enter_context(patch.dict(os.environ, PATH=path))
+            ipfs = (MANAGED,) * members
+        elif has_stand_ins:
+            one_pin = PreparedPinset.cached(1, CACHE)
             stand_ins = (fake_ipfs(one_pin, n, daemons=members) for n in range(members))
             ipfs = tuple(map(stack.enter_context, stand_ins))
         else:
@@ -94,29 +106,47 @@ def content_cluster(
         if held:
             held.store(daemons, is_go=name != OURS)
             cluster.pins = held_pins
+        apis = [
+            _managed_api(stack, daemon, held) if are_managed else port_of(api)
+            for daemon, api in zip(daemons, ipfs, strict=True)
+        ]
         for daemon in cluster.daemons:
             with daemon.settings() as service:
                 service["ipfs_connector"]["ipfshttp"]["pin_timeout"] = f"{pin_timeout_s:g}s"
-                if repins:
-                    service["cluster"]["disable_repinning"] = False
+                service["cluster"] |= {"disable_repinning": False} if repins else {}
                 if not has_default_intervals:
-                    service["cluster"]["monitor_ping_interval"] = "3s"
-                    service["cluster"]["pubsub"]["heartbeat_interval"] = "1s"
-                    for informer in ("disk", "tags"):
-                        service["informer"][informer]["metric_ttl"] = "8s"
+                    _shorten_intervals(service)
         cluster.start()
         leader = cluster.wait_for_leader()
         order = sorted(range(members), key=lambda number: cluster.daemons[number] is not leader)
         peers = [cluster.daemons[number] for number in order]
-        holders = [Holder(port_of(ipfs[number])) for number in order]
+        holders = [Holder(apis[number]) for number in order]
         started = ContentCluster(
-            cluster, peers, holders, [kubos[n] for n in order] if kubos else []
+            cluster, peers, holders, [kubos[n] for n in order] if kubos else [], has_stand_ins
         )
         for daemon in daemons if held else ():
             cluster.wait_until(daemon, partial(_holds, held_pins))
         if name == OURS or not has_default_intervals:
             started.wait_for_metrics()
+        for holder in holders if are_managed else ():
+            cluster.wait_until(leader, lambda _, kubo=holder: kubo.connections() == members - 1)
         yield started
+
+
+def _shorten_intervals(service: dict[str, Any]) -> None:
+    service["cluster"]["monitor_ping_interval"] = "3s"
+    service["cluster"]["pubsub"]["heartbeat_interval"] = "1s"
+    for informer in ("disk", "tags"):
+        service["informer"][informer]["metric_ttl"] = "8s"
+
+
+def _managed_api(stack: ExitStack, daemon: Daemon, held: PreparedPinset | None) -> Path:
+    """Prepare the Kubo of ``daemon``, and return the socket of its API."""
+    if held:
+        fill_repository(daemon.folder / "kubo" / "repo", held)
+    # The Kubo of a killed peer would still write while its folder is removed.
+    stack.callback(lambda: daemon.process and daemon.stop())
+    return daemon.folder / "kubo" / "api.sock"
 
 
 def _holds(count: int, daemon: Daemon) -> bool:

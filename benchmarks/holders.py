@@ -10,6 +10,7 @@ import json
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Final, TypeVar
 from urllib.parse import urlencode
 
@@ -32,7 +33,7 @@ T = TypeVar("T")
 class Holder:
     """The API of one Kubo. Only one thread at a time may use it."""
 
-    def __init__(self, port: int) -> None:
+    def __init__(self, port: int | Path) -> None:
         self._port = port
         self._own_calls = 0
 
@@ -62,8 +63,9 @@ class Holder:
         """Get all missing blocks below ``cid`` from other Kubo daemons."""
         self._ask(f"refs?recursive=true&arg={cid}")
 
-    def is_connected(self) -> bool:
-        return bool(json.loads(self._ask("swarm/peers")).get("Peers"))
+    def connections(self) -> int:
+        """Return the number of other Kubo daemons to which this one is connected."""
+        return len({each["Peer"] for each in json.loads(self._ask("swarm/peers"))["Peers"] or ()})
 
     def check_held(self, files: Mapping[str, bytes]) -> None:
         """Raise ``InvalidRun`` unless Kubo reads each path offline after a garbage collection."""

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import socket
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from http.client import HTTPConnection, HTTPException
+from pathlib import Path
 from typing import Final
 from urllib.parse import quote_plus
 
@@ -49,7 +51,7 @@ def port_of(address: str) -> int:
 
 
 def stream(
-    port: int,
+    port: int | Path,
     request: str,
     body: bytes | Iterable[bytes] | None = None,
     headers: Mapping[str, str] | None = None,
@@ -58,6 +60,8 @@ def stream(
 ) -> Iterator[bytes]:
     """Send ``request``, such as ``GET /id``, on a new connection. Yield the body of the response.
 
+    ``port`` is a TCP port on loopback, or the path of a Unix socket.
+
     Raises:
         InvalidRun: the request failed, or took longer than ``limit_s``.
 
@@ -65,7 +69,12 @@ def stream(
     method, path = request.split()
     deadline = time.monotonic() + limit_s
     try:
-        with closing(HTTPConnection("127.0.0.1", port, timeout=limit_s)) as connection:
+        tcp_port = port if isinstance(port, int) else None
+        with closing(HTTPConnection("127.0.0.1", tcp_port, timeout=limit_s)) as connection:
+            if isinstance(port, Path):
+                connection.sock = socket.socket(socket.AF_UNIX)
+                connection.sock.settimeout(limit_s)
+                connection.sock.connect(str(port))
             connection.request(method, path, body, headers or {})
             response = connection.getresponse()
             if response.status not in {200, 204}:
@@ -81,7 +90,7 @@ def stream(
 
 
 def call(
-    port: int,
+    port: int | Path,
     request: str,
     body: bytes | Iterable[bytes] | None = None,
     headers: Mapping[str, str] | None = None,

@@ -50,10 +50,8 @@ def running_kubos(
         for number in range(count):
             path = folder / f"kubo-{number}"
             kubo = Kubo(build_ipfs(), path, address=address, has_swarm_key=False)
-            # Kubo never changes the file of a block, so all repositories can share these files.
-            for name, copy in (("blocks", os.link), ("datastore", shutil.copy)) if holding else ():
-                shutil.rmtree(path / name)
-                shutil.copytree(_repository(holding) / name, path / name, copy_function=copy)
+            if holding:
+                fill_repository(path, holding)
             if are_apart:
                 kubo.run("config", "--json", "Addresses.Swarm", "[]")
             stack.enter_context(kubo)
@@ -61,6 +59,14 @@ def running_kubos(
                 kubo.connect(other)
             kubos.append(kubo)
         yield kubos
+
+
+def fill_repository(path: Path, pinset: PreparedPinset) -> None:
+    """Give the new repository at ``path`` the blocks and pins of ``pinset``."""
+    # Kubo never changes the file of a block, so all repositories can share these files.
+    for name, copy in (("blocks", os.link), ("datastore", shutil.copy)):
+        shutil.rmtree(path / name)
+        shutil.copytree(_repository(pinset) / name, path / name, copy_function=copy)
 
 
 def _repository(pinset: PreparedPinset) -> Path:

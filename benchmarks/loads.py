@@ -29,6 +29,7 @@ _FILE_BYTES: Final = 4000
 _PIN_BYTES: Final = 200
 _CHUNK_BYTES: Final = 256 * 1024
 _LIVE_PER_DEAD: Final = 4
+_STATUS_PAUSE_S: Final = 0.005
 _LIMIT_S: Final = 300.0
 """For a load of the usual size. A stalled pin begins again after two minutes, and must be timed."""
 IDLE_LOADS: Final = 7.5
@@ -127,7 +128,7 @@ class Loads:
 
     def among_dead(self, count: int) -> Prepared:
         """Pin blocks that each Kubo has already, with a dead pin before every fourth."""
-        files, mixed = _store(count, self._holders), list[str]()
+        files, mixed = store_files(count, self._holders), list[str]()
         for number, cid in enumerate(files):
             mixed += [*_unknown_cids(number % _LIVE_PER_DEAD == 0), cid]
 
@@ -157,10 +158,10 @@ class Loads:
 
     def pins(self, count: int, clients: int = _CLIENTS) -> Prepared:
         """Pin blocks that each Kubo has already."""
-        if self._cluster.kubos:
-            files = _store(count, self._holders)
-        else:
+        if self._cluster.has_stand_ins:
             files = dict.fromkeys(_unknown_cids(count), b"")
+        else:
+            files = store_files(count, self._holders)
 
         def pin() -> Iterable[str]:
             self._change("POST", files, clients=clients)
@@ -171,12 +172,12 @@ class Loads:
 
     def fetch(self, count: int) -> Prepared:
         """Pin blocks that only the leader's Kubo has, for the two other peers."""
-        files = _store(count, self._holders[:1])
+        files = store_files(count, self._holders[:1])
         return self._until_held(partial(self._pin_on_followers, files), files, self._holders[1:])
 
     def fetch_for_all(self, count: int) -> Prepared:
         """Pin blocks that only the leader's Kubo has, for all peers."""
-        files = _store(count, self._holders[:1])
+        files = store_files(count, self._holders[:1])
         return self._until_held(partial(self._change, "POST", files), files, self._holders)
 
     def removal(self, count: int) -> Prepared:
@@ -198,7 +199,7 @@ class Loads:
 
     def drain(self, count: int) -> Prepared:
         """Move the pins of the last peer to the leader. Go does that only when it removes the peer."""
-        files = _store(count, self._holders[1:])
+        files = store_files(count, self._holders[1:])
         self._time(partial(self._pin_on_followers, files), self._holders[1:])
         leaving = self._cluster.peers[-1]
         if not self._is_ours:  # A removed Go peer ends, so it cannot be measured.
@@ -213,9 +214,12 @@ class Loads:
 
         return self._until_held(move, files, self._holders[:-1])
 
-    def uploads(self, count: int, size_bytes: int = 10_000, clients: int = 1) -> Prepared:
-        """Upload each file in a request of its own."""
-        return self._upload([{str(n): os.urandom(size_bytes)} for n in range(count)], clients)
+    def uploads(
+        self, count: int, size_bytes: int = 10_000, clients: int = 1, copies: int = 0
+    ) -> Prepared:
+        """Upload each file in a request of its own. A client of Go then waits for ``copies``."""
+        trees = [{str(n): os.urandom(size_bytes)} for n in range(count)]
+        return self._upload(trees, clients, copies)
 
     def large_upload(self, size_mb: int) -> Prepared:
         return self._upload([file_of(size_mb)])
@@ -239,7 +243,7 @@ class Loads:
 
     def _apart(self, load: Prepared) -> Prepared:
         def check() -> None:
-            if any(on_each(self._holders, Holder.is_connected)):
+            if any(on_each(self._holders, Holder.connections)):
                 raise InvalidRun("the Kubo daemons are connected to each other")
             load.check()
 
@@ -295,13 +299,18 @@ class Loads:
         self._time(lambda: [root], self._holders[:2])
         return root
 
-    def _upload(self, trees: Sequence[_Tree], clients: int = 1) -> Prepared:
+    def _upload(self, trees: Sequence[_Tree], clients: int = 1, copies: int = 0) -> Prepared:
         """Send a request for each tree. The names at the top of all trees must differ."""
         forms, files = [form_of_tree(tree) for tree in trees], dict[str, bytes]()
 
+        def send(form: bytes) -> list[dict[str, str]]:
+            answer = list(json.loads(self._write("POST /add?stream-channels=false", form)))
+            if copies and not self._is_ours:  # Our answer already means that two peers hold it.
+                self._wait_for_copies(answer[-1]["cid"], copies)
+            return answer
+
         def upload() -> Iterable[str]:
-            send = partial(self._write, "POST /add?stream-channels=false")
-            answers = map(json.loads, _each(send, forms, clients))
+            answers = _each(send, forms, clients)
             cids = {added["name"]: added["cid"] for answer in answers for added in answer}
             roots = []
             for path, file in (entry for tree in trees for entry in tree.items()):
@@ -316,6 +325,13 @@ class Loads:
 
         return self._until_held(upload, files, self._holders)
 
+    def _wait_for_copies(self, cid: str, copies: int) -> None:
+        give_up_at = perf_counter() + self._limit_s
+        while call(self._port, f"GET /pins/{cid}").count(b'"status":"pinned"') < copies:
+            if perf_counter() > give_up_at:
+                raise InvalidRun(f"{cid} lacks its {copies} copies after {self._limit_s:g} s")
+            time.sleep(_STATUS_PAUSE_S)
+
     def _until_held(
         self,
         send: Callable[[], Iterable[str]],
@@ -323,7 +339,7 @@ class Loads:
         holders: Sequence[Holder],
     ) -> Prepared:
         def check() -> None:
-            if self._cluster.kubos:  # A stand-in has no content.
+            if not self._cluster.has_stand_ins:  # A stand-in has no content.
                 on_each(holders, lambda holder: holder.check_held(files))
 
         return Prepared(partial(self._time, send, holders), check)
@@ -402,7 +418,7 @@ def _unknown_cids(count: int) -> list[str]:
     return [random_cid().decode() for _ in range(count)]
 
 
-def _store(count: int, holders: Sequence[Holder]) -> dict[str, bytes]:
+def store_files(count: int, holders: Sequence[Holder]) -> dict[str, bytes]:
     """Give all ``holders`` the same new files of one block, and return the files by their CIDs."""
     files = [os.urandom(_PIN_BYTES) for _ in range(count)]
     return on_each(holders, lambda holder: holder.store(files))[0]

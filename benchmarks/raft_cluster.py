@@ -1,4 +1,4 @@
-"""Clusters of one contender, with a process for each peer. The clients run inside the leader."""
+"""Clusters of one contender, with a process for each peer. The clients run inside a peer."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from typing import Final
 import trio
 
 from benchmarks.contenders import Contender
+from benchmarks.http_load import random_cid
 from benchmarks.plan import Plan, scratch_folder
 from benchmarks.validity import SETTLE_S, InvalidRun, State, check_states
 from tests.support.processes.daemons import free_ports
@@ -25,6 +26,7 @@ _BATCH_ENTRIES: Final = 50
 _WRITERS: Final = 64
 _COMPARED_ENTRIES: Final = 100
 _POLL_S: Final = 0.005
+_EVERYWHERE: Final = {"replication_factor_min": -1, "replication_factor_max": -1}
 _SECRET: Final = "5a" * 32
 _OPTIONS: Final = PeerOptions(
     record=False,
@@ -78,12 +80,14 @@ class RaftCluster:
                 nursery.start_soon(write, min(_BATCH_ENTRIES, entries - done))
         self._acknowledged += entries
 
-    async def load(self, in_flight: int, warm_up_s: float, seconds: float) -> Figures:
-        """Run a closed loop, then wait until the followers have applied its writes."""
+    async def load(
+        self, in_flight: int, warm_up_s: float, seconds: float, peer: PeerProcess | None = None
+    ) -> Figures:
+        """Run a closed loop in ``peer`` or in the leader. Then wait until all have applied its writes."""
         # Thousands of clients take time to start, and their writes finish in bursts.
         shortest_s = in_flight / 4096
         warm_up_s, seconds = max(warm_up_s, shortest_s / 2), max(seconds, shortest_s)
-        figures: Figures = await (await self.leader()).ask(
+        figures: Figures = await (peer or await self.leader()).ask(
             "bench",
             warm_up_s + seconds + SETTLE_S,
             warm_up_s=warm_up_s,
@@ -121,6 +125,25 @@ class RaftCluster:
         return State(state["count"], hashlib.sha256(repr(contents).encode()).hexdigest())
 
 
+class _PinCluster(RaftCluster):
+    """Peers with IPFS Cluster's consensus component. Each write is a new pin."""
+
+    async def commit(self, entries: int = 1) -> None:
+        leader = await self.leader()
+        for _ in range(entries):
+            await leader.ask("log_pin", pin={"cid": random_cid().decode(), **_EVERYWHERE})
+            self._acknowledged += 1
+
+    async def _final_state(self, peer: PeerProcess) -> State:
+        pins = (await peer.ask("pinset"))["pins"]
+        with trio.move_on_after(SETTLE_S):
+            while len(pins) < self._acknowledged:
+                await trio.sleep(10 * _POLL_S)
+                pins = (await peer.ask("pinset"))["pins"]
+        stored = "".join(sorted(pin["stored"] for pin in pins))
+        return State(len(pins), hashlib.sha256(stored.encode()).hexdigest())
+
+
 @asynccontextmanager
 async def open_cluster(
     contender: Contender,
@@ -129,6 +152,7 @@ async def open_cluster(
     namespaces: Sequence[Namespace] = (),
     *,
     may_fork: bool = False,
+    has_pins: bool = False,
     **timeouts: str,
 ) -> AsyncIterator[RaftCluster]:
     """Run a new cluster on loopback, or in ``namespaces``. Check its states when the block ends."""
@@ -136,6 +160,7 @@ async def open_cluster(
     names = [f"{contender} {number + 1}" for number in range(size)]
     secret = _SECRET if plan.private_network else None
     options = replace(_OPTIONS, voters=[id_of(name) for name in names], secret=secret, **timeouts)
+    options = replace(options, mode="cluster") if has_pins else options
     with scratch_folder() as folder:
         async with open_peers() as make:
             peers = []
@@ -146,7 +171,7 @@ async def open_cluster(
                 peer.addresses = [f"/ip4/{home.address if home else '127.0.0.1'}/tcp/{port}"]
                 peers.append(peer)
             await _start(peers)
-            cluster = RaftCluster(contender, peers)
+            cluster = (_PinCluster if has_pins else RaftCluster)(contender, peers)
             await cluster.commit()
             await cluster.check()
             yield cluster

@@ -47,13 +47,15 @@ def split_table(table: Table, titles: re.Pattern[str]) -> tuple[Table, Table, Ta
         cells = figures.setdefault(title, {})
         if header == _BY_SERIES:
             _, series, median, spread, ratio, goal, verdict = line
+            further = []
             cells[series] = f"{median} ({spread})".removesuffix(" ()")
         else:
-            _, theirs, ours, ratio, goal, verdict = line
+            _, theirs, *further, ours, ratio, goal, verdict = line
             series = header[1]
             cells |= {OURS: ours, series: theirs}
         if ratio:
             cells[f"Ratio to {series}"] = ratio
+        cells |= {name: cell for name, cell in zip(header[2:], further, strict=False) if cell}
         if goal:
             goals.append((title, f"{goal} {series}" if goal.endswith("x") else goal, verdict))
     columns = list(dict.fromkeys(column for cells in figures.values() for column in cells))

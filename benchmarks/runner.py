@@ -87,7 +87,8 @@ def _cause(error: BaseException) -> str:
 def _add_earlier_figures(part: Part, plan: Plan, results: Results) -> None:
     if earlier := earlier_results(part, plan, part.beside):
         for metric, values in results.values.items():
-            values |= {k: v for k, v in earlier.values.get(metric, {}).items() if k != OURS}
+            old = earlier.values.get(metric, {})
+            values |= {k: v for k, v in old.items() if not k.startswith(OURS)}
         results.notes.append(f"Go was measured in an earlier run, at commit {earlier.commit}.")
 
 

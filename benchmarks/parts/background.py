@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import math
+import re
 import sys
 from bisect import bisect
 from collections.abc import Callable, Iterator, Sequence
@@ -22,7 +24,6 @@ from benchmarks.plan import CACHE, LeftOut, Part, Plan, scratch_folder
 from benchmarks.prepared_pinset import PreparedPinset
 from benchmarks.results import OURS, Goal, Metric, Results
 from benchmarks.steps import wait_until_idle
-from benchmarks.validity import InvalidRun
 from pinstate.cid import cid_text
 from tests.support.processes.daemons import Daemon, made_peers
 
@@ -40,6 +41,7 @@ _POLL_S: Final = 1.0
 _SCRUB_BATCH_S: Final = 2.0
 _NEW_BLOCKS: Final = 50_000
 """The stand-ins have the blocks of the new pins, because a scrub also reads these."""
+_SCRUB_AGE: Final = re.compile(rb'task_last_success_age_seconds\{task="scrub"\} (\S+)')
 _SCRUB_INTERVAL: Final = "CLUSTER_RAFTNODE_SCRUBINTERVAL"
 
 
@@ -124,18 +126,28 @@ def _wait_for_count(cluster: PythonDaemons) -> float:
     return starts[0]
 
 
+def _scrubbed_at(daemon: Daemon) -> float:
+    """Return the earliest time at which the latest batch of the scrub can have ended."""
+    asked_at = perf_counter()
+    found = _SCRUB_AGE.search(call(port_of(daemon.url), "GET /metrics"))
+    return asked_at - float(found[1]) if found else -math.inf
+
+
 def _measure_held(new: GeneratedDag, plan: Plan, results: Results) -> None:
     def compare() -> None:
         # Each member does the same every ``pin_recover_interval``.
         call(port_of(cluster.known_leader.url), "POST /pins/recover", limit_s=cluster.patience_s)
 
     def wait_for_scrubs(pins: int = 1) -> None:
-        goals = [count_reads(address) + pins for address in ipfs]
+        goals, began = [count_reads(address) + pins for address in ipfs], perf_counter()
         cluster.wait_until(
             cluster.known_leader,
             lambda _: all(count_reads(a) >= goal for a, goal in zip(ipfs, goals, strict=True)),
             _POLL_S,
         )
+        # A peer also reads blocks to learn the sizes of its copies, so reads alone prove no scrub.
+        for daemon in cluster.daemons:
+            cluster.wait_until(daemon, lambda each: _scrubbed_at(each) > began, _POLL_S)
         sleep(_SCRUB_BATCH_S)
 
     with _cluster(PreparedPinset.cached(plan.size(_HELD_PINS), CACHE), new) as (cluster, ipfs):
@@ -143,8 +155,6 @@ def _measure_held(new: GeneratedDag, plan: Plan, results: Results) -> None:
         if plan.has_step("comparison"):
             writer.measure("of a comparison", compare)
         if plan.has_step("scrub"):
-            if any(map(count_reads, ipfs)):
-                raise InvalidRun("a peer has verified pins without a scrub")
             for daemon in list(cluster.daemons):
                 cluster.remove(daemon)
                 del daemon.environment[_SCRUB_INTERVAL]

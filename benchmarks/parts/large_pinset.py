@@ -49,8 +49,8 @@ _at_most: Final = partial(Goal, "<=")
 _FLAT, _LINEAR = _at_most(2, _TENTH), _at_most(10, _TENTH)
 _BESIDE_GO, _TENFOLD = _rows(
     ("start", "first start of two peers", "s", None, None),
-    ("join", "a new peer answers by CID", "s", _at_most(6, _GO), _LINEAR),
-    ("indexes", "a new peer answers a search", "s", None, _LINEAR),
+    ("join", "a new peer answers by CID", "s", _at_most(4, _GO), _LINEAR),
+    ("indexes", "a new peer answers a search", "s", _at_most(72), _LINEAR),
     ("write", "a single write", "p50 ms", None, _FLAT),
     ("ls", "`pin ls`", "s", _at_most(0.7, _GO), _LINEAR),
     ("local", "status of one peer", "s", _at_most(0.7, _GO), _LINEAR),

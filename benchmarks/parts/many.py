@@ -14,7 +14,7 @@ from benchmarks.results import Goal, Results
 _MEMBERS: Final = 12
 _of_go: Final = partial(Goal, "<=", against=GoDaemons.name)
 _LOADS: Final = {
-    "serial": Load("{} pins, 1 client", 200, _of_go(2), partial(Loads.pins, clients=1)),
+    "serial": Load("{} pins, 1 client", 200, _of_go(1.5), partial(Loads.pins, clients=1)),
     "status": Load("{} statuses, 1 client", 100, _of_go(2.5), Loads.statuses),
 }
 

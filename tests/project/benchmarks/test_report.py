@@ -2,12 +2,21 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from benchmarks.__main__ import PARTS
 from benchmarks.pages import DETAILS_PAGE, MANUAL_PAGE, MANUAL_ROWS, RESULTS_PAGE
 from benchmarks.plan import PROJECT
-from benchmarks.report import number, replace_section, section_rows, text_tables
+from benchmarks.report import (
+    number,
+    replace_section,
+    result_tables,
+    section_rows,
+    split_table,
+    text_tables,
+)
 from benchmarks.results import Goal, Metric, Results
 
 
@@ -88,3 +97,18 @@ def test_table_of_the_manual_begins_with_the_columns_that_the_readme_copies(part
     header = section_rows((PROJECT / MANUAL_PAGE).read_text(), part)["Measurement"]
 
     assert header[:2] in (["Python", "Go"], ["Python", "ipfs-cluster-ctl"])
+
+
+def test_further_series_gets_the_last_column_of_the_manual() -> None:
+    results = Results()
+    for load, series in (("pins", ("Python", "Go")), ("uploads", ("Python", "Go", "Managed"))):
+        for value, name in enumerate(series, 1):
+            results.add(Metric(load, "s"), name, value)
+
+    figures, _, _ = split_table(result_tables(results, "Go", "Managed")[0], re.compile(r".*"))
+
+    assert [
+        ["Measurement", "Python", "Go", "Ratio to Go", "Managed"],
+        ["pins, s", "1", "2", "0.500x", ""],
+        ["uploads, s", "1", "2", "0.500x", "3"],
+    ] == figures.lines

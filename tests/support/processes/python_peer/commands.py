@@ -11,6 +11,8 @@ import trio
 from multiaddr import Multiaddr
 
 from keys.peer_id import PeerID
+from pinstate.cid import raw_sha256_cid
+from pinstate.pin import Pin
 from raft_over_libp2p.core.status import CoreStatus
 from raft_over_libp2p.raft.request_ids import RequestID
 from raft_over_libp2p.types import Index, ServerID
@@ -205,8 +207,16 @@ class _Commands:
         bytes: int,  # noqa: A002 - the name of the field in the command
         in_flight: int,
     ) -> Figures:
+        """Commit commands of ``bytes``. In mode ``cluster``, commit pins of new CIDs instead."""
+        meter = LoadMeter(warm_up_s, seconds)
+        if consensus := self._server.consensus:
+            return await closed_loop(lambda: consensus.log_pin(_new_pin()), in_flight, meter)
         write = partial(self._raft.apply, os.urandom(bytes), timeout_s=_BENCH_TIMEOUT_S)
-        return await closed_loop(write, in_flight, LoadMeter(warm_up_s, seconds))
+        return await closed_loop(write, in_flight, meter)
+
+
+def _new_pin() -> Pin:
+    return Pin.of(raw_sha256_cid(os.urandom(16)))
 
 
 def _suffrage(server: RaftServer) -> str:
