@@ -31,6 +31,8 @@ MAX_SERVERS: Final = 1024
 """Members of one configuration."""
 MAX_SMALL_FIELD_BYTES: Final = 4 * KIB
 """Size of a field other than entry data, extensions and configurations."""
+MAX_CONDITION_BYTES: Final = 1 * KIB
+"""Size of the condition of a forwarded operation. Those of a full request still fit into its frame."""
 MAX_NESTING: Final = 8
 """Nesting depth of a msgpack message. Valid messages need 4."""
 MAX_JSON_NESTING: Final = 100
@@ -70,6 +72,12 @@ running for some time is ready within a round trip."""
 MAX_INFLIGHT_APPENDS: Final = 8
 """AppendEntries in flight to one peer. More only lengthen its queue (hashicorp/raft PR 541)."""
 MAX_INFLIGHT_APPEND_BYTES: Final = 8 * MIB
+BURST_S: Final = 0.04
+"""How long a leader holds back entries and the commit index in a burst of writes (``core.bursts``).
+
+If a follower stalls that gets each entry at once, one commit is late by up to this time."""
+BURST_APPENDS: Final = 8
+"""A burst begins after so many appends, each within ``BURST_S`` of the previous one."""
 MAX_UNCOMMITTED_BYTES: Final = 64 * MIB
 """Uncommitted entries of a leader. Above this it rejects proposals."""
 MAX_LOG_CACHE_BYTES: Final = 16 * MIB

@@ -300,6 +300,8 @@ class Consensus:
                     self._tasks = nursery
                     if self._peerstore is not None:
                         await nursery.start(self._peerstore.keep_saving)
+                    judge = partial(conditional.surely_unchanged, self._oplog)
+                    self._oplog.raft.judge_conditions_by(judge)
                     send = partial(conditional.log_if_unchanged, self._oplog, self._forwarder)
                     self._write_groups = WriteGroups(nursery, send)
                     nursery.start_soon(self._membership.log_missing_addresses)
@@ -448,7 +450,11 @@ class Consensus:
         oplog.raft.check_caller()
         writes = [conditional.write_of(*change) for change in changes]
         if len(writes) == 1 and len(writes[0].entry) <= conditional.MAX_REQUEST_BYTES:
-            return [await self._write_groups.log(writes[0], timeout_s)]
+            deadline = trio.current_time() + timeout_s
+            first_s = min(timeout_s, self._config.network_timeout_s)
+            if await conditional.try_at_once(oplog, writes[0], first_s):
+                return [True]
+            return [await self._write_groups.log(writes[0], deadline - trio.current_time())]
         return await conditional.log_if_unchanged(oplog, self._forwarder, writes, timeout_s)
 
     async def serve_log_if_unchanged(self, argument: bytes, *, timeout_s: float) -> bytes:

@@ -3,11 +3,15 @@
 The log has no conditional entry, because Go peers could not apply one. So the leader checks the
 condition, and appends an ordinary pin or unpin.
 
+A single change travels like any other pin, with the digest of the expected pin (:func:`try_at_once`). That
+way can only succeed. If it does not, and for several changes, the leader gets an RPC, and has a majority
+confirm it before it compares.
+
 Invariants
 ----------
 - The leader compares with the pinset at the end of its log, and appends in the same step
-  (``OpLog.commit_chosen``). So if the entry is ever committed, the expected pin directly precedes it.
-  A write that is still queued comes later in the log, and so it prevails.
+  (:func:`surely_unchanged`, ``OpLog.commit_chosen``). So if the entry is ever committed, the expected pin
+  directly precedes it. A write that is still queued comes later in the log, and so it prevails.
 - True means that the change is committed. False means that nothing was appended for it, and that the
   committed pin differed at some time during the call.
 - A request is repeated only if none of its changes can be applied. After one change was done, every
@@ -34,7 +38,7 @@ import trio
 from keys.peer_id import PeerID
 from node.consensus.arguments import checked_pin
 from node.consensus.forwarding import Forwarder, RemoteCall, call_to_commit
-from node.pinset.stored_state import look_up
+from node.pinset.stored_state import look_up, look_up_here
 from node.rpc.codecs import Codec
 from node.rpc.limits import MAX_CONCURRENT_CALLS_OUT, MAX_RPC_MESSAGE_BYTES
 from node.rpc.methods import LOG_IF_UNCHANGED
@@ -51,8 +55,10 @@ from raft_over_libp2p.errors import (
     OutcomeUnknown,
     ProposalRefused,
     RaftError,
+    StorageError,
 )
 from raft_over_libp2p.oplog import OpLog
+from raft_over_libp2p.types import LogEntry
 
 MAX_REQUEST_CHANGES: Final = 64
 """The maximum number of changes in one request."""
@@ -63,6 +69,14 @@ MAX_REQUEST_BYTES: Final = MAX_RPC_MESSAGE_BYTES - 8 * 1024
 """Log entries in one request. The rest of the message is for its header and the digests."""
 OWN_STATE_S: Final = 2.0
 """For a follower to apply the changes after the leader has responded."""
+
+_MAX_SEARCHED_BYTES: Final = 16 * 1024 * 1024
+"""The size of the unapplied entries times the number of CIDs that the leader searches in them.
+
+The search holds the event loop, and takes a few milliseconds at this size."""
+_OP_START: Final = LogOp.unpin(Pin()).encode()[:9]
+"""The start of each operation that this release writes. Another entry may hide a CID from the search."""
+_PIN_TYPES: Final = frozenset({LogOpType.PIN, LogOpType.UNPIN})
 
 _PinLog: TypeAlias = OpLog[PinState, LogOp]
 _Request: TypeAlias = Annotated[
@@ -85,6 +99,50 @@ class Write:
 
     def is_allowed_in(self, state: PinState) -> bool:
         return _digest(state.get(self.op.subject.cid)) == self.expected_digest
+
+
+async def try_at_once(oplog: _PinLog, write: Write, timeout_s: float) -> bool:
+    """Return True if ``write`` was committed, and False if nothing was appended for it.
+
+    Raises ``OutcomeUnknown``.
+    """
+    raft = oplog.raft
+    # A peer learns the outcome by applying the entry, so one that lags would learn it too late.
+    if not raft.is_in_sync:
+        return False
+    try:
+        await raft.propose_if(write.entry, write.expected_digest, timeout_s=timeout_s)
+    except (NotLeader, ProposalRefused):
+        return False
+    return True
+
+
+def surely_unchanged(
+    oplog: _PinLog,
+    unapplied: Sequence[LogEntry],
+    entries: Sequence[bytes],
+    digests: Sequence[bytes],
+) -> bool:
+    """Tell whether the pins that ``entries`` change have ``digests`` after the ``unapplied`` entries.
+
+    This is the leader's ``Judge``. It also returns False if the answer would take long: an unapplied entry
+    may concern one of the pins, or the disk is slow.
+    """
+    ops = [LogOp.decode(entry) for entry in entries]
+    cids = [op.subject.cid for op in ops if op.type in _PIN_TYPES]
+    pending = b"".join([entry.data for entry in unapplied])
+    if (
+        len(set(cids)) < len(ops)
+        or len(pending) * len(cids) > _MAX_SEARCHED_BYTES
+        or not all(entry.data.startswith(_OP_START) for entry in unapplied)
+        or any(cid in pending for cid in cids)
+    ):
+        return False
+    try:
+        state = oplog.log_head()
+        return look_up_here(state, cids) and [_digest(state.get(cid)) for cid in cids] == [*digests]
+    except (NoState, InconsistentState, StorageError, ValueError):
+        return False
 
 
 async def log_if_unchanged(
@@ -112,7 +170,7 @@ async def serve_request(oplog: _PinLog, argument: bytes, timeout_s: float) -> by
     """Commit the request of a follower on the leader, and return the encoded reply."""
     request = _LOG_CHANGES.argument.decode(argument)
     writes = [Write(digest, LogOp.decode(entry), entry) for digest, entry in request]
-    cids = {w.op.subject.cid for w in writes if w.op.type in {LogOpType.PIN, LogOpType.UNPIN}}
+    cids = {w.op.subject.cid for w in writes if w.op.type in _PIN_TYPES}
     if len(cids) != len(writes):
         raise ValueError("the changes must be pins and unpins of different CIDs")
     return _LOG_CHANGES.reply.encode(await _commit_as_leader(oplog, writes, timeout_s))

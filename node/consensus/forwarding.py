@@ -166,7 +166,7 @@ class Forwarder:
         election_s = 2 * self._config.raft.heartbeat_timeout_s
         with trio.move_on_at(min(deadline, trio.current_time() + election_s)):
             while raft.leader() == leader and leader != raft.server_id:
-                await raft.changed()
+                await raft.observed()
 
     async def _try(
         self,
@@ -213,7 +213,7 @@ class Forwarder:
         async def stop_if_replaced() -> None:
             with suppress(ProposalRefused):  # This peer stops. The leader may still answer.
                 while raft.leader() in {None, leader}:
-                    await raft.changed()
+                    await raft.observed()
                 await trio.sleep(limits.REPLACED_LEADER_ANSWER_S)
                 nursery.cancel_scope.cancel()
 

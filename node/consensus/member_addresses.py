@@ -73,7 +73,7 @@ async def keep_learning_addresses(
             await learn_missing_addresses(consensus, addresses, client, logging.DEBUG)
             with trio.move_on_after(_ASK_EVERY_S):
                 while consensus.raft.configuration() == members:
-                    await consensus.raft.changed()
+                    await consensus.raft.observed()
 
 
 async def learn_missing_addresses(

@@ -134,10 +134,15 @@ class ClusterMembership:
         try:
             raft = self._oplog().raft
             while True:
-                if raft.is_leader:
-                    for server_id in raft.configuration().ids:
-                        await self._log_if_missing(PeerID.parse(server_id))
-                await raft.changed()
+                members = map(PeerID.parse, raft.configuration().ids if raft.is_leader else ())
+                missing = [peer for peer in members if peer not in self._logged]
+                for peer in missing:
+                    await self._log_if_missing(peer)
+                if missing:
+                    await raft.changed()
+                    await trio.sleep(_RETRY_S)  # A burst of writes must not wake this for each.
+                else:
+                    await raft.observed()
         except ProposalRefused:
             return
 

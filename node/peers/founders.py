@@ -137,7 +137,7 @@ class Founders:
         with trio.move_on_after(_MEMBER_ROUND_S):
             await trio.sleep(_WAITING_ROUND_S)
             while raft.configuration() == members:
-                await raft.changed()
+                await raft.observed()
         if refusal:  # Without the claim, a lost peer would stay a member.
             self._may_claim_until = trio.current_time() + _LATE_CLAIM_S
             raise TaskFailed(f"cannot claim this peer's entry in the list of founders: {refusal}")

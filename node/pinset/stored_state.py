@@ -221,3 +221,10 @@ async def look_up(state: PinState, cids: Iterable[bytes]) -> None:
     """
     if isinstance(state, StoredPinState) and (unknown := state.unknown(cids)):
         await state.reader.look_up(state.lookups.fetch, unknown)
+
+
+def look_up_here(state: PinState, cids: Iterable[bytes]) -> bool:
+    """Do as :func:`look_up`, but return False instead of waiting for a slow disk."""
+    if isinstance(state, StoredPinState) and (unknown := state.unknown(cids)):
+        return state.reader.look_up_here(state.lookups.fetch, unknown) == len(unknown)
+    return True

@@ -117,6 +117,8 @@ class Leader:
         self._has_learners = False
         self._uncommitted_bytes = 0
         self._proposed: deque[tuple[Index, int]] = deque()
+        self._quick_appends, self._appended_at = 0, -math.inf
+        """The number of consecutive appends that were close to each other, and the time of the last."""
         self._heartbeat_at = math.inf
         self._began_at = self._committed_at = state.now
         self._overtaken = (NO_INDEX, state.now)
@@ -150,6 +152,8 @@ class Leader:
         self.voters = [self.peers[peer] for peer in voters if peer != state.id]
         self.is_voter = latest.configuration.is_voter(state.id)
         members = latest.configuration.servers
+        for known in self.peers.values():
+            known.is_needed = True  # The new majority may need any of them.
         self._has_learners = any(member.suffrage is Suffrage.STAGING for member in members)
 
     def _start_over(self, peer: Replication, next_index: Index) -> None:
@@ -216,6 +220,9 @@ class Leader:
         log.append(entries)
         self._uncommitted_bytes += size
         self._proposed.append((entries[-1].index, size))
+        now = self._state.now
+        is_quick = now < self._appended_at + limits.BURST_S
+        self._quick_appends, self._appended_at = self._quick_appends + 1 if is_quick else 0, now
         return Index(first), term
 
     def own_term_committed(self) -> bool:
@@ -240,6 +247,7 @@ class Leader:
         while self._proposed and self._proposed[0][0] <= index:
             self._uncommitted_bytes -= self._proposed.popleft()[1]
         for peer in self.peers.values():
+            peer.is_needed = peer.match_index >= index
             peer.owe_commit()
         if self.reads.is_waiting:
             self.reads.own_term_committed(index)
@@ -486,7 +494,8 @@ class Leader:
     def next_timer(self) -> float:
         """Return the time of this leader's next task."""
         times = [self._heartbeat_at, self._quorum_at]
-        times.extend([min(peer.retry_at, peer.commit_at) for peer in self.peers.values()])
+        for peer in self.peers.values():
+            times += peer.retry_at, peer.commit_at, peer.entries_at
         return min(times)
 
     def on_timer(self) -> None:
@@ -505,6 +514,7 @@ class Leader:
             self._send_heartbeats()
             self._report_silence()
         for peer in self.peers.values():
+            peer.entries_at = math.inf  # ``flush`` follows, and sends them or sets the time again.
             if state.now >= peer.retry_at:
                 peer.retry()
             if state.now >= peer.commit_at:
@@ -525,6 +535,12 @@ class Leader:
         if self.is_voter:
             contacts.append(self._state.now)
         return reached_by_majority(contacts, -math.inf)
+
+    @property
+    def has_recent_quorum(self) -> bool:
+        """Whether a majority has responded within the longest pause between two heartbeats."""
+        since = self._state.now - 2 * heartbeat_interval_s(self._state.config)
+        return self.own_term_committed() and self._quorum_contact() >= since
 
     def _disk_deadline(self) -> float:
         """Return when to give way to voters that commit without this leader's disk, if any do."""
@@ -570,9 +586,10 @@ class Leader:
             self._send_heartbeats()
         if self._has_learners:
             self._promote_learner()
+        is_burst = self._quick_appends >= limits.BURST_APPENDS and self._state.transfer is None
         for peer in self.peers.values():
             if peer.mode is not ProgressMode.SNAPSHOT:
-                peer.send_entries()
+                peer.send_entries(is_burst=is_burst)
             if peer.mode is ProgressMode.SNAPSHOT:
                 self._send_snapshot(peer)
             elif peer.commit_sent < peer.commit_awaited:

@@ -88,8 +88,10 @@ from raft_over_libp2p.types import (
     NO_INDEX,
     ZERO_GO_TIME,
     CallID,
+    Configuration,
     Index,
     LogEntry,
+    LogPosition,
     LogType,
     ServerID,
     Term,
@@ -550,8 +552,36 @@ class Machine:
 
     def send_commit_promptly(self, peer: ServerID) -> None:
         """Tell ``peer`` when the current entries are committed, without ``commit_timeout_s``."""
-        if self._leader is not None and peer in self._leader.peers:
-            self._leader.peers[peer].commit_awaited = self._state.log.last_index
+        if self._leader is not None and (waiting := self._leader.peers.get(peer)):
+            waiting.entries_awaited = waiting.commit_awaited = self._state.log.last_index
+
+    def send_entries_promptly(self, peer: ServerID) -> None:
+        """Send the current entries to ``peer`` at once, also in a burst of writes."""
+        if self._leader is not None and (waiting := self._leader.peers.get(peer)):
+            waiting.entries_awaited = self._state.log.last_index
+
+    def learn_commit(self, entry: LogPosition) -> None:
+        """Commit up to ``entry``, which the leader of its term has appended and committed.
+
+        This does nothing until the entry is in this server's log. Then all entries before it are
+        those of that leader, too (Raft §5.3, log matching).
+        """
+        state = self._state
+        is_current = entry.term == state.term and not state.is_disputed
+        if (
+            is_current
+            and entry.index > state.commit_index
+            and state.log.term(entry.index) == entry.term
+        ):
+            state.commit_to(entry.index)
+
+    def has_recent_quorum(self, now: float) -> bool:
+        """Return whether this server leads, and has just heard from a majority.
+
+        That proves nothing. It only makes it likely that a new entry will be committed.
+        """
+        self._state.now = now
+        return self._leader is not None and self._leader.has_recent_quorum
 
     def read_index(self, token: int, now: float) -> None:
         """Register a linearisable read (thesis 6.4, mixed-cluster rules 5 and 7).
@@ -705,6 +735,40 @@ class Machine:
         while (low := Index(index + len(found) + 1)) <= log.last_index:
             found += log.entries(low, limits.MAX_APPEND_ENTRIES, limits.MAX_FRAME_SENT_BYTES)[0]
         return found
+
+    @property
+    def config(self) -> RaftConfig:
+        return self._state.config
+
+    @property
+    def is_leader(self) -> bool:
+        return self._leader is not None
+
+    @property
+    def term(self) -> Term:
+        return self._state.hard_state.term
+
+    @property
+    def leader(self) -> ServerID | None:
+        return self._state.leader
+
+    @property
+    def commit_index(self) -> Index:
+        return self._state.commit_index
+
+    @property
+    def last_index(self) -> Index:
+        return self._state.log.last_index
+
+    @property
+    def leader_contact(self) -> float | None:
+        """The time of the last successful request of a leader."""
+        return self._state.leader_contact
+
+    @property
+    def configuration(self) -> Configuration:
+        """The latest configuration in the log."""
+        return self._state.membership.latest.configuration
 
     @property
     def leader_commit_index(self) -> Index:

@@ -10,7 +10,15 @@ from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
 from raft_over_libp2p.errors import GO_UNKNOWN_COMMAND
-from raft_over_libp2p.types import Configuration, Index, LogEntry, LogPosition, ServerID, Term
+from raft_over_libp2p.types import (
+    NO_INDEX,
+    Configuration,
+    Index,
+    LogEntry,
+    LogPosition,
+    ServerID,
+    Term,
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -182,6 +190,13 @@ class ForwardRequest:
     term: Term
     extensions: bytes
     data: tuple[bytes, ...]
+    conditions: tuple[bytes, ...] = ()
+    """Empty, or one for each of ``data``. The leader appends nothing unless it sees that all hold."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OldForwardRequest(ForwardRequest):
+    """The request in the protocol of releases before 0.6: no conditions, and no commit in the response."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -191,6 +206,8 @@ class ForwardResponse:
     error: str = ""
     invalid: int | None = None
     """Position of an operation that the leader cannot decode."""
+    committed: Index = NO_INDEX
+    """If set, the index of the last operation, which is committed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

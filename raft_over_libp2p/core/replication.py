@@ -12,6 +12,13 @@ entry that only its snapshot covers, if its log has a stale tail after that snap
 - A peer that refuses at the index of a snapshot it acknowledged, or twice for its storage at one
   place, gets a snapshot that covers more than its last entry. The leader appends no-ops until there
   is something newer to commit (rule 15).
+
+In a burst of writes, a peer saves most of its work if it stores and applies entries in batches. So the
+leader holds back the commit index, and also the entries of a peer that the latest commit did not need.
+Only the time of a message changes, never its meaning:
+
+- Nothing is held back for longer than ``BURST_S``. If a needed peer stalls, the others then commit.
+- Nothing is held back from a peer that waits for it, or that catches up.
 """
 
 from __future__ import annotations
@@ -82,7 +89,13 @@ class Replication:
     """When the newest call with a response was sent. The peer was in this term then, or later."""
     is_loading = False
     """Whether the peer's state machine still lacks a snapshot that the peer has acknowledged."""
-    _loading_seen_at = -math.inf
+    is_needed = True
+    """Whether the peer's acknowledgement was part of the latest commit."""
+    entries_awaited = NO_INDEX
+    """Entries up to this index are sent at once, because the peer waits until it has applied them."""
+    entries_at = math.inf
+    """When to send the entries that are held back in a burst."""
+    _loading_seen_at = _entries_sent_at = _commit_raised_at = -math.inf
     reject_step = 1
     heartbeats_inflight = 0
     failed_at: float | None = None
@@ -160,15 +173,27 @@ class Replication:
 
     # -- entries
 
-    def send_entries(self) -> None:
+    def send_entries(self, *, is_burst: bool) -> None:
         """Send entries that the peer lacks, within the in-flight limits.
 
         If the log was compacted beyond them, change ``mode`` to SNAPSHOT.
         """
+        self.entries_at = math.inf
         if self.owes_round_trip:
             self._ask_round_trip()
             return
-        log, config = self._state.log, self._state.config
+        state = self._state
+        log, config = state.log, state.config
+        is_burst = is_burst and self.mode is ProgressMode.REPLICATE
+        if (
+            is_burst
+            and not self.is_needed
+            and state.now < (due := self._entries_sent_at + limits.BURST_S)
+            and self.entries_awaited < self.next_index <= log.last_index
+            and log.last_index - self.next_index + 1 < config.max_append_entries
+        ):
+            self.entries_at = due
+            return
         while self.next_index <= log.last_index:
             if self.mode is ProgressMode.REPLICATE:
                 if self.inflight >= config.max_inflight_appends:
@@ -185,7 +210,8 @@ class Replication:
             entries, size = log.entries(
                 self.next_index, config.max_append_entries, limits.MAX_FRAME_SENT_BYTES
             )
-            self._append(prev, prev_term, entries, size)
+            self._append(prev, prev_term, entries, size, is_burst=is_burst)
+            self._entries_sent_at = state.now
             self.next_index = Index(self.next_index + len(entries))
 
     def _term_before(self, prev: Index) -> Term | None:
@@ -202,11 +228,23 @@ class Replication:
             self._append(prev, log.term(prev) or NO_TERM, (), 0)
 
     def _append(
-        self, prev: Index, prev_term: Term, entries: tuple[LogEntry, ...], size: int
+        self,
+        prev: Index,
+        prev_term: Term,
+        entries: tuple[LogEntry, ...],
+        size: int,
+        *,
+        is_burst: bool = False,
     ) -> None:
         state = self._state
         # A Go follower commits up to its own last index, stale entries included, if it may (rule 1).
         commit_index = min(state.commit_index, Index(prev + len(entries)))
+        if is_burst and self.commit_sent >= self.commit_awaited:
+            if state.now < self._commit_raised_at + limits.BURST_S:
+                commit_index = min(commit_index, self.commit_sent)
+            else:
+                # The response schedules the next commit index, so no empty append is due meanwhile.
+                self._commit_raised_at, self.commit_at = state.now, math.inf
         request = AppendEntriesRequest(
             term=state.term,
             leader=state.id,

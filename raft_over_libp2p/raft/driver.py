@@ -74,8 +74,10 @@ from raft_over_libp2p.errors import (
 )
 from raft_over_libp2p.gate.gate import Gate
 from raft_over_libp2p.gate.standing import Standing
+from raft_over_libp2p.raft.conditions import Judge, refuse_conditions, unapplied_commands
 from raft_over_libp2p.raft.disk_writer import PROBE, DiskWriter, DiskWriterThread
-from raft_over_libp2p.raft.forwarding import Forwarder, append_forwarded
+from raft_over_libp2p.raft.forwarded import ForwardedBatches
+from raft_over_libp2p.raft.forwarding import Forwarder
 from raft_over_libp2p.raft.leader_commits import LeaderCommits
 from raft_over_libp2p.raft.metrics import Metrics
 from raft_over_libp2p.raft.observers import Observed, Observer, peer_changes
@@ -188,6 +190,8 @@ class Driver:
     """The contact with a leader during which ``Raft.wait_for_sync`` last returned."""
     go_leader: LeaderChanged | None = None
     """The last contact with a leader that turned out to have no read index."""
+    judge: Judge | None = None
+    """Checks the conditions of operations. Without it, this leader refuses such operations."""
     _contradicted: Ready | None = None
     """The output of a turn in which the leader contradicted this server. It waits until that is stored."""
     _is_core_dropped = False
@@ -243,9 +247,9 @@ class Driver:
         self._events: list[Event] = []
         self._unanswered: set[CallID] = set()
         self._to_apply: deque[LogEntry] = deque()
-        self._proposals = PendingProposals()
+        self._proposals = PendingProposals(self._check_conditions)
         self._forwarder = Forwarder()
-        self._check_forwarded = check_forwarded or codec.decode
+        self._forwarded = ForwardedBatches(check_forwarded or codec.decode, self._check_conditions)
         self.codec = codec
         self.subscriptions: WeakSet[Changes[Any, Any]] = WeakSet()
         self._reads = PendingReads()
@@ -254,6 +258,7 @@ class Driver:
         self._growth = LogGrowth()
         self.leader_commits = LeaderCommits()
         self._changed = trio.Event()
+        self._observed = trio.Event()
         self._has_work = trio.Event()
         self.snapshots = SnapshotManager(
             folder.snapshots,
@@ -302,6 +307,7 @@ class Driver:
         self.role_changed = RoleChanged(Role.FOLLOWER, status.term)
         self.leader_changed = LeaderChanged(None, status.term)
         self._update_members()
+        self._announce_observation()
         self._announce_change()
 
     def bootstrap(self, configuration: Configuration) -> None:
@@ -448,6 +454,15 @@ class Driver:
         """Return after the next change that callers may wait for; after the end, at once."""
         await self._changed.wait()
 
+    async def observed(self) -> None:
+        """As :meth:`changed`, but sleep through applied entries: wait for a role, a leader or members."""
+        await self._observed.wait()
+
+    def _announce_observation(self) -> None:
+        self._observed.set()
+        if not self.end_reason:
+            self._observed = trio.Event()
+
     def _announce_change(self) -> None:
         self._changed.set()
         if not self.end_reason:
@@ -475,6 +490,7 @@ class Driver:
         self.role_changed = replace(self.role_changed, role=Role.FOLLOWER)
         self.leader_changed = replace(self.leader_changed, leader=None)
         self.stop_requested.set()
+        self._announce_observation()
         self._fail_callers(why)
         for observer in self._observers:
             observer.end()
@@ -594,6 +610,8 @@ class Driver:
             if self._has_room():
                 self.disk_writer.probe()
         self._forward(now)
+        if self._forwarded.held:
+            self.transport.send(self._forwarded.release(core, now))
         has_changed = False
         if self._proposals.has_new:
             if self._proposals.has_requests:
@@ -622,7 +640,7 @@ class Driver:
         """Pass ``event`` to the core, unless it is about forwarded operations."""
         if isinstance(event, RequestReceived):
             if isinstance(event.request, ForwardRequest):
-                self._answer_forward(event.call, event.peer, event.request, now)
+                self._answer_forward(event, event.request, now)
                 return
             if isinstance(event.request, ReadIndexRequest):
                 self.core.send_commit_promptly(event.peer)
@@ -668,23 +686,33 @@ class Driver:
         self._observe(Alarm(peer, message))
         self._announce_change()
 
-    def _answer_forward(
-        self, call: CallID, peer: ServerID, request: ForwardRequest, now: float
-    ) -> None:
+    def _answer_forward(self, event: RequestReceived, request: ForwardRequest, now: float) -> None:
+        self._unanswered.discard(event.call)  # A full disk must not refuse what was appended.
         appended_at = go_time(self._clock_ns())
-        response = append_forwarded(
-            self.core, self.requests, self._check_forwarded, peer, request, now, appended_at
+        response = self._forwarded.append(
+            self.core, self.requests, event, request, now, appended_at
         )
-        self._unanswered.discard(call)
-        self.transport.send([Reply(call, response)])
+        if response is not None:
+            self.transport.send([Reply(event.call, response)])
+
+    def _check_conditions(
+        self, ops: Sequence[bytes], conditions: Sequence[bytes], now: float
+    ) -> None:
+        if self.judge is not None and not self.is_loading:
+            commands = unapplied_commands(self.core, self.applied_index, now)
+            if commands is not None and self.judge(commands, ops, conditions):
+                return
+        refuse_conditions()
 
     def _forward(self, now: float) -> None:
         """Send operations to the leader: new ones, and those whose request was lost."""
-        if self._forwarder.resend_at <= now:
-            self.transport.send(self._forwarder.resend())
+        forwarder = self._forwarder
+        if forwarder.committed is not None:
+            self.core.learn_commit(forwarder.committed)
+        if forwarder.resend_at <= now:
+            self.transport.send(forwarder.resend())
         if self.role is not Role.LEADER and self._proposals.has_new:
-            proposals = self._proposals.take_forwardable()
-            self.transport.send(self._forwarder.forward(proposals, self.core.status(now), now))
+            self.transport.send(forwarder.forward(self._proposals.take_forwardable(), self.core))
 
     def _process(self, ready: Ready, now: float) -> bool:
         """Do what ``ready`` asks for, except applying; return whether waiters must look again.
@@ -806,12 +834,12 @@ class Driver:
         if self.end_reason:
             return
         self.metrics.observed(observation)
+        self._announce_observation()
         if isinstance(observation, RoleChanged):
             if self.role is Role.LEADER and observation.role is not Role.LEADER:
                 # Callers of committed entries keep waiting. The disk of a leader that removed itself
                 # may be the last to hold its removal, which is applied only then.
-                committed = self.core.status(trio.current_time()).commit_index
-                self._proposals.on_leadership_lost(committed)
+                self._proposals.on_leadership_lost(self.core.commit_index)
             self.role = observation.role
             self._growth.restart()
             self.transport.look_again()
@@ -950,6 +978,7 @@ class Driver:
             self._observe(LeaderChanged(None, self.leader_changed.term))
         # The next core must not get events that were meant for this one.
         self._events.clear()
+        self.transport.send(self._forwarded.release_all())
         self._refuse(list(self._unanswered), _DISK_IS_FULL)
 
     def _replace_core(self, durable: InitialState) -> None:

@@ -4,7 +4,8 @@ Contract
 --------
 The driver owns a :class:`Forwarder`, which sends the operations of one turn as a batch. A batch has a
 request ID, and is valid in one term. The leader appends it only if it leads that term, and only if
-its log does not contain the ID yet (:func:`append_forwarded`). So a batch can be sent again.
+its log does not contain the ID yet (``raft.forwarded``). So a batch can be sent again. Operations with
+conditions (``raft.conditions``) have batches of their own, because the leader refuses a batch as a whole.
 
 The sender learns the outcome from the entries that it applies, not from the leader's response:
 
@@ -14,14 +15,15 @@ The sender learns the outcome from the entries that it applies, not from the lea
   *definitely not done*, and their callers can try again.
 - A snapshot does not show which entries it covers. After one, the outcome is *unknown*.
 
-A refusal also means *definitely not done*, unless an earlier copy of the batch may have arrived.
+A refusal also means *definitely not done*, unless an earlier copy of the batch may have arrived. A response
+that reports the commit only lets the sender apply the entries sooner.
 """
 
 from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import count
@@ -30,23 +32,22 @@ from typing import Any
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.events import CallFailed, ResponseReceived
 from raft_over_libp2p.core.machine import Machine
-from raft_over_libp2p.core.messages import ErrorResponse, ForwardRequest, ForwardResponse
-from raft_over_libp2p.core.ready import Call, Role
-from raft_over_libp2p.core.status import CoreStatus
+from raft_over_libp2p.core.messages import (
+    ErrorResponse,
+    ForwardRequest,
+    ForwardResponse,
+    OldForwardRequest,
+)
+from raft_over_libp2p.core.ready import Call
 from raft_over_libp2p.errors import (
     ForwardingUnsupported,
     NotLeader,
     OutcomeUnknown,
     ProposalRefused,
 )
-from raft_over_libp2p.raft.pending import Proposal
-from raft_over_libp2p.raft.request_ids import (
-    RequestID,
-    RequestTable,
-    frame_request,
-    split_extensions,
-)
-from raft_over_libp2p.types import NO_TERM, CallID, LogEntry, ServerID, Term
+from raft_over_libp2p.raft.pending import Proposal, conditions_of
+from raft_over_libp2p.raft.request_ids import RequestID, frame_request
+from raft_over_libp2p.types import NO_TERM, CallID, LogEntry, LogPosition, ServerID, Term
 
 
 @dataclass(slots=True, eq=False)
@@ -80,29 +81,38 @@ class Forwarder:
         self._count = self._bytes = 0
         self._numbers = count(-1, -1)
         self._rejected = (NO_TERM, 0.0)
-        """The last term whose leader rejected the protocol, and when it first did."""
+        """The last term whose leader rejected both versions of the protocol, and when it first did."""
+        self._old_term = NO_TERM
+        """The last term whose leader rejected the current version."""
+        self.committed: LogPosition | None = None
+        """The newest entry that a response has reported as committed, while batches wait."""
 
-    def forward(self, proposals: list[Proposal], status: CoreStatus, now: float) -> list[Call]:
+    def forward(self, proposals: list[Proposal], core: Machine) -> list[Call]:
         """Return the calls that send ``proposals`` to the leader, or fail the proposals."""
-        leader = status.leader
-        if leader is None or leader == status.server_id:
+        leader, term = core.leader, core.term
+        if leader is None or core.is_leader:
             for proposal in proposals:
                 proposal.set_error(NotLeader(leader))
             return []
-        if self._is_unsupported(status, now):
-            for proposal in proposals:
+        is_old, is_unsupported = term == self._old_term, self._is_unsupported(core)
+        plain: list[Proposal] = []
+        conditional: list[Proposal] = []
+        for proposal in proposals:
+            if is_unsupported or (is_old and proposal.condition is not None):
                 proposal.set_error(ForwardingUnsupported(leader))
-            return []
+            else:
+                (plain if proposal.condition is None else conditional).append(proposal)
         calls = []
-        for part in _split(self._admit(proposals)):
-            request = ForwardRequest(
-                term=status.term,
-                extensions=frame_request(RequestID.new(status.commit_index), b""),
+        for part in (*_split(self._admit(plain)), *_split(self._admit(conditional))):
+            request = (OldForwardRequest if is_old else ForwardRequest)(
+                term=term,
+                extensions=frame_request(RequestID.new(core.commit_index), b""),
                 data=tuple([proposal.data[0] for proposal in part]),
+                conditions=conditions_of(part),
             )
             on_caller_left = partial(self._on_caller_left, request.extensions)
             for proposal in part:
-                proposal.term, proposal.on_caller_left = status.term, on_caller_left
+                proposal.term, proposal.on_caller_left = term, on_caller_left
             batch = _Batch(leader, request, deque(part), callers=len(part))
             self._batches[request.extensions] = batch
             calls.append(self._call(batch))
@@ -129,18 +139,20 @@ class Forwarder:
         self._bytes -= proposal.size_bytes
         if not batch.proposals:
             del self._batches[batch.request.extensions]
+            if not self._batches:
+                self.committed = None
         return proposal
 
     def _drop(self, batch: _Batch) -> list[Proposal]:
         return [self._take_next(batch) for _ in range(len(batch.proposals))]
 
-    def _is_unsupported(self, status: CoreStatus, now: float) -> bool:
+    def _is_unsupported(self, core: Machine) -> bool:
         """Return whether the leader rejected the protocol, and has been in contact since.
 
         A Python leader rejects it only after it has stopped.
         """
-        (term, rejected_at), silence_s = self._rejected, status.last_leader_contact_s
-        return term == status.term and silence_s is not None and silence_s < now - rejected_at
+        (term, rejected_at), contact = self._rejected, core.leader_contact
+        return term == core.term and contact is not None and contact > rejected_at
 
     def _call(self, batch: _Batch) -> Call:
         call = CallID(next(self._numbers))
@@ -162,17 +174,35 @@ class Forwarder:
         if batch is None:
             return
         match event:
-            case ResponseReceived(response=ForwardResponse(error="")):
-                pass
+            case ResponseReceived(response=ForwardResponse(error="", committed=index)):
+                if index:
+                    self.committed = LogPosition(batch.request.term, index)
             case ResponseReceived(response=ForwardResponse(error=error, invalid=invalid)):
                 self._on_refusal(batch, error, now, invalid)
             case ResponseReceived(response=ErrorResponse(error=error)):
                 self._on_refusal(batch, error, now)
+            case CallFailed(is_unsupported=True):
+                self._on_rejection(batch, event.reason, now)
             case CallFailed():
-                if event.is_unsupported and self._rejected[0] < batch.request.term:
-                    self._rejected = (batch.request.term, now)
-                batch.is_in_doubt |= not (event.is_unsupported or event.is_unsent)
+                batch.is_in_doubt |= not event.is_unsent
                 self._on_refusal(batch, event.reason, now)
+
+    def _on_rejection(self, batch: _Batch, why: str, now: float) -> None:
+        """The leader lacks this version of the protocol. Try the old one, if it can carry ``batch``."""
+        request = batch.request
+        if isinstance(request, OldForwardRequest):
+            if self._rejected[0] < request.term:
+                self._rejected = (request.term, now)
+        else:
+            self._old_term = max(self._old_term, request.term)
+            if not request.conditions:
+                batch.request = OldForwardRequest(
+                    term=request.term, extensions=request.extensions, data=request.data
+                )
+                self._to_resend.append(request.extensions)
+                self.resend_at = now
+                return
+        self._on_refusal(batch, why, now)
 
     def _on_refusal(self, batch: _Batch, why: str, now: float, invalid: int | None = None) -> None:
         if batch.is_in_doubt:
@@ -223,49 +253,3 @@ def _split(proposals: Iterable[Proposal]) -> Iterator[list[Proposal]]:
             part, size_bytes = [], 0
     if part:
         yield part
-
-
-def append_forwarded(
-    core: Machine,
-    requests: RequestTable,
-    check: Callable[[bytes], object],
-    peer: ServerID,
-    request: ForwardRequest,
-    now: float,
-    appended_at: bytes,
-) -> ForwardResponse:
-    """Append the operations that ``peer`` forwarded, unless the log contains them already.
-
-    ``check`` raises an error for an operation that this server could not apply.
-    """
-    status = core.status(now)
-    request_id, _ = split_extensions(request.extensions)
-    try:
-        if request_id is None or not status.configuration.has(peer):
-            return ForwardResponse(error=f"{peer} is not a member, or sent no request ID")
-        if status.role is not Role.LEADER or status.term != request.term:
-            return ForwardResponse(error=f"it does not lead term {request.term}")
-        if requests.find(request_id) is None:
-            if not requests.reaches(request_id):
-                return ForwardResponse(error=f"{peer} has to catch up with the log first")
-            if (refusal := _first_invalid(request.data, check)) is not None:
-                return refusal
-            index, _ = core.propose(
-                request.data, now, extensions=request.extensions, appended_at=appended_at
-            )
-            requests.appended(request_id, index)
-    except (NotLeader, ProposalRefused) as error:
-        return ForwardResponse(error=str(error))
-    core.send_commit_promptly(peer)
-    return ForwardResponse()
-
-
-def _first_invalid(
-    ops: Sequence[bytes], check: Callable[[bytes], object]
-) -> ForwardResponse | None:
-    for position, data in enumerate(ops):
-        try:
-            check(data)
-        except Exception as error:  # noqa: BLE001 - a peer's data must not stop this server
-            return ForwardResponse(error=f"it cannot decode it ({error!r})", invalid=position)
-    return None

@@ -6,7 +6,6 @@ import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from itertools import chain, groupby
-from operator import attrgetter
 from typing import Any, Generic, TypeVar
 
 import trio
@@ -22,6 +21,7 @@ from raft_over_libp2p.errors import (
     ReadIndexUnsupported,
     RequestExpired,
 )
+from raft_over_libp2p.raft.conditions import CheckConditions, refuse_conditions
 from raft_over_libp2p.raft.request_ids import (
     REQUEST_ID_BYTES,
     RequestID,
@@ -88,6 +88,8 @@ class Proposal(Waiter[list[Any]]):
     results: Sequence[Any] = ()
     """Those of the first entries, while later ones are not applied yet."""
     timeout_s = math.inf
+    condition: bytes | None = None
+    """What the leader must see before it appends the one operation (``raft.conditions``)."""
     on_caller_left: Callable[[], None] | None = None
     """Called when the call ends, with or without a result."""
 
@@ -144,6 +146,15 @@ class Proposal(Waiter[list[Any]]):
         )
 
 
+def conditions_of(proposals: Sequence[Proposal]) -> tuple[bytes, ...]:
+    return tuple([each.condition for each in proposals if each.condition is not None])
+
+
+def _run_of(proposal: Proposal) -> tuple[LogType, bytes, bool, RequestID | None]:
+    """Return what proposals must share to be appended in one call."""
+    return proposal.type, proposal.extensions, proposal.condition is None, proposal.request
+
+
 def _with_request(extensions: bytes, request: RequestID | None) -> bytes:
     check_bytes("extensions", extensions)
     if request is not None:
@@ -159,7 +170,8 @@ class PendingProposals:
     ``MAX_PROPOSALS_QUEUED`` and ``MAX_PROPOSAL_BYTES_QUEUED`` limit both together.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, check_conditions: CheckConditions = refuse_conditions) -> None:
+        self._check_conditions = check_conditions
         self._new: dict[Proposal, None] = {}
         self._in_log: deque[Proposal] = deque()
         self.has_requests = False
@@ -261,7 +273,7 @@ class PendingProposals:
         If :attr:`has_requests`, ``requests`` must reflect the core's current log.
         """
         proposals, self.has_requests = self._take_new(), False
-        for (_, _, request), run in groupby(proposals, attrgetter("type", "extensions", "request")):
+        for (_, _, _, request), run in groupby(proposals, _run_of):
             if request is None:
                 self._submit_run(core, list(run), now, appended_at)
                 continue
@@ -311,6 +323,8 @@ class PendingProposals:
     ) -> None:
         data = [one for proposal in run for one in proposal.data]
         try:
+            if run[0].condition is not None:
+                self._check_conditions(data, conditions_of(run), now)
             index, term = core.propose(
                 data,
                 now,
@@ -322,8 +336,11 @@ class PendingProposals:
             for proposal in run:
                 proposal.set_error(NotLeader(error.leader))
         except ProposalRefused as error:
-            if len(run) == 1:
-                run[0].set_error(error)
+            if (
+                len(run) == 1 or run[0].condition is not None
+            ):  # Checking each alone would take long.
+                for proposal in run:
+                    proposal.set_error(error if len(run) == 1 else ProposalRefused(str(error)))
                 return
             for proposal in run:  # There may be space for some of them.
                 self._submit_run(core, [proposal], now, appended_at)

@@ -40,6 +40,7 @@ from raft_over_libp2p.errors import (
 )
 from raft_over_libp2p.limits import CALL_TIMEOUT_S
 from raft_over_libp2p.raft import choosing, deprecated_calls, joining, syncing, waiting
+from raft_over_libp2p.raft.conditions import Judge
 from raft_over_libp2p.raft.driver import Driver, run_driver
 from raft_over_libp2p.raft.metrics import RaftMetrics
 from raft_over_libp2p.raft.observers import Observed, Observer
@@ -268,6 +269,27 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
             return self._driver.propose(proposal, timeout_s=left_s)
 
         return (await waiting.with_retries(self._driver, attempt, timeout_s))[0]
+
+    async def propose_if(self, op: Op, condition: bytes, *, timeout_s: float) -> Result:
+        """Do as :meth:`propose`, if the leader sees at once that ``condition`` holds (``raft.conditions``).
+
+        This makes one attempt. ``NotLeader`` and ``ProposalRefused`` mean that the operation was not
+        applied, and say nothing about the condition.
+
+        :meta private:
+        """
+        data = (encode_op(self._codec, op),)
+        proposal = Proposal(data, LogType.COMMAND, b"", is_for_any_leader=True)
+        proposal.condition = condition
+        result: Result = (await self._propose(proposal, timeout_s))[0]
+        return result
+
+    def judge_conditions_by(self, judge: Judge) -> None:
+        """Check the conditions of :meth:`propose_if` with ``judge`` while this server leads.
+
+        :meta private:
+        """
+        self._driver.judge = judge
 
     async def apply(
         self, op: Op, *, timeout_s: float = CALL_TIMEOUT_S, extensions: bytes = b""
@@ -799,6 +821,15 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
         await self._driver.changed()
         self._check_open()
 
+    async def observed(self) -> None:
+        """Wait as :meth:`changed`, but not for the applied index. A burst of writes then wakes nobody.
+
+        :meta private:
+        """
+        self._check_open()
+        await self._driver.observed()
+        self._check_open()
+
     async def wait_for_leader(self, *, timeout_s: float = CALL_TIMEOUT_S) -> ServerID:
         """Wait until this server knows a leader, and return it.
 
@@ -850,7 +881,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
                 seen = value
                 yield value
             else:
-                await self._driver.changed()
+                await self._driver.observed()
         if seen is not None and seen != current():
             yield current()
 
@@ -891,17 +922,17 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
     @property
     def commit_index(self) -> Index:
         """Index of the newest entry known to be committed (``CommitIndex``)."""
-        return self._driver.core_status().commit_index
+        return self._driver.core.commit_index
 
     @property
     def last_index(self) -> Index:
         """Index of the newest entry in the log, committed or not (``LastIndex``)."""
-        return self._driver.core_status().last_index
+        return self._driver.core.last_index
 
     @property
     def current_term(self) -> Term:
         """The newest term that this server knows of (``CurrentTerm``)."""
-        return self._driver.core_status().term
+        return self._driver.core.term
 
     def last_contact(self) -> float | None:
         """Return the seconds since the last contact with a leader; None if there was none.

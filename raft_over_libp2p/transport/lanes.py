@@ -10,6 +10,7 @@ from raft_over_libp2p.core.messages import (
     ForwardRequest,
     Greeting,
     InstallSnapshotRequest,
+    OldForwardRequest,
     ReadIndexRequest,
     Request,
 )
@@ -29,6 +30,8 @@ class Lane(Enum):
     """Read-index requests, which have their own protocol."""
     FORWARDS = "forwards"
     """Operations for the leader, which have their own protocol."""
+    OLD_FORWARDS = "old forwards"
+    """The same for a leader of a release before 0.6."""
     GREETINGS = "greetings"
     """The comparison of clusters, which has its own protocol."""
     SNAPSHOTS = "snapshots"
@@ -39,6 +42,7 @@ _LANES: Final = {
     InstallSnapshotRequest: Lane.SNAPSHOTS,
     ReadIndexRequest: Lane.READS,
     ForwardRequest: Lane.FORWARDS,
+    OldForwardRequest: Lane.OLD_FORWARDS,
     Greeting: Lane.GREETINGS,
 }
 

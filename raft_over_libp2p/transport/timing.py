@@ -68,6 +68,5 @@ class TransportTiming:
         """Return the timeout of a call on ``lane``."""
         if lane is Lane.HEARTBEATS:
             return self.heartbeat_call_timeout_s
-        return (
-            self.read_timeout_s if lane in {Lane.READS, Lane.FORWARDS} else self.network_timeout_s
-        )
+        is_short = lane in {Lane.READS, Lane.FORWARDS, Lane.OLD_FORWARDS}
+        return self.read_timeout_s if is_short else self.network_timeout_s

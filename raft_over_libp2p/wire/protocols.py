@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from raft_over_libp2p.core.messages import (
     ForwardRequest,
     GoResponse,
     Greeting,
+    OldForwardRequest,
     ReadIndexRequest,
     Request,
     Response,
@@ -57,14 +58,22 @@ FORWARD: Final = WireProtocol(
     forward.ForwardResponseReader,
     forward.encode_forward_response,
 )
+OLD_FORWARD: Final = replace(
+    FORWARD, protocol_id=forward.OLD_PROTOCOL_ID, new_request_reader=forward.OldForwardRequestReader
+)
 GREETING: Final = WireProtocol(
     greeting.PROTOCOL_ID,
     greeting.GreetingRequestReader,
     greeting.GreetingResponseReader,
     greeting.encode_greeting,
 )
-PROTOCOLS: Final = (GO, READ_INDEX, FORWARD, GREETING)
-_OWN_PROTOCOLS: Final = {ReadIndexRequest: READ_INDEX, ForwardRequest: FORWARD, Greeting: GREETING}
+PROTOCOLS: Final = (GO, READ_INDEX, FORWARD, OLD_FORWARD, GREETING)
+_OWN_PROTOCOLS: Final = {
+    ReadIndexRequest: READ_INDEX,
+    ForwardRequest: FORWARD,
+    OldForwardRequest: OLD_FORWARD,
+    Greeting: GREETING,
+}
 
 
 def protocol_of(request: Request) -> WireProtocol:

@@ -42,7 +42,9 @@ from tests.simulation.fuzz.target import Target, cuts
 
 _US = ServerID("12D3KooWAakVbvz4AW6iP8ALNsVWQ1Uyx6SWcHJxjXCf5Nwc3PdW")
 _REQUEST = ReadIndexRequest(term=Term(3))
-_FORWARD = ForwardRequest(term=Term(3), extensions=bytes(32), data=(b"a", bytes(40)))
+_FORWARD = ForwardRequest(
+    term=Term(3), extensions=bytes(32), data=(b"a", bytes(40)), conditions=(b"", bytes(32))
+)
 _MOST_HELD_BYTES = 3 + 4096
 
 

@@ -29,13 +29,14 @@ _SERVERS = ("n1", "n2", "n3")
 
 
 async def _elect_write_crash_and_compact() -> None:
-    """Run a cluster with two elections, a follower that needs a snapshot, restarts, and a transfer."""
+    """Run a cluster with a forwarded write, two elections, a snapshot, restarts, and a transfer."""
     config = RaftConfig(trailing_logs=2)
     async with memory_cluster(
         3, state_machine=Counters, codec=AddCodec(), config=config
     ) as cluster:
         leader = await cluster.leader()
         await leader.raft.apply(Add("a", 1), timeout_s=5)
+        await cluster.others(leader)[1].raft.propose(Add("a", 2))
         behind = cluster.others(leader)[0]
         await cluster.stop(behind)
         for number in range(8):

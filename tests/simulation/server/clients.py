@@ -10,7 +10,7 @@ from functools import partial
 import trio
 
 from raft_over_libp2p import NoLeader, NotLeader, OutcomeUnknown, ProposalRefused
-from raft_over_libp2p.limits import RETRY_S, TIMEOUT_PRECISION_S
+from raft_over_libp2p.limits import BURST_APPENDS, RETRY_S, TIMEOUT_PRECISION_S
 from tests.simulation.server.cluster import Cluster
 from tests.simulation.server.server import MEMBER_FILE, Process
 
@@ -52,7 +52,11 @@ async def write(process: Process, name: str = "propose", **limits: float) -> boo
     server, history = process.server, process.history
     value = server.cluster.rng.getrandbits(48)
     history.proposed.add(value)
-    outcome = await call(process, name, value, **limits)
+    condition = []
+    if name == "propose_if":
+        history.conditions[value] = len(process.ledger.values)
+        condition = [b"%d" % history.conditions[value]]
+    outcome = await call(process, name, value, *condition, **limits)
     if isinstance(outcome, NOT_DONE):
         history.refused(value)
     elif isinstance(outcome, int):
@@ -104,6 +108,7 @@ def _check_ends_with_server(process: Process, name: str, begun: float) -> None:
 _WEIGHTS: dict[Callable[..., Awaitable[object]], float] = {
     write: 10,
     partial(write, name="apply"): 2,
+    partial(write, name="propose_if"): 4,
     read: 4,
     sync: 4,
     observe: 1,
@@ -114,6 +119,12 @@ _WEIGHTS: dict[Callable[..., Awaitable[object]], float] = {
 }
 
 
+async def _write_burst(process: Process, **limits: float) -> None:
+    for _ in range(3 * BURST_APPENDS):
+        if not await write(process, **limits):
+            return
+
+
 async def keep_calling(cluster: Cluster) -> None:
     """Call random servers, also those of other clusters, and sometimes cancel the call."""
     rng = cluster.rng
@@ -121,6 +132,8 @@ async def keep_calling(cluster: Cluster) -> None:
         await trio.sleep(rng.expovariate(6))
         server = rng.choice(cluster.servers)
         (kind,) = rng.choices(list(_WEIGHTS), list(_WEIGHTS.values()))
+        if cluster.profile.bursts and rng.random() < 0.05:
+            kind = _write_burst
         for _ in range(rng.choice([1, 1, 1, 3]) if server.raft else 0):
             limits = {"timeout_s": rng.choice([0.03, 0.5, 3.0, 6.0])}
             if rng.random() < 0.15:

@@ -8,7 +8,7 @@ from functools import partial
 from raft_over_libp2p import RaftConfig
 from tests.simulation.core.faults import Fault, fault_of
 from tests.simulation.core.slow_disk_faults import IMPATIENT_LEADER, STUBBORN_LEADER
-from tests.simulation.server import forks
+from tests.simulation.server import bursts, forks
 from tests.simulation.server.seeds import run_seed
 
 _fault = partial(fault_of, package="raft_over_libp2p")
@@ -26,6 +26,7 @@ def _world(*moves: str, **fields: object) -> dict[str, object]:
 _KEY_ONLY = {"member_file_survives": 0}
 _RECOVERED = {"size": 5, "faults_s": 0, "recoveries": 1}
 _FORKED = _world("crash", faults_s=0, forks=True)
+_BURSTS = _world("crash", faults_s=0, bursts=True, delay_s=0.002, disk_s=0)
 _SLOW_CATCH_UP = {
     "delay_s": 0.025,
     "raft": RaftConfig(max_append_entries=1, max_inflight_appends=1),
@@ -192,7 +193,7 @@ FAULTS = (
     ),
     _fault(
         "a forwarded batch is appended twice",
-        "raft.forwarding:append_forwarded",
+        "raft.forwarded:ForwardedBatches.append",
         "requests.find(request_id) is None",
         "True",
         "no write is doubled",
@@ -330,6 +331,40 @@ FAULTS = (
     *(
         replace(fault, world=_world("crash", faults_s=0, slow_disks=True))
         for fault in (IMPATIENT_LEADER, STUBBORN_LEADER)
+    ),
+    _fault(
+        "entries that are held back have no timer",
+        "core.replication:Replication.send_entries",
+        "self.entries_at = due",
+        "pass",
+        bursts.PROMPT,
+        world=_BURSTS,
+    ),
+    _fault(
+        "a stalled follower stays the needed one",
+        "core.leader:Leader.advance_commit",
+        "peer.match_index >= index",
+        "peer is self.voters[0]",
+        bursts.PROMPT,
+        world=_BURSTS,
+    ),
+    _fault(
+        "a condition ignores the entries that are not applied",
+        "raft.conditions:unapplied_commands",
+        "entry.type is LogType.COMMAND",
+        "False",
+        "conditions hold",
+        world=_world("crash", delay_s=0.025),
+    ),
+    _fault(
+        "a response reports a commit when it has waited long enough",
+        "raft.forwarded:ForwardedBatches.release",
+        "term == core.term and last_index <= core.commit_index",
+        "last_index <= core.commit_index or now >= until",
+        *_LOST,
+        "not done is true",
+        within_seeds=300,
+        world=_world("partition", size=5, pause_s=1.5, bursts=True),
     ),
 )
 

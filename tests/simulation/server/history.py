@@ -24,6 +24,11 @@ class Ledger:
         self.adopt((*self.values, op))
         return len(self.values)
 
+    def has_length(self, unapplied, _ops, conditions) -> bool:
+        """Judge the conditions of new writes. Each names the number of writes before it."""
+        first = len(self.values) + len(unapplied)
+        return list(map(int, conditions)) == list(range(first, first + len(conditions)))
+
     def snapshot(self) -> Iterator[bytes]:
         return iter([json.dumps(self.values).encode()])
 
@@ -41,6 +46,8 @@ class History:
     def __init__(self, journal: Journal) -> None:
         self.order: list[int] = []
         self.proposed: set[int] = set()
+        self.conditions: dict[int, int] = {}
+        """For each conditional write, the number of writes that must precede it."""
         self._refused: set[int] = set()
         self._journal = journal
 
@@ -53,6 +60,10 @@ class History:
         for value in values[len(self.order) :]:
             check(value not in self.order, "no write is doubled", f"{server} has {value} twice")
             check(value not in self._refused, "not done is true", f"{server} applied {value}")
+            place = self.conditions.get(value, len(self.order))
+            check(
+                place == len(self.order), "conditions hold", f"{value} is not after {place} writes"
+            )
             self.order.append(value)
 
     def recovered(self, states: Iterable[tuple[int, ...]]) -> History:

@@ -61,6 +61,10 @@ class Profile:
     """Whether the operator removes voters at the end, while others are dead."""
     slow_disks: bool = False
     """Whether the disks become slow at the end, and then hang."""
+    bursts: bool = False
+    """Whether clients write without a pause, also at the end, while followers stall."""
+    old_every: int = 0
+    """If set, every so many servers lack the current protocol for forwarded operations."""
 
     def with_operations(self, rng: Random) -> Profile:
         """Return this profile with some of the things that operators do to a cluster."""

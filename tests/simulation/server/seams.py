@@ -16,13 +16,13 @@ import trio
 
 from raft_over_libp2p import DataFolder, ServerID, limits
 from raft_over_libp2p.core.events import CallFailed
-from raft_over_libp2p.core.messages import GoRequest
+from raft_over_libp2p.core.messages import ForwardRequest, GoRequest
 from raft_over_libp2p.core.ready import Call
 from raft_over_libp2p.raft.disk_writer import DiskWriter
 from raft_over_libp2p.raft.driver import Driver
 from raft_over_libp2p.transport.founders import FounderReport
 from raft_over_libp2p.transport.memory import MemoryNetwork
-from tests.simulation.server.journal import Journal
+from tests.simulation.server.journal import IDS, Journal
 from tests.simulation.server.profiles import Profile
 from tests.support.raft.fake_filesystem import FakeFileSystem
 
@@ -37,8 +37,15 @@ class Network(MemoryNetwork):
         self.is_private = profile.is_private
         self.journal = journal
         self.hosts: dict[ServerID, Host] = {}
+        self.old_servers = (
+            set(IDS[: profile.size][:: profile.old_every]) if profile.old_every else ()
+        )
+        """The servers that take forwarded operations only in the protocol of releases before 0.6."""
         self.sync_s: dict[ServerID, float] = {}
         """The time that each sync of a slow disk takes. It is infinite while the disk hangs."""
+
+    def serves(self, server_id: ServerID, request) -> bool:
+        return server_id not in self.old_servers or type(request) is not ForwardRequest
 
     def reach(self, source: ServerID, target: ServerID) -> Host | None:
         host = self.hosts.get(target)

@@ -13,6 +13,7 @@ import trio.testing
 from tests.simulation.core.violation import Violation
 from tests.simulation.server import clients, seams
 from tests.simulation.server.administrator import Administrator
+from tests.simulation.server.bursts import stall_followers
 from tests.simulation.server.cluster import Cluster
 from tests.simulation.server.forks import fork
 from tests.simulation.server.journal import IDS, Journal
@@ -33,7 +34,7 @@ def run_seed(seed: int, *, has_messages: bool = False, **fixed: object) -> Journ
     """Return the journal of ``seed``.
 
     ``fixed`` replaces fields of its profile. Without that, odd seeds draw operations, too. Every fourth seed
-    ends with slow disks.
+    ends with slow disks, and every third has bursts.
     """
     rng, journal = Random(seed), Journal(has_messages=has_messages)
     profile = replace(Profile.draw(rng), **fixed)
@@ -43,6 +44,10 @@ def run_seed(seed: int, *, has_messages: bool = False, **fixed: object) -> Journ
         profile = replace(profile, forks=True)
     if seed % 4 == 0 and not fixed:
         profile = replace(profile, slow_disks=True)
+    if seed % 3 == 0 and not fixed:
+        profile = replace(
+            profile, bursts=not profile.timeout_spread, old_every=(0, 0, 2)[seed // 3 % 3]
+        )
     with seams.replaced(rng, profile, journal):
         trio.run(_run, rng, journal, profile, clock=trio.testing.MockClock(autojump_threshold=0))
     return journal
@@ -67,6 +72,8 @@ async def _run(rng: Random, journal: Journal, profile: Profile) -> None:
                 await _await_recovery(cluster)
             if profile.timeout_spread:
                 await _check_leader_stays(cluster)
+            if profile.bursts:
+                await stall_followers(cluster)
             if profile.slow_disks:
                 await slow_down(cluster)
                 await _await_recovery(cluster)

@@ -55,6 +55,7 @@ class Process:
                 async with Raft.serve(
                     self.host, FOLDER, self.ledger, founders=server.founders, config=server.config
                 ) as self.raft:
+                    self.raft.judge_conditions_by(self.ledger.has_length)
                     await self._leave.wait()
         except* Exception as errors:  # noqa: BLE001 - the checks judge every error
             if not self.has_crashed:

@@ -26,6 +26,8 @@ _EVENTS = {
     "join PeerNotAdded",
     "propose OutcomeUnknown",
     "was idle",
+    "propose_if done",
+    "stalls in a burst",
     "end in different terms",
     "have conflicting writes",
     "gets a vote by the recovery",

@@ -31,6 +31,7 @@ from raft_over_libp2p.core.events import (
 from raft_over_libp2p.core.interfaces import ConfigurationCodec, InitialState
 from raft_over_libp2p.core.machine import Machine
 from raft_over_libp2p.core.membership_change import MembershipChange
+from raft_over_libp2p.core.messages import AppendEntriesRequest
 from raft_over_libp2p.core.ready import (
     Call,
     HardState,
@@ -46,9 +47,11 @@ from raft_over_libp2p.types import (
     NO_INDEX,
     NO_TERM,
     ZERO_GO_TIME,
+    CallID,
     Configuration,
     Index,
     LogEntry,
+    LogPosition,
     LogType,
     ServerID,
     Term,
@@ -217,6 +220,20 @@ class TracedMachine(Machine):
         )
         self._record("ClientRequest", len(data))
         return placed
+
+    def learn_commit(self, entry: LogPosition) -> None:
+        """Record a new commit as the empty AppendEntries that it stands for."""
+        before, leader = self.commit_index, self._state.term_leader
+        super().learn_commit(entry)
+        if self.commit_index > before:
+            request = AppendEntriesRequest(
+                term=entry.term,
+                leader=leader,
+                prev_log_index=entry.index,
+                prev_log_term=entry.term,
+                leader_commit_index=entry.index,
+            )
+            self._record("LearnCommit", RequestReceived(CallID(0), leader, request))
 
     def read_index(self, token: int, now: float) -> None:
         super().read_index(token, now)

@@ -31,7 +31,7 @@ from raft_over_libp2p.core.messages import ErrorResponse, Request, Response
 from raft_over_libp2p.host.host import PeerSwarm
 from raft_over_libp2p.transport.negotiation import preamble
 from raft_over_libp2p.types import Index, ServerID, Term
-from raft_over_libp2p.wire.protocols import FORWARD, READ_INDEX, protocol_of
+from raft_over_libp2p.wire.protocols import FORWARD, OLD_FORWARD, READ_INDEX, protocol_of
 from raft_over_libp2p.wire.requests import encode_request
 from tests.support.node.socket_world import RAFT, RPC, Victim, World, answer, open_stream
 from tests.system.hostile.messages import (
@@ -274,7 +274,15 @@ async def own_protocols_abused(world: World) -> None:
         for swarm in (stranger, removed):
             frames = {
                 READ_INDEX.protocol_id: [bytes(8), b"\xff" * 8, b"\xff" * 5, bytes(7) + b"\x01"],
-                FORWARD.protocol_id: [b"\x02\xa0\x91\xa1a", b"\x02\xa0\x91\xdb" + _GIANT, b"\x02"],
+                FORWARD.protocol_id: [
+                    b"\x02\xa0\x91\xa1a\x90",
+                    b"\x02\xa0\x91\xa1a\x91\xdb" + _GIANT,
+                ],
+                OLD_FORWARD.protocol_id: [
+                    b"\x02\xa0\x91\xa1a",
+                    b"\x02\xa0\x91\xdb" + _GIANT,
+                    b"\x02",
+                ],
             }
             async with trio.open_nursery() as nursery:
                 for victim in world.victims:

@@ -18,7 +18,7 @@ from node.rpc.errors import RemoteError
 from node.rpc.methods import LOG_IF_UNCHANGED, LOG_PIN
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
-from pinstate import LogOp, Pin
+from pinstate import LogOp, Pin, PinState
 from raft_over_libp2p import NoLeader, OutcomeUnknown, ProposalRefused, RaftError
 from tests.support.long_cases import first_in_ci
 from tests.support.node.world import PEERS, World, pin, three_peers
@@ -41,6 +41,60 @@ async def test_only_changes_of_unchanged_pins_are_committed(autojump_clock, is_l
 
         assert [True, False, True, True, True] == await peer.log_if_unchanged(changes)
         assert ["x"] == [each.name for each in peer.state().list()]
+
+
+@pytest.mark.parametrize(("is_leader", "expected_s"), [(True, 0.002), (False, 0.004)])
+async def test_single_change_takes_as_long_as_any_pin(
+    autojump_clock, is_leader, expected_s
+) -> None:
+    async with three_peers() as world:
+        peer = world.leader if is_leader else world.followers[0]
+        await peer.log_pin(C)
+
+        for change in [(None, A), (A, A.replace(name="x")), (C, None)]:
+            await trio.sleep(1.03)
+            began = trio.current_time()
+            assert [True] == await peer.log_if_unchanged([change])
+            assert pytest.approx(expected_s) == trio.current_time() - began
+
+        assert ["x"] == [each.name for each in peer.state().list()]
+
+
+@pytest.mark.parametrize("first", ["pin", "rollback", "same batch"])
+async def test_single_change_sees_an_entry_that_is_not_applied_yet(autojump_clock, first) -> None:
+    outcomes = []
+
+    async def write() -> None:
+        outcomes.extend(await leader.log_if_unchanged([(None, A.replace(name="x"))]))
+
+    async with three_peers() as world:
+        leader = world.leader
+        await leader.log_pin(C)
+        async with trio.open_nursery() as nursery:
+            if first == "same batch":
+                nursery.start_soon(write)
+            else:
+                op = LogOp.pin(A)
+                entry = (
+                    op.encode()
+                    if first == "pin"
+                    else b"".join(PinState().apply([op]).snapshot_chunks())
+                )
+                nursery.start_soon(leader.raft.apply, entry)
+                await trio.sleep(0.0001)
+            nursery.start_soon(write)
+
+    assert [False, *[True] * (first == "same batch")] == sorted(outcomes)
+
+
+async def test_deposed_leader_reports_no_failed_condition(autojump_clock) -> None:
+    async with three_peers() as world:
+        leader = world.leader
+        await leader.log_pin(A)
+        world.network.isolate(leader.raft.server_id)
+
+        with pytest.raises((NoLeader, ProposalRefused)):
+            await leader.log_if_unchanged([(None, A)], timeout_s=0.3)
 
 
 @pytest.mark.slow
@@ -158,7 +212,7 @@ async def test_failure_after_a_committed_change_is_unknown(autojump_clock, is_ol
         with pytest.raises(OutcomeUnknown, match="too many wait"):
             await world.followers[0].log_if_unchanged(changes)
         with pytest.raises(ProposalRefused, match="too many wait"):
-            await world.followers[0].log_if_unchanged([(None, C)])
+            await world.followers[0].log_if_unchanged([(None, C), (None, pin("d"))])
 
 
 @pytest.mark.parametrize("is_go", [False, True])
@@ -223,6 +277,7 @@ class Race:
         for _ in range(25):
             await trio.sleep(self.rng.uniform(0, 0.2))
             pins = [each.replace(name=next(self.names)) for each in self.rng.sample([A, B], 2)]
+            pins = pins[: self.rng.randint(1, 2)]  # A single change takes another way.
             with suppress(NoLeader, ProposalRefused, OutcomeUnknown):
                 match self.rng.randrange(8):
                     case 0:
@@ -240,7 +295,7 @@ class Race:
         try:
             done = await peer.log_if_unchanged(changes, timeout_s=self.rng.choice([0.1, 1, 5]))
         except (NoLeader, ProposalRefused):
-            done = [False, False]
+            done = [False] * len(pins)
         self.outcomes.update(zip([new.name for new in pins], done, strict=True))
 
     async def change_leaders(self) -> None:

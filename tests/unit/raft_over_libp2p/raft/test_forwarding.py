@@ -199,7 +199,7 @@ async def test_refusal_after_a_lost_response_does_not_count_as_not_done(
 ) -> None:
     async with three() as (_, leader, follower):
         refusal = ForwardResponse(error="busy")
-        monkeypatch.setattr("raft_over_libp2p.raft.driver.append_forwarded", lambda *_: refusal)
+        monkeypatch.setattr(leader.raft._driver._forwarded, "append", lambda *_: refusal)
         with pytest.raises(NoLeader, match=f"{leader.server_id} did not take the operation: busy"):
             await follower.raft.propose(b"a", timeout_s=1)
         lose_responses(follower, monkeypatch, count=1)
@@ -250,7 +250,7 @@ async def test_follower_of_a_go_leader_says_that_it_cannot_forward(autojump_cloc
 
 async def test_operation_that_the_leader_cannot_decode_fails_alone(autojump_clock) -> None:
     async with three() as (_, leader, follower):
-        leader.raft._driver._check_forwarded = int
+        leader.raft._driver._forwarded._check = int
 
         async def propose_invalid() -> None:
             with pytest.raises(ProposalRefused, match="cannot decode"):

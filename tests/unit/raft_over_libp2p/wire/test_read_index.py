@@ -51,6 +51,7 @@ def test_read_index_requests_have_a_protocol_of_their_own_and_all_others_go_s() 
     assert [
         "/raft/1.0.0/rpc",
         "/raft-over-libp2p/1.0.0/read-index",
+        "/raft-over-libp2p/1.1.0/forward",
         "/raft-over-libp2p/1.0.0/forward",
         "/raft-over-libp2p/1.0.0/greeting",
     ] == [protocol.protocol_id for protocol in PROTOCOLS]

@@ -1,0 +1,148 @@
+"""The leader's responses to forwarded operations, and the conditions that travel with them."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+
+from raft_over_libp2p.core.messages import ForwardRequest, ForwardResponse
+from raft_over_libp2p.errors import NotLeader, OutcomeUnknown, ProposalRefused
+from raft_over_libp2p.types import LogPosition
+from tests.unit.raft_over_libp2p.raft.cluster import Node, running
+from tests.unit.raft_over_libp2p.raft.steps import record, three
+
+
+def responses_at(node: Node, monkeypatch: pytest.MonkeyPatch) -> list[ForwardResponse]:
+    """Return a list that collects the leader's responses to ``node``."""
+    forwarder, found = node.raft._driver._forwarder, []
+    handle = forwarder.handle
+
+    def collect(event, now: float) -> None:
+        found.append(getattr(event, "response", event))
+        handle(event, now)
+
+    monkeypatch.setattr(forwarder, "handle", collect)
+    return found
+
+
+def expect_count(leader: Node) -> None:
+    """Let each condition name the number of operations before its own."""
+
+    def judge(unapplied, _ops, conditions) -> bool:
+        return [b"%d" % (len(leader.fsm.applied) + len(unapplied))] == list(conditions)
+
+    leader.raft.judge_conditions_by(judge)
+
+
+async def test_response_reports_the_commit(autojump_clock, monkeypatch) -> None:
+    async with three() as (_, leader, follower):
+        responses = responses_at(follower, monkeypatch)
+
+        await follower.raft.propose(b"a")
+
+        assert [ForwardResponse(committed=leader.raft.last_index)] == responses
+
+
+async def test_response_does_not_wait_for_a_slow_commit(autojump_clock, monkeypatch) -> None:
+    async with running(5) as cluster:
+        leader = await cluster.leader()
+        follower, *others = cluster.followers(leader)
+        await follower.raft.read_index()
+        for node in others:
+            for delay_s in (0.2, 0.4, 0.6):  # Small steps keep the lease.
+                cluster.network.set_delay(node.server_id, leader.server_id, delay_s)
+                await trio.sleep(1)
+        responses = responses_at(follower, monkeypatch)
+
+        await follower.raft.propose(b"a")
+
+        assert [ForwardResponse()] == responses
+
+
+async def test_deposed_leader_reports_no_commit_of_another_entry(autojump_clock) -> None:
+    async with three() as (cluster, leader, follower), trio.open_nursery() as nursery:
+        driver = leader.raft._driver
+        for node in cluster.followers(leader):
+            cluster.network.cut(leader.server_id, node.server_id)
+        nursery.start_soon(follower.raft.propose, b"a")
+        await trio.sleep(0.01)
+        [held] = driver._forwarded.held
+        await follower.raft.read(list)
+        cluster.network.heal()
+        await leader.raft.wait_applied(held.last_index)
+
+        driver._forwarded.held.append(held)  # As if all this had happened within one turn.
+        [reply] = driver._forwarded.release(driver.core, trio.current_time())
+        assert ForwardResponse() == reply.response
+
+
+async def test_follower_commits_only_the_reported_entry(autojump_clock) -> None:
+    async with three() as (cluster, leader, follower), trio.open_nursery() as nursery:
+        for node in cluster.followers(leader):
+            cluster.network.cut(node.server_id, leader.server_id)
+        nursery.start_soon(leader.raft.propose, b"a")
+        await trio.sleep(0.01)
+        core = follower.raft._driver.core
+        term, index = core.term, core.last_index
+
+        for term_offset, index_offset in [(-1, 0), (1, 0), (0, 1)]:
+            core.learn_commit(LogPosition(term + term_offset, index + index_offset))
+
+        assert index - 1 == core.commit_index
+        cluster.network.heal()
+
+
+async def test_full_disk_does_not_refuse_a_batch_that_was_sent_on(autojump_clock) -> None:
+    async with three() as (_, leader, follower):
+        leader.fs.capacity_bytes = 0
+
+        await follower.raft.propose(bytes(200_000))
+
+        assert 1 == len(await follower.raft.read(lambda: follower.fsm.applied))
+
+
+async def test_leader_of_an_earlier_release_takes_operations_without_conditions(
+    autojump_clock, monkeypatch
+) -> None:
+    async with three() as (cluster, leader, follower):
+        expect_count(leader)
+        monkeypatch.setattr(cluster.network, "serves", lambda _, r: type(r) is not ForwardRequest)
+        responses = responses_at(follower, monkeypatch)
+
+        assert [0, 1] == [await follower.raft.propose(data) for data in (b"a", b"b")]
+        with pytest.raises(NotLeader):
+            await follower.raft.propose_if(b"c", b"2", timeout_s=1)
+
+        rejection, *later = responses
+        assert (True, [ForwardResponse()] * 2) == (rejection.is_unsupported, later)
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+async def test_operation_is_appended_only_if_its_condition_holds(autojump_clock, is_leader) -> None:
+    async with three() as (_, leader, follower):
+        raft, outcomes = (leader if is_leader else follower).raft, []
+        expect_count(leader)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(raft.propose, b"plain")
+            await trio.sleep(0.0001)
+            nursery.start_soon(raft.propose, b"plain")
+            nursery.start_soon(record, outcomes, lambda: raft.propose_if(b"x", b"0", timeout_s=1))
+
+        assert [ProposalRefused if is_leader else NotLeader] == outcomes
+        assert 2 == await raft.propose_if(b"y", b"2", timeout_s=1)
+        assert [b"plain", b"plain", b"y"] == leader.fsm.applied
+
+
+@pytest.mark.parametrize(("silence_s", "error"), [(0, OutcomeUnknown), (0.25, ProposalRefused)])
+async def test_leader_without_recent_contact_appends_no_conditional_operation(
+    autojump_clock, silence_s: float, error: type[Exception]
+) -> None:
+    async with three() as (cluster, leader, _):
+        expect_count(leader)
+        cluster.network.isolate(leader.server_id)
+        await trio.sleep(silence_s)
+        assert leader.raft.is_leader
+
+        with pytest.raises(error):
+            await leader.raft.propose_if(b"a", b"0", timeout_s=0.1)
