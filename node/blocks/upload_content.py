@@ -6,8 +6,8 @@ show that the daemon can read the content.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator
-from contextlib import aclosing, suppress
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import aclosing, asynccontextmanager, suppress
 from typing import Final, NamedTuple, Protocol
 
 from node.errors import IPFSError, IPFSUnavailable
@@ -78,6 +78,8 @@ class UploadContent:
         self.cid = cid
         self.is_verified = False
         """Whether all blocks were read, and had the right hashes."""
+        self.block_count: int | None = None
+        """The number of blocks, once the daemon was found to have them all."""
         self.altered: bytes | None = None
         """A block that had a wrong hash."""
         self._ipfs = ipfs
@@ -95,34 +97,43 @@ class UploadContent:
         """Whether the content is in memory, and is too little to delay others in a shared call."""
         return 0 < len(self.small) <= TINY_BLOCKS and self.small_bytes <= TINY_BYTES
 
-    async def read(self, *, verifies: bool) -> int:
-        """Return the number of blocks. Raise ``MissingBlocks`` or ``AlteredBlock``. Call this first.
+    async def read(self, *, verifies: bool) -> None:
+        """Put small content into memory. Raise ``MissingBlocks`` or ``AlteredBlock``. Call this first.
 
-        Large content is verified only with ``verifies``, because that takes about as long as its import.
-        Even with ``offline``, a pin of Kubo searches for missing blocks until it is cancelled.
+        Large content is read to its end only with ``verifies``, because that takes as long as its import.
         """
         self.altered, count, read_bytes = None, 0, 0
         small: list[Block] = []
+        async with self._naming_faults(), aclosing(self.batches()) as batches:
+            async for batch in batches:
+                self.has_large_blocks |= not count and _has_large_blocks(batch)
+                count += len(batch)
+                read_bytes += sum(len(block.encoded) for block in batch)
+                # Without the stated size, a thousand blocks of a large folder would be read in vain.
+                stated = self.stated_bytes if count >= BATCH_BLOCKS else 0
+                is_small = count < SMALL_BLOCKS and max(read_bytes, stated) < BATCH_BYTES
+                small = small + batch if is_small and not self.has_large_blocks else []
+                if not (verifies or small):
+                    break
+        if small:
+            self.small, self.small_bytes = small, read_bytes
+
+    async def check_complete(self) -> int:
+        """Return the number of blocks, or raise as :meth:`read`. This costs nothing if all were read."""
+        if self.block_count is None:
+            async with self._naming_faults():
+                self.block_count = await self._source.check_complete(self.cid)
+        return self.block_count
+
+    @asynccontextmanager
+    async def _naming_faults(self) -> AsyncIterator[None]:
         try:
-            async with aclosing(self.batches()) as batches:
-                async for batch in batches:
-                    self.has_large_blocks |= not count and _has_large_blocks(batch)
-                    count += len(batch)
-                    read_bytes += sum(len(block.encoded) for block in batch)
-                    is_small = count < SMALL_BLOCKS and read_bytes < BATCH_BYTES
-                    small = small + batch if is_small and not self.has_large_blocks else []
-                    if not (verifies or small):
-                        break
-            if small:
-                self.small, self.small_bytes = small, read_bytes
-            if not (verifies or self.small):
-                count = await self._source.check_complete(self.cid)
+            yield
         except (IPFSUnavailable, AlteredBlock):
             raise
         except IPFSError as error:
             await self._look_for_altered()
             raise MissingBlocks(error) from error
-        return count
 
     async def _look_for_altered(self) -> None:
         """Raise ``AlteredBlock`` if a read failed because a block has wrong links, or cannot be decoded."""
@@ -165,7 +176,7 @@ class UploadContent:
                 yield part
             return
         batch: list[Block] = []
-        size_bytes = 0
+        count = size_bytes = 0
         async with aclosing(self._source.blocks(self.cid)) as blocks:
             async for cid, data in blocks:
                 if not (self.is_verified or await self._ipfs.is_intact(cid, data)):
@@ -174,11 +185,12 @@ class UploadContent:
                 if cid == self.cid:
                     self.stated_bytes = stated_bytes(data)
                 batch.append(Block(cid, hash_of(cid), encode_block(cid, data)))
+                count += 1
                 size_bytes += len(batch[-1].encoded)
                 if _is_full(len(batch), size_bytes):
                     yield batch
                     batch, size_bytes = [], 0
-        self.is_verified = True
+        self.is_verified, self.block_count = True, count
         if batch:
             yield batch
 

@@ -19,6 +19,8 @@ collection may remove them at any moment. :meth:`Uploads.store` does the rest, w
    ``CallGroups``, and only if they are tiny. What a shared call does not achieve is repeated alone.
 7. A holder that collects its garbage has not failed. The upload waits for it, up to ``upload_wait_s``.
 8. A full member does not lower the needed copies. If it leaves too few, nothing is committed.
+9. Nothing is committed before this daemon was found to have each block. Sending all blocks shows that.
+   If the upload fails earlier, the same check tells whether missing blocks are the cause.
 
 With a program's own tracker there is no ``OwnedPins``. The reports of the holders are then the only
 evidence, also for a local upload.
@@ -28,8 +30,14 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Callable, Collection, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, nullcontext
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from contextlib import (
+    AbstractAsyncContextManager,
+    AsyncExitStack,
+    asynccontextmanager,
+    nullcontext,
+    suppress,
+)
 from dataclasses import dataclass
 from functools import partial
 from typing import Final, NamedTuple, NoReturn
@@ -47,7 +55,7 @@ from node.content.placement.allocation import CannotAllocate, NotEnoughPeers
 from node.content.placement.copy_rules import is_version_of
 from node.content.transfer.confirmation import Confirmation, send_after_collection
 from node.content.transfer.delivery import Delivery, TooFewCopies
-from node.errors import IPFSError
+from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.pinset.holders import is_holder
 from node.rpc.asking import call_each
@@ -106,6 +114,7 @@ class Uploads:
         is_local: bool = False,
         is_pinned: bool = True,
         unpinned_blocks: BlockSource | None = None,
+        is_imported: bool = False,
         note_blocks: Callable[[int], None] = lambda _count: None,
         amend: Amend | None = None,
         timeout_s: float,
@@ -118,7 +127,8 @@ class Uploads:
             is_local: prefer this peer as a holder, and leave it to the others to fetch the content.
             is_pinned: if False, only put the blocks on the members that would hold the pins.
             unpinned_blocks: the blocks to send instead of a root's DAG. Used only without ``is_pinned``.
-            note_blocks: called with the number of blocks of each root.
+            is_imported: whether the daemon has just made all blocks, so that a missing one is unlikely.
+            note_blocks: called with the number of blocks of each page of roots.
             amend: as for ``ClusterPins.pin``. Its result is made recursive.
             timeout_s: for each commit.
 
@@ -142,7 +152,8 @@ class Uploads:
                         pin, amended, upload, is_local=is_local, timeout_s=timeout_s
                     )
                 else:
-                    pin = await self._send(pin, upload, is_local=is_local, is_pinned=False)
+                    async with _checking(upload):
+                        pin = await self._send(pin, upload, is_local=is_local, is_pinned=False)
                 results[pin.cid] = Stored(pin, self._holders_of(pin))
             except _FAILED as error:
                 failures.append((upload, error))
@@ -152,10 +163,13 @@ class Uploads:
             while unread and not (failures or _is_full(page)):
                 page.append(self._upload_of(unread.popleft(), source, is_only_root=len(roots) == 1))
                 try:
-                    note_blocks(await self._read(page[-1], is_local=is_local))
+                    await self._read(page[-1], is_local=is_local, is_imported=is_imported)
                 except _FAILED as error:
                     failures.append((page[-1], error))
-            await call_each(store_one, () if failures else page)
+            try:
+                await call_each(store_one, () if failures else page)
+            finally:
+                note_blocks(sum(upload.content.block_count or 0 for upload in page))
         if failures:
             stored = sum(root in results for root in roots) if is_pinned else 0
             await self._fail(failures, stored, len(roots))
@@ -184,17 +198,25 @@ class Uploads:
             raise cause
         raise error from cause
 
-    async def _read(self, upload: _Upload, *, is_local: bool) -> int:
-        """Return the number of blocks. If this peer has a damaged pin of them, heal that first."""
+    async def _read(self, upload: _Upload, *, is_local: bool, is_imported: bool) -> None:
+        """Do as ``UploadContent.read``. If this peer has a damaged pin of the blocks, heal that first."""
         content = upload.content
         is_only_copy = is_local or len(self._consensus.peers()) == 1
         verifies = is_only_copy or self._pins.find(content.cid) is not None
+
+        async def read() -> None:
+            await content.read(verifies=verifies)
+            # Even with ``offline``, a pin of Kubo searches the network for missing blocks. Imported content
+            # hardly ever lacks one, so its check waits until sending may have made that check needless.
+            if not is_imported:
+                await content.check_complete()
+
         try:
-            return await content.read(verifies=verifies)
+            await read()
         except (MissingBlocks, AlteredBlock):
             if not await upload.confirmation.verify([self._consensus.peer_id]):
                 raise
-        return await content.read(verifies=verifies)
+            await read()
 
     async def _after_failure(self, upload: _Upload, error: Exception) -> Exception:
         """Remove or report altered blocks of this peer's IPFS daemon. Return the error for the client."""
@@ -227,7 +249,8 @@ class Uploads:
         async with AsyncExitStack() as kept:
             expected = amend(pin, self._pins.find(pin.cid)) if amend else pin
             try:
-                sent = await self._keep_and_send(kept, expected, upload, is_local=is_local)
+                async with _checking(upload):
+                    sent = await self._keep_and_send(kept, expected, upload, is_local=is_local)
             except (trio.Cancelled, BaseExceptionGroup):
                 # No commit was tried. If ``keep`` saw this error, it would hold the room for minutes.
                 await kept.aclose()
@@ -368,6 +391,20 @@ class Uploads:
         order = {peer: place for place, peer in enumerate(pin.allocations or ())}
         holders = [peer for peer in self._consensus.peers() if is_holder(peer, pin)]
         return sorted(holders, key=lambda peer: order.get(peer.multihash, 0))
+
+
+@asynccontextmanager
+async def _checking(upload: _Upload) -> AsyncIterator[None]:
+    """Check afterwards that the content is whole. Missing blocks replace the error that they have caused."""
+    try:
+        yield
+    except (IPFSUnavailable, AlteredBlock):
+        raise
+    except _FAILED:
+        with suppress(IPFSUnavailable):
+            await upload.content.check_complete()
+        raise
+    await upload.content.check_complete()
 
 
 def _recursive(pin: Pin) -> Pin:

@@ -123,6 +123,7 @@ class Uploader:
                 is_local=request.is_local,
                 is_pinned=request.is_pinned,
                 unpinned_blocks=car,
+                is_imported=car is None,
                 note_blocks=count_blocks,
                 amend=await changes.prepare(roots, request.timeout_s) if changes else None,
                 timeout_s=request.timeout_s,

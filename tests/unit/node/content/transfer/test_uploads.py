@@ -12,6 +12,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node.blocks import block_stream, upload_content
+from node.blocks.upload_content import MissingBlocks
 from node.content.members.member_trackers import MemberTrackers
 from node.content.placement.allocation import CannotAllocate
 from node.content.transfer import confirmation
@@ -229,7 +230,46 @@ async def test_upload_with_missing_blocks_commits_nothing(
     with pytest.raises(IPFSError, match="garbage collection"):
         await store(cluster, **flags)
 
-    assert [] == cluster.consensus.committed
+    assert ([], []) == (cluster.consensus.committed, cluster.kept)
+    assert set() == cluster.copies()
+
+
+@pytest.mark.parametrize("is_pinned", [True, False])
+@pytest.mark.parametrize("options", [[-1], [1, OWN], [2, OTHER, THIRD]])
+async def test_imported_content_with_missing_blocks_commits_nothing_and_blames_no_holder(
+    impatient: Cluster, autojump_clock: object, options: list, *, is_pinned: bool
+) -> None:
+    impatient.lost = {ROOT}
+
+    with pytest.raises(MissingBlocks):
+        await store(impatient, *options, is_imported=True, is_pinned=is_pinned)
+
+    assert [] == impatient.consensus.committed
+
+
+@pytest.mark.parametrize("holder", [OWN, OTHER], ids=["not sent", "sent"])
+async def test_imported_content_is_walked_to_its_end_once_and_counted(
+    impatient: Cluster, autojump_clock: object, holder: PeerID
+) -> None:
+    counts, impatient.check_complete = [], AsyncMock(wraps=impatient.check_complete)
+    after_commit(impatient, lambda: counts.append(impatient.check_complete.await_count))
+
+    await store(impatient, 1, holder, is_imported=True, note_blocks=counts.append)
+
+    assert [1, impatient.block_count] == counts
+
+
+async def test_first_read_ends_after_one_batch_if_the_root_states_a_large_size(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(upload_content, "BATCH_BLOCKS", 2)
+    monkeypatch.setattr(upload_content, "stated_bytes", lambda _: upload_content.BATCH_BYTES)
+    cluster = Cluster(block_count=9)
+    content = upload_content.UploadContent(raw_sha256_cid(b"0"), cluster, cluster)
+
+    await content.read(verifies=False)
+
+    assert (2, []) == (cluster.blocks_read, content.small)
 
 
 async def test_temporary_pin_stays_until_this_peer_has_applied_the_pin(
