@@ -19,6 +19,7 @@ from pinstate.cid import InvalidCid, cid_of_datastore_key
 from pinstate.errors import MalformedPin, MalformedSnapshot
 from pinstate.limits import MAX_RECORD_BYTES, SNAPSHOT_CHUNK_BYTES, UNPACK_SLICE_BYTES
 from pinstate.pin_protobuf import canonical
+from pinstate.snapshot_pages import usual_pins
 
 _FIELDS: Final = (b"k", b"v")
 
@@ -97,12 +98,8 @@ class _Reader:
         for start in range(0, len(chunk), UNPACK_SLICE_BYTES):
             piece = chunk[start : start + UNPACK_SLICE_BYTES]
             self._fed_bytes += len(piece)
-            for record in self._unpack(piece):
-                # After an incomplete record, tell() is somewhere within it.
-                self._record_end = self._unpacker.tell()
-                pin = _pin_of(record, self._record_end)
-                if pin is not None:
-                    yield pin
+            records, ends = self._unpack(piece)
+            yield from usual_pins(records) or filter(None, map(_pin_of, records, ends))
 
     def check_end(self) -> None:
         """Raise MalformedSnapshot if the input ends within a record."""
@@ -111,15 +108,22 @@ class _Reader:
                 f"the snapshot is truncated: it ends within a record, at byte {self._fed_bytes}"
             )
 
-    def _unpack(self, piece: bytes) -> Iterator[object]:
+    def _unpack(self, piece: bytes) -> tuple[list[object], list[int]]:
+        """Return the records that ``piece`` completes, and the position at which each ends."""
+        records, ends = [], []
         try:
             self._unpacker.feed(piece)
-            yield from self._unpacker
+            for record in self._unpacker:
+                # After an incomplete record, tell() is somewhere within it.
+                self._record_end = self._unpacker.tell()
+                records.append(record)
+                ends.append(self._record_end)
         except (ValueError, msgpack.UnpackException) as error:
             raise MalformedSnapshot(
                 f"no valid record of a pinset near byte {self._unpacker.tell()}: "
                 f"{str(error) or type(error).__name__}"
             ) from None
+        return records, ends
 
 
 def _pin_of(record: object, end: int) -> tuple[bytes, bytes] | None:
