@@ -48,8 +48,7 @@ from raft_over_libp2p.raft.worker import Worker
 
 logger = logging.getLogger(__name__)
 
-_SETUP: Final = f"""
-    {WRITER_SETUP}
+_SETUP: Final = """
     PRAGMA main.synchronous = NORMAL;
     PRAGMA scratch.journal_mode = OFF;
     PRAGMA scratch.synchronous = OFF;
@@ -146,6 +145,7 @@ def index_steps(database: Database, check: Callable[[], None]) -> Generator[str]
         scratch.touch(mode=0o600)
         with closing(database.connect()) as connection:
             connection.execute("ATTACH ? AS scratch", (str(scratch.absolute()),))
+            connection.executescript(WRITER_SETUP)
             allow_large_sorts(connection)
             connection.executescript(_SETUP)
             yield from _find_entries(database, connection)

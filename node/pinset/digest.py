@@ -27,6 +27,8 @@ from pinstate.pin_protobuf import decode_pin, encode_pin
 
 DIGEST_BYTES: Final = 16
 _MODULUS: Final = 1 << 8 * DIGEST_BYTES
+_EMPTY_HASH: Final = blake2b(digest_size=DIGEST_BYTES)
+"""Copying this is faster than creating a hash."""
 _ZERO_TIME: Final = bytes.fromhex("8092b8c398feffffff01")
 """The second of Go's zero time, as a varint."""
 
@@ -41,10 +43,12 @@ class Checkpoint(NamedTuple):
 
 def pin_hash(cid: bytes, value: bytes) -> int:
     """Return what a row adds to the digest. ``value`` is the pin's canonical protobuf form."""
-    if _ZERO_TIME in value:  # A log entry can have a time within that second. A snapshot drops it.
+    # A log entry can have a time within that second. A snapshot drops it. ``in`` is slower than ``find``.
+    if value.find(_ZERO_TIME) >= 0:
         value = encode_pin(decode_pin(value, cid))
-    # A CID states its own length.
-    return int.from_bytes(blake2b(cid + value, digest_size=DIGEST_BYTES).digest())
+    row_hash = _EMPTY_HASH.copy()
+    row_hash.update(cid + value)  # A CID states its own length.
+    return int.from_bytes(row_hash.digest())
 
 
 def digest_of(hash_sum: int) -> bytes:

@@ -41,7 +41,9 @@ LOOKUP_THREADS: Final = 4
 PAGES_AHEAD: Final = 4
 """The number of pages that a listing reads per thread switch. A switch costs a third of reading a page."""
 CACHE_KIB: Final = 16 * KIB
-"""SQLite's memory for a transaction, and for a sort. The operating system caches the file."""
+"""SQLite's memory for a transaction. The operating system caches the file."""
+SORT_KIB: Final = 4 * KIB
+"""The size of a run that SQLite sorts in memory. A larger one misses the processor's cache more often."""
 WAL_PAGES: Final = 4096
 """The size of SQLite's write-ahead log at which it is copied into the database: 16 MiB."""
 DATABASE_SIZE_RATIO: Final = 4.0

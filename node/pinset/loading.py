@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import sqlite3
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, suppress
 from itertools import starmap
 from pathlib import Path
@@ -44,12 +44,10 @@ _SETUP: Final = f"""
     PRAGMA journal_mode = OFF;
     PRAGMA main.synchronous = OFF;
     PRAGMA unsorted.synchronous = OFF;
-    PRAGMA cache_size = -{limits.CACHE_KIB};
-    PRAGMA threads = 1;
     BEGIN;
     {SCHEMA}
     CREATE TABLE unsorted.records (n INTEGER PRIMARY KEY, second, cid, crc, value);
-    CREATE TABLE unsorted.ranks (rank INTEGER PRIMARY KEY, n, earliest_ms, cid);
+    CREATE TABLE unsorted.ranks (rank INTEGER PRIMARY KEY, n, earliest_ms);
     CREATE TABLE unsorted.record_times (n INTEGER PRIMARY KEY, created);
 """
 _DROP_REPEATED: Final = (
@@ -59,8 +57,8 @@ _SORTS: Final = (
     "DELETE FROM ranks",
     "DELETE FROM record_times",
     "DELETE FROM pins",
-    """INSERT INTO ranks (n, earliest_ms, cid)
-    SELECT n, CASE WHEN second BETWEEN 1 AND :latest_s THEN second * 1000 ELSE 1 END, cid
+    """INSERT INTO ranks (n, earliest_ms)
+    SELECT n, CASE WHEN second BETWEEN 1 AND :latest_s THEN second * 1000 ELSE 1 END
     FROM records ORDER BY second, cid""",
     # A pin gets its own time, or the millisecond after that of the previous pin if that is later.
     """INSERT INTO record_times
@@ -136,29 +134,37 @@ def _store_unsorted(
     connection: sqlite3.Connection, pins: Iterable[tuple[bytes, bytes]], progress: _Progress
 ) -> int:
     """Return the sum of the pins' hashes."""
-    records: list[tuple[object, ...]] = []
-    parse = pin_pb2.Pin.FromString
-
-    def store() -> None:
-        execute_rows(connection, "INSERT INTO records {}", records)
-        progress.pins += len(records)
-        progress.report()
-        records.clear()
-
-    size_bytes = hash_sum = 0
-    for n, (cid, value) in enumerate(pins):
-        second = parse(value).timestamp
-        if second >> 63:
-            second -= 1 << 64
+    hash_sum = 0
+    for batch in _batches(pins):
         # sqlite3 looks for an adapter for each bytes object, but not for a bytearray.
-        records.append((n, second, bytearray(cid), crc32(cid + value), bytearray(value)))
-        hash_sum += pin_hash(cid, value)
-        size_bytes += len(value)
-        if len(records) == _BATCH_PINS or size_bytes > limits.PAGE_BYTES:
-            store()
-            size_bytes = 0
-    store()
+        records = [
+            (second, bytearray(cid), crc32(cid + value), bytearray(value))
+            for (cid, value), second in zip(batch, _seconds_of(batch), strict=True)
+        ]
+        execute_rows(connection, "INSERT INTO records (second, cid, crc, value) {}", records)
+        hash_sum += sum(starmap(pin_hash, batch))
+        progress.pins += len(batch)
+        progress.report()
     return hash_sum
+
+
+def _batches(pins: Iterable[tuple[bytes, bytes]]) -> Iterator[list[tuple[bytes, bytes]]]:
+    batch, size_bytes = [], 0
+    for pin in pins:
+        batch.append(pin)
+        size_bytes += len(pin[1])
+        if len(batch) == _BATCH_PINS or size_bytes > limits.PAGE_BYTES:
+            yield batch
+            batch, size_bytes = [], 0
+    yield batch
+
+
+def _seconds_of(pins: Sequence[tuple[bytes, bytes]]) -> list[int]:
+    """Return the timestamp of each pin, with its sign."""
+    seconds = pin_pb2.PinColumns.FromString(b"".join([value for _, value in pins])).timestamp[:]
+    if len(seconds) != len(pins):  # A pin without a timestamp is missing in the column.
+        seconds = [pin_pb2.Pin.FromString(value).timestamp for _, value in pins]
+    return [second - (1 << 64) if second >> 63 else second for second in seconds]
 
 
 def _sort(connection: sqlite3.Connection, hash_sum: int, progress: _Progress) -> Head:

@@ -19,6 +19,7 @@ EXTRA_HOLDER: Final = b"x"
 LACKS_HOLDERS: Final = b"l"
 _METADATA: Final = b"m"
 _DIGEST_BYTES: Final = 10
+_DATA, _META = pin_pb2.Pin.DATA, pin_pb2.Pin.META  # Protobuf is slow to look these up.
 
 
 def terms_of(message: pin_pb2.Pin) -> list[bytes]:
@@ -28,7 +29,7 @@ def terms_of(message: pin_pb2.Pin) -> list[bytes]:
     terms = []
     if minimum < 0:
         terms.append(EVERYWHERE)
-    elif len(allocations) < (minimum or 1) and message.type != pin_pb2.Pin.META:
+    elif len(allocations) < (minimum or 1) and message.type != _META:
         terms.append(LACKS_HOLDERS)
     if allocations:
         kind = EXTRA_HOLDER if minimum < 0 else HOLDER
@@ -39,7 +40,7 @@ def terms_of(message: pin_pb2.Pin) -> list[bytes]:
         terms.append(metadata_term(item.key, item.value))
     if expire_at_s := options.expire_at:
         terms.append(expiry_term(expire_at_s))
-    if message.type != pin_pb2.Pin.DATA:
+    if message.type != _DATA:
         terms.append(type_term(message.type))
     return terms
 

@@ -101,7 +101,7 @@ def open_files_without_a_name() -> set[Path]:
 
 def places_of_sorts(folder: Path, monkeypatch: pytest.MonkeyPatch) -> set[Path]:
     """Build a database in ``folder``, and return where SQLite had temporary files meanwhile."""
-    monkeypatch.setattr(loading, "_SETUP", loading._SETUP.replace(f"-{limits.CACHE_KIB}", "-1"))
+    monkeypatch.setattr(limits, "SORT_KIB", 1)
     monkeypatch.setattr(limits, "STEPS_BETWEEN_CHECKS", 1000)
     places: set[Path] = set()
     chosen, earlier = temporary_folder(), open_files_without_a_name()
