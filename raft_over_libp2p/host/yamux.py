@@ -99,6 +99,9 @@ class YamuxStream(IMuxedStream):
         """Bytes read since the last window update."""
         self._send_window_bytes = limits.INITIAL_WINDOW_BYTES
         self._has_data = trio.lowlevel.ParkingLot()
+        self._consume: Callable[[bytes], bool] | None = None
+        self._failure: Exception | None = None
+        """The error of ``_consume``, until the reader raises it."""
         self._has_window = trio.lowlevel.ParkingLot()
         self._writing = trio.StrictFIFOLock()
         self._is_read_closed = False
@@ -133,6 +136,23 @@ class YamuxStream(IMuxedStream):
                 raise MuxedStreamEOF("the peer closed its side of the stream")
             await self._has_data.park()
         return self._pop(self._buffered_bytes if n is None or n < 0 else n)
+
+    async def pass_on(self, consume: Callable[[bytes], bool]) -> bool:
+        """Let the connection's task pass arriving data to ``consume``, which saves a task switch.
+
+        Return True when ``consume`` returns False, and raise its errors. Return False if :meth:`read` has
+        something to report, such as earlier data or the end.
+        """
+        if self._chunks or self._reset_reason or self._is_read_closed:
+            return False
+        self._consume = consume
+        try:
+            await self._has_data.park()
+            if failure := self._failure:
+                raise failure
+            return self._consume is not consume
+        finally:
+            self._consume = self._failure = None
 
     def carry_circuit(self) -> None:
         """Prepare this stream for a relayed connection, which has Raft's messages among its data."""
@@ -274,7 +294,11 @@ class YamuxStream(IMuxedStream):
             return False
         if not self._discards_input:
             self._chunks.append(data)
-            self._has_data.unpark()
+            # A cancelled reader waits no more, although its ``finally`` may not have run yet.
+            if self._consume is not None and self._has_data:
+                self._pass(self._consume, len(data))
+            else:
+                self._has_data.unpark()
             if self._write_closed_at is not None:
                 # A long answer may take longer than a peer has to close its side.
                 self._write_closed_at = trio.current_time()
@@ -312,6 +336,15 @@ class YamuxStream(IMuxedStream):
             self._has_window.unpark_all()
             self._sends.withdraw(self.stream_id)
             self._conn.remove(self)
+
+    def _pass(self, consume: Callable[[bytes], bool], size_bytes: int) -> None:
+        try:
+            if consume(self._pop(size_bytes)):
+                return
+        except Exception as error:  # noqa: BLE001 - the reader raises it, so other streams go on
+            self._failure = error
+        self._consume = None
+        self._has_data.unpark()
 
     def _pop(self, n: int) -> bytes:
         chunks = self._chunks

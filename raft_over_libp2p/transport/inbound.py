@@ -43,7 +43,7 @@ from raft_over_libp2p.transport.priority import Priority
 from raft_over_libp2p.transport.stream_rate import StreamRate
 from raft_over_libp2p.transport.streams import RaftStream, StreamBroken
 from raft_over_libp2p.types import CallID, ServerID, Term
-from raft_over_libp2p.wire.framing import DecodedRequest, FrameReader, RequestReader
+from raft_over_libp2p.wire.framing import DecodedRequest, RequestReader
 from raft_over_libp2p.wire.header import RPCHeader, check_protocol_version, check_snapshot_version
 from raft_over_libp2p.wire.protocols import GO, WireProtocol
 from raft_over_libp2p.wire.responses import encode_response
@@ -211,6 +211,10 @@ class _ServedStream:
         self._stream = stream
         self._owner = owner
         self._pending: deque[_PendingReply] = deque()
+        self._reader = protocol.new_request_reader()
+        self._decoded: deque[DecodedRequest] = deque()
+        """Requests that wait for responses to earlier ones. Nothing is read meanwhile."""
+        self._frame_began = 0.0
         self._out: list[bytes] = []
         self._nursery: trio.Nursery | None = None
         self._is_writing = False
@@ -268,24 +272,46 @@ class _ServedStream:
             StreamBroken: the stream was reset.
 
         """
-        reader = self.protocol.new_request_reader()
-        data = b""
-        frame_began = 0.0
-        while data or (data := await self._read_some(reader.buffered_bytes, frame_began)):
-            was_between_frames = not reader.buffered_bytes
-            messages = reader.feed(data)
-            data = b""
-            if messages or was_between_frames:
-                frame_began = trio.current_time()
-            self._charge(reader.buffered_bytes)
-            for message in messages:
-                data = await self._take(message, reader)
+        reader = self._reader
+        while await self._receive():
+            while self._decoded:
+                await self._take_waiting()
             if reader.failure is not None:
                 # The reader returned the valid requests before the invalid one.
                 raise reader.failure
         if reader.buffered_bytes:
             # py-libp2p reports a broken connection in the same way (upstream fault 9).
             raise MalformedMessage("the stream ended within a message")
+
+    async def _receive(self) -> bool:
+        """Pass the next data to :meth:`_consume`. Return False at the end of the stream."""
+        buffered_bytes = self._reader.buffered_bytes
+        if not buffered_bytes and self._owner.is_member(self.peer):
+            return await self._stream.read_into(self._consume)
+        if data := await self._read_some(buffered_bytes, self._frame_began):
+            self._consume(data)
+        return bool(data)
+
+    def _consume(self, data: bytes) -> bool:
+        """Decode ``data``, and deliver the requests that need not wait.
+
+        This may run in the connection's task. Return False if the stream's task has work, or must set a
+        deadline.
+        """
+        reader, decoded = self._reader, self._decoded
+        decoded += reader.feed(data)
+        buffered_bytes = reader.buffered_bytes
+        if buffered_bytes and (decoded or not self._charged_bytes):
+            self._frame_began = trio.current_time()
+        self._charge(buffered_bytes)
+        while (
+            decoded
+            and len(self._pending) < limits.MAX_PENDING_REPLIES_PER_STREAM
+            and not isinstance(decoded[0].request, InstallSnapshotRequest)
+        ):
+            self._pass_on(*self._authorised(decoded.popleft()))
+        is_idle = not (decoded or buffered_bytes or reader.failure)
+        return is_idle and self._owner.is_member(self.peer)
 
     @property
     def _awaits_installation(self) -> bool:
@@ -308,14 +334,24 @@ class _ServedStream:
             "a message arrived too slowly" if buffered_bytes else "the stream was idle for too long"
         )
 
-    async def _take(self, message: DecodedRequest, reader: FrameReader[DecodedRequest]) -> bytes:
-        """Deliver or reject ``message``. Return the received data after its snapshot."""
-        request, refusal = message.request, b""
-        is_snapshot = isinstance(request, InstallSnapshotRequest)
+    async def _take_waiting(self) -> None:
+        """Wait until the next decoded request may be processed, and deliver or reject it."""
+        message = self._decoded.popleft()
+        is_snapshot = isinstance(message.request, InstallSnapshotRequest)
         # Process a snapshot only after all earlier requests have a response.
         while len(self._pending) >= (1 if is_snapshot else limits.MAX_PENDING_REPLIES_PER_STREAM):
             self._wake_reader = trio.Event()
             await self._wake_reader.wait()
+        call, request, refusal = self._authorised(message)
+        if isinstance(request, InstallSnapshotRequest) and isinstance(self._reader, RequestReader):
+            refusal = refusal or self._refused_snapshot(request)
+            self._consume(await self._take_snapshot(call, request, self._reader, refusal))
+        else:
+            self._pass_on(call, request, refusal)
+
+    def _authorised(self, message: DecodedRequest) -> tuple[CallID, Request, bytes]:
+        """Return a new call number, the request, and the encoded refusal if there is one."""
+        request, refusal = message.request, b""
         try:
             request = authorise(self.peer, message.header, request)
         except UnsupportedVersion as error:
@@ -323,12 +359,7 @@ class _ServedStream:
             refusal = self.protocol.encode_response(
                 ErrorResponse(error=str(error)), self._owner.local_id
             )
-        call = self._owner.next_call()
-        if isinstance(request, InstallSnapshotRequest) and isinstance(reader, RequestReader):
-            refusal = refusal or self._refused_snapshot(request)
-            return await self._take_snapshot(call, request, reader, refusal)
-        self._pass_on(call, request, refusal)
-        return b""
+        return self._owner.next_call(), request, refusal
 
     def _pass_on(self, call: CallID, request: Request, refusal: bytes) -> None:
         """Send ``refusal`` if there is one, and else deliver ``request``."""

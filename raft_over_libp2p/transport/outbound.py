@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import random
 from collections import deque
+from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import islice
 
 import trio
@@ -38,7 +40,7 @@ from raft_over_libp2p.transport.streams import (
 from raft_over_libp2p.transport.timing import TransportTiming
 from raft_over_libp2p.transport.watchdog import Watchdog
 from raft_over_libp2p.types import NO_INDEX, CallID, ServerID
-from raft_over_libp2p.wire.framing import DecodedResponse, ResponseReader
+from raft_over_libp2p.wire.framing import ResponseReader
 from raft_over_libp2p.wire.protocols import (
     GO,
     WireProtocol,
@@ -430,25 +432,22 @@ class _LaneStream:
         return "timed out waiting for a response"
 
     async def _read_responses(self, stream: RaftStream, reader: ResponseReader) -> str | None:
-        while True:
-            try:
-                data = await stream.read()
-                responses = reader.feed(data)
-            except StreamRefused:
-                raise
-            except StreamBroken as error:
-                return str(error)
-            except RemoteProtocolError:  # It is in ``reader.failure``.
-                responses = []
-            if not data:
-                return None
-            self._deliver_all(responses)
-            if reader.failure is not None:
-                return f"the response of the peer is invalid: {reader.failure}"
+        consume = partial(self._deliver_all, reader)
+        try:
+            with suppress(RemoteProtocolError):  # It is in ``reader.failure``.
+                while reader.failure is None:
+                    if not await stream.read_into(consume):
+                        return None
+        except StreamRefused:
+            raise
+        except StreamBroken as error:
+            return str(error)
+        return f"the response of the peer is invalid: {reader.failure}"
 
-    def _deliver_all(self, responses: list[DecodedResponse]) -> None:
+    def _deliver_all(self, reader: ResponseReader, data: bytes) -> bool:
+        """Deliver the responses that ``data`` completes. Return whether it ends with a valid one."""
         self._owner.last_data_at = now = trio.current_time()
-        for decoded in responses:
+        for decoded in reader.feed(data):
             call = self._waiting.popleft()
             if self._lane is Lane.HEARTBEATS:
                 self._owner.round_trips_s.append(now - (call.deadline - self._timeout_s))
@@ -458,6 +457,7 @@ class _LaneStream:
                 # send the index again.
                 self._owner.deliver(PeerConnected(self._owner.peer))
         self._watchdog.move(self._deadline())
+        return reader.failure is None and not reader.buffered_bytes
 
     def _deadline(self) -> float:
         return self._waiting[0].deadline if self._waiting else float("inf")

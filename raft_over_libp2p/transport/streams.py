@@ -159,6 +159,19 @@ class RaftStream:
             return data
         return await self._receive()
 
+    async def read_into(self, consume: Callable[[bytes], bool]) -> bool:
+        """Pass the next data to ``consume``. Return False at the end of the stream.
+
+        While ``consume`` returns True, it may get further data without waking this task. Errors are those
+        of :meth:`read` and of ``consume``.
+        """
+        is_direct = self._stop_reading and self._negotiation is None and not self._early
+        if is_direct and await self._muxed.pass_on(consume):
+            return True
+        if data := await self.read():
+            consume(data)
+        return bool(data)
+
     async def negotiate(self) -> None:
         """Propose the protocol now, and wait until the peer accepts it. Otherwise reset the stream.
 

@@ -84,6 +84,71 @@ async def test_yamux_stream_transfers_data_and_ends_in_both_directions() -> None
             await ours.write(b"late")
 
 
+async def _two_ends(pair: Pair) -> tuple[YamuxStream, YamuxStream]:
+    ours = await pair.one.open_stream()
+    return ours, await pair.two.accept_stream()
+
+
+async def _write_each(stream: YamuxStream, *pieces: bytes) -> None:
+    for piece in pieces:
+        await wait_all_tasks_blocked()
+        await stream.write(piece)
+
+
+async def test_data_is_passed_on_until_its_consumer_stops_and_the_rest_is_read() -> None:
+    consumed = []
+    async with muxed_pair() as pair, trio.open_nursery() as nursery:
+        ours, theirs = await _two_ends(pair)
+        nursery.start_soon(_write_each, ours, b"a", b"b", b"c")
+
+        assert await theirs.pass_on(lambda data: consumed.append(data) or data == b"a")
+        assert b"c" == await theirs.read()
+
+    assert [b"a", b"b"] == consumed
+
+
+async def test_data_is_not_passed_on_ahead_of_earlier_data() -> None:
+    async with muxed_pair() as pair:
+        ours, theirs = await _two_ends(pair)
+        await ours.write(b"early")
+        await wait_all_tasks_blocked()
+
+        assert not await theirs.pass_on(pytest.fail)
+        assert b"early" == await theirs.read()
+
+
+async def test_error_of_a_consumer_reaches_the_reader_and_spares_the_connection() -> None:
+    async with muxed_pair() as pair, trio.open_nursery() as nursery:
+        ours, theirs = await _two_ends(pair)
+        nursery.start_soon(_write_each, ours, b"no number")
+
+        with pytest.raises(ValueError, match="no number"):
+            await theirs.pass_on(lambda data: int(data) > 0)
+        assert not pair.two.is_closed
+
+
+async def test_data_is_not_passed_on_after_its_reader_was_cancelled() -> None:
+    async with muxed_pair() as pair:
+        _, theirs = await _two_ends(pair)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(theirs.pass_on, pytest.fail)
+            await wait_all_tasks_blocked()
+            nursery.cancel_scope.cancel()
+            theirs.receive(b"late")
+
+        assert b"late" == await theirs.read()
+
+
+async def test_passed_on_data_renews_the_window() -> None:
+    received = bytearray()
+    size = 3 * limits.INITIAL_WINDOW_BYTES
+    async with muxed_pair() as pair, trio.open_nursery() as nursery:
+        ours, theirs = await _two_ends(pair)
+        nursery.start_soon(_write_each, ours, bytes(size))
+
+        assert await theirs.pass_on(lambda data: received.extend(data) or len(received) < size)
+
+
 async def test_call_takes_one_packet_in_each_direction(autojump_clock: MockClock) -> None:
     async def answer(stream: YamuxStream) -> None:
         question = await stream.read()

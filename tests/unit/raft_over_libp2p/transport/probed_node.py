@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import random
 from collections import deque
+from collections.abc import Callable
 from typing import Final
 
 import trio
@@ -49,6 +50,11 @@ class _ProbedStream:
         if not self._is_half_closed:
             await trio.sleep_forever()
         return b""
+
+    async def read_into(self, consume: Callable[[bytes], bool]) -> bool:
+        if data := await self.read():
+            consume(data)
+        return bool(data)
 
     def write_nowait(self, data: bytes) -> bool:
         self.answer += data

@@ -22,7 +22,7 @@ class Breaking:
     def __init__(self) -> None:
         self.broken = trio.Event()
 
-    async def read(self) -> bytes:
+    async def read_into(self, consume: object) -> bool:
         await self.broken.wait()
         raise StreamBroken("gone")
 
