@@ -33,6 +33,8 @@ _RAW_SHA256_PREFIX: Final = b"\x01\x55\x12\x20"
 _RAW_IDENTITY_PREFIX: Final = b"\x01\x55\x00"
 _USUAL_V1: Final = re.compile(rb"\x01[\0-\x7f]\x12\x20.{32}", re.DOTALL)
 """A codec of one byte, and sha2-256."""
+_USUAL_MULTIHASH: Final = re.compile(rb"\0\x24.{36}|\x12\x20.{32}", re.DOTALL)
+"""The peer ID of an Ed25519 key, or sha2-256."""
 _BASE58_VALUES: Final = bytes.maketrans(base58_pages.ALPHABET, bytes(range(58)))
 _MAX_VARINT_BYTES: Final = 9
 _USUAL_V1_BYTES: Final = range(36, 40)
@@ -236,6 +238,8 @@ def _check(cid: bytes) -> None:
 
 
 def _check_multihash(data: bytes, position: int) -> None:
+    if _USUAL_MULTIHASH.fullmatch(data, position):
+        return
     _, position = read_varint(data, position)
     length, position = read_varint(data, position)
     if length != len(data) - position:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from enum import IntEnum
 from functools import lru_cache
@@ -56,38 +56,29 @@ def valid_text(text: str) -> str:
 
 def json_of_pin(pin: Any) -> dict[str, Any]:  # noqa: ANN401 - the module of Pin imports this one
     """Return the JSON form of a ``Pin``. Raises ValueError if an origin is not a multiaddr."""
+    holders, wanted, origins = pin.allocations, pin.user_allocations, pin.origins
     return {
         "replication_factor_min": pin.replication_factor_min,
         "replication_factor_max": pin.replication_factor_max,
         "name": valid_text(pin.name),
         "mode": MODE_NAMES.get(pin.mode, "recursive"),
         "shard_size": pin.shard_size,
-        "user_allocations": _texts(pin.user_allocations, peer_text),
+        "user_allocations": None if wanted is None else list(map(peer_text, wanted)),
         "expire_at": time_text(pin.expire_at),
-        "metadata": _metadata_object(pin.metadata),
-        "pin_update": _cid_text(pin.pin_update),
-        "origins": _texts(pin.origins, origin_text),
-        "cid": _cid_text(pin.cid),
+        "metadata": None if pin.metadata is None else _metadata_object(pin.metadata),
+        "pin_update": cid_text(pin.pin_update) if pin.pin_update else None,
+        "origins": None if origins is None else list(map(origin_text, origins)),
+        "cid": cid_text(pin.cid) if pin.cid else None,
         "type": TYPE_NAMES.get(pin.type, "bad-type"),
-        "allocations": _texts(pin.allocations, peer_text),
+        "allocations": None if holders is None else list(map(peer_text, holders)),
         "max_depth": pin.max_depth,
-        "reference": _cid_text(pin.reference),
+        "reference": cid_text(pin.reference) if pin.reference else None,
         "timestamp": time_text(pin.timestamp),
     }
 
 
-def _texts(items: Sequence[bytes] | None, text_of: Callable[[bytes], str]) -> list[str] | None:
-    return None if items is None else [text_of(item) for item in items]
-
-
-def _metadata_object(metadata: Mapping[str, str] | None) -> dict[str, str] | None:
-    if metadata is None:
-        return None
+def _metadata_object(metadata: Mapping[str, str]) -> dict[str, str]:
     return {valid_text(key): valid_text(metadata[key]) for key in sorted(metadata)}
-
-
-def _cid_text(cid: bytes | None) -> str | None:
-    return cid_text(cid) if cid else None
 
 
 def time_text(nanoseconds: int | None) -> str:

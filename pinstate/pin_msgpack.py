@@ -142,22 +142,21 @@ def _read_optional_cid(value: object) -> bytes | None:
 
 
 def _read_peers(value: object) -> tuple[bytes, ...] | None:
-    peers = _read_strings(value)
-    for peer in peers or ():
-        check_multihash(peer)
-    return peers
+    return _read_strings(value, check_multihash)
 
 
 def _read_origins(value: object) -> tuple[bytes, ...] | None:
-    origins = _read_strings(value)
-    for origin in origins or ():
-        _check_multiaddr(origin)
-    return origins
+    return _read_strings(value, _check_multiaddr)
 
 
-def _read_strings(value: object) -> tuple[bytes, ...] | None:
+def _read_strings(value: object, check: Callable[[bytes], None]) -> tuple[bytes, ...] | None:
     items = go_msgpack.read_list(value)
-    return None if items is None else tuple(map(go_msgpack.read_bytes, items))
+    if items is None:
+        return None
+    strings = tuple(map(go_msgpack.read_bytes, items))
+    for each in strings:
+        check(each)
+    return strings
 
 
 def _check_multiaddr(data: bytes) -> None:

@@ -123,12 +123,14 @@ def _parse(value: bytes) -> pin_pb2.Pin:
 
 def _pin_of(message: pin_pb2.Pin, cid: bytes) -> Pin:
     options = message.options
-    metadata = dict(options.metadata)
-    metadata.update((item.key, item.value) for item in options.sorted_metadata)
+    # Iterating over a field of protobuf is slow even if the field is empty. A slice is faster.
+    metadata = dict(options.metadata) if options.metadata else {}
+    for item in options.sorted_metadata[:]:
+        metadata[item.key] = item.value
     return Pin(
         cid=cid,
         type=(1 << message.type) % _UINT64 if message.type <= _MAX_TYPE_BIT else 0,
-        allocations=tuple(message.allocations),
+        allocations=tuple(message.allocations[:]),
         max_depth=message.max_depth,
         reference=_cid_or_none(message.reference),
         timestamp=_nanoseconds(message.timestamp),
@@ -140,7 +142,7 @@ def _pin_of(message: pin_pb2.Pin, cid: bytes) -> Pin:
         expire_at=_nanoseconds(options.expire_at),
         metadata=metadata or None,
         pin_update=_cid_or_none(options.pin_update),
-        origins=tuple(options.origins),
+        origins=tuple(options.origins[:]),
     )
 
 
