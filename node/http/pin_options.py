@@ -82,8 +82,10 @@ _QUERY_NAMES: Final = {
 
 def cid_of(text: str) -> bytes:
     """Return the CID in a path, or raise APIError with IPFS Cluster's message."""
-    with bad_request("error decoding Cid"):
+    try:
         return parse_cid(text)
+    except ValueError as error:
+        raise APIError(400, f"error decoding Cid: {error}") from error
 
 
 def flag(query: QueryParams, name: str, *, default: bool = False) -> bool:

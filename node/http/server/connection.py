@@ -84,7 +84,8 @@ class Connection:
             self._request = request
             request.scope.update(scheme=self._scheme, server=self._address)
             await self._app(request.scope, exchange.receive, exchange.send)
-            await exchange.skip_body()
+            if not request.is_complete:
+                await exchange.skip_body()
         except APIError as error:
             await exchange.answer_error(error)
         finally:

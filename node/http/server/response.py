@@ -7,11 +7,14 @@ from email.utils import formatdate
 from functools import lru_cache
 from http import HTTPStatus
 from http.client import responses
+from typing import Final
 
 from starlette.types import Message
 
 from node import limits
 from node.http.server.request import IncomingRequest
+
+_WITHOUT_BODY: Final = frozenset({HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED})
 
 
 class ResponseWriter:
@@ -60,10 +63,7 @@ class ResponseWriter:
     def _encode_head(self, status: int, headers: list[tuple[bytes, bytes]]) -> bytes:
         request = self._request
         head = _status_line(status) + _date_line(int(time.time())) + _encode_headers(headers)
-        has_length = status in {HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED} or any(
-            name.lower() == b"content-length" for name, _ in headers
-        )
-        if not has_length:
+        if status not in _WITHOUT_BODY and b"\ncontent-length: " not in head.lower():
             self._is_chunked = request.scope["http_version"] == "1.1"
             self.ends_with_connection = not self._is_chunked
             request.keeps_alive = request.keeps_alive and self._is_chunked
@@ -82,9 +82,8 @@ class ResponseWriter:
 
 
 def _encode_headers(headers: list[tuple[bytes, bytes]]) -> bytes:
-    lines = [b"%b: %b\r\n" % pair for pair in headers]
-    encoded = b"".join(lines)
-    if encoded.count(b"\n") != len(lines):
+    encoded = b"".join([b"%b: %b\r\n" % pair for pair in headers])
+    if encoded.count(b"\n") != len(headers):
         raise ValueError("a header of the response contains a line break")
     return encoded
 
