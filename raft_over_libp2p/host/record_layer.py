@@ -12,8 +12,12 @@ may leave half a record on the wire.
 from __future__ import annotations
 
 import ssl
+import struct
+from itertools import count
 from typing import Any, Final, Protocol, cast, runtime_checkable
 
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 from libp2p.abc import IRawConnection, ISecureConn
 from libp2p.connection_types import ConnectionType
 from libp2p.io.exceptions import ConnectionClosedError, DecryptionFailedException
@@ -27,6 +31,7 @@ from multiaddr import Multiaddr
 _READ_BYTES: Final = 256 * 1024
 _LENGTH_BYTES: Final = 2
 _MAX_NOISE_PLAINTEXT_BYTES: Final = 65535 - 16
+_NONCE: Final = struct.Struct("<4xQ")
 
 
 @runtime_checkable
@@ -55,14 +60,14 @@ class _RecordSession(BaseSession):
             is_initiator=handshaken.is_initiator,
         )
         self._raw = raw
+        self._direct: DirectWriter = cast("Any", raw).stream
         self._plaintext = b""
 
     async def write(self, data: bytes) -> None:
         await self._raw.write(self._encrypt(data))
 
     def write_nowait(self, data: bytes) -> bool:
-        connection: DirectWriter = cast("Any", self._raw).stream
-        return connection.write_nowait(self._encrypt(data))
+        return self._direct.write_nowait(self._encrypt(data))
 
     async def read(self, n: int | None = None) -> bytes:
         """Return at most ``n`` bytes (None: all available), or nothing at the end."""
@@ -105,13 +110,21 @@ class NoiseRecords(_RecordSession):
         # py-libp2p has no public access to these.
         packets = cast("Any", handshaken.conn)
         super().__init__(handshaken, packets.read_writer.read_write_closer)
-        self._noise = packets.noise_state
+        # The Noise library would add five calls to each record. It must not use these keys again,
+        # because it would repeat a nonce.
+        noise = packets.noise_state.noise_protocol
+        sending, receiving = noise.cipher_state_encrypt, noise.cipher_state_decrypt
+        self._seal = ChaCha20Poly1305(sending.k).encrypt
+        self._open = ChaCha20Poly1305(receiving.k).decrypt
+        self._sent_nonces = map(_NONCE.pack, count(sending.n))
+        self._received_nonces = map(_NONCE.pack, count(receiving.n))
         self._received = bytearray()
 
     def _encrypt(self, data: bytes) -> bytes:
         records = []
         for start in range(0, len(data), _MAX_NOISE_PLAINTEXT_BYTES):
-            record = self._noise.encrypt(data[start : start + _MAX_NOISE_PLAINTEXT_BYTES])
+            piece = data[start : start + _MAX_NOISE_PLAINTEXT_BYTES]
+            record = self._seal(next(self._sent_nonces), piece, None)
             records += [len(record).to_bytes(_LENGTH_BYTES, "big"), record]
         return b"".join(records)
 
@@ -138,8 +151,8 @@ class NoiseRecords(_RecordSession):
             if end > len(received):
                 break
             try:
-                pieces.append(self._noise.decrypt(bytes(received[start:end])))
-            except Exception as error:  # broad: py-libp2p may change its Noise library
+                pieces.append(self._open(next(self._received_nonces), received[start:end], None))
+            except InvalidTag as error:
                 raise DecryptionFailedException("a Noise message cannot be decrypted") from error
             position = end
         if position:

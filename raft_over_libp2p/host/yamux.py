@@ -293,11 +293,12 @@ class YamuxStream(IMuxedStream):
         if self._buffered_bytes + self._read_bytes > self.window_bytes or self._is_read_closed:
             return False
         if not self._discards_input:
-            self._chunks.append(data)
             # A cancelled reader waits no more, although its ``finally`` may not have run yet.
             if self._consume is not None and self._has_data:
-                self._pass(self._consume, len(data))
+                self._count_read(len(data))
+                self._pass(self._consume, data)
             else:
+                self._chunks.append(data)
                 self._has_data.unpark()
             if self._write_closed_at is not None:
                 # A long answer may take longer than a peer has to close its side.
@@ -337,9 +338,9 @@ class YamuxStream(IMuxedStream):
             self._sends.withdraw(self.stream_id)
             self._conn.remove(self)
 
-    def _pass(self, consume: Callable[[bytes], bool], size_bytes: int) -> None:
+    def _pass(self, consume: Callable[[bytes], bool], data: bytes) -> None:
         try:
-            if consume(self._pop(size_bytes)):
+            if consume(data):
                 return
         except Exception as error:  # noqa: BLE001 - the reader raises it, so other streams go on
             self._failure = error
@@ -359,12 +360,15 @@ class YamuxStream(IMuxedStream):
             chunks.appendleft(last[left:])
             pieces[-1] = last[:left]
         data = bytes(pieces[0]) if len(pieces) == 1 else b"".join(pieces)
-        self._buffered_bytes -= len(data)
-        self._read_bytes += len(data)
+        self._count_read(len(data))
+        return data
+
+    def _count_read(self, size_bytes: int) -> None:
+        self._buffered_bytes -= size_bytes
+        self._read_bytes += size_bytes
         if self._read_bytes >= self.window_bytes // 2 and not self._is_read_closed:
             wanted_bytes = self._circuit_window() if self._is_circuit else limits.LARGE_WINDOW_BYTES
             self._conn.update_window(self, wanted_bytes)
-        return data
 
     def _circuit_window(self) -> int:
         """Return the window that suits the speed of this circuit.

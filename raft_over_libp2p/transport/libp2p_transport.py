@@ -131,11 +131,12 @@ class Libp2pTransport:
         }
 
     def _call(self, output: Call) -> None:
-        if output.peer == self.server_id and self._deliver is not None:
+        own_id = self._host.server_id
+        if output.peer == own_id and self._deliver is not None:
             self._deliver(CallFailed(output.call, "a server cannot call itself"))
             return
         peer, request = self._peer(output.peer), output.request
-        data = encode_any_request(request, self.server_id)
+        data = encode_any_request(request, own_id)
         if isinstance(request, InstallSnapshotRequest):
             peer.send_snapshot(output.call, request, data)
         else:

@@ -263,14 +263,11 @@ class HostAdapter:
         """
         self.swarm = cast("Swarm", host.get_network())
         prepare_host(self.swarm)
+        self.server_id = ServerID(str(host.get_id()))
+        """The host's peer ID."""
         self._host = host
         self._dial = dial or self._dial_by_host
         self._notifee: _Notifee | None = None
-
-    @property
-    def server_id(self) -> ServerID:
-        """The host's peer ID."""
-        return ServerID(str(self._host.get_id()))
 
     @property
     def is_private(self) -> bool:

@@ -35,7 +35,7 @@ class UnknownRPCType(MalformedMessage):
     """A request has an unknown RPC type. Close the stream without a response, as Go does."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class DecodedRequest:
     """A request with its header. ``size_bytes`` includes the type byte, but no snapshot."""
 
@@ -44,7 +44,7 @@ class DecodedRequest:
     size_bytes: int
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class DecodedResponse:
     """A response. ``size_bytes`` includes the error text and the struct."""
 
