@@ -73,7 +73,7 @@ MAX_INFLIGHT_APPENDS: Final = 8
 """AppendEntries in flight to one peer. More only lengthen its queue (hashicorp/raft PR 541)."""
 MAX_INFLIGHT_APPEND_BYTES: Final = 8 * MIB
 BURST_S: Final = 0.04
-"""How long a leader holds back entries and the commit index in a burst of writes (``core.bursts``).
+"""How long a leader holds back entries and the commit index in a burst of writes (``core.replication``).
 
 If a follower stalls that gets each entry at once, one commit is late by up to this time."""
 BURST_APPENDS: Final = 8

@@ -392,10 +392,13 @@ class ClusterPins:
     ) -> tuple[Pin | None, Pin]:
         """Decide again until no other write comes first. This peer's writes of a CID take turns."""
         turn = self._turns.setdefault(cid, trio.Lock())
-        with trio.move_on_at(deadline) as waiting:
-            await turn.acquire()
-        if waiting.cancelled_caught:
-            raise ProposalRefused("earlier writes of this CID did not end in time")
+        try:
+            turn.acquire_nowait()
+        except trio.WouldBlock:
+            with trio.move_on_at(deadline) as waiting:
+                await turn.acquire()
+            if waiting.cancelled_caught:
+                raise ProposalRefused("earlier writes of this CID did not end in time") from None
         try:
             while not await self._log_if_unchanged(*(change := decide()), deadline):
                 await self._sync(deadline)

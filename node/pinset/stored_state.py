@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import filterfalse
 from typing import Final, TypeAlias, TypeVar
 
 from rpds import HashTrieMap
@@ -61,7 +62,7 @@ class Lookups:
     def unknown(self, cids: Iterable[bytes]) -> list[bytes]:
         """Return those of ``cids`` for which :meth:`get` would read the database."""
         for layer in self._layers:
-            cids = [cid for cid in cids if cid not in layer]
+            cids = filterfalse(layer.__contains__, cids)
         return list(cids)
 
     def fetch(self, cids: Sequence[bytes]) -> None:
@@ -155,8 +156,8 @@ class StoredPinState(PinState):
     def _with(
         self, lookups: Lookups, recent: HashTrieMap[bytes, Change], count: int, journal: _Journal
     ) -> StoredPinState:
-        state = StoredPinState(lookups.version, self.reader)
-        state.lookups = lookups
+        state = object.__new__(StoredPinState)  # ``__init__`` would build parts only to drop them.
+        state.lookups, state.reader, state._digest = lookups, self.reader, ""
         state._recent, state._count, state._journal = recent, count, journal
         return state
 

@@ -587,8 +587,10 @@ class Leader:
         if self._has_learners:
             self._promote_learner()
         is_burst = self._quick_appends >= limits.BURST_APPENDS and self._state.transfer is None
+        last_index = self._state.log.last_index
         for peer in self.peers.values():
-            if peer.mode is not ProgressMode.SNAPSHOT:
+            is_due = peer.next_index <= last_index or peer.owes_round_trip
+            if is_due and peer.mode is not ProgressMode.SNAPSHOT:
                 peer.send_entries(is_burst=is_burst)
             if peer.mode is ProgressMode.SNAPSHOT:
                 self._send_snapshot(peer)

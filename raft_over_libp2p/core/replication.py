@@ -17,7 +17,8 @@ In a burst of writes, a peer saves most of its work if it stores and applies ent
 leader holds back the commit index, and also the entries of a peer that the latest commit did not need.
 Only the time of a message changes, never its meaning:
 
-- Nothing is held back for longer than ``BURST_S``. If a needed peer stalls, the others then commit.
+- Entries are held back for at most ``BURST_S``. If a needed peer stalls, the others then commit.
+- The commit index follows within ``BURST_S`` with further entries, or else as it does for an idle peer.
 - Nothing is held back from a peer that waits for it, or that catches up.
 """
 

@@ -84,13 +84,19 @@ async def pin(asked: Machine, cid: bytes, *holders: Machine, options: str = "") 
 
 
 def scenario(
-    *, has_transfers: bool = False, checks_writes: bool = False, violates: str = "", **profile: Any
+    *,
+    has_transfers: bool = False,
+    checks_writes: bool = False,
+    violates: str = "",
+    is_quick: bool = False,
+    **profile: Any,
 ) -> Callable[[Callable[..., Awaitable[None]]], Callable[..., None]]:
     """Make a test of an async function. Its first argument is a cluster whose Kubos are not connected.
 
     Without ``has_transfers``, no member pulls or pushes the blocks of a pin. So a holder waits for its
     content until the test connects the Kubos. With ``checks_writes``, the test announces each of its
     writes to ``Pinset.expect``. With ``violates``, the test must fail that check.
+    With ``is_quick``, the test is not marked as slow.
     """
 
     def decorate(play: Callable[..., Awaitable[None]]) -> Callable[..., None]:
@@ -127,6 +133,6 @@ def scenario(
 
         _, *others = signature(play).parameters.values()
         test.__signature__ = signature(play).replace(parameters=others)
-        return pytest.mark.slow(test)
+        return test if is_quick else pytest.mark.slow(test)
 
     return decorate

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from itertools import product
 
 import trio
 
@@ -35,6 +36,19 @@ async def stall_followers(cluster: Cluster) -> None:
         network.sync_s.clear()
         network.heal()
         await trio.sleep(4)
+    await _write_in_a_minority(cluster)
+
+
+async def _write_in_a_minority(cluster: Cluster) -> None:
+    """Cut off the leader with one follower, who writes. The others go on with other writes."""
+    leader, network = cluster.leader(), cluster.network
+    writer, *others = [server for server in cluster.servers if server is not leader]
+    for server, other in product([leader, writer], others):
+        network.cut(server.id, other.id)
+        network.cut(other.id, server.id)
+    for server in [writer, *others]:
+        await clients.write(server.process)
+    network.heal()
 
 
 async def _write(cluster: Cluster, writer: Server, *, late_writes: int) -> None:

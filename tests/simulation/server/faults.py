@@ -362,9 +362,7 @@ FAULTS = (
         "term == core.term and last_index <= core.commit_index",
         "last_index <= core.commit_index or now >= until",
         *_LOST,
-        "not done is true",
-        within_seeds=300,
-        world=_world("partition", size=5, pause_s=1.5, bursts=True),
+        world=_BURSTS | {"size": 5},
     ),
 )
 

@@ -74,6 +74,7 @@ async def _run(rng: Random, journal: Journal, profile: Profile) -> None:
                 await _check_leader_stays(cluster)
             if profile.bursts:
                 await stall_followers(cluster)
+                await _await_recovery(cluster)
             if profile.slow_disks:
                 await slow_down(cluster)
                 await _await_recovery(cluster)
