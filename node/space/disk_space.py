@@ -99,7 +99,7 @@ class DiskSpace:
         self._measured = DiskReport(is_full=False)
         self._error = ""
         """Why the latest measurement lacks a folder."""
-        self._sample_at = -math.inf
+        self._sample_at, self._sampled_bytes = -math.inf, -1
         self._one_thread = trio.CapacityLimiter(1)
         retry = Backoff(CHECK_S, CHECK_S)
         self.tasks = (Worker("disk-space", self._check, interval_s=CHECK_S, retry=retry),)
@@ -126,8 +126,12 @@ class DiskSpace:
         if self._kubo and found:
             repository, headroom = self._kubo
             headroom.note_disk(*found)
-            if trio.current_time() >= self._sample_at:
+            if (
+                trio.current_time() >= self._sample_at
+                and headroom.size_bytes != self._sampled_bytes
+            ):
                 self._sample_at = trio.current_time() + _SAMPLE_S
+                self._sampled_bytes = headroom.size_bytes
                 headroom.slack_bytes = await trio.to_thread.run_sync(
                     slack_bytes, repository, abandon_on_cancel=True, limiter=self._one_thread
                 )
