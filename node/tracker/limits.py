@@ -33,13 +33,18 @@ FETCH_S: Final = 1.0
 """The timeout for a batch to fetch its content. The pins that it has not fetched go to the workers."""
 VAIN_FETCH_S: Final = 2.0
 """If a batch has fetched no root block at all, new pins skip the shared fetch for this time."""
-BURST_S: Final = 0.1
+BURST_S: Final = 0.2
 """A pin that arrives within this time after a batch waits for more pins."""
 GATHER_PAUSE_S: Final = 0.04
 """That wait ends when no pin has arrived for this time, or after ``GATHER_S``."""
 GATHER_S: Final = 0.2
+FEW_PINS: Final = 5
+FEW_PINS_PAUSE_S: Final = 0.1
+"""Replaces ``GATHER_PAUSE_S`` while fewer than ``FEW_PINS`` wait. A large cluster commits its pins slowly."""
 HURRY_S: Final = 0.5
 """No pin waits for others during this time after somebody has asked about an unfinished pin."""
 BURST_MOVED_PINS: Final = 16
 BURST_RELEASE_S: Final = 5.0
 """The delay before the holders are asked about a moved pin, if at least ``BURST_MOVED_PINS`` already wait."""
+BRISK_S: Final = 2.0
+"""That delay also applies if ``BURST_MOVED_PINS`` have stopped waiting within this time."""

@@ -106,6 +106,13 @@ class OwnedPins:
         """Tell whether ``cid`` needs an unpin operation once this peer is no holder. Leftovers need none."""
         return self._has_entry(cid, is_moved=is_moved) or cid in self._borrowed
 
+    def possible_copies(self, cids: Sequence[bytes]) -> set[bytes]:
+        """Return those of a page of ``cids`` for which :meth:`must_release` may be true."""
+        try:
+            return self._record.copies_among(cids)
+        except StorageError:
+            return set(cids)
+
     def _has_entry(self, cid: bytes, *, is_moved: bool) -> bool:
         try:
             entry = self._record.get(cid)

@@ -13,7 +13,8 @@ Each new pin passes through here. One call first tells which root blocks the dae
   for each other, but not while somebody polls a status, as each upload does.
 - The backlog on disk moves on only when no pin waits for a fetch. So new pins do not queue behind it.
 - A batch does not know how much it fetches. While a managed Kubo is nearly full, the pins therefore share
-  only the question for their roots. When it is full, all go to the workers, which wait for no root.
+  only the question for their roots, unless the root is all their content. When it is full, all go to the
+  workers, which wait for no root.
 """
 
 from __future__ import annotations
@@ -68,6 +69,7 @@ class PinBatches:
         self._running_pins = 0
         self._size = BatchSize(limits.BATCH_PINS, limits.USUAL_BATCH_S)
         self._hurries_until = self._ended_at = self._vain_until = -math.inf
+        self._gathering = trio.CancelScope()
         self._unbatched_pins = 0
         """The number of queued pins that will be pinned one by one, because a batch has stalled."""
         self._to_workers.emptied.listen(self._offer_backlog)
@@ -87,11 +89,14 @@ class PinBatches:
     def hurry(self) -> None:
         """Let no pin wait for others in the near future."""
         self._hurries_until = trio.current_time() + limits.HURRY_S
+        self._gathering.cancel()
 
     async def _run_next(self) -> None:
         """Run a batch of the backlog and a batch of new pins, or else wait for pins."""
-        if trio.current_time() - self._ended_at < limits.BURST_S:
-            await self._gather()
+        if self._hurries_until < trio.current_time() < self._ended_at + limits.BURST_S:
+            with trio.move_on_after(limits.GATHER_S) as self._gathering:
+                await self._gather()
+            self._share.catch_up()
         old, new = [], []
         if not (self.queue.is_paused or self._to_workers or self._absent):
             old = self.queue.take_parked(self._size.pins)
@@ -109,13 +114,12 @@ class PinBatches:
             await self.queue.wait()
 
     async def _gather(self) -> None:
-        count, until = 0, trio.current_time() + limits.GATHER_S
-        while (
-            count < len(self.queue) < self._size.pins
-            and self._hurries_until < trio.current_time() < until
-        ):
+        count = 0
+        while count < len(self.queue) < self._size.pins:
             count = len(self.queue)
-            await trio.sleep(limits.GATHER_PAUSE_S)
+            await trio.sleep(
+                limits.GATHER_PAUSE_S if count >= limits.FEW_PINS else limits.FEW_PINS_PAUSE_S
+            )
             self._share.catch_up()
 
     async def _run(self, operations: list[Operation], *, is_stalled: bool = False) -> None:
@@ -130,7 +134,8 @@ class PinBatches:
         rootless, to_fetch, single = list[Operation](), list[Operation](), list[Operation]()
         for operation, pin in batch.items():
             is_absent = pin.cid in absent
-            if is_tight or not self._owned_pins.may_batch(pin) or (is_absent and skips_fetch):
+            may_need_room = is_tight and (is_absent or may_have_links(pin.cid))
+            if may_need_room or not self._owned_pins.may_batch(pin) or (is_absent and skips_fetch):
                 (rootless if is_absent else single).append(operation)
             elif is_absent or (operation.has_late_root and may_have_links(pin.cid)):
                 to_fetch.append(operation)

@@ -164,10 +164,15 @@ class Scheduler:
         """Call :meth:`restart` and :meth:`plan` for pins that have changed. Most have no operation."""
         for page in batched(pins, PAGE_PINS):
             known = self._operations.among(page)
+            copies = self._owned_pins.possible_copies([cid for cid in page if pins[cid] is None])
             for cid in page:
                 if cid in known:
                     self.restart(cid)
-                self._plan(cid, pins[cid], self._operations.get(cid) if cid in known else None)
+                    self.plan(cid, pins[cid])
+                elif pins[cid] or cid in copies:
+                    self._plan(cid, pins[cid], None)
+                else:  # Most pins of a large cluster are for other members.
+                    self._operations.planned.send(cid)
 
     def _plan(
         self,
@@ -204,7 +209,8 @@ class Scheduler:
             new = Operation(cid, is_pin=False, moved=moved, moved_time=moved_time)
             self._operations.add(new)
             pause_s = QUICK_RETRY.first_s if old and old.must_repeat else 0
-            (self.moved_pins if moved else self._removed_pins).put(new, after_s=pause_s)
+            waiting = self.moved_pins if moved else self._removed_pins
+            waiting.put(new, after_s=pause_s, has_room=not self._ipfs.headroom.is_tight())
 
     def _plan_pin(self, cid: bytes, pin: Pin, old: Operation | None, *, keeps_error: bool) -> None:
         config = self._config

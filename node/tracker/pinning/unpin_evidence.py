@@ -14,6 +14,7 @@ gathered after that, and end with the operation. So two peers never release in r
 from __future__ import annotations
 
 import math
+from collections import deque
 from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
 from typing import Final, Protocol, TypeAlias
 
@@ -64,18 +65,22 @@ class WaitingUnpins:
         self.released = released
         """The queue for the unpins that have their evidence."""
         self._overflow = OperationQueue(operations, name)
+        most = tracker_limits.BURST_MOVED_PINS
+        self._left_at = deque([-math.inf] * most, maxlen=most)
+        """When the latest unpins stopped waiting. If the holders are quick, few wait even in a burst."""
 
     def __len__(self) -> int:
         return len(self.in_memory) + len(self._overflow)
 
-    def put(self, operation: Operation, *, after_s: float) -> None:
+    def put(self, operation: Operation, *, after_s: float, has_room: bool) -> None:
         """Let ``operation`` wait for its evidence.
 
         In a burst of moved pins, the holders first get time to store them. The pins of each second are
-        then asked about together.
+        then asked about together. Unless the daemon ``has_room``, only a queue of them counts as a burst.
         """
-        if operation.moved and len(self) >= tracker_limits.BURST_MOVED_PINS:
-            now = trio.current_time()
+        now = trio.current_time()
+        is_brisk = has_room and now - self._left_at[0] < tracker_limits.BRISK_S
+        if operation.moved and (is_brisk or len(self) >= tracker_limits.BURST_MOVED_PINS):
             after_s = max(after_s, math.ceil(now + tracker_limits.BURST_RELEASE_S) - now)
         self._admit(operation, after_s)
 
@@ -90,6 +95,7 @@ class WaitingUnpins:
         """Forget ``operation``, if it waits here."""
         self._overflow.discard(operation)
         if self.in_memory.pop(operation.cid, None):
+            self._left_at.append(trio.current_time())
             self.left.send(operation.cid)
             for successor in self._overflow.take_parked(1) or self._overflow.take_oldest(1):
                 self._admit(successor, next_after_s)

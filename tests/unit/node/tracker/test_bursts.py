@@ -8,6 +8,7 @@ from trio.testing import wait_all_tasks_blocked
 
 from node.tracker.interface import TrackerStatus
 from raft_over_libp2p.limits import MAX_CHANGE_OPS
+from tests.support.node.healing_rig import BLOCKS, PIN
 from tests.support.node.tracker_rig import Peer, cid, on_other_peer, pin, running
 
 
@@ -74,3 +75,61 @@ async def test_large_batches_do_not_gather_until_writes_are_missed(
             await _write(peer, *range(start, start + 1024))
 
         assert {1024} == set(sizes)
+
+
+@pytest.mark.slow
+async def test_pins_of_a_slow_stream_share_calls(tmp_path, autojump_clock) -> None:
+    async with running(tmp_path) as peer:
+        await _batches_of(peer)
+
+        for name in range(20):
+            peer.consensus.pin(pin(name))
+            await trio.sleep(0.06)
+        await peer.until_idle()
+
+        assert 20 == len(peer.ipfs.pins)
+        assert len(peer.ipfs.requests("pin/add")) <= 8
+
+
+async def test_question_about_a_pin_ends_its_wait_for_others(tmp_path, autojump_clock) -> None:
+    async with running(tmp_path) as peer:
+        await _batches_of(peer)
+        for name in "ab":
+            peer.consensus.pin(pin(name))
+            await trio.sleep(0.06)
+        assert cid("b") not in peer.ipfs.pins
+
+        await peer.status("b")
+        await trio.sleep(0.001)
+
+        assert cid("b") in peer.ipfs.pins
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("free_bytes", "at_once"), [(2**40, 16), (2**20, 20)])
+async def test_moved_pins_of_a_stream_are_released_together_unless_room_is_tight(
+    tmp_path, autojump_clock, free_bytes, at_once
+) -> None:
+    async with running(tmp_path, *map(pin, range(20))) as peer:
+        await _batches_of(peer)
+        peer.tracker._ipfs.headroom.limit_bytes = free_bytes
+
+        for name in range(20):
+            await _write(peer, name)
+            await trio.sleep(0.1)
+
+        assert 20 - at_once == len(peer.ipfs.pins)
+        await peer.until(lambda: not peer.ipfs.pins)
+
+
+async def test_only_raw_blocks_share_a_call_while_room_is_tight(tmp_path, autojump_clock) -> None:
+    async with running(tmp_path) as peer:
+        await _batches_of(peer)
+        peer.ipfs.add_blocks(BLOCKS)
+        peer.tracker._ipfs.headroom.limit_bytes = 2**20
+
+        peer.consensus.pin(pin("a"), pin("b"), PIN)
+        await peer.until_idle()
+
+        calls = {tuple(request.cids) for request in peer.ipfs.requests("pin/add")}
+        assert {(cid("a"), cid("b")), (PIN.cid,)} == calls
