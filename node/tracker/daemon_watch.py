@@ -6,6 +6,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
+import trio
+
 from node import limits
 from node.consensus import Consensus
 from node.errors import IPFSError
@@ -45,14 +47,15 @@ class DaemonWatch:
             ),
         )
 
-    async def _watch(self) -> None:
+    async def _watch(self) -> float | None:
         try:
             await self._check()
             if self._comparisons.is_due:
                 if not self._has_comparison_failed:  # New pins do not wait for a long comparison.
                     self._resume(with_unpins=False)
                     if self._consensus.index.defers_scans():
-                        return
+                        await self._wait_for_indexes()
+                        return 0
                 self._has_comparison_failed = True
                 await self._comparisons.repair()
             self._has_comparison_failed = False
@@ -63,6 +66,12 @@ class DaemonWatch:
                 await self._histories.release_first_pinset()
             if self._ipfs.is_configured:
                 raise
+        return None
+
+    async def _wait_for_indexes(self) -> None:
+        """Wait at most until the next check is due. Only a check lets new pins go on after an outage."""
+        with trio.move_on_after(limits.IPFS_CHECK_INTERVAL_S), suppress(ProposalRefused):
+            await self._consensus.index.wait_until_complete()
 
     async def _check(self) -> None:
         with short_question():

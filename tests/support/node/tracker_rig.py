@@ -56,6 +56,12 @@ def on_other_peer(pin: Pin) -> Pin:
     )
 
 
+class FakeIndex(Completion):
+    """Search indexes whose build a test begins and ends."""
+
+    wait_until_complete = Completion.wait
+
+
 @dataclass
 class FakeConsensus:
     """The pinset on one peer."""
@@ -73,7 +79,7 @@ class FakeConsensus:
     )
     unseen: list[LogOp] = field(default_factory=list)
     """Acknowledged writes that this peer applies only when it syncs."""
-    index: Completion = field(default_factory=Completion)
+    index: FakeIndex = field(default_factory=FakeIndex)
     is_ready: trio.Event = field(default_factory=trio.Event)
     _is_shut_down: bool = False
     _changed: trio.Event = field(default_factory=trio.Event)

@@ -54,6 +54,6 @@ async def test_old_pin_is_fetched_however_the_index_build_goes(
         if build == "fails":
             index.fail(DiskFull("no space"))
         (index.end if build == "ends" else index.begin)()
-        await trio.sleep(3)
+        await trio.sleep(0.5 if build == "ends" else 3)
 
         assert cid("old") in peer.ipfs.pins
