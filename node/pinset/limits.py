@@ -56,7 +56,7 @@ STEPS_BETWEEN_CHECKS: Final = 1_000_000
 """The number of SQLite instructions between two cancellation checks of a build. They take about 0.1 s."""
 MAX_SMALL_PINS: Final = 10_000
 """Up to this size, a new database gets its indexes before it is used. That takes under half a second."""
-BACKFILL_READ_PINS: Final = 2048
+BACKFILL_READ_PINS: Final = 8 * KIB
 """The number of pins that the build of the search indexes reads in one step."""
 BACKFILL_WRITE_ENTRIES: Final = 16 * KIB
 """The number of index entries in one backfill transaction, which delays changes of pins by about 20 ms."""
