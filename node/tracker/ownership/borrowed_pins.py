@@ -21,7 +21,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
-from node.pinset.holders import stays_holder
+from node.pinset.holders import stays_holder_in
 from node.pinset.stored_state import look_up
 from node.tracker.ownership.pin_record import PinRecord, for_each
 from pinstate.state import PinState
@@ -70,8 +70,8 @@ class BorrowedPins:
     async def _staying(self, cids: Sequence[bytes]) -> list[bytes]:
         """Return those of a page of ``cids`` that this peer holds, and is not leaving."""
         await look_up(self._pinset(), cids)
-        pins = filter(None, map(self._pinset().get, cids))
-        return [pin.cid for pin in pins if stays_holder(self._own, pin)]
+        encoded = self._pinset().encoded
+        return [cid for cid in cids if (pin := encoded(cid)) and stays_holder_in(self._own, pin)]
 
     def among(self, cids: Sequence[bytes]) -> list[bytes]:
         """Return those of a page of ``cids`` that are borrowed. Raises ``StorageError``."""
