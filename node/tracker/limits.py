@@ -38,9 +38,9 @@ BURST_S: Final = 0.2
 GATHER_PAUSE_S: Final = 0.04
 """That wait ends when no pin has arrived for this time, or after ``GATHER_S``."""
 GATHER_S: Final = 0.2
-FEW_PINS: Final = 5
-FEW_PINS_PAUSE_S: Final = 0.1
-"""Replaces ``GATHER_PAUSE_S`` while fewer than ``FEW_PINS`` wait. A large cluster commits its pins slowly."""
+BRISK_GAP_S: Final = 0.0125
+MAX_SLOWNESS: Final = 2.5
+"""If pins arrive further apart than ``BRISK_GAP_S``, both times grow in proportion, up to this factor."""
 HURRY_S: Final = 0.5
 """No pin waits for others during this time after somebody has asked about an unfinished pin."""
 BURST_MOVED_PINS: Final = 16

@@ -14,7 +14,7 @@ from typing import Final
 
 import trio
 
-PAUSE_S: Final = 0.05
+PAUSE_S: Final = 0.1
 _LARGE_OPS: Final = 512
 
 

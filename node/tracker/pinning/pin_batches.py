@@ -9,7 +9,7 @@ Each new pin passes through here. One call first tells which root blocks the dae
   on to the workers, which make one pin each. So pins that nobody provides occupy no worker.
 - After a batch has fetched no root, the next pins skip the fetch for ``VAIN_FETCH_S``, if all members can be
   asked instead. So a long list of dead pins costs the daemons little.
-- A pin that arrives alone skips the batches if a worker is idle. In a burst, pins wait up to ``GATHER_S``
+- A pin that arrives alone skips the batches if a worker is idle. In a burst, pins wait up to half a second
   for each other, but not while somebody polls a status, as each upload does.
 - The backlog on disk moves on only when no pin waits for a fetch. So new pins do not queue behind it.
 - A batch does not know how much it fetches. While a managed Kubo is nearly full, the pins therefore share
@@ -70,6 +70,8 @@ class PinBatches:
         self._size = BatchSize(limits.BATCH_PINS, limits.USUAL_BATCH_S)
         self._hurries_until = self._ended_at = self._vain_until = -math.inf
         self._gathering = trio.CancelScope()
+        self._gap_s = math.inf
+        """The mean time between two pins of the latest batch."""
         self._unbatched_pins = 0
         """The number of queued pins that will be pinned one by one, because a batch has stalled."""
         self._to_workers.emptied.listen(self._offer_backlog)
@@ -94,9 +96,7 @@ class PinBatches:
     async def _run_next(self) -> None:
         """Run a batch of the backlog and a batch of new pins, or else wait for pins."""
         if self._hurries_until < trio.current_time() < self._ended_at + limits.BURST_S:
-            with trio.move_on_after(limits.GATHER_S) as self._gathering:
-                await self._gather()
-            self._share.catch_up()
+            await self._gather()
         old, new = [], []
         if not (self.queue.is_paused or self._to_workers or self._absent):
             old = self.queue.take_parked(self._size.pins)
@@ -109,18 +109,21 @@ class PinBatches:
             self._unbatched_pins -= len(new)
             await self._run(new, is_stalled=is_stalled)
         if old or new:
+            self._gap_s = (trio.current_time() - self._ended_at) / (len(old) + len(new))
             self._ended_at = trio.current_time()
         else:
             await self.queue.wait()
 
     async def _gather(self) -> None:
+        """Wait while further pins arrive. A slow stream needs longer waits to fill a batch."""
+        slowness = min(max(self._gap_s / limits.BRISK_GAP_S, 1), limits.MAX_SLOWNESS)
         count = 0
-        while count < len(self.queue) < self._size.pins:
-            count = len(self.queue)
-            await trio.sleep(
-                limits.GATHER_PAUSE_S if count >= limits.FEW_PINS else limits.FEW_PINS_PAUSE_S
-            )
+        with trio.move_on_after(slowness * limits.GATHER_S) as self._gathering:
             self._share.catch_up()
+            while count < len(self.queue) < self._size.pins:
+                count = len(self.queue)
+                await trio.sleep(slowness * limits.GATHER_PAUSE_S)
+                self._share.catch_up()
 
     async def _run(self, operations: list[Operation], *, is_stalled: bool = False) -> None:
         is_alone = len(operations) == 1 and self._to_workers.has_idle_worker

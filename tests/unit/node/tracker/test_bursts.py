@@ -7,6 +7,7 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from node.tracker.interface import TrackerStatus
+from node.work.bursts import PAUSE_S
 from raft_over_libp2p.limits import MAX_CHANGE_OPS
 from tests.support.node.healing_rig import BLOCKS, PIN
 from tests.support.node.tracker_rig import Peer, cid, on_other_peer, pin, running
@@ -36,7 +37,7 @@ async def test_first_write_is_taken_at_once_and_the_next_ones_together(
             await _write(peer, name)
 
         assert [1] == sizes
-        await trio.sleep(0.1)
+        await trio.sleep(2 * PAUSE_S)
         assert [1, 3] == sizes
 
 
@@ -88,7 +89,7 @@ async def test_pins_of_a_slow_stream_share_calls(tmp_path, autojump_clock) -> No
         await peer.until_idle()
 
         assert 20 == len(peer.ipfs.pins)
-        assert len(peer.ipfs.requests("pin/add")) <= 8
+        assert len(peer.ipfs.requests("pin/add")) <= 5
 
 
 async def test_question_about_a_pin_ends_its_wait_for_others(tmp_path, autojump_clock) -> None:
@@ -106,19 +107,19 @@ async def test_question_about_a_pin_ends_its_wait_for_others(tmp_path, autojump_
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("free_bytes", "at_once"), [(2**40, 16), (2**20, 20)])
+@pytest.mark.parametrize(("free_bytes", "at_once"), [(2**40, 16), (2**20, 18)])
 async def test_moved_pins_of_a_stream_are_released_together_unless_room_is_tight(
     tmp_path, autojump_clock, free_bytes, at_once
 ) -> None:
-    async with running(tmp_path, *map(pin, range(20))) as peer:
+    async with running(tmp_path, *map(pin, range(18))) as peer:
         await _batches_of(peer)
         peer.tracker._ipfs.headroom.limit_bytes = free_bytes
 
-        for name in range(20):
+        for name in range(18):
             await _write(peer, name)
-            await trio.sleep(0.1)
+            await trio.sleep(0.11)
 
-        assert 20 - at_once == len(peer.ipfs.pins)
+        assert 18 - at_once == len(peer.ipfs.pins)
         await peer.until(lambda: not peer.ipfs.pins)
 
 
