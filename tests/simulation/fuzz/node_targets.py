@@ -11,7 +11,7 @@ from functools import cache
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from urllib.parse import unquote
+from urllib.parse import quote, unquote
 
 import trio
 from libp2p.kad_dht.pb.kademlia_pb2 import Message as DHTMessage
@@ -535,7 +535,7 @@ def _answer(app: Any, data: bytes) -> None:
         "method": method.decode("ascii", "replace").upper(),
         "scheme": "http",
         "path": unquote(path.decode("ascii", "replace")),
-        "raw_path": path,
+        "raw_path": quote(path, bytes(range(128))).encode(),  # The server accepts only ASCII.
         "query_string": query,
         "root_path": "",
         "headers": [
