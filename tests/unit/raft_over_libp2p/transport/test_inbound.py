@@ -158,6 +158,28 @@ async def test_stream_with_an_incomplete_message_times_out(monkeypatch: pytest.M
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("is_removed", [False, True], ids=["incomplete", "removed"])
+async def test_stream_that_has_carried_a_request_still_gets_its_deadlines(
+    monkeypatch: pytest.MonkeyPatch, *, is_removed: bool
+) -> None:
+    """Later data is decoded in the connection's task, which must wake the stream's task."""
+    monkeypatch.setattr(limits, "FIRST_BYTE_TO_FRAME_S", 0.1)
+    monkeypatch.setattr(limits, "NONMEMBER_IDLE_S", 0.1)
+    async with raw_world() as world:
+        data = world.encoded(heartbeat(world.as_server()))
+        stream = await world.open_stream(data)
+        await world.server.inbox.next(RequestReceived)
+        if is_removed:
+            world.transport.set_members([world.server.id, SOMEBODY])
+        await stream.write(data if is_removed else data[:-3])
+
+        with trio.fail_after(10):
+            while not world.transport.refused:  # noqa: ASYNC110 - no event reports a refusal
+                await trio.sleep(0.01)
+        assert {"MalformedMessage": 1} == world.transport.refused
+
+
+@pytest.mark.slow
 async def test_idle_stream_of_a_nonmember_is_closed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
