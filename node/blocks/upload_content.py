@@ -104,13 +104,14 @@ class UploadContent:
         """
         self.altered, count, read_bytes = None, 0, 0
         small: list[Block] = []
-        async with self._naming_faults(), aclosing(self.batches()) as batches:
+        # Large content is read again for sending, so read no more than shows whether its blocks are large.
+        few = min(BATCH_BLOCKS, BATCH_BYTES // LARGE_BLOCK_BYTES)
+        async with self._naming_faults(), aclosing(self.batches(few)) as batches:
             async for batch in batches:
-                self.has_large_blocks |= not count and _has_large_blocks(batch)
-                count += len(batch)
                 read_bytes += sum(len(block.encoded) for block in batch)
-                # Without the stated size, a thousand blocks of a large folder would be read in vain.
-                stated = self.stated_bytes if count >= BATCH_BLOCKS else 0
+                self.has_large_blocks |= not count and read_bytes >= few * LARGE_BLOCK_BYTES
+                count += len(batch)
+                stated = self.stated_bytes if count >= few else 0
                 is_small = count < SMALL_BLOCKS and max(read_bytes, stated) < BATCH_BYTES
                 small = small + batch if is_small and not self.has_large_blocks else []
                 if not (verifies or small):
@@ -169,8 +170,8 @@ class UploadContent:
                 await self._ipfs.remove_if_altered(cid)
         return True
 
-    async def batches(self) -> AsyncGenerator[list[Block]]:
-        """Yield all blocks."""
+    async def batches(self, max_blocks: int = 0) -> AsyncGenerator[list[Block]]:
+        """Yield all blocks. ``max_blocks`` replaces ``BATCH_BLOCKS`` for a read from the daemon."""
         if self.small:
             for part in batched(self.small, BATCH_BLOCKS):
                 yield part
@@ -187,18 +188,9 @@ class UploadContent:
                 batch.append(Block(cid, hash_of(cid), encode_block(cid, data)))
                 count += 1
                 size_bytes += len(batch[-1].encoded)
-                if _is_full(len(batch), size_bytes):
+                if len(batch) >= (max_blocks or BATCH_BLOCKS) or size_bytes >= BATCH_BYTES:
                     yield batch
                     batch, size_bytes = [], 0
         self.is_verified, self.block_count = True, count
         if batch:
             yield batch
-
-
-def _is_full(blocks: int, size_bytes: int) -> bool:
-    return blocks >= BATCH_BLOCKS or size_bytes >= BATCH_BYTES
-
-
-def _has_large_blocks(batch: list[Block]) -> bool:
-    size_bytes = sum(len(block.encoded) for block in batch)
-    return _is_full(len(batch), size_bytes) and size_bytes >= LARGE_BLOCK_BYTES * len(batch)

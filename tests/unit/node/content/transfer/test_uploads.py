@@ -230,8 +230,8 @@ async def test_upload_with_missing_blocks_commits_nothing(
     with pytest.raises(IPFSError, match="garbage collection"):
         await store(cluster, **flags)
 
-    assert ([], []) == (cluster.consensus.committed, cluster.kept)
-    assert set() == cluster.copies()
+    assert [] == cluster.consensus.committed
+    assert not any(holder.blocks for holder in cluster.holders.values())
 
 
 @pytest.mark.parametrize("is_pinned", [True, False])
@@ -259,17 +259,16 @@ async def test_imported_content_is_walked_to_its_end_once_and_counted(
     assert [1, impatient.block_count] == counts
 
 
-async def test_first_read_ends_after_one_batch_if_the_root_states_a_large_size(
+async def test_first_read_ends_early_if_the_root_states_a_large_size(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(upload_content, "BATCH_BLOCKS", 2)
     monkeypatch.setattr(upload_content, "stated_bytes", lambda _: upload_content.BATCH_BYTES)
-    cluster = Cluster(block_count=9)
+    cluster = Cluster(block_count=LARGE)
     content = upload_content.UploadContent(raw_sha256_cid(b"0"), cluster, cluster)
 
     await content.read(verifies=False)
 
-    assert (2, []) == (cluster.blocks_read, content.small)
+    assert (64, [], False) == (cluster.blocks_read, content.small, content.has_large_blocks)
 
 
 async def test_temporary_pin_stays_until_this_peer_has_applied_the_pin(
