@@ -36,7 +36,7 @@ VAIN_FETCH_S: Final = 2.0
 BURST_S: Final = 0.2
 """A pin that arrives within this time after a batch waits for more pins."""
 GATHER_PAUSE_S: Final = 0.04
-"""That wait ends when no pin has arrived for this time, or after ``GATHER_S``."""
+"""That wait ends when no pin has arrived for this time, or ``GATHER_S`` after the previous batch began."""
 GATHER_S: Final = 0.2
 BRISK_GAP_S: Final = 0.0125
 MAX_SLOWNESS: Final = 2.5

@@ -68,7 +68,7 @@ class PinBatches:
         self.queues = (self.queue, self._absent)
         self._running_pins = 0
         self._size = BatchSize(limits.BATCH_PINS, limits.USUAL_BATCH_S)
-        self._hurries_until = self._ended_at = self._vain_until = -math.inf
+        self._hurries_until = self._began_at = self._ended_at = self._vain_until = -math.inf
         self._gathering = trio.CancelScope()
         self._gap_s = math.inf
         """The mean time between two pins of the latest batch."""
@@ -97,7 +97,7 @@ class PinBatches:
         """Run a batch of the backlog and a batch of new pins, or else wait for pins."""
         if self._hurries_until < trio.current_time() < self._ended_at + limits.BURST_S:
             await self._gather()
-        old, new = [], []
+        old, new, began_at = [], [], trio.current_time()
         if not (self.queue.is_paused or self._to_workers or self._absent):
             old = self.queue.take_parked(self._size.pins)
             await self._run(old)
@@ -109,16 +109,17 @@ class PinBatches:
             self._unbatched_pins -= len(new)
             await self._run(new, is_stalled=is_stalled)
         if old or new:
-            self._gap_s = (trio.current_time() - self._ended_at) / (len(old) + len(new))
-            self._ended_at = trio.current_time()
+            self._gap_s = (began_at - self._began_at) / (len(old) + len(new))
+            self._began_at, self._ended_at = began_at, trio.current_time()
         else:
             await self.queue.wait()
 
     async def _gather(self) -> None:
         """Wait while further pins arrive. A slow stream needs longer waits to fill a batch."""
         slowness = min(max(self._gap_s / limits.BRISK_GAP_S, 1), limits.MAX_SLOWNESS)
-        count = 0
-        with trio.move_on_after(slowness * limits.GATHER_S) as self._gathering:
+        # Pins have gathered during the previous batch, too. A further wait would leave the daemon idle.
+        count, until = 0, self._began_at + slowness * limits.GATHER_S
+        with trio.move_on_at(until) as self._gathering:
             self._share.catch_up()
             while count < len(self.queue) < self._size.pins:
                 count = len(self.queue)
