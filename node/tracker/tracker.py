@@ -263,6 +263,7 @@ class IPFSTracker:
     async def recover(self, cid: bytes) -> PinInfo:
         """Retry a failed operation, and verify and heal a stored copy. A large one goes on afterwards."""
         until = trio.current_time() + _RECOVER_S
+        self._scheduler.pin_batches.hurry()  # The caller waits for this pin.
         info = await self.status(cid)
         await self._restore_lost([info])
         if not (info.status == TrackerStatus.PINNED or info.has_cause(Cause.DAMAGED)):
