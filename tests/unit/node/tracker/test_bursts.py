@@ -75,7 +75,7 @@ async def test_large_batches_do_not_gather_until_writes_are_missed(
         for start in range(0, MAX_CHANGE_OPS + 2048, 1024):
             await _write(peer, *range(start, start + 1024))
 
-        assert {1024} == set(sizes)
+        assert [1024] * (MAX_CHANGE_OPS // 1024 + 2) == sizes
 
 
 @pytest.mark.slow
