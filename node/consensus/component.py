@@ -262,6 +262,8 @@ class Consensus:
                 is_inline=sync_inline,
                 before_write=self._peerstore.save if self._peerstore else lambda: None,
             )
+        self._peers: tuple[Configuration | None, list[PeerID]] = None, []
+        """The members of a configuration. Each allocation asks for them several times."""
         self._write_groups: WriteGroups
         self._unstored_pins = UnstoredPins()
         self._tasks: trio.Nursery
@@ -353,7 +355,10 @@ class Consensus:
 
     def peers(self) -> list[PeerID]:
         """Return the members of the latest configuration, sorted."""
-        return sorted(PeerID.parse(i) for i in self._running_oplog().raft.configuration().ids)
+        configuration = self._running_oplog().raft.configuration()
+        if configuration is not self._peers[0]:
+            self._peers = configuration, sorted(map(PeerID.parse, configuration.ids))
+        return list(self._peers[1])
 
     def is_trusted(self, peer: PeerLike) -> bool:
         """Tell whether ``peer`` may change the cluster: it is a member or in ``trusted_peers``."""

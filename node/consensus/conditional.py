@@ -139,10 +139,18 @@ def surely_unchanged(
     ):
         return False
     try:
-        state = oplog.log_head()
+        state = _pinset_of(oplog)
         return look_up_here(state, cids) and [_digest(state.get(cid)) for cid in cids] == [*digests]
-    except (NoState, InconsistentState, StorageError, ValueError):
+    except (InconsistentState, StorageError, ValueError):
         return False
+
+
+def _pinset_of(oplog: _PinLog) -> PinState:
+    """Return the applied pinset, which is the initial one at first. Raises ``InconsistentState``."""
+    try:
+        return oplog.log_head()
+    except NoState:
+        return oplog.local_state
 
 
 async def log_if_unchanged(
@@ -255,9 +263,7 @@ async def _compare_and_send(
     if oplog.raft.leader() != str(leader):
         raise NotLeader(oplog.raft.leader())
     try:
-        state = oplog.log_head()
-    except NoState:
-        state = oplog.local_state
+        state = _pinset_of(oplog)
     except InconsistentState as error:
         raise ProposalRefused(f"nothing was proposed: {error}") from error
     allowed = [write.is_allowed_in(state) for write in writes]

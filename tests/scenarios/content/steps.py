@@ -42,6 +42,10 @@ async def stored(file: File, *holders: Machine) -> File:
         holder.kubo.add_blocks(file.blocks)
     await pin(holders[0], file.cid, *holders)
     await trio.sleep(3)
+    if not all(file.cid in holder.kubo.pins for holder in holders):
+        await trio.sleep(
+            1.5
+        )  # An idle follower hears of a commit within twice ``commit_timeout_s``: 4 s.
     assert all(file.cid in holder.kubo.pins for holder in holders)
     return file
 

@@ -12,6 +12,7 @@ from node.content.members.clocks import Clocks
 from node.content.moves import Moves
 from node.limits import UPLOAD_IN_DOUBT_S
 from pinstate.pin import NANOSECONDS_PER_S
+from raft_over_libp2p.core.messages import ForwardRequest
 from tests.simulation.content.administrator import Administrator
 from tests.simulation.content.cluster import Cluster
 from tests.simulation.content.copies import EVIDENCE_S
@@ -184,6 +185,11 @@ async def _pin_for_others(asked: Machine, file: File) -> None:
     )
 
 
+async def _pin_and_record(asked: Machine, file: File) -> None:
+    await _pin_for_others(asked, file)
+    await trio.sleep(1)  # The checks excuse a member that has only just applied the entry.
+
+
 async def _pin_while_lagging(asked: Machine, file: File) -> None:
     def delay_s(_source: str, target: str) -> float:
         return 3 if target == str(asked.peer) else asked.cluster.profile.delay_s
@@ -192,8 +198,16 @@ async def _pin_while_lagging(asked: Machine, file: File) -> None:
         await _pin_for_others(asked, file)
 
 
+async def _pin_while_lagging_by_rpc(asked: Machine, file: File) -> None:
+    """Under a leader of 0.5, a member hears of its commit without applying the entry."""
+    network = asked.cluster.network
+    with patch.object(network, "serves", lambda _, request: type(request) is not ForwardRequest):
+        await _pin_while_lagging(asked, file)
+
+
 @pytest.mark.parametrize(
-    ("write", "wait_s"), [(_upload_until_commit, UPLOAD_IN_DOUBT_S + 90), (_pin_while_lagging, 30)]
+    ("write", "wait_s"),
+    [(_upload_until_commit, UPLOAD_IN_DOUBT_S + 90), (_pin_while_lagging_by_rpc, 30)],
 )
 @scenario(size=3, delay_s=0.1, checks_writes=True)
 async def test_member_that_has_not_recorded_a_commit_misses_old_folders(
@@ -205,7 +219,7 @@ async def test_member_that_has_not_recorded_a_commit_misses_old_folders(
     assert ({}, 1) == (asked.kubo.pins, cluster.journal.events[OLD_FOLDERS])
 
 
-@pytest.mark.parametrize("write", [_upload, _pin_for_others])
+@pytest.mark.parametrize("write", [_upload, _pin_for_others, _pin_while_lagging])
 @scenario(size=3, delay_s=0.1, checks_writes=True)
 async def test_old_folders_make_a_leftover_of_a_recorded_commit(cluster: Cluster, write) -> None:
     asked = await _undo(cluster, write)
@@ -220,7 +234,7 @@ async def test_old_folders_make_a_leftover_of_a_recorded_commit(cluster: Cluster
         (_upload, UPLOAD_IN_DOUBT_S + 1),
         (_upload_with_lost_response, UPLOAD_IN_DOUBT_S + 1),
         (_upload_until_commit, 30),
-        (_pin_for_others, 1),
+        (_pin_and_record, 1),
     ],
 )
 @scenario(size=3, delay_s=0.1, checks_writes=True, violates=_LAST_COPY)

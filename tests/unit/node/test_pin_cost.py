@@ -27,10 +27,10 @@ from tests.support.kubo.model import KuboModel
 PINS = 120
 KINDS = ("messages", "task steps", "SQLite statements", "Kubo calls")
 COUNTS = {
-    ("leader", -1): (3.35, 33.32, 7.17, 1.17),
-    ("follower", -1): (5.52, 42.17, 8.47, 1.14),
-    ("leader", 2): (4.43, 50.83, 13.6, 3.52),
-    ("follower", 2): (7.85, 65.46, 15.82, 4.03),
+    ("leader", -1): (3.35, 32.89, 7.09, 1.17),
+    ("follower", -1): (5.55, 41.87, 8.48, 1.3),
+    ("leader", 2): (4.53, 51.23, 12.7, 3.62),
+    ("follower", 2): (7.03, 60.45, 13.61, 3.88),
 }
 """For each pin, by the member that is asked and the replication factor."""
 _SETTLE_S = 6

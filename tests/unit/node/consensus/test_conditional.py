@@ -49,9 +49,8 @@ async def test_single_change_takes_as_long_as_any_pin(
 ) -> None:
     async with three_peers() as world:
         peer = world.leader if is_leader else world.followers[0]
-        await peer.log_pin(C)
 
-        for change in [(None, A), (A, A.replace(name="x")), (C, None)]:
+        for change in [(None, C), (None, A), (A, A.replace(name="x")), (C, None)]:
             await trio.sleep(1.03)
             began = trio.current_time()
             assert [True] == await peer.log_if_unchanged([change])
