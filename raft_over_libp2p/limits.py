@@ -77,7 +77,9 @@ BURST_S: Final = 0.04
 
 If a follower stalls that gets each entry at once, one commit is late by up to this time."""
 BURST_APPENDS: Final = 8
-"""A burst begins after so many appends, each within ``BURST_S`` of the previous one."""
+"""A burst begins after so many appends, each within ``BURST_S`` of the previous one.
+
+The first append after a longer pause ends it."""
 MAX_UNCOMMITTED_BYTES: Final = 64 * MIB
 """Uncommitted entries of a leader. Above this it rejects proposals."""
 MAX_LOG_CACHE_BYTES: Final = 16 * MIB

@@ -456,7 +456,9 @@ class Consensus:
         writes = [conditional.write_of(*change) for change in changes]
         if len(writes) == 1 and len(writes[0].entry) <= conditional.MAX_REQUEST_BYTES:
             deadline = trio.current_time() + timeout_s
-            first_s = min(timeout_s, self._config.network_timeout_s)
+            first_s = min(
+                timeout_s, math.inf if oplog.raft.is_leader else self._config.network_timeout_s
+            )
             if await conditional.try_at_once(oplog, writes[0], first_s):
                 return [True]
             return [await self._write_groups.log(writes[0], deadline - trio.current_time())]

@@ -107,11 +107,13 @@ async def try_at_once(oplog: _PinLog, write: Write, timeout_s: float) -> bool:
     Raises ``OutcomeUnknown``.
     """
     raft = oplog.raft
-    # A peer learns the outcome by applying the entry, so one that lags would learn it too late.
+    # A peer that loads a snapshot or has a full disk applies nothing, and might not learn the outcome.
     if not raft.is_in_sync:
         return False
     try:
-        await raft.propose_if(write.entry, write.expected_digest, timeout_s=timeout_s)
+        await raft.propose_if(
+            write.entry, write.expected_digest, timeout_s=timeout_s, apply_s=OWN_STATE_S
+        )
     except (NotLeader, ProposalRefused):
         return False
     return True

@@ -106,6 +106,13 @@ class Log:
         self._slice_key, self._slice = key, (found, size)
         return self._slice
 
+    def cached_after(self, index: Index, max_bytes: int) -> list[LogEntry] | None:
+        """Return all entries after ``index``, or None if they exceed ``max_bytes`` or need the disk."""
+        start = index + 1 - self._recent_from
+        if start < 0 or self._bytes_up_to(len(self._recent)) - self._bytes_up_to(start) > max_bytes:
+            return None
+        return self._recent[start:]
+
     def _bytes_up_to(self, position: int) -> int:
         """Return the size of all entries before ``_recent[position]``."""
         return self._ends[position - 1] if position else self._bytes_before

@@ -736,6 +736,10 @@ class Machine:
             found += log.entries(low, limits.MAX_APPEND_ENTRIES, limits.MAX_FRAME_SENT_BYTES)[0]
         return found
 
+    def cached_after(self, index: Index, max_bytes: int) -> list[LogEntry] | None:
+        """See ``Log.cached_after``."""
+        return self._state.log.cached_after(index, max_bytes)
+
     @property
     def config(self) -> RaftConfig:
         return self._state.config

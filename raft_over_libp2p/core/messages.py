@@ -205,7 +205,7 @@ class ForwardResponse:
 
     error: str = ""
     invalid: int | None = None
-    """Position of an operation that the leader cannot decode."""
+    """Position of an operation that the leader cannot decode, or 0 if it refuses the conditions."""
     committed: Index = NO_INDEX
     """If set, the index of the last operation, which is committed."""
 

@@ -19,7 +19,7 @@ Only the time of a message changes, never its meaning:
 
 - Entries are held back for at most ``BURST_S``. If a needed peer stalls, the others then commit.
 - The commit index follows within ``BURST_S`` with further entries, or else as it does for an idle peer.
-- Nothing is held back from a peer that waits for it, or that catches up.
+- Nothing is held back from a peer that waits for it. A full request is never held back.
 """
 
 from __future__ import annotations
@@ -185,7 +185,8 @@ class Replication:
             return
         state = self._state
         log, config = state.log, state.config
-        is_burst = is_burst and self.mode is ProgressMode.REPLICATE
+        # The commit index travels with the next entries, so a peer that awaits it must get those at once.
+        is_burst &= self.mode is ProgressMode.REPLICATE and self.commit_sent >= self.commit_awaited
         if (
             is_burst
             and not self.is_needed
@@ -240,7 +241,7 @@ class Replication:
         state = self._state
         # A Go follower commits up to its own last index, stale entries included, if it may (rule 1).
         commit_index = min(state.commit_index, Index(prev + len(entries)))
-        if is_burst and self.commit_sent >= self.commit_awaited:
+        if is_burst:
             if state.now < self._commit_raised_at + limits.BURST_S:
                 commit_index = min(commit_index, self.commit_sent)
             else:

@@ -1,7 +1,7 @@
-"""Append operations that depend on all earlier entries of the log (``Raft.apply_chosen``).
+"""Append operations that depend on all earlier entries (``Raft.apply_chosen``, ``Raft.propose_if``).
 
-Invariants
-----------
+Invariants of :func:`apply_chosen`
+----------------------------------
 - No checkpoint lies between the choice and the append. So the operations directly follow the entries
   that the choice saw, in every log that contains them (Raft §5.3, log matching).
 - The call returns only when those entries are committed, also if it chose no operation.
@@ -10,13 +10,14 @@ Invariants
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from typing import Any
 
 import trio
 
 from raft_over_libp2p.core.ready import Role, RoleChanged
-from raft_over_libp2p.errors import NotLeader, ProposalRefused
+from raft_over_libp2p.errors import NotLeader, OutcomeUnknown, ProposalRefused
 from raft_over_libp2p.raft.driver import Driver
 from raft_over_libp2p.raft.pending import Proposal
 from raft_over_libp2p.types import Index, LogEntry, LogType
@@ -43,6 +44,24 @@ async def apply_chosen(
             f"nothing was proposed: the leader did not commit its log within {timeout_s:.3g} s"
         )
     return await driver.append(Proposal(data, LogType.COMMAND, b""), deadline)
+
+
+async def propose_if(
+    driver: Driver, data: tuple[bytes], condition: bytes, timeout_s: float, apply_s: float
+) -> None:
+    """Commit ``data`` the quick way of ``raft.conditions``."""
+    proposal = Proposal(data, LogType.COMMAND, b"", is_for_any_leader=True)
+    with trio.CancelScope() as applying:
+
+        def on_commit() -> None:
+            applying.relative_deadline = apply_s
+
+        proposal.condition, proposal.on_commit = condition, on_commit
+        try:
+            await driver.propose(proposal, timeout_s)
+        except OutcomeUnknown:
+            if applying.deadline == math.inf:  # Otherwise the leader has reported the commit.
+                raise
 
 
 async def _wait_applied(driver: Driver, leading: RoleChanged, index: Index) -> None:

@@ -1,7 +1,7 @@
 """Conditions that travel with operations, and that the leader checks without a round trip.
 
 This is only the quick way for conditions that hold (``Raft.propose_if``). If the leader cannot see at once
-that they do, it appends nothing. The caller then uses ``raft.choosing``, which confirms the leader first.
+that they do, it appends nothing. The caller then uses ``Raft.apply_chosen``, which confirms the leader first.
 
 Invariants
 ----------
@@ -16,30 +16,27 @@ Invariants
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.machine import Machine
-from raft_over_libp2p.errors import ProposalRefused
 from raft_over_libp2p.types import Index, LogEntry, LogType
 
 Judge: TypeAlias = Callable[[Sequence[LogEntry], Sequence[bytes], Sequence[bytes]], bool]
 """Takes the commands that are not applied yet, new operations, and a condition for each of these.
 
 It returns whether all conditions certainly hold. It must not block or raise an error."""
-CheckConditions: TypeAlias = Callable[[Sequence[bytes], Sequence[bytes], float], None]
-"""Takes operations, their conditions and the time. Raises ``ProposalRefused`` unless all hold."""
+CheckConditions: TypeAlias = Callable[[Sequence[bytes], Sequence[bytes], float], bool]
+"""Takes operations, their conditions and the time. Returns whether the leader may append them."""
 
-
-def refuse_conditions(*_arguments: object) -> None:
-    raise ProposalRefused("the leader cannot tell at once that the conditions hold")
+UNDECIDED: Final = "the leader cannot tell at once that the conditions hold"
+_MAX_UNAPPLIED_BYTES: Final = 256 * limits.KIB
+"""A judge looks at each unapplied entry on the event loop. So it gets at most about a thousand pins."""
 
 
 def unapplied_commands(core: Machine, applied_index: Index, now: float) -> list[LogEntry] | None:
     """Return the commands after ``applied_index``, or None if this server must not check conditions now."""
-    if (
-        not core.has_recent_quorum(now)
-        or core.last_index - applied_index > limits.MAX_APPEND_ENTRIES
-    ):
+    entries = core.cached_after(applied_index, _MAX_UNAPPLIED_BYTES)
+    if entries is None or not core.has_recent_quorum(now):
         return None
-    return [entry for entry in core.entries_after(applied_index) if entry.type is LogType.COMMAND]
+    return [entry for entry in entries if entry.type is LogType.COMMAND]

@@ -74,7 +74,7 @@ from raft_over_libp2p.errors import (
 )
 from raft_over_libp2p.gate.gate import Gate
 from raft_over_libp2p.gate.standing import Standing
-from raft_over_libp2p.raft.conditions import Judge, refuse_conditions, unapplied_commands
+from raft_over_libp2p.raft.conditions import Judge, unapplied_commands
 from raft_over_libp2p.raft.disk_writer import PROBE, DiskWriter, DiskWriterThread
 from raft_over_libp2p.raft.forwarded import ForwardedBatches
 from raft_over_libp2p.raft.forwarding import Forwarder
@@ -697,12 +697,11 @@ class Driver:
 
     def _check_conditions(
         self, ops: Sequence[bytes], conditions: Sequence[bytes], now: float
-    ) -> None:
-        if self.judge is not None and not self.is_loading:
-            commands = unapplied_commands(self.core, self.applied_index, now)
-            if commands is not None and self.judge(commands, ops, conditions):
-                return
-        refuse_conditions()
+    ) -> bool:
+        if self.judge is None or self.is_loading:
+            return False
+        commands = unapplied_commands(self.core, self.applied_index, now)
+        return commands is not None and self.judge(commands, ops, conditions)
 
     def _forward(self, now: float) -> None:
         """Send operations to the leader: new ones, and those whose request was lost."""

@@ -13,7 +13,7 @@ Invariants
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from raft_over_libp2p import limits
@@ -22,7 +22,7 @@ from raft_over_libp2p.core.machine import Machine
 from raft_over_libp2p.core.messages import ForwardRequest, ForwardResponse, OldForwardRequest
 from raft_over_libp2p.core.ready import Reply
 from raft_over_libp2p.errors import NotLeader, ProposalRefused
-from raft_over_libp2p.raft.conditions import CheckConditions
+from raft_over_libp2p.raft.conditions import UNDECIDED, CheckConditions
 from raft_over_libp2p.raft.request_ids import RequestTable, split_extensions
 from raft_over_libp2p.types import CallID, Index, ServerID, Term
 
@@ -67,14 +67,9 @@ class ForwardedBatches:
         if not core.is_leader or core.term != request.term:
             return ForwardResponse(error=f"it does not lead term {request.term}")
         if requests.find(request_id) is None:
-            refusal = self._first_invalid(request.data)
-            if not requests.reaches(request_id):
-                refusal = ForwardResponse(error=f"{peer} has to catch up with the log first")
-            if refusal is not None:
+            if refusal := self._refusal(request, now, is_recent=requests.reaches(request_id)):
                 return refusal
             try:
-                if request.conditions:
-                    self._check_conditions(request.data, request.conditions, now)
                 index, term = core.propose(
                     request.data, now, extensions=request.extensions, appended_at=appended_at
                 )
@@ -90,12 +85,18 @@ class ForwardedBatches:
         core.send_commit_promptly(peer)
         return ForwardResponse()
 
-    def _first_invalid(self, ops: Sequence[bytes]) -> ForwardResponse | None:
-        for position, data in enumerate(ops):
+    def _refusal(
+        self, request: ForwardRequest, now: float, *, is_recent: bool
+    ) -> ForwardResponse | None:
+        if not is_recent:
+            return ForwardResponse(error="the sender has to catch up with the log first")
+        for position, data in enumerate(request.data):
             try:
                 self._check(data)
             except Exception as error:  # noqa: BLE001 - a peer's data must not stop this server
                 return ForwardResponse(error=f"it cannot decode it ({error!r})", invalid=position)
+        if request.conditions and not self._check_conditions(request.data, request.conditions, now):
+            return ForwardResponse(error=UNDECIDED, invalid=0)
         return None
 
     def release(self, core: Machine, now: float) -> list[Reply]:

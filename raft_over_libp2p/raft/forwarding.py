@@ -16,7 +16,8 @@ The sender learns the outcome from the entries that it applies, not from the lea
 - A snapshot does not show which entries it covers. After one, the outcome is *unknown*.
 
 A refusal also means *definitely not done*, unless an earlier copy of the batch may have arrived. A response
-that reports the commit only lets the sender apply the entries sooner.
+that reports the commit lets the sender apply the entries sooner. Only ``Raft.propose_if`` needs no result,
+and so takes that report for *done*.
 """
 
 from __future__ import annotations
@@ -177,6 +178,9 @@ class Forwarder:
             case ResponseReceived(response=ForwardResponse(error="", committed=index)):
                 if index:
                     self.committed = LogPosition(batch.request.term, index)
+                    for proposal in batch.proposals:
+                        if proposal.on_commit is not None:
+                            proposal.on_commit()
             case ResponseReceived(response=ForwardResponse(error=error, invalid=invalid)):
                 self._on_refusal(batch, error, now, invalid)
             case ResponseReceived(response=ErrorResponse(error=error)):
@@ -205,6 +209,9 @@ class Forwarder:
         self._on_refusal(batch, why, now)
 
     def _on_refusal(self, batch: _Batch, why: str, now: float, invalid: int | None = None) -> None:
+        if batch.is_in_doubt and invalid is not None:  # Each further copy would be refused, too.
+            self._end_unknown(batch, f"an earlier copy may still reach the leader, but {why}")
+            return
         if batch.is_in_doubt:
             self._to_resend.append(batch.request.extensions)
             self.resend_at = min(self.resend_at, now + limits.RETRY_S)
@@ -217,6 +224,10 @@ class Forwarder:
     def _end_not_applied(self, batch: _Batch, why: str) -> None:
         for proposal in self._drop(batch):
             proposal.set_error(NotLeader(None, why))
+
+    def _end_unknown(self, batch: _Batch, why: str) -> None:
+        for proposal in self._drop(batch):
+            proposal.set_error(OutcomeUnknown(f"the operation may be applied: {why}"))
 
     def resend(self) -> list[Call]:
         """Return the calls that repeat the batches without a response."""
@@ -236,8 +247,7 @@ class Forwarder:
     def fail_all(self, why: str) -> None:
         """Raise ``OutcomeUnknown`` to all callers."""
         for batch in list(self._batches.values()):
-            for proposal in self._drop(batch):
-                proposal.set_error(OutcomeUnknown(f"the operation may be applied: {why}"))
+            self._end_unknown(batch, why)
         self._calls.clear()
 
 

@@ -21,7 +21,7 @@ from raft_over_libp2p.errors import (
     ReadIndexUnsupported,
     RequestExpired,
 )
-from raft_over_libp2p.raft.conditions import CheckConditions, refuse_conditions
+from raft_over_libp2p.raft.conditions import UNDECIDED, CheckConditions
 from raft_over_libp2p.raft.request_ids import (
     REQUEST_ID_BYTES,
     RequestID,
@@ -90,6 +90,8 @@ class Proposal(Waiter[list[Any]]):
     timeout_s = math.inf
     condition: bytes | None = None
     """What the leader must see before it appends the one operation (``raft.conditions``)."""
+    on_commit: Callable[[], None] | None = None
+    """Called if the leader reports the commit of the forwarded operation before this server applies it."""
     on_caller_left: Callable[[], None] | None = None
     """Called when the call ends, with or without a result."""
 
@@ -170,7 +172,7 @@ class PendingProposals:
     ``MAX_PROPOSALS_QUEUED`` and ``MAX_PROPOSAL_BYTES_QUEUED`` limit both together.
     """
 
-    def __init__(self, check_conditions: CheckConditions = refuse_conditions) -> None:
+    def __init__(self, check_conditions: CheckConditions) -> None:
         self._check_conditions = check_conditions
         self._new: dict[Proposal, None] = {}
         self._in_log: deque[Proposal] = deque()
@@ -322,9 +324,11 @@ class PendingProposals:
         self, core: Machine, run: list[Proposal], now: float, appended_at: bytes
     ) -> None:
         data = [one for proposal in run for one in proposal.data]
+        if (conditions := conditions_of(run)) and not self._check_conditions(data, conditions, now):
+            for proposal in run:
+                proposal.set_error(ProposalRefused(UNDECIDED))
+            return
         try:
-            if run[0].condition is not None:
-                self._check_conditions(data, conditions_of(run), now)
             index, term = core.propose(
                 data,
                 now,
@@ -336,11 +340,8 @@ class PendingProposals:
             for proposal in run:
                 proposal.set_error(NotLeader(error.leader))
         except ProposalRefused as error:
-            if (
-                len(run) == 1 or run[0].condition is not None
-            ):  # Checking each alone would take long.
-                for proposal in run:
-                    proposal.set_error(error if len(run) == 1 else ProposalRefused(str(error)))
+            if len(run) == 1:
+                run[0].set_error(error)
                 return
             for proposal in run:  # There may be space for some of them.
                 self._submit_run(core, [proposal], now, appended_at)

@@ -270,19 +270,20 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
 
         return (await waiting.with_retries(self._driver, attempt, timeout_s))[0]
 
-    async def propose_if(self, op: Op, condition: bytes, *, timeout_s: float) -> Result:
-        """Do as :meth:`propose`, if the leader sees at once that ``condition`` holds (``raft.conditions``).
+    async def propose_if(
+        self, op: Op, condition: bytes, *, timeout_s: float, apply_s: float
+    ) -> None:
+        """Commit ``op`` from any member, if the leader sees at once that ``condition`` holds.
 
-        This makes one attempt. ``NotLeader`` and ``ProposalRefused`` mean that the operation was not
-        applied, and say nothing about the condition.
+        This makes one attempt (``raft.conditions``). ``NotLeader`` and ``ProposalRefused`` mean that the
+        operation was not applied, and say nothing about the condition. A follower that has heard of the
+        commit waits at most ``apply_s`` until it has applied the operation.
 
         :meta private:
         """
+        self._check_open()
         data = (encode_op(self._codec, op),)
-        proposal = Proposal(data, LogType.COMMAND, b"", is_for_any_leader=True)
-        proposal.condition = condition
-        result: Result = (await self._propose(proposal, timeout_s))[0]
-        return result
+        await choosing.propose_if(self._driver, data, condition, timeout_s, apply_s)
 
     def judge_conditions_by(self, judge: Judge) -> None:
         """Check the conditions of :meth:`propose_if` with ``judge`` while this server leads.

@@ -29,9 +29,10 @@ async def call(
     server, begun = process.server, trio.current_time()
     journal = server.cluster.journal
     outcome: object = OutcomeUnknown("the call was cancelled")
+    options = {"apply_s": 0.2} if name == "propose_if" else {}
     with trio.move_on_after(min(cancel_after_s, timeout_s + 1)):
         try:
-            outcome = await getattr(process.raft, name)(*args, timeout_s=timeout_s)
+            outcome = await getattr(process.raft, name)(*args, timeout_s=timeout_s, **options)
         except (*NOT_DONE, OutcomeUnknown) as error:
             outcome = error
         except Exception:  # noqa: BLE001 - reported as a violation
@@ -59,6 +60,8 @@ async def write(process: Process, name: str = "propose", **limits: float) -> boo
     outcome = await call(process, name, value, *condition, **limits)
     if isinstance(outcome, NOT_DONE):
         history.refused(value)
+    elif outcome is None:
+        history.promised(value)
     elif isinstance(outcome, int):
         history.acknowledged(value, outcome)
         if server.process is process and not server.is_foreign:

@@ -48,6 +48,7 @@ class History:
         self.proposed: set[int] = set()
         self.conditions: dict[int, int] = {}
         """For each conditional write, the number of writes that must precede it."""
+        self._promised: dict[int, int] = {}
         self._refused: set[int] = set()
         self._journal = journal
 
@@ -60,6 +61,8 @@ class History:
         for value in values[len(self.order) :]:
             check(value not in self.order, "no write is doubled", f"{server} has {value} twice")
             check(value not in self._refused, "not done is true", f"{server} applied {value}")
+            owner = self._promised.get(len(self.order), value)
+            check(owner == value, "done is true", f"{value} has the place of {owner}")
             place = self.conditions.get(value, len(self.order))
             check(
                 place == len(self.order), "conditions hold", f"{value} is not after {place} writes"
@@ -78,6 +81,13 @@ class History:
     def acknowledged(self, value: int, position: int) -> None:
         is_there = self.order[position - 1 : position] == [value]
         self._journal.check(is_there, "done is true", f"{value} is not write number {position}")
+
+    def promised(self, value: int) -> None:
+        """Note a conditional write that is done. It may be committed, but not applied anywhere yet."""
+        place = self.conditions[value]
+        self._promised[place] = value
+        if place < len(self.order):
+            self.acknowledged(value, place + 1)
 
     def refused(self, value: int) -> None:
         self._refused.add(value)

@@ -245,7 +245,21 @@ async def test_entry_that_is_never_committed_does_not_count_as_a_change(autojump
             await trio.sleep(5)
             world.network.heal()
 
-        assert [True] == await leader.log_if_unchanged([(None, A)])
+        # Several changes wait until the leader is confirmed. A single one would be appended at once.
+        assert [True, False] == await leader.log_if_unchanged([(None, A), (B, None)])
+
+
+async def test_single_change_at_the_leader_may_take_its_whole_timeout(autojump_clock) -> None:
+    async with three_peers() as world, trio.open_nursery() as nursery:
+        leader = world.leader
+        world.network.isolate(leader.raft.server_id)
+
+        @nursery.start_soon
+        async def heal_after_the_network_timeout() -> None:
+            await trio.sleep(12)
+            world.network.heal()
+
+        assert [True] == await leader.log_if_unchanged([(None, A)], timeout_s=60)
 
 
 @pytest.mark.slow

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
+from raft_over_libp2p.core.messages import ForwardRequest
 from raft_over_libp2p.limits import BURST_APPENDS, BURST_S
 from tests.unit.raft_over_libp2p.raft.cluster import Cluster, Node, wait_until_equal
 from tests.unit.raft_over_libp2p.raft.steps import three
@@ -85,6 +86,19 @@ async def test_follower_that_waits_gets_its_entries_at_once(autojump_clock, call
 
         assert len(far.fsm.applied) >= written
         assert trio.current_time() - began < 3 * ROUND_TRIP_S
+
+
+async def test_follower_of_an_earlier_release_gets_its_commit_at_once(
+    autojump_clock, monkeypatch
+) -> None:
+    async with three() as (cluster, leader, _), trio.open_nursery() as nursery:
+        monkeypatch.setattr(cluster.network, "serves", lambda _, r: type(r) is not ForwardRequest)
+        _, far = await begin_burst(cluster, leader)
+        for _ in range(3):
+            nursery.start_soon(write, leader, 100)
+            await trio.sleep(0.0007)
+
+        assert max(await write(far, 10)) < BURST_S / 4
 
 
 async def test_transfer_in_a_burst_waits_for_no_batch(autojump_clock) -> None:

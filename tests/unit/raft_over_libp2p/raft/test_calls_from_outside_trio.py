@@ -43,7 +43,7 @@ CALLS: dict[str, Callable[[Raft[bytes, int]], Any]] = {
     "open_snapshot": lambda raft: raft.open_snapshot(timeout_s=T),
     "outcome": lambda raft: raft.outcome(REQUEST, timeout_s=T),
     "propose": lambda raft: raft.propose(b"a"),
-    "propose_if": lambda raft: raft.propose_if(b"a", b"", timeout_s=T),
+    "propose_if": lambda raft: raft.propose_if(b"a", b"", timeout_s=T, apply_s=1),
     "read": lambda raft: raft.read(list),
     "read_index": lambda raft: raft.read_index(timeout_s=T),
     "remove_server": lambda raft: raft.remove_server(IDS[0], timeout_s=T),

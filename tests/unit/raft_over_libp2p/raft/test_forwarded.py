@@ -6,10 +6,11 @@ import pytest
 import trio
 
 from raft_over_libp2p.core.messages import ForwardRequest, ForwardResponse
-from raft_over_libp2p.errors import NotLeader, OutcomeUnknown, ProposalRefused
+from raft_over_libp2p.errors import DiskFull, NotLeader, OutcomeUnknown, ProposalRefused
 from raft_over_libp2p.types import LogPosition
 from tests.unit.raft_over_libp2p.raft.cluster import Node, running
 from tests.unit.raft_over_libp2p.raft.steps import record, three
+from tests.unit.raft_over_libp2p.raft.test_forwarding import lose_responses
 
 
 def responses_at(node: Node, monkeypatch: pytest.MonkeyPatch) -> list[ForwardResponse]:
@@ -111,7 +112,7 @@ async def test_leader_of_an_earlier_release_takes_operations_without_conditions(
 
         assert [0, 1] == [await follower.raft.propose(data) for data in (b"a", b"b")]
         with pytest.raises(NotLeader):
-            await follower.raft.propose_if(b"c", b"2", timeout_s=1)
+            await follower.raft.propose_if(b"c", b"2", timeout_s=1, apply_s=1)
 
         rejection, *later = responses
         assert (True, [ForwardResponse()] * 2) == (rejection.is_unsupported, later)
@@ -127,10 +128,12 @@ async def test_operation_is_appended_only_if_its_condition_holds(autojump_clock,
             nursery.start_soon(raft.propose, b"plain")
             await trio.sleep(0.0001)
             nursery.start_soon(raft.propose, b"plain")
-            nursery.start_soon(record, outcomes, lambda: raft.propose_if(b"x", b"0", timeout_s=1))
+            nursery.start_soon(
+                record, outcomes, lambda: raft.propose_if(b"x", b"0", timeout_s=1, apply_s=1)
+            )
 
-        assert [ProposalRefused if is_leader else NotLeader] == outcomes
-        assert 2 == await raft.propose_if(b"y", b"2", timeout_s=1)
+        assert [ProposalRefused] == outcomes
+        await raft.propose_if(b"y", b"2", timeout_s=1, apply_s=1)
         assert [b"plain", b"plain", b"y"] == leader.fsm.applied
 
 
@@ -145,4 +148,44 @@ async def test_leader_without_recent_contact_appends_no_conditional_operation(
         assert leader.raft.is_leader
 
         with pytest.raises(error):
-            await leader.raft.propose_if(b"a", b"0", timeout_s=0.1)
+            await leader.raft.propose_if(b"a", b"0", timeout_s=0.1, apply_s=1)
+
+
+@pytest.mark.parametrize("fault", ["lags", "has a full disk"])
+async def test_follower_that_cannot_apply_reports_the_commit(autojump_clock, fault: str) -> None:
+    async with three() as (_, leader, follower):
+        expect_count(leader)
+        driver, began = follower.raft._driver, trio.current_time()
+        driver.disk_writer.submit = lambda _write: None  # The disk hangs.
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(lambda: follower.raft.propose_if(b"a", b"0", timeout_s=9, apply_s=1))
+            await trio.sleep(0.5)
+            if fault == "has a full disk":
+                driver._on_storage_error(DiskFull("no room"))
+
+        assert ([b"a"], []) == (leader.fsm.applied, follower.fsm.applied)
+        assert trio.current_time() - began < 1.1
+
+
+async def test_refused_condition_after_a_lost_response_is_unknown_at_once(
+    autojump_clock, monkeypatch
+) -> None:
+    async with three() as (_, leader, follower):
+        expect_count(leader)
+        lose_responses(follower, monkeypatch, count=1)
+        began = trio.current_time()
+
+        with pytest.raises(OutcomeUnknown, match="an earlier copy"):
+            await follower.raft.propose_if(b"a", b"7", timeout_s=9, apply_s=1)
+
+        assert trio.current_time() - began < 0.1
+
+
+async def test_leader_with_a_large_backlog_checks_no_condition(autojump_clock) -> None:
+    async with three() as (_, leader, _), trio.open_nursery() as nursery:
+        leader.raft.judge_conditions_by(lambda *_: True)
+        nursery.start_soon(leader.raft.apply, bytes(300_000))
+        await trio.sleep(0.0001)
+
+        with pytest.raises(ProposalRefused, match="cannot tell"):
+            await leader.raft.propose_if(b"a", b"", timeout_s=1, apply_s=1)

@@ -14,7 +14,10 @@ from tests.unit.raft_over_libp2p.raft.cluster import running
 
 
 async def test_what_became_of_an_entry_that_a_snapshot_covers_is_unknown(autojump_clock) -> None:
-    proposals, proposal = PendingProposals(), Proposal((b"",), LogType.CONFIGURATION, b"")
+    proposals, proposal = (
+        PendingProposals(lambda *_: False),
+        Proposal((b"",), LogType.CONFIGURATION, b""),
+    )
 
     async with trio.open_nursery() as nursery:
 
@@ -35,7 +38,7 @@ async def test_what_became_of_an_entry_that_a_snapshot_covers_is_unknown(autojum
 
 
 async def test_each_proposal_times_out_at_its_own_deadline(autojump_clock) -> None:
-    proposals, ended = PendingProposals(), {}
+    proposals, ended = PendingProposals(lambda *_: False), {}
 
     async def propose(timeout_s: float) -> None:
         with pytest.raises(ProposalRefused, match="not proposed within"):

@@ -53,7 +53,7 @@ async def test_abandoned_forwards_in_the_batch_of_a_patient_one_count_towards_th
 
 
 async def test_cancelled_calls_leave_the_queues_of_a_driver_that_makes_no_turns() -> None:
-    proposals, reads = PendingProposals(), PendingReads()
+    proposals, reads = PendingProposals(lambda *_: False), PendingReads()
 
     with trio.move_on_after(0):
         await proposals.propose(Proposal((b"",), LogType.COMMAND, b""), lambda: None, timeout_s=9)
