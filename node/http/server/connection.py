@@ -137,6 +137,8 @@ class _Exchange:
             stalled = trio.current_time() + limits.STALLED_CLIENT_S
             await client.more(min(self.read_until, stalled), request.max_body_bytes)
         self._is_body_received = request.is_complete
+        if request.is_complete:
+            client.read_on()
         return {"type": "http.request", "body": body, "more_body": not request.is_complete}
 
     async def send(self, message: Message) -> None:
@@ -220,6 +222,11 @@ class ClientStream:
                 linger = struct.pack("ii", is_wanted, 0)
                 self._transport.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
         self._resets = is_wanted
+
+    def read_on(self) -> None:
+        """Resume reading after a large piece was taken. Otherwise nobody would see the client leave."""
+        if len(self.ahead) < _READ_BYTES:
+            self._wanted.unpark()
 
     async def more(self, until: float, body_bytes: float = 0) -> None:
         """Wait until the client sends more bytes or closes its side. Drop it at the time ``until``.

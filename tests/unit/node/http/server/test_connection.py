@@ -447,3 +447,27 @@ async def test_client_timeouts_do_not_limit_the_application(tmp_path: Path, auto
     async with connected(app, tmp_path) as stream:
         await stream.send_all(_GET)
         assert b"late" in await stream.receive_some()
+
+
+@pytest.mark.parametrize("size_bytes", [1000, 40_000, 1_000_000])
+async def test_hang_up_after_the_body_cancels_the_request(
+    tmp_path, autojump_clock, size_bytes: int
+) -> None:
+    ended = trio.Event()
+
+    async def app(scope, receive, _send) -> None:
+        async for _ in BodyStream(Request(scope, receive)):
+            pass
+        try:
+            await trio.sleep_forever()
+        finally:
+            ended.set()
+
+    async with connected(app, tmp_path) as stream:
+        head = b"POST /a HTTP/1.1\r\nContent-Length: %d\r\n%b\r\n" % (size_bytes, HOST)
+        await stream.send_all(head + bytes(size_bytes))
+        await trio.sleep(5)
+        await stream.aclose()
+        await trio.sleep(60)
+
+        assert ended.is_set()
