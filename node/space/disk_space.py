@@ -131,10 +131,12 @@ class DiskSpace:
                 and headroom.size_bytes != self._sampled_bytes
             ):
                 self._sample_at = trio.current_time() + _SAMPLE_S
-                self._sampled_bytes = headroom.size_bytes
+                size_bytes = headroom.size_bytes
                 headroom.slack_bytes = await trio.to_thread.run_sync(
                     slack_bytes, repository, abandon_on_cancel=True, limiter=self._one_thread
                 )
+                if headroom.slack_bytes:  # A sample that has failed is 0, and must be repeated.
+                    self._sampled_bytes = size_bytes
             pause_s = min(pause_s, headroom.watch_pause_s)
         if self._error:
             raise TaskFailed(self._error)

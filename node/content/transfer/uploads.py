@@ -152,8 +152,7 @@ class Uploads:
                         pin, amended, upload, is_local=is_local, timeout_s=timeout_s
                     )
                 else:
-                    async with _checking(upload):
-                        pin = await self._send(pin, upload, is_local=is_local, is_pinned=False)
+                    pin = await self._send(pin, upload, is_local=is_local, is_pinned=False)
                 results[pin.cid] = Stored(pin, self._holders_of(pin))
             except _FAILED as error:
                 failures.append((upload, error))
@@ -163,7 +162,9 @@ class Uploads:
             while unread and not (failures or _is_full(page)):
                 page.append(self._upload_of(unread.popleft(), source, is_only_root=len(roots) == 1))
                 try:
-                    await self._read(page[-1], is_local=is_local, is_imported=is_imported)
+                    await self._read(
+                        page[-1], is_local=is_local, checks_later=is_imported and is_pinned
+                    )
                 except _FAILED as error:
                     failures.append((page[-1], error))
             try:
@@ -198,7 +199,7 @@ class Uploads:
             raise cause
         raise error from cause
 
-    async def _read(self, upload: _Upload, *, is_local: bool, is_imported: bool) -> None:
+    async def _read(self, upload: _Upload, *, is_local: bool, checks_later: bool) -> None:
         """Do as ``UploadContent.read``. If this peer has a damaged pin of the blocks, heal that first."""
         content = upload.content
         is_only_copy = is_local or len(self._consensus.peers()) == 1
@@ -208,7 +209,7 @@ class Uploads:
             await content.read(verifies=verifies)
             # Even with ``offline``, a pin of Kubo searches the network for missing blocks. Imported content
             # hardly ever lacks one, so its check waits until sending may have made that check needless.
-            if not is_imported:
+            if not checks_later:
                 await content.check_complete()
 
         try:

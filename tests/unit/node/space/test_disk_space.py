@@ -143,15 +143,18 @@ async def test_check_tells_the_slack_to_a_managed_kubo(tmp_path) -> None:
 async def test_slack_is_sampled_again_only_after_the_repository_has_changed(
     tmp_path, mock_clock
 ) -> None:
-    (tmp_path / "blocks/AA").mkdir(parents=True)
     headroom = Headroom(is_enforced=True)
     space = DiskSpace(SimpleNamespace(database=None), [], (tmp_path, headroom))
-    await space._check()
-    (tmp_path / "blocks/AA/block.data").touch()
-    mock_clock.jump(60)
+    await space._check()  # This sample fails, because the folder of blocks is missing.
+    (tmp_path / "blocks/AA").mkdir(parents=True)
+    samples = []
 
-    await space._check()
-    assert 0 == headroom.slack_bytes
-    headroom.note_size(1, 10**9)
-    await space._check()
-    assert 0 < headroom.slack_bytes
+    for name in "abc":
+        (tmp_path / f"blocks/AA/{name}.data").touch()
+        if name == "c":
+            headroom.note_size(1, 10**9)
+        mock_clock.jump(60)
+        await space._check()
+        samples.append(headroom.slack_bytes)
+
+    assert 0 < samples[0] == samples[1] < samples[2]
