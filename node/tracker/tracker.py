@@ -116,6 +116,7 @@ class IPFSTracker:
         ipfs.sized.listen(self.sizes.note_size)
         share.changed.listen(self._follow)
         daemon.stopped.listen(owned.made.clear)
+        ipfs.gate.gathering = self._gathering
         self._opened = AsyncExitStack()
         self._start = Worker("tracker-start", self._prepare, errors=(), retry=STEADY_RETRY)
         self._tasks_in_sync = [*watch.tasks, *scheduler.tasks, *verifier.tasks, *healer.tasks]
@@ -124,8 +125,20 @@ class IPFSTracker:
         self.tasks = (self._start, *comparisons.tasks, *self._tasks_in_sync, *self.scrub.tasks)
         """The tracker's own tasks, which :meth:`run` runs."""
 
+    def _catch_up(self) -> None:
+        """Plan for the writes of the current pause (``gather_after``), so that a reader sees them."""
+        if self.owned_pins.histories.has_entered.is_set():  # A replayed log needs no plans.
+            self._share.catch_up()
+
+    def _gathering(self) -> list[bytes]:
+        self._catch_up()
+        return [
+            each.cid for each in self._scheduler.pin_batches.queue.in_memory() if not each.error
+        ]
+
     @property
     def failures(self) -> tuple[int, str]:
+        self._catch_up()
         count, error = self._operations.failures
         if not self.damage.damaged_count:
             return count, error
@@ -140,12 +153,12 @@ class IPFSTracker:
 
     @property
     def queue_length(self) -> int:
-        if self.owned_pins.histories.has_entered.is_set():  # A replayed log needs no plans.
-            self._share.catch_up()
+        self._catch_up()
         return self._scheduler.queue_length
 
     @property
     def pinning(self) -> Sequence[PinInfo]:
+        self._catch_up()
         running = sorted(self._scheduler.running, key=lambda operation: operation.since)
         return [self._statuses.info(o.cid, o.pin, o) for o in running if o.pin is not None]
 

@@ -125,7 +125,7 @@ class OwnedPins:
 
         The pin is then released like a moved one, when the holders have the content.
         """
-        self._pinset()  # A write that is noted after the pin would take it out of ``made``.
+        self._pinset()  # This catches up: a write that is noted after the pin would take it out of ``made``.
         try:
             await self.pin(pin.replace(pin_update=None, origins=()), progress, is_offline=True)
         finally:
@@ -135,7 +135,7 @@ class OwnedPins:
         self, pins: Sequence[Pin], stored: Callable[[bytes], None]
     ) -> None:
         """Pin small content like :meth:`pin_for_holders`, but in one call of :meth:`pin_present`."""
-        self._pinset()
+        self._pinset()  # This catches up: a write that is noted after a pin would take it out of ``made``.
         try:
             await self.pin_present(pins, stored)
         finally:
@@ -481,7 +481,7 @@ class OwnedPins:
                 self._holds.in_doubt_until[cid] = trio.current_time() + limits.UPLOAD_IN_DOUBT_S
             raise
         finally:
-            self._pinset()  # ``note_write`` must get the write of this upload while it runs.
+            self._pinset()  # This catches up, so ``note_write`` gets the upload's write while it runs.
             self._holds.running -= Counter([cid])
             if cid not in self._holds.running and cid not in self._holds.in_doubt_until:
                 with trio.CancelScope(shield=True), suppress(StorageError):

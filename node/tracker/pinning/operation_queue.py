@@ -236,6 +236,10 @@ class OperationQueue:
         """The number of waiting operations that are not parked."""
         return sum(map(len, self._lanes.values()))
 
+    def in_memory(self) -> list[Operation]:
+        """Return the waiting operations that are not parked. They are the newest ones."""
+        return [operation for lane in self._lanes.values() for operation in lane.values()]
+
     @property
     def has_idle_worker(self) -> bool:
         """Whether a worker would take a further operation at once."""

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from contextlib import asynccontextmanager
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -207,3 +209,28 @@ async def test_collection_asks_about_no_single_pin_of_a_healthy_cluster(cluster:
 
     with trio.fail_after(garbage_collection.SETTLE_S / 2):
         assert {first: None, second: None} == await collect(first)
+
+
+@scenario()
+async def test_collection_keeps_a_pin_that_follows_its_survey(cluster: Cluster) -> None:
+    member, _ = cluster.machines
+    earlier, file = File("earlier"), File("later")
+    paused = garbage_collection.GarbageCollection.pins_paused
+
+    @asynccontextmanager
+    async def pin_and_pause(self):
+        for each in (
+            earlier,
+            file,
+        ):  # The second pin waits for others, because it follows the first.
+            member.kubo.add_blocks(each.blocks)
+            await pin(member, each.cid, member)
+            await trio.sleep(0.05)
+        async with paused(self):
+            yield
+
+    with patch.object(garbage_collection.GarbageCollection, "pins_paused", pin_and_pause):
+        await member.request("POST /ipfs/gc?local=true")
+    await trio.sleep(3)
+
+    assert (True, True) == (file.is_on(member), file.cid in member.kubo.pins)

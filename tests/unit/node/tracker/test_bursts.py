@@ -52,6 +52,10 @@ async def test_readers_see_a_write_that_the_tracker_has_not_taken(tmp_path, auto
         assert 1 == peer.tracker.queue_length
         peer.consensus.pin(pin("d"))
         assert peer.tracker.hurry([cid("d")])
+        for name in ("failures", "pinning"):
+            peer.consensus.pin(pin(name))
+            getattr(peer.tracker, name)
+            assert cid(name) in peer.tracker._share.state
 
 
 async def test_pin_of_an_upload_stays_new_in_a_burst(tmp_path, autojump_clock) -> None:
@@ -134,3 +138,13 @@ async def test_only_raw_blocks_share_a_call_while_room_is_tight(tmp_path, autoju
 
         calls = {tuple(request.cids) for request in peer.ipfs.requests("pin/add")}
         assert {(cid("a"), cid("b")), (PIN.cid,)} == calls
+
+
+async def test_collection_sees_a_pin_that_waits_for_its_batch(tmp_path, autojump_clock) -> None:
+    async with running(tmp_path) as peer:
+        await _batches_of(peer)
+        await _write(peer, "a")
+
+        peer.consensus.pin(pin("b"))
+
+        assert [cid("b")] == peer.tracker._ipfs.gate.unfinished
