@@ -140,6 +140,7 @@ async def test_whole_group_takes_its_pins_back_while_the_leader_changes(cluster:
 async def test_member_that_returns_during_the_move_keeps_its_copy(cluster: Cluster) -> None:
     first, second, offsite = cluster.machines
     file = await stored(cluster, first, offsite)
+    pinned_at = offsite.pinned_at[file.cid]
     cluster.connect_kubos([])
     take_away(offsite)
     await until(lambda: second in holders(cluster, file))
@@ -150,7 +151,10 @@ async def test_member_that_returns_during_the_move_keeps_its_copy(cluster: Clust
         cluster.connect_kubos(cluster.machines)
         await second.request(f"POST /pins/{file.text}/recover")
 
-        await until(lambda: is_only_on(cluster, file, first, offsite))
+        # Either holder of the crowded group may leave: one that still checks its pin counts as no copy.
+        await until(lambda: any(is_only_on(cluster, file, m, offsite) for m in (first, second)))
+
+    assert pinned_at == offsite.pinned_at[file.cid]
 
 
 @pytest.mark.parametrize("obstacle", first_in_ci(1, ["drain", "drain in absence", "lost pin"]))

@@ -39,7 +39,7 @@ _EVENTS = {
     "cannot take the vote of a running voter",
 }
 _MORE_SEEDS = range(4, 114)
-_RICH_SEEDS = (4, 47, 67, 89, 112)
+_RICH_SEEDS = (12, 21, 22, 42, 44, 47, 85, 95)
 """Together they reached all events when they were chosen."""
 
 
