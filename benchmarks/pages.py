@@ -24,6 +24,7 @@ MANUAL_ROWS: Final = {
     "large-pinset": r"(?!status, errors only).*",  # Its ratio is to another step of Go.
     "commands": r"`pin add` with a folder, .*",
     "raft": r".*, commits/s",
+    "log-pin": r".*, pins/s",
     "http": r".*, pins/s",
     "failover": r".*",
 }
