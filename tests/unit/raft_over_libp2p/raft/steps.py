@@ -6,11 +6,13 @@ import json
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
+import pytest
+
 from raft_over_libp2p import (
     RaftError,
 )
 from raft_over_libp2p.config import RaftConfig
-from raft_over_libp2p.core.events import RequestReceived
+from raft_over_libp2p.core.events import CallFailed, RequestReceived, ResponseReceived
 from raft_over_libp2p.core.messages import (
     InstallSnapshotRequest,
 )
@@ -56,3 +58,14 @@ async def record(outcomes: list[object], call: Callable[[], Awaitable[object]]) 
         outcomes.append(await call())
     except RaftError as error:
         outcomes.append(type(error))
+
+
+def lose_responses(node: Node, monkeypatch: pytest.MonkeyPatch, *, count: int) -> None:
+    """Turn the next responses to forwarded operations into failed calls."""
+    forwarder = node.raft._driver._forwarder
+    handle, lost = forwarder.handle, iter(range(1, count + 1))
+
+    def lossy(event: ResponseReceived | CallFailed, now: float) -> None:
+        handle(CallFailed(event.call, "lost") if next(lost, 0) else event, now)
+
+    monkeypatch.setattr(forwarder, "handle", lossy)

@@ -9,8 +9,7 @@ from raft_over_libp2p.core.messages import ForwardRequest, ForwardResponse
 from raft_over_libp2p.errors import DiskFull, NotLeader, OutcomeUnknown, ProposalRefused
 from raft_over_libp2p.types import LogPosition
 from tests.unit.raft_over_libp2p.raft.cluster import Node, running
-from tests.unit.raft_over_libp2p.raft.steps import record, three
-from tests.unit.raft_over_libp2p.raft.test_forwarding import lose_responses
+from tests.unit.raft_over_libp2p.raft.steps import lose_responses, record, three
 
 
 def responses_at(node: Node, monkeypatch: pytest.MonkeyPatch) -> list[ForwardResponse]:

@@ -12,7 +12,7 @@ import trio.testing
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.config import RaftConfig
-from raft_over_libp2p.core.events import CallFailed, RequestReceived, ResponseReceived
+from raft_over_libp2p.core.events import RequestReceived
 from raft_over_libp2p.core.messages import ForwardRequest, ForwardResponse
 from raft_over_libp2p.errors import (
     ForwardingUnsupported,
@@ -27,8 +27,8 @@ from raft_over_libp2p.testing import memory_cluster
 from raft_over_libp2p.types import CallID, ServerID, Term
 from tests.support.long_cases import first_in_ci
 from tests.support.raft.counting import Add, AddCodec, Counters
-from tests.unit.raft_over_libp2p.raft.cluster import Node, running
-from tests.unit.raft_over_libp2p.raft.steps import three
+from tests.unit.raft_over_libp2p.raft.cluster import running
+from tests.unit.raft_over_libp2p.raft.steps import lose_responses, three
 
 
 async def test_operation_proposed_on_a_follower_is_applied_there_on_return(autojump_clock) -> None:
@@ -151,17 +151,6 @@ async def test_operation_that_the_next_leader_commits_is_not_sent_again(
             cluster.network.heal()
 
         assert [b"a"] == await follower.raft.read(lambda: follower.fsm.applied)
-
-
-def lose_responses(node: Node, monkeypatch: pytest.MonkeyPatch, *, count: int) -> None:
-    """Turn the next responses to forwarded operations into failed calls."""
-    forwarder = node.raft._driver._forwarder
-    handle, lost = forwarder.handle, iter(range(1, count + 1))
-
-    def lossy(event: ResponseReceived | CallFailed, now: float) -> None:
-        handle(CallFailed(event.call, "lost") if next(lost, 0) else event, now)
-
-    monkeypatch.setattr(forwarder, "handle", lossy)
 
 
 async def test_batch_that_is_sent_again_is_appended_once(
