@@ -427,6 +427,9 @@ class Machine:
         state = self._state
         if event.write <= state.writes.persisted_write:
             return  # reported already, or a write of an earlier machine
+        if voting.is_saving_vote_for_rival(state, state.id):
+            # The vote leaves only now. An earlier timeout would depose its candidate (rule 23).
+            state.last_contact = state.now
         state.writes.persisted(event.write, state.now)
         state.log.persisted(event.write)
         state.ready.send.extend(

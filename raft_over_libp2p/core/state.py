@@ -141,7 +141,7 @@ class State:
         self._alarmed: set[tuple[ServerID | None, str]] = set()
 
         self.last_contact = now
-        """Start of the election timeout: last contact with a leader, or last vote granted."""
+        """Start of the election timeout: last contact with a leader, or the write of a granted vote."""
         self.leader_contact: float | None = None
         """Last successful AppendEntries of a leader."""
         self.rounds_refused = 0

@@ -382,6 +382,24 @@ class TestRule23DiskStall:
         solo.persist()
         assert solo.answered("c", request).granted
 
+    def test_a_slow_vote_gives_its_candidate_a_whole_election_timeout(self) -> None:
+        solo = Solo("a", "b", "c")
+        request = RequestVoteRequest(
+            term=2, candidate="b", last_log_index=9, last_log_term=1, leadership_transfer=False
+        )
+        call = solo.ask("b", request)
+        solo.wait(3)
+        solo.time_out()
+        solo.wait(0.9)
+
+        solo.persist()
+        solo.wait(0.99)
+
+        assert solo.replies[call].granted
+        assert [] == solo.calls
+        solo.wait(2.1)
+        assert solo.take_calls(RequestPreVoteRequest)
+
     def test_there_is_no_campaign_while_a_write_is_overdue(self) -> None:
         solo = Solo("a", "b", "c")
         solo.ask("b", append(1, (1, 1), [entry(2, 1)]))
