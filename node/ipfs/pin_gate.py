@@ -31,6 +31,7 @@ from contextlib import (
     nullcontext,
 )
 from enum import Flag, auto
+from itertools import chain
 from typing import Final, Generic, TypeVar
 
 import trio
@@ -144,8 +145,8 @@ class PinGate:
         self.unpins = Notice[[]]()
         """Sent before and after this peer removes pins."""
         self.awaited_pins = AwaitedPins()
-        self.gathering: Callable[[], Sequence[bytes]] = tuple
-        """Returns the CIDs of the new pins that wait for their batch. The tracker sets this."""
+        self.planned: Callable[[], Sequence[bytes]] = tuple
+        """Returns the CIDs of the new pins, also before their call begins. The tracker sets this."""
         self._turn = trio.Semaphore(1)
         self._pins, self._uploads = _Lane[trio.CancelScope](), _Lane[object]()
         self._pushes, self._releases = _Lane[object](), _Lane[object]()
@@ -155,8 +156,8 @@ class PinGate:
 
     @property
     def unfinished(self) -> list[bytes]:
-        """The CIDs of the pins that run, are paused, or wait for their batch."""
-        return [cid for cids in (*self._unfinished.values(), self.gathering()) for cid in cids]
+        """The CIDs of the pins that run, are paused, or are planned."""
+        return list(dict.fromkeys(chain(*self._unfinished.values(), self.planned())))
 
     @property
     def open_for_s(self) -> float:

@@ -116,7 +116,7 @@ class IPFSTracker:
         ipfs.sized.listen(self.sizes.note_size)
         share.changed.listen(self._follow)
         daemon.stopped.listen(owned.made.clear)
-        ipfs.gate.gathering = self._gathering
+        ipfs.gate.planned = self._planned
         self._opened = AsyncExitStack()
         self._start = Worker("tracker-start", self._prepare, errors=(), retry=STEADY_RETRY)
         self._tasks_in_sync = [*watch.tasks, *scheduler.tasks, *verifier.tasks, *healer.tasks]
@@ -130,11 +130,9 @@ class IPFSTracker:
         if self.owned_pins.histories.has_entered.is_set():  # A replayed log needs no plans.
             self._share.catch_up()
 
-    def _gathering(self) -> list[bytes]:
+    def _planned(self) -> list[bytes]:
         self._catch_up()
-        return [
-            each.cid for each in self._scheduler.pin_batches.queue.in_memory() if not each.error
-        ]
+        return self._operations.hopeful_pins()
 
     @property
     def failures(self) -> tuple[int, str]:

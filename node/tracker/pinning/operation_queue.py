@@ -115,6 +115,11 @@ class Operations:
         """Return the operations that a worker or a batch has taken."""
         return [operation for operation in self._in_memory.values() if operation.is_taken]
 
+    def hopeful_pins(self) -> list[bytes]:
+        """Return the CIDs of the pins in memory that have no error, and do not wait for their root."""
+        operations = self._in_memory.values()
+        return [o.cid for o in operations if o.is_pin and not (o.error or o.lacks_root)]
+
     def parked_in(self, lane: str) -> int:
         """Return the number of operations in ``lane``."""
         return self._parked.get(lane, 0)
@@ -235,10 +240,6 @@ class OperationQueue:
     def in_memory_count(self) -> int:
         """The number of waiting operations that are not parked."""
         return sum(map(len, self._lanes.values()))
-
-    def in_memory(self) -> list[Operation]:
-        """Return the waiting operations that are not parked. They are the newest ones."""
-        return [operation for lane in self._lanes.values() for operation in lane.values()]
 
     @property
     def has_idle_worker(self) -> bool:

@@ -13,6 +13,7 @@ from node.content.upkeep import garbage_collection
 from node.ipfs.repo_info import REPO_GC, encode_garbage
 from node.rpc.methods import REPO_GC_LOCAL
 from node.rpc.wire import EMPTY_STRUCT
+from node.tracker.pinning.pin_batches import PinBatches
 from pinstate.cid import cid_text
 from tests.scenarios.content.steps import collect, stored
 from tests.simulation.content.cluster import Cluster
@@ -211,26 +212,38 @@ async def test_collection_asks_about_no_single_pin_of_a_healthy_cluster(cluster:
         assert {first: None, second: None} == await collect(first)
 
 
+@pytest.mark.parametrize("is_taken", [False, True], ids=["queued", "taken by its batch"])
 @scenario()
-async def test_collection_keeps_a_pin_that_follows_its_survey(cluster: Cluster) -> None:
+async def test_collection_keeps_pins_that_follow_its_survey(
+    cluster: Cluster, is_taken: bool
+) -> None:
     member, _ = cluster.machines
-    earlier, file = File("earlier"), File("later")
-    paused = garbage_collection.GarbageCollection.pins_paused
+    first, *files = (File(name) for name in "abc")
+    paused, absent_in = garbage_collection.GarbageCollection.pins_paused, PinBatches._absent_in
+    has_taken = trio.Event()
+
+    async def ask_slowly(self, batch):
+        has_taken.set()
+        await trio.sleep(0.03)
+        return await absent_in(self, batch)
 
     @asynccontextmanager
     async def pin_and_pause(self):
-        for each in (
-            earlier,
-            file,
-        ):  # The second pin waits for others, because it follows the first.
-            member.kubo.add_blocks(each.blocks)
-            await pin(member, each.cid, member)
-            await trio.sleep(0.05)
+        # The later pins wait for a batch, because they follow the first.
+        for file in (first, *files):
+            member.kubo.add_blocks(file.blocks)
+            await pin(member, file.cid, member)
+            await trio.sleep(0.05 if file is first else 0)
+        if is_taken:
+            await has_taken.wait()
         async with paused(self):
             yield
 
-    with patch.object(garbage_collection.GarbageCollection, "pins_paused", pin_and_pause):
+    with (
+        patch.object(garbage_collection.GarbageCollection, "pins_paused", pin_and_pause),
+        patch.object(PinBatches, "_absent_in", ask_slowly),
+    ):
         await member.request("POST /ipfs/gc?local=true")
     await trio.sleep(3)
 
-    assert (True, True) == (file.is_on(member), file.cid in member.kubo.pins)
+    assert [True] * 2 == [file.is_on(member) and file.cid in member.kubo.pins for file in files]
