@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import trio
 
 from raft_over_libp2p import Configuration, DecodingFSM, Suffrage, recover_cluster
@@ -96,6 +98,10 @@ def _could_lead_alone(server: Server) -> bool:
 def _recover_folder(server: Server, members: Configuration) -> tuple[tuple[int, ...], int]:
     """Return the recovered state and its term. The first attempt may crash, or be repeated."""
     rng, files = server.cluster.rng, server.files
+    # Both sides greet each other before each vote, so a shorter timeout can end every round (rule 26).
+    needed_s = 4 * 2 * server.cluster.profile.delay_s
+    if server.config.election_timeout_s < needed_s:
+        server.config = replace(server.config, election_timeout_s=needed_s)
     if rng.random() < 0.4:
         changes, images = iter(range(rng.randint(1, 60), -99999, -1)), []
         files.after_change = lambda: next(changes) or images.append(files.crash(rng))
