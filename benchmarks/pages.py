@@ -36,6 +36,10 @@ HEADLINES: Final = {
     "Pin requests per second, one client at a follower": ("http", "follower, 1 connection, pins/s"),
     "Seconds to pin 1000 CIDs, 32 clients": ("until-held", "1000 pins, 32 clients, s"),
     "Seconds to upload 50 small files, one by one": ("until-held", "50 uploads, 1 client, s"),
+    "The same, if the client waits for two copies": (
+        "until-held",
+        "50 uploads, each until two copies, s",
+    ),
     "CPU seconds of the command `pin add`": ("commands", "`pin add` with a folder, processor s"),
     "Seconds to join a cluster of a million pins": ("large-pinset", "a new peer answers by CID, s"),
     "Peak memory of a peer with a million pins, MB": (
