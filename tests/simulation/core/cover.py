@@ -35,6 +35,7 @@ COVER = (
     568,
     616,
     666,
+    670,
     695,
     722,
     740,
@@ -44,7 +45,7 @@ COVER = (
     838,
     894,
 )
-"""The output of ``python -m tests.simulation.core --seeds 0-999 --cover``."""
+"""``python -m tests.simulation.core --seeds 0-999 --cover`` finds such seeds."""
 
 
 def find_cover(reached: Mapping[int, Counter[str]]) -> list[int]:
