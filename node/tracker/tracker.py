@@ -126,7 +126,7 @@ class IPFSTracker:
         """The tracker's own tasks, which :meth:`run` runs."""
 
     def _catch_up(self) -> None:
-        """Plan for the writes of the current pause (``gather_after``), so that a reader sees them."""
+        """Queue the operations for all applied writes now. In a burst, the tracker takes them late."""
         if self.owned_pins.histories.has_entered.is_set():  # A replayed log needs no plans.
             self._share.catch_up()
 

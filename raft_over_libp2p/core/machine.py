@@ -428,7 +428,8 @@ class Machine:
         if event.write <= state.writes.persisted_write:
             return  # reported already, or a write of an earlier machine
         if voting.is_saving_vote_for_rival(state, state.id):
-            # The vote leaves only now. An earlier timeout would depose its candidate (rule 23).
+            # The candidate gets the vote only after this write. So restart the election timeout,
+            # or this server could campaign against the leader that it has just elected (rule 23).
             state.last_contact = state.now
         state.writes.persisted(event.write, state.now)
         state.log.persisted(event.write)

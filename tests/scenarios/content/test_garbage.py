@@ -229,7 +229,7 @@ async def test_collection_keeps_pins_that_follow_its_survey(
 
     @asynccontextmanager
     async def pin_and_pause(self):
-        # The later pins wait for a batch, because they follow the first.
+        # The first pin starts at once. The next two arrive soon after it, so they wait for a batch.
         for file in (first, *files):
             member.kubo.add_blocks(file.blocks)
             await pin(member, file.cid, member)
