@@ -3,8 +3,8 @@
 A write passes through the event loop dozens of times. A scan that only lets other tasks run between its
 pages adds one page to each of these passes, and so takes nearly all of the time. Invariants:
 
-1. While writes arrive, a scan works for at most an eighth of the time, plus the time of one write.
-2. A scan rests at most once for each write. So it runs at full speed in an idle cluster.
+1. While writes follow each other closely, a scan works for at most an eighth of the time, plus the time of one write.
+2. A scan rests at most ``REST_PER_WRITE_S`` for each write. So a few writes a second slow it only a little.
 """
 
 from __future__ import annotations
@@ -14,6 +14,8 @@ from typing import Final, Protocol
 import trio
 
 REST_FACTOR: Final = 7
+REST_PER_WRITE_S: Final = 0.025
+"""A client that waits for each answer can finish its next write in this time, which earns the next rest."""
 MAX_REST_S: Final = 0.2
 """A page that took long has mostly waited, for example for a disk or for the reader of a list."""
 
@@ -36,12 +38,13 @@ class Pace:
         await trio.lowlevel.checkpoint()  # The scan's other tasks end their pages first.
         now, index = trio.current_time(), self._raft.applied_index
         if index != self._index and now >= self._working_from:
-            self._index = index
-            self._working_from = now + min(REST_FACTOR * (now - self._working_from), MAX_REST_S)
+            writes, self._index = index - self._index, index
+            earned_s = min(REST_FACTOR * (now - self._working_from), writes * REST_PER_WRITE_S)
+            self._working_from = now + min(earned_s, MAX_REST_S)
         if now < self._working_from:
             await trio.sleep_until(self._working_from)
 
     def work_s(self, took_s: float) -> float:
         """Estimate the work in a paced scan that took ``took_s``. It may have run on another member."""
         writes = self._raft.applied_index - self._first_index
-        return max(took_s / (1 + REST_FACTOR), took_s - writes * MAX_REST_S)
+        return max(took_s / (1 + REST_FACTOR), took_s - writes * REST_PER_WRITE_S)
