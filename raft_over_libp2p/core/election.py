@@ -38,6 +38,7 @@ def may_campaign(state: State) -> bool:
     after appending its own removal may hold the only log that can win (rule 10). It must not
     campaign while its disk does not answer (rule 23) or is full (rule 9), nor with a state that
     was never committed (rule 11). While it decodes a snapshot, it could apply no write as leader.
+    While it hands its leadership over, a campaign would depose the successor (rule 21).
     """
     return (
         state.membership.is_voter(state.id)
@@ -48,6 +49,7 @@ def may_campaign(state: State) -> bool:
         and not state.is_restoring
         and not state.is_write_overdue
         and not is_saving_vote_for_rival(state, state.id)
+        and state.transfer is None
     )
 
 

@@ -233,7 +233,6 @@ class Machine:
         """Lead the current term, in which this server's vote is durable."""
         state = self._state
         self._candidate = None
-        state.end_transfer("this server leads again")
         state.calls.clear()
         state.leader = state.term_leader = state.id
         self._set_role(Role.LEADER)

@@ -186,6 +186,20 @@ class TestRule21:
         solo.wait(1.1)
         assert ended(solo) == [TransferEnded(B, "b did not take over within 1.0 s")]
 
+    def test_the_former_leader_does_not_campaign_against_a_slow_target(self) -> None:
+        solo, _ = sent()
+        solo.machine._state.transfer.deadline += 5  # Slow disks extend a transfer like this.
+        answer = AppendEntriesResponse(term=Term(3), last_log=Index(2), success=False)
+        solo.respond(solo.heartbeats("b")[0], answer)
+        solo.persist()
+
+        roles = []
+        for _ in range(90):
+            solo.wait(0.1)
+            roles.append(solo.status.role)
+
+        assert ({Role.FOLLOWER}, Role.CANDIDATE) == (set(roles[:55]), roles[-1])
+
     def test_a_target_that_refuses_ends_it_at_once(self) -> None:
         solo, call = sent()
         solo.respond(call, ErrorResponse(error="this server may not campaign now"))
