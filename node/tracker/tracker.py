@@ -132,7 +132,7 @@ class IPFSTracker:
 
     def _planned(self) -> list[bytes]:
         self._catch_up()
-        return self._operations.hopeful_pins()
+        return self._operations.pending_pins()
 
     @property
     def failures(self) -> tuple[int, str]:

@@ -115,8 +115,11 @@ class Operations:
         """Return the operations that a worker or a batch has taken."""
         return [operation for operation in self._in_memory.values() if operation.is_taken]
 
-    def hopeful_pins(self) -> list[bytes]:
-        """Return the CIDs of the pins in memory that have no error, and do not wait for their root."""
+    def pending_pins(self) -> list[bytes]:
+        """Return the CIDs of the pins that have no error, and do not wait for their root.
+
+        Parked pins are left out, so the list has only the newest ``QUEUE_MEMORY_PINS`` of each queue.
+        """
         operations = self._in_memory.values()
         return [o.cid for o in operations if o.is_pin and not (o.error or o.lacks_root)]
 
