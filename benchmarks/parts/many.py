@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from functools import partial
+from time import monotonic, sleep
 from typing import Final
 
-from benchmarks.content_cluster import content_cluster
+from benchmarks.content_cluster import ContentCluster, content_cluster
 from benchmarks.daemon_cluster import CLUSTERS, GoDaemons
 from benchmarks.loads import IDLE_LOADS, Load, Loads
 from benchmarks.plan import Part, Plan
@@ -17,6 +18,18 @@ _LOADS: Final = {
     "serial": Load("{} pins, 1 client", 200, _of_go(1.5), partial(Loads.pins, clients=1)),
     "status": Load("{} statuses, 1 client", 100, _of_go(2.5), Loads.statuses),
 }
+_QUIET_S: Final = 6.0
+"""This is longer than a member's rest between two reads of new copies."""
+
+
+def _wait_for_sizes(cluster: ContentCluster) -> None:
+    """Wait while the members read their new copies. After ``patience_s``, those reads count as idle work."""
+    deadline = monotonic() + cluster.daemons.patience_s
+    while monotonic() < deadline:
+        before = cluster.calls_to_kubo()
+        sleep(_QUIET_S)
+        if cluster.calls_to_kubo() - before < _MEMBERS * _QUIET_S:
+            return
 
 
 def _measure(plan: Plan, results: Results) -> None:
@@ -28,6 +41,7 @@ def _measure(plan: Plan, results: Results) -> None:
             for key in filter(plan.has_step, _LOADS):
                 loads.measure(_LOADS[key])
             if plan.has_step("idle"):
+                _wait_for_sizes(cluster)
                 loads.measure_idle(IDLE_LOADS * plan.seconds, None, None)
 
 
