@@ -3,7 +3,7 @@
 A write passes through the event loop dozens of times. A scan that only lets other tasks run between its
 pages adds one page to each of these passes, and so takes nearly all of the time. Invariants:
 
-1. While writes follow each other closely, a scan works for at most an eighth of the time, plus the time of one write.
+1. In a stream of writes, a scan works for at most an eighth of the time, plus the time of one write.
 2. A scan rests at most ``REST_PER_WRITE_S`` for each write. So a few writes a second slow it only a little.
 """
 
