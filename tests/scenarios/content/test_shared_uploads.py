@@ -85,6 +85,20 @@ async def test_lost_block_fails_only_its_own_upload(cluster: Cluster, loses_root
 
 
 @scenario()
+async def test_upload_without_a_pin_sends_nothing_if_a_block_is_lost(cluster: Cluster) -> None:
+    (taker, holder), file = cluster.machines, File("large")
+    *_, lost = file.leaves
+
+    before_commands(taker, lambda *_: taker.kubo.blocks.pop(lost, None))
+    # With these limits, the file counts as large, so its first read ends before the lost block.
+    with patch.multiple("node.blocks.upload_content", BATCH_BLOCKS=1, SMALL_BLOCKS=1):
+        reply = await taker.request(f"{ADD}&{EVERYWHERE}&no-pin=true", body_of(file))
+
+    assert b"blocks of the upload are missing" in reply.body
+    assert not holder.kubo.blocks
+
+
+@scenario()
 async def test_request_that_is_stored_in_part_has_an_unknown_outcome(cluster: Cluster) -> None:
     taker, _ = cluster.machines
     files = files_of(4)
