@@ -10,7 +10,6 @@ Invariants of :func:`apply_chosen`
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Sequence
 from typing import Any
 
@@ -49,18 +48,21 @@ async def apply_chosen(
 async def propose_if(
     driver: Driver, data: tuple[bytes], condition: bytes, timeout_s: float, apply_s: float
 ) -> None:
-    """Commit ``data`` the quick way of ``raft.conditions``."""
+    """Commit ``data`` as ``raft.conditions`` describes. Then wait up to ``apply_s`` until it is applied."""
     proposal = Proposal(data, LogType.COMMAND, b"", is_for_any_leader=True)
+    is_committed = False
     with trio.CancelScope() as applying:
 
         def on_commit() -> None:
+            nonlocal is_committed
+            is_committed = True
             applying.relative_deadline = apply_s
 
         proposal.condition, proposal.on_commit = condition, on_commit
         try:
             await driver.propose(proposal, timeout_s)
         except OutcomeUnknown:
-            if applying.deadline == math.inf:  # Otherwise the leader has reported the commit.
+            if not is_committed:
                 raise
 
 
