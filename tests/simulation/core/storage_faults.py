@@ -99,7 +99,7 @@ STORAGE_FAULTS = (
         "recovery:load_initial_state",
         "if not _follows(log, snapshot):",
         "if False:",
-        first_seed=48,
+        first_seed=282,
         within_seeds=5,
     ),
 )
