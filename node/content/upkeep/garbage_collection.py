@@ -51,7 +51,7 @@ from node.rpc.iteration import closing
 from node.rpc.limits import MAX_LISTED_GARBAGE
 from node.rpc.streaming import StreamingMethod
 from node.space.collection_rules import Facts, Obstacle, Reason, Risk, obstacle_to, risk_of
-from node.tracker.interface import PinInfo, TrackerStatus
+from node.tracker.interface import PinInfo, TellsStatuses, TrackerStatus
 from node.tracker.verification import Finding
 from node.work.backoff import Backoff
 from node.work.batches import batched
@@ -81,6 +81,9 @@ GO_COMMIT_S: Final = 30.0
 VERIFIED_GAP_S: Final = 60.0
 """The verification of a large copy outlasts an attempt to collect. So it counts for the following attempts,
 until this peer has collected, or has not asked for this time."""
+GAP_S: Final = 5.0
+"""How long a member looks for a moment in which none of its unfinished pins has blocks."""
+_GAP_POLL_S: Final = 0.01
 _BATCH_PINS: Final = 32
 _PAUSES: Final = Backoff(0.1, 2.0)
 
@@ -422,20 +425,30 @@ class GarbageCollection:
         """Pause this peer's pins and uploads during the block, which may remove any unpinned block.
 
         The retry of a failed pin is no obstacle. Otherwise one incomplete pin could keep a disk full.
+        Other unfinished pins may end first, so that a stream of quick pins does not prevent all collections.
 
         Raises:
             DaemonBusy: the gate does not close, or the daemon has the root block of a paused pin.
 
         """
-        async with self._ipfs.gate.closed(waits_for_uploads=True):
-            if paused := self._ipfs.gate.unfinished:
-                failed = {info.cid for info in self._trackers.own_tracker.pinning if info.error}
-                begun = await self._present_among([cid for cid in paused if cid not in failed])
-                if obstacle := obstacle_to(Facts(begun=begun)):
-                    raise DaemonBusy(
-                        f"{obstacle.text}; try again when that pin is stored, has failed or is removed"
-                    )
-            yield
+        gate, tracker, until = self._ipfs.gate, self._trackers.own_tracker, math.inf
+        while True:
+            async with gate.closed(waits_for_uploads=True):
+                failed = {info.cid for info in tracker.pinning if info.error}
+                begun = await self._present_among([c for c in gate.unfinished if c not in failed])
+                if not (obstacle := obstacle_to(Facts(begun=begun))):
+                    yield
+                    return
+            until = min(until, trio.current_time() + GAP_S)
+            with trio.move_on_at(until):
+                while not set(begun).isdisjoint(gate.unfinished):
+                    if isinstance(tracker, TellsStatuses):
+                        tracker.hurry(begun[:_BATCH_PINS])
+                    await trio.sleep(_GAP_POLL_S)
+            if trio.current_time() >= until:
+                raise DaemonBusy(
+                    f"{obstacle.text}; try again when that pin is stored, has failed or is removed"
+                )
 
     async def _present_among(self, cids: list[bytes]) -> list[bytes]:
         absent = await self._ipfs.absent_among(cids)

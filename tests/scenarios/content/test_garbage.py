@@ -247,3 +247,29 @@ async def test_collection_keeps_pins_that_follow_its_survey(
     await trio.sleep(3)
 
     assert [True] * 2 == [file.is_on(member) and file.cid in member.kubo.pins for file in files]
+
+
+@scenario()
+async def test_collection_finds_a_gap_in_a_stream_of_pins(cluster: Cluster) -> None:
+    member, _ = cluster.machines
+    garbage, files = File("garbage"), [File(str(number)) for number in range(200)]
+    member.kubo.add_blocks(garbage.blocks)
+    pinned = []
+
+    async def stream() -> None:
+        for file in files:
+            member.kubo.add_blocks(file.blocks)
+            await pin(member, file.cid, member)
+            pinned.append(file)
+            await trio.sleep(0.07)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(stream)
+        await trio.sleep(1)
+        [result] = (await member.request("POST /ipfs/gc?local=true")).objects
+        assert len(pinned) < len(files)
+        nursery.cancel_scope.cancel()
+    await trio.sleep(3)
+
+    assert garbage.cid not in member.kubo.blocks, result
+    assert all(file.is_on(member) for file in pinned)
