@@ -24,6 +24,11 @@ class RoomRequests:
         self.collecting = Notice[[]]()
         self.collected = Notice[[int]]()
         """Sent with the bytes that a collection of a managed Kubo has kept."""
+        self.collection_count = 0
+        self.collected.listen(self._count_collection)
+
+    def _count_collection(self, _kept_bytes: int) -> None:
+        self.collection_count += 1
 
     def ask(self, missing_bytes: int) -> bool:
         """Note that the caller lacks ``missing_bytes`` now, and tell whether a collection is on its way.

@@ -25,10 +25,14 @@ from node.rpc.asking import ask_all
 from node.rpc.client import RpcClient
 from node.rpc.errors import causes_of, reason_of
 from node.rpc.peer_report import MAX_BYTES
+from node.space.room_needs import NEW_ROOM_S
 from pinstate.pin import Pin
 
 _NEW_ROOM_S: Final = 5.0
 """How long an upload waits for the metrics to show the room that a garbage collection has made."""
+_AWAITED_COLLECTIONS: Final = 2
+"""An import waits for at most this many collections, because other uploads may leave garbage all the time.
+The first one may precede the unpin of content that was just removed."""
 _PAUSE_S: Final = 0.25
 
 _log = logging.getLogger(__name__)
@@ -80,8 +84,9 @@ class UploadRoom:
         other holders leave such garbage, which would otherwise grow to the floor.
         """
         ipfs = self._ipfs
+        last_count = ipfs.room_requests.collection_count + _AWAITED_COLLECTIONS
         with trio.move_on_after(ipfs.gate.upload_wait_s):
-            while True:
+            while ipfs.room_requests.collection_count < last_count:
                 for_floor = size_bytes - ipfs.headroom.above_floor_bytes
                 for_limit = -ipfs.headroom.push_bytes(has_begun=True)
                 if not any(
@@ -89,6 +94,7 @@ class UploadRoom:
                 ):
                     return
                 await trio.sleep(_PAUSE_S)
+            await trio.sleep(NEW_ROOM_S)
 
     @asynccontextmanager
     async def uploading(self) -> AsyncIterator[None]:

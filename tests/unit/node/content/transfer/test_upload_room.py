@@ -81,6 +81,24 @@ async def test_import_waits_only_while_a_collection_can_make_its_room(autojump_c
     assert 3 == trio.current_time()
 
 
+async def test_import_waits_for_at_most_two_collections(autojump_clock) -> None:
+    cluster = Cluster()
+    requests = cluster.ipfs.room_requests
+    requests.offered_bytes = 10**9
+
+    async def collect() -> None:
+        while True:
+            await trio.sleep(60)
+            requests.collected.send(0)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(collect)
+        await cluster.room.make_room(1500)
+        nursery.cancel_scope.cancel()
+
+    assert 120 < trio.current_time() < 125
+
+
 async def test_upload_that_the_floor_ends_names_this_member(autojump_clock) -> None:
     cluster = Cluster(above_floor=0)
 
