@@ -495,8 +495,8 @@ FAULTS = (
             _fault(
                 "no refusal",
                 "content.upkeep.garbage_collection:GarbageCollection.pins_paused",
-                "self._ipfs.gate.unfinished",
-                "[]",
+                "c in gate.unfinished",
+                "c in []",
             ),
         ),
     ),
