@@ -46,6 +46,7 @@ from node.ipfs.disk import Disk
 from node.ipfs.headroom import Headroom
 from node.ipfs.pin_gate import PinGate
 from node.ipfs.repo_info import PeerGarbage
+from node.ipfs.room_requests import RoomRequests
 from node.kubo.health import Health
 from node.monitoring.events import Events
 from node.monitoring.overview import Overview
@@ -460,6 +461,7 @@ class FakeIPFS:
     disk: Disk = field(default_factory=lambda: Disk(Health()))
     activity: Activity = field(default_factory=Activity)
     headroom: Headroom = field(default_factory=lambda: Headroom(is_enforced=False))
+    room_requests: RoomRequests = field(default_factory=RoomRequests)
     gate: PinGate = field(default_factory=lambda: PinGate(trio.lowlevel.checkpoint, 1))
     resolved: dict[str, bytes] = field(default_factory=dict)
     uploads: list[tuple[bytes, str, Mapping[str, str]]] = field(default_factory=list)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass, field
 
@@ -104,6 +104,7 @@ class Holder:
 class Cluster(FakeIPFS):
     """Stands in for the IPFS daemon, owned_pins, tracker, RPC client and directory."""
 
+    pinning = ()
     is_configured = True
     is_store = False
 
@@ -164,6 +165,9 @@ class Cluster(FakeIPFS):
         for number in range(self.block_count):
             yield raw_sha256_cid(b"%d" % number), b"%d" % number
         await self.check_complete(root)
+
+    async def absent_among(self, _cids: Sequence[bytes]) -> set[bytes]:
+        return set()
 
     async def get_block(self, _cid: bytes) -> bytes:
         return b"\x0a\x02\x08\x01"  # a small folder

@@ -81,7 +81,8 @@ class _CollectionWithoutPins(GarbageCollection):
 
 def _streams(content: FakeContent) -> dict[str, object]:
     consensus = SimpleNamespace(peer_id=PeerID.parse(content.descriptions[0].id))
-    collection = _CollectionWithoutPins(consensus, content, None, content, None, None)
+    trackers = SimpleNamespace(own_tracker=SimpleNamespace(pinning=()))
+    collection = _CollectionWithoutPins(consensus, content, None, content, None, trackers)
     return content.services().streams() | collection.streams()
 
 
