@@ -11,7 +11,7 @@ from tests.simulation.core.faults import Fault, fault_of
 from tests.simulation.core.seeds import Outcome, run_seed
 from tests.simulation.core.world import World
 
-SEEDS = (40, 41, 43, 58, 137)
+SEEDS = (40, 41, 43, 58, 137, 28)
 """Quick seeds with several such snapshots. In the last one, the disk is full during a decoding."""
 FAULTS = (
     fault_of("it campaigns", "election:may_campaign", "and not state.is_restoring", ""),
