@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 
 from libp2p.abc import IHost
 from libp2p.peer.id import ID
@@ -69,7 +70,7 @@ class PlainHost:
             raise DialFailed(str(error)) from error
         finally:
             if not is_remembered:
-                self._peerstore.clear_addrs(peer_id)
+                self._forget_addresses(peer_id)
                 self._peerstore.add_addrs(peer_id, known, PERMANENT_ADDR_TTL)
 
     async def check_address(self, peer: PeerID, address: Multiaddr, *, timeout_s: float) -> None:
@@ -89,9 +90,13 @@ class PlainHost:
         except PeerStoreError:
             return []
 
+    def _forget_addresses(self, peer_id: ID) -> None:
+        with suppress(PeerStoreError):  # py-libp2p clears expired addresses, too, but then raises.
+            self._peerstore.clear_addrs(peer_id)
+
     def set_addresses(self, peer: PeerID, addresses: Sequence[Multiaddr]) -> None:
         """Replace the addresses of ``peer``; without addresses, forget also those it announced."""
         peer_id = ID.from_base58(str(peer))
         self.book.set(peer_id, addresses)
         if not addresses:
-            self._peerstore.clear_addrs(peer_id)
+            self._forget_addresses(peer_id)

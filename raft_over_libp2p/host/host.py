@@ -20,6 +20,7 @@ from libp2p.identity.identify_push.identify_push import push_identify_to_peers
 from libp2p.network.config import ConnectionConfig, RetryConfig
 from libp2p.network.swarm import Swarm
 from libp2p.peer.id import ID
+from libp2p.peer.peerstore import PeerStoreError
 from libp2p.security.noise.transport import PROTOCOL_ID as NOISE_PROTOCOL
 from libp2p.security.tls.transport import PROTOCOL_ID as TLS_PROTOCOL
 from multiaddr import Multiaddr
@@ -249,7 +250,8 @@ class PeerSwarm:
         peer_id = ID.from_base58(str(peer))
         self.book.set(peer_id, addresses)
         if not addresses:
-            self.host.get_peerstore().clear_addrs(peer_id)
+            with suppress(PeerStoreError):  # py-libp2p clears expired addresses, too, but then raises.
+                self.host.get_peerstore().clear_addrs(peer_id)
 
     async def connect(
         self,
