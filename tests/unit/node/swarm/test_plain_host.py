@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
+from libp2p.peer.peerstore import create_signed_peer_record
 from multiaddr import Multiaddr
 
 from node.consensus import Consensus
@@ -64,3 +65,18 @@ async def test_failed_check_of_a_new_address_keeps_the_known_ones() -> None:
             await plain.check_address(two.peer_id, new, timeout_s=1)
 
         assert [known] == peerstore.addrs(peer)
+
+
+@pytest.mark.parametrize("is_plain", [True, False])
+async def test_a_peer_whose_announced_addresses_have_expired_is_forgotten(is_plain: bool) -> None:
+    async with two_swarms() as (one, two):
+        peerstore, peer = one.host.get_peerstore(), two.host.get_id()
+        peerstore.consume_peer_record(
+            create_signed_peer_record(peer, list(two.listen_addrs), two.host.get_private_key()),
+            7200,
+        )
+        peerstore.peer_data_map[peer].last_identified -= 7300
+
+        (PlainHost(one.host) if is_plain else one).set_addresses(two.peer_id, [])
+
+        assert [] == peerstore.peer_data_map[peer].get_addrs()
