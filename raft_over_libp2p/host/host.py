@@ -250,7 +250,8 @@ class PeerSwarm:
         peer_id = ID.from_base58(str(peer))
         self.book.set(peer_id, addresses)
         if not addresses:
-            with suppress(PeerStoreError):  # py-libp2p clears expired addresses, too, but then raises.
+            # py-libp2p clears expired addresses, too, but then raises.
+            with suppress(PeerStoreError):
                 self.host.get_peerstore().clear_addrs(peer_id)
 
     async def connect(
