@@ -19,7 +19,7 @@ _LOADS: Final = {
     "status": Load("{} statuses, 1 client", 100, _of_go(2.5), Loads.statuses),
 }
 _QUIET_S: Final = 6.0
-"""This is longer than a member's rest between two reads of new copies."""
+"""A member rests up to 5 s while it reads new copies, so a shorter silence would not show their end."""
 
 
 def _wait_for_sizes(cluster: ContentCluster) -> None:

@@ -425,7 +425,8 @@ class GarbageCollection:
         """Pause this peer's pins and uploads during the block, which may remove any unpinned block.
 
         The retry of a failed pin is no obstacle. Otherwise one incomplete pin could keep a disk full.
-        Other unfinished pins may end first, so that a stream of quick pins does not prevent all collections.
+        If another pin is in the way, this resumes the pins and tries again, for up to ``GAP_S``. Otherwise
+        a steady stream of pins would prevent every collection.
 
         Raises:
             DaemonBusy: the gate does not close, or the daemon has the root block of a paused pin.

@@ -116,7 +116,7 @@ class Operations:
         return [operation for operation in self._in_memory.values() if operation.is_taken]
 
     def pending_pins(self) -> list[bytes]:
-        """Return the CIDs of the pins that have no error, and do not wait for their root.
+        """Return the CIDs of the queued and running pins, except failed ones and those without a root block.
 
         Parked pins are left out, so the list has only the newest ``QUEUE_MEMORY_PINS`` of each queue.
         """

@@ -83,7 +83,7 @@ class History:
         self._journal.check(is_there, "done is true", f"{value} is not write number {position}")
 
     def promised(self, value: int) -> None:
-        """Record that ``propose_if`` has reported ``value`` as committed. No server need have applied it yet."""
+        """Record that ``propose_if`` has reported ``value`` as committed. It may still be unapplied."""
         place = self.conditions[value]
         self._promised[place] = value
         if place < len(self.order):
