@@ -31,7 +31,9 @@ async def test_scan_rests_only_after_a_write(autojump_clock, writes_by_page, res
         await pace.rest()
 
     assert pytest.approx(1 + rested_s) == trio.current_time()
-    assert pace.work_s(trio.current_time()) <= 1 + 1e-9
+    # The estimate takes each write for a rest of its own, so it is too low after one large batch.
+    least_s = 1 / (1 + REST_FACTOR) if 64 in writes_by_page.values() else 1 - MAX_REST_S
+    assert least_s <= pace.work_s(trio.current_time()) <= 1 + 1e-9
 
 
 @pytest.mark.parametrize(
