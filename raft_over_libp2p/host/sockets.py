@@ -1,4 +1,4 @@
-"""Reads and writes trio's sockets with few calls, and keeps their unsent data short."""
+"""Sends to trio's sockets without a task switch, and keeps their unsent data short."""
 
 from __future__ import annotations
 
@@ -28,23 +28,6 @@ def send_nowait(stream: trio.SocketStream, data: bytes) -> bytes:
         return data[os.write(stream.socket.fileno(), data) :]
     except OSError:
         return data
-
-
-async def receive_some(stream: trio.abc.ReceiveStream, max_bytes: int) -> bytes:
-    """Do as ``stream.receive_some``, but wait first. trio first tries a read, which nearly always fails."""
-    if not isinstance(stream, trio.SocketStream):
-        return bytes(await stream.receive_some(max_bytes))
-    # A closed socket has the number -1, and another file may have its old one.
-    while (number := stream.socket.fileno()) >= 0:
-        await trio.lowlevel.wait_readable(number)
-        try:
-            if stream.socket.fileno() == number:
-                return os.read(number, max_bytes)
-        except BlockingIOError:
-            continue
-        except OSError as error:
-            raise trio.BrokenResourceError(f"socket connection broken: {error}") from error
-    raise trio.ClosedResourceError("this socket was already closed")
 
 
 def flight_of(stream: trio.SocketStream) -> Flight | None:

@@ -131,7 +131,7 @@ class TCPConnection(ReadWriteCloser):
         if n == 0:
             return b""
         try:
-            return await sockets.receive_some(self._stream, min(n or _READ_BYTES, _READ_BYTES))
+            return bytes(await self._stream.receive_some(min(n or _READ_BYTES, _READ_BYTES)))
         except trio.ClosedResourceError:
             return b""
         except trio.BrokenResourceError as error:

@@ -15,9 +15,6 @@ from Crypto.Cipher import Salsa20
 KEY_BYTES: Final = 32
 NONCE_BYTES: Final = 24
 
-_SHORT_BYTES: Final = 768
-_AHEAD_BYTES: Final = 8192
-"""A call of pycryptodome takes 15 Python calls, so short messages share this much keystream."""
 _HSALSA_NONCE_BYTES: Final = 16
 _SIGMA: Final = struct.unpack("<4I", b"expand 32-byte k")
 _DOUBLE_ROUNDS: Final = 10
@@ -34,18 +31,10 @@ class XSalsa20:
         self._cipher = Salsa20.new(
             key=_hsalsa20(key, nonce[:_HSALSA_NONCE_BYTES]), nonce=nonce[_HSALSA_NONCE_BYTES:]
         )
-        self._ahead = b""
 
     def xor(self, data: bytes) -> bytes:
         """Encrypt or decrypt ``data`` with the next bytes of the keystream."""
-        size = len(data)
-        if size > len(self._ahead):
-            if size > _SHORT_BYTES:
-                head, rest = data[: len(self._ahead)], data[len(self._ahead) :]
-                return self.xor(head) + bytes(self._cipher.encrypt(rest))
-            self._ahead += self._cipher.encrypt(bytes(_AHEAD_BYTES))
-        key, self._ahead = self._ahead[:size], self._ahead[size:]
-        return (int.from_bytes(data) ^ int.from_bytes(key)).to_bytes(size)
+        return bytes(self._cipher.encrypt(data))
 
 
 def _hsalsa20(key: bytes, nonce: bytes) -> bytes:
