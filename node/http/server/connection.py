@@ -297,7 +297,7 @@ class ClientStream:
 
     async def _read_ahead(self) -> None:
         with suppress(*_GONE):
-            while data := await sockets.receive_some(self._stream, self._read_bytes):
+            while data := await self._stream.receive_some(self._read_bytes):
                 self._read_bytes = _READ_BYTES
                 self.ahead += data
                 self._arrived.unpark_all()
