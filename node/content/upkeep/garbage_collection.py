@@ -425,8 +425,9 @@ class GarbageCollection:
         """Pause this peer's pins and uploads during the block, which may remove any unpinned block.
 
         The retry of a failed pin is no obstacle. Otherwise one incomplete pin could keep a disk full.
-        If another pin is in the way, this resumes the pins and tries again, for up to ``GAP_S``. Otherwise
-        a steady stream of pins would prevent every collection.
+        If any other unfinished pin already has its root block, a collection could delete that block. This
+        method then resumes the pins and pauses them again later, for up to ``GAP_S``. Without these further
+        attempts, a steady stream of pins would prevent every collection.
 
         Raises:
             DaemonBusy: the gate does not close, or the daemon has the root block of a paused pin.

@@ -90,7 +90,8 @@ async def test_upload_without_a_pin_sends_nothing_if_a_block_is_lost(cluster: Cl
     *_, lost = file.leaves
 
     before_commands(taker, lambda *_: taker.kubo.blocks.pop(lost, None))
-    # These limits make the upload read only the file's root at first, so only its check finds the loss.
+    # With batches of one block, the upload first reads only the file's root. So the lost leaf goes
+    # unnoticed, unless the upload checks all blocks before it sends any.
     with patch.multiple("node.blocks.upload_content", BATCH_BLOCKS=1, SMALL_BLOCKS=1):
         reply = await taker.request(f"{ADD}&{EVERYWHERE}&no-pin=true", body_of(file))
 
