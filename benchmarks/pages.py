@@ -14,7 +14,7 @@ from typing import Final
 from benchmarks.plan import Part
 from benchmarks.report import Table, markdown, replace_section, section_rows, split_table
 
-MANUAL_PAGE: Final = Path("docs/performance.md")
+MANUAL_PAGE: Final = Path("docs/reference/performance.md")
 RESULTS_PAGE: Final = Path("benchmarks/results.md")
 DETAILS_PAGE: Final = Path("benchmarks/README.md")
 FIRST_PAGE: Final = Path("README.md")

@@ -12,7 +12,7 @@ from node.config.values import from_environment
 
 _INTRODUCTION: Final = """\
 A peer reads its settings from `service.json` in its folder. The file has the format of IPFS Cluster, and
-is [read as Go reads it](../migration.md#settings). If it holds a secret, only its owner may read it.
+is [read as Go reads it](../guide/beside-go.md#settings). If it holds a secret, only its owner may read it.
 The daemon names unknown keys and sections in one warning, and refuses one that resembles a security key.
 
 An environment variable overrides the file, and a flag of [`raft-node daemon`](commands.md#raft-node-daemon)

@@ -4,11 +4,11 @@
 #   docker compose -f packaging/compose.yml up --build --detach
 #   docker compose -f packaging/compose.yml exec peer-1 raft-node status
 #
-# docs/docker.md describes it.
+# docs/guide/deploy.md describes it.
 name: raft-node
 
 x-environment: &environment
-  CLUSTER_SECRET: ${CLUSTER_SECRET:?write CLUSTER_SECRET with 64 hexadecimal digits into packaging/.env, see docs/docker.md}
+  CLUSTER_SECRET: ${CLUSTER_SECRET:?write CLUSTER_SECRET with 64 hexadecimal digits into packaging/.env, see docs/guide/deploy.md}
   # The same as `init --founders`.
   CLUSTER_RAFTNODE_FOUNDERS: /dns4/peer-1/tcp/9096,/dns4/peer-2/tcp/9096,/dns4/peer-3/tcp/9096
   # Folders from the volume `peers` have these two settings, which the founders replace.

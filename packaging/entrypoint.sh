@@ -22,7 +22,7 @@ become_raft_node() {
 }
 
 refuse() {
-    echo "error: $* (docs/docker.md, \"Upgrading\")" >&2
+    echo "error: $* (docs/guide/deploy.md, \"Upgrading\")" >&2
     exit 2
 }
 

@@ -1,4 +1,4 @@
-"""Warnings about deprecated forms. docs/upgrading.md lists the forms."""
+"""Warnings about deprecated forms. docs/guide/upgrading.md lists the forms."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ concurrency:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    # Three times the time in docs/testing.md. Downloads and an empty cache of Go add to that time.
+    # Three times the time in docs/internals/testing.md. Downloads and an empty cache of Go add to that time.
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5

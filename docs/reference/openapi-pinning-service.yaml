@@ -261,7 +261,7 @@ components:
       type: object
       required: [count, results]
       properties:
-        count: {type: integer, description: "The number of all pins that match, by their [cached status](../status.md#lists-of-the-pinning-service)."}
+        count: {type: integer, description: "The number of all pins that match, by their [cached status](status.md#lists-of-the-pinning-service)."}
         results: {type: array, items: {$ref: "#/components/schemas/PinStatus"}}
     Failure:
       description: The body of an error.

@@ -16,7 +16,7 @@ info:
     ```
 
     - **Passwords.** If the API has users, send `Authorization: Basic ...`, `Bearer USER:PASSWORD` or `Bearer TOKEN`.
-      Only `/health`, `/health/live` and `/health/ready` need no password. Each route needs a [role](../access.md#roles).
+      Only `/health`, `/health/live` and `/health/ready` need no password. Each route needs a [role](../guide/access.md#roles).
     - **Errors.** The body of an error is an [Error](#error), whose `outcome` tells whether anything was changed. The
       tables list the usual statuses of each route. [Errors](errors.md#http-statuses) lists all, such as 401 and 403.
     - **Lines.** A body of "lines" has one JSON object on each line, with the content type `application/json`. An error
@@ -93,7 +93,7 @@ paths:
         - {$ref: "#/components/parameters/timeout"}
         - name: force
           in: query
-          description: Also remove a [part of a sharded file](../content.md#sharded-files) that has no root, or a root whose parts cannot be read. This needs the role `admin`. Go ignores it.
+          description: Also remove a [part of a sharded file](../guide/pins.md#sharded-files) that has no root, or a root whose parts cannot be read. This needs the role `admin`. Go ignores it.
           schema: {type: boolean, default: false}
       responses:
         "200":
@@ -327,7 +327,7 @@ paths:
       description: >-
         Each member compares all its pins with its IPFS daemon, so a long list can take minutes to begin. With more than
         5000 pins, the filter `error` uses the latest comparison instead. See
-        [Lists of statuses](../status.md#lists-of-statuses).
+        [Lists of statuses](status.md#lists-of-statuses).
       parameters:
         - name: cids
           in: query
@@ -382,7 +382,7 @@ paths:
       summary: Upload files and pin them
       description: >-
         Each file or folder that has no folder around it gets a recursive pin. No CID is sent before the whole upload
-        has succeeded. [Uploads](../uploads.md) says what success means. `timeout` applies to each commit.
+        has succeeded. [Uploads](../guide/files.md) says what success means. `timeout` applies to each commit.
       parameters: &addParameters
         - name: local
           in: query
@@ -432,7 +432,7 @@ paths:
           schema: {type: boolean, default: true}
         - name: format
           in: query
-          description: With `car`, the only part is a [CAR file](../uploads.md#car-files), and its root is pinned.
+          description: With `car`, the only part is a [CAR file](../guide/files.md#car-files), and its root is pinned.
           schema: {enum: [unixfs, car], default: unixfs}
         - name: shard
           in: query
@@ -588,7 +588,7 @@ paths:
       tags: [Content]
       summary: Add a pin, and hand this peer's own copy over to the cluster
       description: >-
-        Python only. An unpin then removes the [adopted copy](../content-safety.md#adopted-copies). This peer is preferred
+        Python only. An unpin then removes the [adopted copy](../guide/guarantees.md#adopted-copies). This peer is preferred
         as a holder of a new pin. `pin-update` is refused. After an unknown outcome, repeat the request.
       parameters:
         - {$ref: "#/components/parameters/cidOrPath"}
@@ -626,7 +626,7 @@ paths:
       summary: Add a pin, and keep the stored options
       description: >-
         Python only. It works like `POST /pins/{cid}`. A CID that is pinned already
-        [keeps the options](../uploads.md#the-options-of-a-pinned-cid) that the request does not name.
+        [keeps the options](../guide/files.md#the-options-of-a-pinned-cid) that the request does not name.
       parameters: *pinParameters
       responses:
         "200":
@@ -642,7 +642,7 @@ paths:
       summary: Adopt a copy, and keep the stored options
       description: >-
         Python only. It works like `POST /raft/adopt/{cid}`. A CID that is pinned already
-        [keeps the options](../uploads.md#the-options-of-a-pinned-cid) that the request does not name.
+        [keeps the options](../guide/files.md#the-options-of-a-pinned-cid) that the request does not name.
       parameters: *pinParameters
       responses:
         "200":
@@ -658,7 +658,7 @@ paths:
       summary: Upload files, and keep the stored options
       description: >-
         Python only. It works like `POST /add`. A CID that is pinned already
-        [keeps the options](../uploads.md#the-options-of-a-pinned-cid) that the request does not name.
+        [keeps the options](../guide/files.md#the-options-of-a-pinned-cid) that the request does not name.
       parameters: *addParameters
       requestBody:
         required: true
@@ -685,7 +685,7 @@ paths:
       tags: [Content]
       summary: List the leftovers of this peer
       description: >-
-        Python only. A [leftover](../content.md#leftovers) is content that this peer pinned for the cluster and keeps,
+        Python only. A [leftover](../guide/pins.md#leftovers) is content that this peer pinned for the cluster and keeps,
         although it is not in the pinset.
       requestBody:
         description: Without a body, all leftovers are listed.
@@ -981,7 +981,7 @@ paths:
         Python only. `HEAD` works, too. Each block is checked against its hash. A failure after the first
         byte breaks the connection. A file and a raw block support one `Range`, and `If-Range`. Every form supports
         `If-None-Match`. A symbolic link is not followed, and its body is its target. Raw blocks and CARs
-        follow the [Trustless Gateway specification](../reading.md#as-a-trustless-gateway). `Accept` can ask for
+        follow the [Trustless Gateway specification](../guide/files.md#as-a-trustless-gateway). `Accept` can ask for
         them, too, with the parameters `version`, `order` and `dups`. The query wins over `Accept`.
       parameters:
         - {name: path, in: path, required: true, schema: {type: string}, description: "`CID` or `CID/a/b`. Names are percent-encoded bytes."}
@@ -1354,7 +1354,7 @@ paths:
       operationId: getPrometheusMetrics
       tags: [Monitoring]
       summary: Export the metrics of this peer for Prometheus
-      description: Python only. [Monitoring](../monitoring.md) lists them.
+      description: Python only. [Monitoring](../guide/monitor.md) lists them.
       responses:
         "200": {$ref: "#/components/responses/Prometheus"}
         default: {$ref: "#/components/responses/Other"}
@@ -1850,7 +1850,7 @@ components:
         origins: {type: [array, "null"], items: {type: string}}
         created: {type: string, format: date-time, description: The `timestamp` of the pin.}
         metadata: {type: [object, "null"], additionalProperties: {type: string}}
-        size: {type: [integer, "null"], description: "In bytes; null if it is [unknown](../status.md#the-status-of-a-pin)."}
+        size: {type: [integer, "null"], description: "In bytes; null if it is [unknown](status.md#the-status-of-a-pin)."}
         kind: {enum: [file, folder, symlink, other, null], description: What the root is; null if no holder tells it.}
         peer_map:
           type: object
@@ -1858,7 +1858,7 @@ components:
           description: By the peer ID of the member.
     PeerStatus:
       description: >-
-        What one member does about a CID. [The status of a pin](../status.md#the-status-of-a-pin) explains the errors.
+        What one member does about a CID. [The status of a pin](status.md#the-status-of-a-pin) explains the errors.
       type: object
       required: [status, peername, timestamp, error, attempt_count, priority_pin]
       properties:
@@ -2129,7 +2129,7 @@ components:
         there: {oneOf: [{$ref: "#/components/schemas/Pin"}, {type: "null"}], description: The pin of the member.}
     Overview:
       description: >-
-        The state of the cluster. A value that is not known is null. [The status of a cluster](../status.md) explains
+        The state of the cluster. A value that is not known is null. [The status of a cluster](status.md) explains
         it.
       type: object
       required: [id, peername, time, leader, voters, quorum, may_fail, members, pins, copies, writes, problems,
@@ -2190,7 +2190,7 @@ components:
                   blocks: {type: integer, description: Fetched so far.}
         copies:
           description: >-
-            The pins of the cluster [by their copies](../status.md#is-my-content-safe). The numbers are null before
+            The pins of the cluster [by their copies](status.md#is-my-content-safe). The numbers are null before
             the first count.
           type: object
           required: [verdict, reason, complete, too_few, none, unknown, new, age_s, is_stale, certain_copies]
@@ -2278,7 +2278,7 @@ components:
             age_s: {type: number, description: The time since its latest comparison.}
         checks:
           description: >-
-            Its [damaged copies and its scrub](../status.md#damaged-copies-and-the-scrub). It is null if the member
+            Its [damaged copies and its scrub](status.md#damaged-copies-and-the-scrub). It is null if the member
             cannot verify its copies.
           type: [object, "null"]
           required: [damaged, healed, without_source, scrub_interval_s, oldest_check_age_s, unchecked]
@@ -2434,7 +2434,7 @@ components:
         search_error: {type: string, description: Why this peer refuses searches for now. It is empty if it answers them.}
         tasks: {type: array, items: {$ref: "#/components/schemas/BackgroundTask"}}
     BackgroundTask:
-      description: One [background task](../monitoring.md#background-tasks) of this peer.
+      description: One [background task](../guide/monitor.md#background-tasks) of this peer.
       type: object
       required: [name, state, last_success_s, queue_length, failures, consecutive_failures, last_error, last_error_s]
       properties:

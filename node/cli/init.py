@@ -228,7 +228,7 @@ def _refuse_unsupported(consensus: str | None, source: str | None) -> None:
         raise click.UsageError(
             "--consensus crdt is not supported: this peer speaks only Raft. For a new cluster, use "
             "--consensus raft (in a container, IPFS_CLUSTER_CONSENSUS=raft). To convert a CRDT cluster, "
-            "use `raft-node migrate from-crdt` (docs/from-crdt.md)"
+            "use `raft-node migrate from-crdt` (docs/guide/beside-go.md)"
         )
     if source is not None:
         # The argument is not shown, because a URL may contain a password.

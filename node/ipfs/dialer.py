@@ -58,7 +58,7 @@ class Dialer:
         except OSError as error:
             raise IPFSUnavailable(
                 f"no IPFS daemon answers at {endpoint}; start it, or correct {self._setting}. "
-                "A peer can also run its own: see docs/managed-kubo.md"
+                "A peer can also run its own: see docs/guide/storage.md"
             ) from error
         return await self._secure(stream, endpoint.tls_name) if endpoint.tls_name else stream
 

@@ -23,7 +23,7 @@ __all__ = ["ALTERED_ADVICE", "Fault", "Flaw", "IntegrityCommands", "stated_bytes
 
 ALTERED_ADVICE: Final = (
     "run `raft-node pin verify`, and repeat the upload with --keep-options; "
-    "if that fails, too, remove the block (docs/troubleshooting.md)"
+    "if that fails, too, remove the block (docs/guide/troubleshooting.md)"
 )
 """For an upload that meets an altered block. Kubo overwrites no block."""
 _SMALL_DAGS_BYTES: Final = 2 * 1024 * 1024

@@ -60,7 +60,7 @@ def set_up(config: KuboConfig, tell: Callable[[str], None]) -> Path:
                     logger.warning(
                         "%s did not exist, so this peer fetches its pins from other members into a new "
                         "repository. Content in an earlier repository or IPFS daemon stays there; "
-                        "docs/managed-kubo.md tells how to bring it over",
+                        "docs/guide/storage.md tells how to bring it over",
                         config.repository,
                     )
     except OSError as error:

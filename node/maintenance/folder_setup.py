@@ -223,7 +223,7 @@ def check_unused(folder: Folder, peer: NewPeer) -> None:
     if not has_log:
         raise FolderError(f"{advice}, or {repeat}.")
     if peer.ipfs_multiaddr == MANAGED and not peer.join:
-        advice += ".\nTo keep the pins and change only the IPFS daemon, see docs/managed-kubo.md"
+        advice += ".\nTo keep the pins and change only the IPFS daemon, see docs/guide/storage.md"
     raise FolderError(
         f"{advice}.\nOr, to give up this peer's cluster and its pins:\n"
         "  1. If that cluster has other members, remove this peer with `raft-node peers rm`.\n"

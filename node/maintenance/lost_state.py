@@ -48,7 +48,7 @@ def _fork_advice(config: NodeConfig, own: str) -> str:
         f"  raft-node peers rm {own}    # on a running member\n"
         f"  {command('daemon') if config.founders else bootstrap}\n"
         "  raft-node pin import pins.json    # on any member; --dry-run shows the changes first\n"
-        "If the running voters are no majority, recover them as docs/backup.md says, instead of `peers rm`."
+        "If the running voters are no majority, recover them as docs/guide/recover.md says, instead of `peers rm`."
     )
 
 

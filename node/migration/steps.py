@@ -248,7 +248,7 @@ def find_unfinished(fs: FileSystem, base: str) -> Migration | None:
     except (ValueError, TypeError, KeyError) as error:
         raise FolderError(
             f"{path}, the journal of an unfinished migration, is malformed ({error}). Nothing was "
-            "changed. Finish the migration by hand: docs/migration.md lists the steps."
+            "changed. Finish the migration by hand: docs/guide/beside-go.md lists the steps."
         ) from error
     return found
 

@@ -72,7 +72,7 @@ def check_problems(body: OverviewBody) -> Iterator[str]:
     if lost:
         which = "more pins may lack a block; " if len(lost) >= MAX_NAMED_PINS else ""
         yield f"{which}add the content again with `raft-node add --keep-options`"
-        yield "use the same import options, and first remove an altered block (docs/troubleshooting.md)"
+        yield "use the same import options, and first remove an altered block (docs/guide/troubleshooting.md)"
     for member, checks in checked_members(body):
         name, interval_s = member["name"], checks["scrub_interval_s"]
         if count := checks["damaged"]:

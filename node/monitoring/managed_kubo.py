@@ -46,7 +46,7 @@ def kubo_notes(
     if networks:
         yield from _private_notes(members, list(networks.values()))
     if any(member["ipfs"] in {"down", "full"} for member, _ in managed):
-        yield "docs/managed-kubo.md tells how to repair a managed Kubo, and how to give it room"
+        yield "docs/guide/storage.md tells how to repair a managed Kubo, and how to give it room"
     for member, report in managed:
         if report.restart_cause:
             yield f"{member['name']}: its Kubo was restarted in the last hour: {report.restart_cause}"

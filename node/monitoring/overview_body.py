@@ -1,4 +1,4 @@
-"""The JSON object of ``GET /raft/overview`` and of ``raft-node status --json`` (docs/status.md)."""
+"""The JSON object of ``GET /raft/overview`` and of ``raft-node status --json`` (docs/reference/status.md)."""
 
 from __future__ import annotations
 

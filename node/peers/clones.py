@@ -135,7 +135,7 @@ class CloneCheck:
         return FolderError(
             f"this peer does not start, because another process proved its identity {self._own} "
             f"{where}. This folder seems to be a copy, and could remove pins from the original cluster.\n"
-            "To make a separate cluster with the same pins (see docs/staging.md), run:\n"
+            "To make a separate cluster with the same pins (see docs/guide/recover.md), run:\n"
             f"  {self._folder.command('state export -f pins.json')}\n"
             "  raft-node init --ipfs managed -c NEW_FOLDER\n"
             "  raft-node state import pins.json --replication -1 -c NEW_FOLDER\n"

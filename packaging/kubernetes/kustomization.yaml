@@ -1,6 +1,6 @@
 ---
 # A cluster of three peers, each with its own IPFS daemon (Kubo). Create the Secret first, as
-# docs/kubernetes.md describes. Then run: kubectl apply -k packaging/kubernetes
+# docs/guide/deploy.md describes. Then run: kubectl apply -k packaging/kubernetes
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: raft-node

@@ -25,7 +25,7 @@ from raft_over_libp2p.types import NO_TERM, Index, LogEntry, LogType, ServerID, 
 
 DISPUTED: Final = (
     "the snapshot of this server conflicts with the cluster's log, and may have writes that the leader "
-    "lacks. If the leader does not replace it, save the state and reset this server: see docs/lost-folders.md"
+    "lacks. If the leader does not replace it, save the state and reset this server: see docs/guide/recover.md"
 )
 
 
@@ -73,7 +73,7 @@ def compare_term(state: State, index: Index, term: Term) -> None:
     state.alarm(
         None,
         f"the snapshot at entry {at} conflicts with the cluster's log, so this server waits for "
-        "a new one. If none comes, save its state and reset it: see docs/lost-folders.md",
+        "a new one. If none comes, save its state and reset it: see docs/guide/recover.md",
     )
 
 

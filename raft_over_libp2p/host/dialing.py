@@ -1,6 +1,6 @@
 """Connects a swarm to peers, and checks the addresses of peers.
 
-This dialler replaces py-libp2p's, in which (numbers of docs/upstream.md) one failed dial blocks
+This dialler replaces py-libp2p's, in which (numbers of docs/internals/upstream.md) one failed dial blocks
 the peer for 60 s (3), an address that does not answer delays a dial for minutes (4), every dial
 takes 250 ms or more (5), addresses are forgotten after two hours (15), and a lost connection
 counts as open for a while (16).

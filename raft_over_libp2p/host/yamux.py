@@ -1,6 +1,6 @@
 """The yamux stream multiplexer (hashicorp/yamux specification, protocol ``/yamux/1.0.0``).
 
-It replaces py-libp2p's muxer. The differences, with the numbers of docs/upstream.md:
+It replaces py-libp2p's muxer. The differences, with the numbers of docs/internals/upstream.md:
 
 * A cancelled ``write`` leaves whole frames: one task writes to the connection, and it is
   cancelled only when the connection ends. In py-libp2p the caller's task writes, and cancelling

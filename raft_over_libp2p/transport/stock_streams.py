@@ -2,7 +2,7 @@
 
 With py-libp2p's yamux, the caller's task writes to the connection: to open, write, close or reset a
 stream, and after every read. A cancellation there loses an encrypted record, which breaks all streams
-of the connection, also those of the program (fault 2 in docs/upstream.md).
+of the connection, also those of the program (fault 2 in docs/internals/upstream.md).
 
 Invariants:
 

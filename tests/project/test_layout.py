@@ -1,4 +1,4 @@
-"""The test tree keeps the shape that docs/testing.md describes."""
+"""The test tree keeps the shape that docs/internals/testing.md describes."""
 
 from __future__ import annotations
 

@@ -107,7 +107,7 @@ CLUSTER: Final = Component(
         ),
         flag(
             "follower_mode",
-            "If true, this peer [refuses every change of the pinset](../migration.md#follower-mode). "
+            "If true, this peer [refuses every change of the pinset](../guide/beside-go.md#follower-mode). "
             "It still votes and stores content.",
             is_optional=True,
         ),
@@ -124,12 +124,12 @@ CLUSTER: Final = Component(
         ),
         flag(
             "leave_on_shutdown",
-            "If true, this peer [leaves the cluster](../members.md#leaving-at-each-stop) when it "
+            "If true, this peer [leaves the cluster](../guide/members.md#leaving-at-each-stop) when it "
             "stops, and joins again at its next start.",
         ),
         flag(
             "enable_relay_hop",
-            "If true, this peer [relays](../members.md#behind-nat) between members that cannot dial "
+            "If true, this peer [relays](../guide/members.md#behind-nat) between members that cannot dial "
             "each other. It uses the relays of other members in any case.",
             default=True,
         ),

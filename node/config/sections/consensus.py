@@ -246,7 +246,7 @@ RAFT_NODE: Final = Component(
                 "api_users",
                 Kind.USERS,
                 None,
-                "The users of all three HTTP APIs, with their [roles](../access.md#roles), such as "
+                "The users of all three HTTP APIs, with their [roles](../guide/access.md#roles), such as "
                 '`{"ann": {"password": "...", "role": "read"}}`. All three then need a password. In '
                 "the variable, write `NAME:ROLE:PASSWORD`, with commas between users.",
                 is_optional=True,

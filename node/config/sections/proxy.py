@@ -31,7 +31,7 @@ def _own(key: str) -> Setting:
 IPFSPROXY: Final = Component(
     ("api", "ipfsproxy"),
     "CLUSTER_IPFSPROXY",
-    "The [IPFS proxy](../proxy.md), which Kubo's clients use. It is off if this section is absent or "
+    "The [IPFS proxy](../guide/access.md#the-ipfs-proxy), which Kubo's clients use. It is off if this section is absent or "
     "`null`. `raft-node init --proxy-listen` writes it. Switching it on or off needs a restart.",
     (
         replace(

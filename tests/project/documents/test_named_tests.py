@@ -14,12 +14,12 @@ import pytest
 import raft_over_libp2p
 from tests.support.paths import PROJECT
 
-RULES: Final = (PROJECT / "docs/mixed-cluster-rules.md").read_text()
+RULES: Final = (PROJECT / "docs/internals/mixed-cluster-rules.md").read_text()
 TEXTS: Final = {
     "rules": RULES,
     "features": (PROJECT / "tests/features.md").read_text(),
-    "go-names": (PROJECT / "docs/go-names.md").read_text(),
-    "guarantees": (PROJECT / "docs/guarantees.md").read_text(),
+    "go-names": (PROJECT / "docs/internals/go-names.md").read_text(),
+    "guarantees": (PROJECT / "docs/guide/guarantees.md").read_text(),
     "suites": "\n".join(page.read_text() for page in PROJECT.glob("tests/**/README.md")),
 }
 _TEST: Final = re.compile(r"\btests/[\w/-]+\.(?:txt|py(?:::\w+)*)")
@@ -106,7 +106,7 @@ def test_every_test_that_is_named_exists(document: str) -> None:
 
 
 def test_map_of_the_tests_names_every_folder_and_links_every_page() -> None:
-    page = (PROJECT / "docs/testing.md").read_text()
+    page = (PROJECT / "docs/internals/testing.md").read_text()
     folders = {
         file.parent.name for depth in ("*", "*/*") for file in PROJECT.glob(f"tests/{depth}/*.py")
     }

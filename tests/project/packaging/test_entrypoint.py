@@ -195,5 +195,5 @@ def test_container_that_cannot_take_over_refuses_to_start(
 
     assert (2, "") == (ran.returncode, ran.stdout)
     assert advice in ran.stderr
-    assert 'docs/docker.md, "Upgrading"' in ran.stderr
+    assert 'docs/guide/deploy.md, "Upgrading"' in ran.stderr
     assert before == _files(tmp_path)

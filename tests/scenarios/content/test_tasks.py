@@ -84,7 +84,7 @@ async def test_status_and_manual_list_each_task_of_a_member_once(cluster: Cluste
 
     [status] = (await machine.request("GET /raft/status")).objects
     assert [task["name"] for task in status["tasks"]] == sorted(made) == sorted(set(made))
-    for page in ("docs/monitoring.md", "node/work/README.md"):
+    for page in ("docs/guide/monitor.md", "node/work/README.md"):
         text = (PROJECT / page).read_text()
         section = text.partition("## Background tasks")[2].partition("\n## ")[0]
         first_cells = "".join(re.findall(r"(?m)^\|[^|]*", section))

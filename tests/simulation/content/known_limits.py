@@ -1,4 +1,4 @@
-"""Recognises the three losses that ``docs/content-safety.md`` names as limits of its guarantees."""
+"""Recognises the three losses that ``docs/guide/guarantees.md`` names as limits of its guarantees."""
 
 from __future__ import annotations
 

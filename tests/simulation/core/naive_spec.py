@@ -2,7 +2,7 @@
 
 It has a list of terms for each server, but no in-flight windows, timers or replication progress. It
 sees no clocks, so a server may always refuse a request. Sources: Raft Figure 2, thesis 3.10, 4.1, 4.2,
-9.6, and the rules for mixed clusters (docs/mixed-cluster-rules.md) by their numbers.
+9.6, and the rules for mixed clusters (docs/internals/mixed-cluster-rules.md) by their numbers.
 """
 
 from __future__ import annotations

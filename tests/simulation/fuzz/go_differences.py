@@ -1,4 +1,4 @@
-"""The known differences between Go's decoders and ours. Each is in docs/divergences.md.
+"""The known differences between Go's decoders and ours. Each is in docs/internals/divergences.md.
 
 In all other cases, both decoders must refuse the input, or read the same values. A predicate checks
 the value that Go read, or the input. It checks our error message only if these do not show the
@@ -31,7 +31,7 @@ _MOST_SUFFRAGE: Final = 2
 
 
 class Disagreement(AssertionError):
-    """The decoders differ, and docs/divergences.md does not list this difference."""
+    """The decoders differ, and docs/internals/divergences.md does not list this difference."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +52,7 @@ class Case:
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """A listed difference. docs/divergences.md contains the text of ``row``."""
+    """A listed difference. docs/internals/divergences.md contains the text of ``row``."""
 
     row: str
     holds: Callable[[Case], bool]

@@ -29,7 +29,7 @@ from tests.support.processes.go_build import go_command
 pytestmark = [pytest.mark.go, pytest.mark.timeout(120, func_only=True)]
 
 _EXAMPLES = 250
-_LISTED = PROJECT / "docs" / "divergences.md"
+_LISTED = PROJECT / "docs/internals/divergences.md"
 
 
 @pytest.fixture(scope="module")

@@ -26,7 +26,7 @@ from tests.support.waiting import until
 
 pytestmark = [pytest.mark.go, pytest.mark.timeout(240, func_only=True)]
 
-_MANUAL = PROJECT / "docs/managed-kubo.md"
+_MANUAL = PROJECT / "docs/guide/storage.md"
 
 
 @pytest.fixture(autouse=True)

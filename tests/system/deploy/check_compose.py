@@ -1,4 +1,4 @@
-"""The image and the compose file under podman, with the commands of docs/docker.md."""
+"""The image and the compose file under podman, with the commands of docs/guide/deploy.md."""
 
 import json
 import re
@@ -12,7 +12,7 @@ from tests.system.deploy.compose_machine import PEERS, Machine, container_of
 
 _COMPOSE_COMMANDS, _RUN_COMMANDS = (
     block.replace("\\\n", "").splitlines()
-    for block in re.findall(r"(?s)```sh\n(.*?)```", (PROJECT / "docs/docker.md").read_text())
+    for block in re.findall(r"(?s)```sh\n(.*?)```", (PROJECT / "docs/guide/deploy.md").read_text())
 )
 _MAKE_SECRET, _UP, _STATUS, _DOWN = _COMPOSE_COMMANDS
 

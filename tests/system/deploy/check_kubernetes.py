@@ -1,4 +1,4 @@
-"""``packaging/kubernetes`` and the commands of ``docs/kubernetes.md``, on one real node.
+"""``packaging/kubernetes`` and the commands of ``docs/guide/deploy.md``, on one real node.
 
 The cases share the node and the cluster. Each first scales the cluster to the size that it needs.
 """

@@ -1,5 +1,5 @@
 ---
-# What a chart for IPFS Cluster renders, with the changes that docs/kubernetes.md asks for.
+# What a chart for IPFS Cluster renders, with the changes that docs/guide/deploy.md asks for.
 # The case adds the start script, and Kubo's settings.
 apiVersion: v1
 kind: Service

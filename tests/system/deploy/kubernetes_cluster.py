@@ -17,8 +17,8 @@ _UPLOADS = 4
 
 
 def commands_of_manual(words):
-    """Return the block of commands in ``docs/kubernetes.md`` that contains ``words``."""
-    blocks = re.findall(r"```sh\n(.*?)```", (PROJECT / "docs/kubernetes.md").read_text(), re.DOTALL)
+    """Return the block of commands in ``docs/guide/deploy.md`` that contains ``words``."""
+    blocks = re.findall(r"```sh\n(.*?)```", (PROJECT / "docs/guide/deploy.md").read_text(), re.DOTALL)
     [block] = [each for each in blocks if words in each]
     return block
 

@@ -32,7 +32,7 @@ def wait_until(holds, what):
 
 def commands_of_manual(source):
     """Return the code blocks of the section "systemd" as one script."""
-    page = (source / "docs/deployment.md").read_text()
+    page = (source / "docs/guide/deploy.md").read_text()
     section = page.partition("\n## systemd\n")[2].partition("\n## ")[0]
     return "".join(re.findall(r"(?ms)^```sh\n(.*?)^```", section))
 

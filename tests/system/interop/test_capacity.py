@@ -1,4 +1,4 @@
-"""The story of docs/capacity.md, with real daemons and their managed Kubos."""
+"""The story of docs/guide/storage.md, with real daemons and their managed Kubos."""
 
 from __future__ import annotations
 

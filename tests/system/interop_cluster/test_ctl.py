@@ -16,7 +16,7 @@ from tests.support.paths import PROJECT
 from tests.support.processes.cluster import Cluster, open_cluster
 from tests.system.interop_cluster.transcript import FOLDER, replayed, titles
 
-_DIFFERENCES: Final = (PROJECT / "docs/divergences.md").read_text()
+_DIFFERENCES: Final = (PROJECT / "docs/internals/divergences.md").read_text()
 
 pytestmark = pytest.mark.ipfs_cluster
 

@@ -15,7 +15,7 @@ from tests.support.processes.cluster import PATIENCE_S, open_cluster
 
 pytestmark = pytest.mark.ipfs_cluster
 
-_MANUAL = PROJECT / "docs/reading.md"
+_MANUAL = PROJECT / "docs/guide/files.md"
 _WRITE = """
 import pandas, pathlib
 written = pandas.DataFrame({"n": range(60_000), "text": [f"größe {n}" for n in range(60_000)]})

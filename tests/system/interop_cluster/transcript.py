@@ -6,7 +6,7 @@ A transcript consists of blocks with a blank line between them::
     pin ls CID1
     ----
     the output; its last line is the exit code, if that is not 0
-    ---- Title of a row in docs/divergences.md
+    ---- Title of a row in docs/internals/divergences.md
     the output of a Python peer, which differs for the reason in that row
 
 Values that differ from run to run have names, such as ``PEER1`` or ``TIME``. The parts of an output
@@ -68,7 +68,7 @@ def _replayed_block(block: str, member: Daemon, names: Mapping[str, str]) -> str
 
 
 def titles(text: str) -> set[str]:
-    """Return the rows of docs/divergences.md that the transcript ``text`` refers to."""
+    """Return the rows of docs/internals/divergences.md that the transcript ``text`` refers to."""
     return {title for title in _RULE.findall(text) if title}
 
 

@@ -1,4 +1,4 @@
-"""docs/go-names.md names only what exists, and every public call of the component."""
+"""docs/internals/go-names.md names only what exists, and every public call of the component."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.support.paths import PROJECT
 
 ROWS = [
     [cell.strip() for cell in line.split("|")[1:-1]]
-    for line in (PROJECT / "docs/go-names.md").read_text().partition("## hashicorp")[0].splitlines()
+    for line in (PROJECT / "docs/internals/go-names.md").read_text().partition("## hashicorp")[0].splitlines()
     if line.startswith(("| `", "| observers"))
 ]
 BEYOND_THE_SEED = {

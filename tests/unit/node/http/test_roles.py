@@ -41,7 +41,7 @@ from tests.support.node.fakes import (
 from tests.support.paths import PROJECT
 
 USERS = {str(role): User(f"word-{role}", role) for role in Role}
-_MANUAL = PROJECT / "docs" / "access.md"
+_MANUAL = PROJECT / "docs/guide/access.md"
 
 
 def _auth(name: str) -> tuple[str, str]:

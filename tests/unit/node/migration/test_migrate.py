@@ -329,7 +329,7 @@ class TestRefused:
 
     def test_migrate_refuses_a_malformed_journal(self, run: Run, go_peer: Path) -> None:
         (go_peer / "migration.json").write_text("{")
-        assert "docs/migration.md" in self.refused(run, go_peer)
+        assert "docs/guide/beside-go.md" in self.refused(run, go_peer)
 
 
 class TestUnfinished:

@@ -1,7 +1,7 @@
 """This server gets the requests that were sent to live Go nodes, in the same order.
 
 The ID in the header is used as the authenticated peer. A response must be the same as Go's, byte
-for byte, except for the differences listed here, each with its row of docs/divergences.md.
+for byte, except for the differences listed here, each with its row of docs/internals/divergences.md.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ DIFFERENCES: Final[dict[tuple[str, str], str]] = {
     ("1.7.3-pv2", "AE pv3"): _OLD_VERSION,
     ("pv1-fresh", "RequestVote pv1 with config -> Peers populated"): _OLD_VERSION,
 }
-"""For each target and probe, the beginning of the row in docs/divergences.md that gives the reason."""
+"""For each target and probe, the beginning of the row in docs/internals/divergences.md that gives the reason."""
 
 
 def asker_of(request: bytes) -> ServerID:
@@ -117,7 +117,7 @@ async def test_responses_differ_from_those_of_go_only_as_documented(target: str)
 
 
 def test_every_difference_has_its_reason_in_the_divergences() -> None:
-    text = (PROJECT / "docs" / "divergences.md").read_text()
+    text = (PROJECT / "docs/internals/divergences.md").read_text()
 
     missing = [row for row in DIFFERENCES.values() if f"\n| {row}" not in text]
     assert [] == missing

@@ -140,7 +140,7 @@ def test_bytes_behind_the_last_message_are_neither_lost_nor_read(stream: Any, cu
     assert 2 == response_reader.buffered_bytes
 
 
-# Each difference has a row in docs/divergences.md.
+# Each difference has a row in docs/internals/divergences.md.
 WE_DIFFER = {
     "heartbeat ProtocolVersion 0 (fast path skips version check)",
 }
