@@ -18,6 +18,9 @@ kind: Service
 metadata:
   name: raft-node
 spec:
+  # A member serves a block by its bare CID only after it has served the block's parent. So a client
+  # that reads block by block, such as Helia, would get 404 from another pod.
+  sessionAffinity: ClientIP
   selector: {app.kubernetes.io/name: raft-node}
   ports:
     - {name: api, port: 9094, targetPort: api}

@@ -42,6 +42,10 @@ def test_services_and_the_budget_select_the_pods() -> None:
     assert [SET["template"]["metadata"]["labels"]] * 4 == selectors
 
 
+def test_client_that_reads_block_by_block_stays_with_one_pod() -> None:
+    assert "ClientIP" == OBJECTS["Service", "raft-node"]["sessionAffinity"]
+
+
 def test_variables_and_probes_of_the_pod_are_in_the_manual() -> None:
     pages = ("reference/settings.md", "access.md")
     settings = "".join((PROJECT / "docs" / page).read_text() for page in pages)

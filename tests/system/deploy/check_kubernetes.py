@@ -113,6 +113,9 @@ class TestManifests:
         for port in (5001, 8080):
             assert cluster.kubectl(f"{curl} http://{address}:{port} || :") == refused
 
+    def test_service_keeps_a_client_with_one_pod(self, cluster):
+        assert len({cluster.get("/id")[0]["id"] for _ in range(12)}) == 1
+
     def test_budget_refuses_a_second_eviction(self, cluster):
         def evict(pod):
             eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}}
