@@ -4,7 +4,9 @@ WORKDIR /source
 RUN python -m venv /opt/raft-node
 COPY requirements/run.lock requirements/
 RUN /opt/raft-node/bin/pip install --no-cache-dir --no-deps --require-hashes -r requirements/run.lock
-COPY pyproject.toml README.md LICENSE ./
+COPY pyproject.toml README.md CHANGELOG.md SECURITY.md LICENSE ./
+COPY packaging/build_hook.py packaging/
+COPY docs docs
 COPY keys keys
 COPY node node
 COPY pinstate pinstate

@@ -1,4 +1,4 @@
-"""The wheel contains the four packages, which can be imported, and no tests."""
+"""The wheel contains the four packages, which can be imported, the manual, and no tests."""
 
 from __future__ import annotations
 
@@ -12,10 +12,12 @@ import zipfile
 from pathlib import Path
 
 import pytest
+from hatchling.builders.wheel import WheelBuilder
 
 from tests.support.paths import PROJECT
 
 ROOMS = ("keys", "node", "pinstate", "raft_over_libp2p")
+TOP_PAGES = ("README.md", "CHANGELOG.md", "SECURITY.md")
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -75,13 +77,30 @@ def test_the_wheel_contains_the_files_of_the_web_page(wheel: Path) -> None:
     assert {str(file.relative_to(PROJECT)) for file in files} <= set(names)
 
 
+def test_the_wheel_contains_the_manual_without_its_tools(wheel: Path) -> None:
+    names = {name for name in zipfile.ZipFile(wheel).namelist() if name.startswith("node/manual/")}
+    files = {
+        str(file.relative_to(PROJECT))
+        for file in PROJECT.glob("docs/**/[!.]*.*")
+        if file.suffix not in {".py", ".pyc", ".css"} and file.name != "alerts_test.yml"
+    }
+
+    assert {f"node/manual/{name}" for name in (*files, *TOP_PAGES)} == names
+
+
+def test_an_editable_install_gets_no_copy_of_the_manual(tmp_path: Path) -> None:
+    [built] = WheelBuilder(str(PROJECT)).build(directory=str(tmp_path), versions=["editable"])
+
+    assert [] == [name for name in zipfile.ZipFile(built).namelist() if name.startswith("node/")]
+
+
 def test_the_wheel_is_the_same_bytes_built_elsewhere_at_another_time(
     wheel: Path, tmp_path: Path
 ) -> None:
     # Use another path, other modification times and file modes, and no git repository.
     source = tmp_path / "elsewhere"
     source.mkdir()
-    for name in (*ROOMS, "pyproject.toml", "README.md", "LICENSE"):
+    for name in (*ROOMS, *TOP_PAGES, "docs", "packaging", "pyproject.toml", "LICENSE"):
         copy = shutil.copytree if (PROJECT / name).is_dir() else shutil.copyfile
         copy(PROJECT / name, source / name)
     for path in source.rglob("*"):
