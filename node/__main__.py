@@ -22,10 +22,12 @@ def main() -> NoReturn:
     if os.getpid() == 1:
         _end_at_sigterm()
     if missing := [name for name in _DAEMON_MODULES if find_spec(name) is None]:
+        from node.manual_pages import page_path
+
         # No pip command: the project is on no package index, and pip would build fastecdsa.
         sys.exit(
             f"error: raft-node needs {', '.join(missing)}. Install the project again with its extra, "
-            "as '.[daemon]' in a clone (docs/install.md)"
+            f"as '.[daemon]' in a clone ({page_path('docs/install.md')})"
         )
     from node.cli.main import main as run
 

@@ -14,6 +14,7 @@ from node.config.endpoint import Endpoint, UnixEndpoint, parse_endpoint
 from node.config.sections.content import MANAGED
 from node.errors import IPFSUnavailable
 from node.kubo.supervisor import ManagedKubo
+from node.manual_pages import page_for_clients
 from raft_over_libp2p.host.resolver import Resolver
 
 DaemonStream: TypeAlias = "trio.SocketStream | trio.SSLStream[trio.SocketStream]"
@@ -58,7 +59,7 @@ class Dialer:
         except OSError as error:
             raise IPFSUnavailable(
                 f"no IPFS daemon answers at {endpoint}; start it, or correct {self._setting}. "
-                "A peer can also run its own: see docs/guide/storage.md"
+                f"A peer can also run its own: see {page_for_clients('docs/guide/storage.md')}"
             ) from error
         return await self._secure(stream, endpoint.tls_name) if endpoint.tls_name else stream
 

@@ -16,6 +16,7 @@ from node.ipfs.checked_reads import Fault, Flaw
 from node.ipfs.commands import checked
 from node.ipfs.dag_pb import linked_bytes
 from node.ipfs.walk import Leaves, WalkCommands
+from node.manual_pages import page_for_clients
 from node.rpc.causes import WRONG_HASH
 from pinstate.cid import cid_texts, parse_cid
 
@@ -23,7 +24,7 @@ __all__ = ["ALTERED_ADVICE", "Fault", "Flaw", "IntegrityCommands", "stated_bytes
 
 ALTERED_ADVICE: Final = (
     "run `raft-node pin verify`, and repeat the upload with --keep-options; "
-    "if that fails, too, remove the block (docs/guide/troubleshooting.md)"
+    f"if that fails, too, remove the block: see {page_for_clients('docs/guide/troubleshooting.md')}"
 )
 """For an upload that meets an altered block. Kubo overwrites no block."""
 _SMALL_DAGS_BYTES: Final = 2 * 1024 * 1024

@@ -33,6 +33,7 @@ from node.config.settings import IPFS_NETWORK, KuboConfig
 from node.config.values import from_environment, is_unset
 from node.errors import ConfigError, FolderError, NodeError
 from node.kubo.repository import set_up
+from node.manual_pages import page_path
 from node.swarm.addresses import Peerstore
 from pinstate.multiaddr_check import parse_multiaddr
 from raft_over_libp2p.errors import StorageError
@@ -223,7 +224,8 @@ def check_unused(folder: Folder, peer: NewPeer) -> None:
     if not has_log:
         raise FolderError(f"{advice}, or {repeat}.")
     if peer.ipfs_multiaddr == MANAGED and not peer.join:
-        advice += ".\nTo keep the pins and change only the IPFS daemon, see docs/guide/storage.md"
+        page = page_path("docs/guide/storage.md")
+        advice += f".\nTo keep the pins and change only the IPFS daemon, see {page}"
     raise FolderError(
         f"{advice}.\nOr, to give up this peer's cluster and its pins:\n"
         "  1. If that cluster has other members, remove this peer with `raft-node peers rm`.\n"

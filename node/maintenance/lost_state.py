@@ -7,6 +7,7 @@ from pathlib import Path
 
 from node.config import NodeConfig
 from node.errors import FolderError
+from node.manual_pages import page_path
 from node.swarm.addresses import Peerstore
 from raft_over_libp2p.storage.cluster_store import MemberFile
 
@@ -48,7 +49,8 @@ def _fork_advice(config: NodeConfig, own: str) -> str:
         f"  raft-node peers rm {own}    # on a running member\n"
         f"  {command('daemon') if config.founders else bootstrap}\n"
         "  raft-node pin import pins.json    # on any member; --dry-run shows the changes first\n"
-        "If the running voters are no majority, recover them as docs/guide/recover.md says, instead of `peers rm`."
+        "If the running voters are no majority, recover them instead of `peers rm`: "
+        f"see {page_path('docs/guide/recover.md')}"
     )
 
 

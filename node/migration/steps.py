@@ -30,6 +30,7 @@ from typing import Final, Literal, TypeAlias
 
 from node import limits
 from node.errors import ExitCode, FolderError, NodeError
+from node.manual_pages import page_path
 from node.migration.peer_folder import PeerFolder
 from raft_over_libp2p.errors import DiskFull, DurabilityLost, StorageError
 from raft_over_libp2p.storage.filesystem import FileSystem
@@ -248,7 +249,7 @@ def find_unfinished(fs: FileSystem, base: str) -> Migration | None:
     except (ValueError, TypeError, KeyError) as error:
         raise FolderError(
             f"{path}, the journal of an unfinished migration, is malformed ({error}). Nothing was "
-            "changed. Finish the migration by hand: docs/guide/beside-go.md lists the steps."
+            f"changed. Finish the migration by hand: {page_path('docs/guide/beside-go.md')} lists the steps."
         ) from error
     return found
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from node.manual_pages import page_for_clients
 from node.monitoring.overview_body import ChecksView, MemberView, OverviewBody, PinView
 from node.rpc.peer_report import MAX_NAMED_PINS, ChecksReport
 from pinstate.cid import cid_text
@@ -72,7 +73,8 @@ def check_problems(body: OverviewBody) -> Iterator[str]:
     if lost:
         which = "more pins may lack a block; " if len(lost) >= MAX_NAMED_PINS else ""
         yield f"{which}add the content again with `raft-node add --keep-options`"
-        yield "use the same import options, and first remove an altered block (docs/guide/troubleshooting.md)"
+        page = page_for_clients("docs/guide/troubleshooting.md")
+        yield f"use the same import options, and first remove an altered block: see {page}"
     for member, checks in checked_members(body):
         name, interval_s = member["name"], checks["scrub_interval_s"]
         if count := checks["damaged"]:

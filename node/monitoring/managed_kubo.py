@@ -10,6 +10,7 @@ import trio
 from keys.peer_id import PeerID
 from node.kubo.settings import key_fingerprint
 from node.kubo.supervisor import ManagedKubo
+from node.manual_pages import page_for_clients
 from node.monitoring.overview_body import MemberView
 from node.rpc.peer_report import KuboReport, PeerReport
 
@@ -46,7 +47,7 @@ def kubo_notes(
     if networks:
         yield from _private_notes(members, list(networks.values()))
     if any(member["ipfs"] in {"down", "full"} for member, _ in managed):
-        yield "docs/guide/storage.md tells how to repair a managed Kubo, and how to give it room"
+        yield f"to repair a managed Kubo or to give it room, see {page_for_clients('docs/guide/storage.md')}"
     for member, report in managed:
         if report.restart_cause:
             yield f"{member['name']}: its Kubo was restarted in the last hour: {report.restart_cause}"

@@ -28,6 +28,7 @@ from keys.peer_id import PeerID
 from node import limits
 from node.config import Folder
 from node.errors import FolderError
+from node.manual_pages import page_path
 from node.swarm.mdns import Found
 from node.swarm.own_addresses import LAST_ADDRESSES
 from pinstate.limits import KIB
@@ -135,7 +136,8 @@ class CloneCheck:
         return FolderError(
             f"this peer does not start, because another process proved its identity {self._own} "
             f"{where}. This folder seems to be a copy, and could remove pins from the original cluster.\n"
-            "To make a separate cluster with the same pins (see docs/guide/recover.md), run:\n"
+            "To make a separate cluster with the same pins "
+            f"(see {page_path('docs/guide/recover.md')}), run:\n"
             f"  {self._folder.command('state export -f pins.json')}\n"
             "  raft-node init --ipfs managed -c NEW_FOLDER\n"
             "  raft-node state import pins.json --replication -1 -c NEW_FOLDER\n"

@@ -23,9 +23,10 @@ from raft_over_libp2p.core.messages import AppendEntriesRequest
 from raft_over_libp2p.core.state import State
 from raft_over_libp2p.types import NO_TERM, Index, LogEntry, LogType, ServerID, Term
 
+_RECOVERY_PAGE: Final = "docs/guide/recover.md (installed in site-packages/node/manual)"
 DISPUTED: Final = (
     "the snapshot of this server conflicts with the cluster's log, and may have writes that the leader "
-    "lacks. If the leader does not replace it, save the state and reset this server: see docs/guide/recover.md"
+    f"lacks. If the leader does not replace it, save the state and reset this server: see {_RECOVERY_PAGE}"
 )
 
 
@@ -73,7 +74,7 @@ def compare_term(state: State, index: Index, term: Term) -> None:
     state.alarm(
         None,
         f"the snapshot at entry {at} conflicts with the cluster's log, so this server waits for "
-        "a new one. If none comes, save its state and reset it: see docs/guide/recover.md",
+        f"a new one. If none comes, save its state and reset it: see {_RECOVERY_PAGE}",
     )
 
 

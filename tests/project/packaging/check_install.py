@@ -149,7 +149,12 @@ def _installed_versions(environment: Path) -> dict[str, str]:
 def test_readme_puts_the_command_on_the_path(user: User, clone: Path) -> None:
     program = _install("a clone", user, clone)
 
-    assert "daemon" in user.run(program, "--help")
+    shown = user.run(program, "--help")
+
+    assert "daemon" in shown
+    manual = Path(shown.partition("Manual: ")[2].strip())
+    assert manual.is_relative_to(user.home)
+    assert (PROJECT / "docs/index.md").read_text() == manual.read_text()
 
 
 @pytest.mark.parametrize("source", ["a wheel", "git"])

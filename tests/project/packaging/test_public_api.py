@@ -233,4 +233,4 @@ def test_command_without_the_extra_daemon_says_how_to_install_it() -> None:
 
     ran = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
 
-    assert ran.stderr.endswith("as '.[daemon]' in a clone (docs/install.md)\n")
+    assert ran.stderr.endswith(f"as '.[daemon]' in a clone ({PROJECT}/docs/install.md)\n")

@@ -347,7 +347,7 @@ async def test_daemon_that_is_not_running_is_named() -> None:
     ) as ipfs:
         with pytest.raises(
             IPFSUnavailable,
-            match=rf"no IPFS daemon answers at 127.0.0.1 port {port};.*managed-kubo.md",
+            match=rf"no IPFS daemon answers at 127.0.0.1 port {port};.*guide/storage.md",
         ):
             await ipfs.identity()
 

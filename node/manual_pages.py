@@ -1,0 +1,17 @@
+"""Cites pages of the manual in messages. The wheel contains the manual, so the reader needs no clone."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+
+def page_path(page: str) -> Path:
+    """Return where a page such as ``docs/index.md`` is on this machine."""
+    package = Path(__file__).parent
+    installed = package / "manual"
+    return (installed if installed.is_dir() else package.parent) / page
+
+
+def page_for_clients(page: str) -> str:
+    """Cite a page in a response. Its reader may be on another machine, where our paths mean nothing."""
+    return f"{page} (`raft-node --help` says where the manual is)"
