@@ -1,7 +1,6 @@
 """The image and the compose file under podman, with the commands of docs/guide/deploy.md."""
 
 import json
-import re
 import shutil
 
 import pytest
@@ -9,10 +8,10 @@ import pytest
 from tests.support.paths import PROJECT
 from tests.support.releases import extract_release
 from tests.system.deploy.compose_machine import PEERS, Machine, container_of
+from tests.system.deploy.manual import blocks_of
 
 _COMPOSE_COMMANDS, _RUN_COMMANDS = (
-    block.replace("\\\n", "").splitlines()
-    for block in re.findall(r"(?s)```sh\n(.*?)```", (PROJECT / "docs/guide/deploy.md").read_text())
+    block.replace("\\\n", "").splitlines() for block in blocks_of("Docker")
 )
 _MAKE_SECRET, _UP, _STATUS, _DOWN = _COMPOSE_COMMANDS
 

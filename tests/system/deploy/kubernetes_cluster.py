@@ -1,25 +1,23 @@
 """A StatefulSet of peers on the node, and what must hold after each disturbance."""
 
 import json
-import re
 import sys
 import tempfile
 import time
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.support.paths import PROJECT
 from tests.system.deploy import kubernetes_client
 from tests.system.deploy.kubernetes_node import wait_for
+from tests.system.deploy.manual import blocks_of
 
 _UPLOADS = 4
 """So many uploads are acknowledged before a disturbance, and again after it."""
 
 
 def commands_of_manual(words):
-    """Return the block of commands in ``docs/guide/deploy.md`` that contains ``words``."""
-    blocks = re.findall(r"```sh\n(.*?)```", (PROJECT / "docs/guide/deploy.md").read_text(), re.DOTALL)
-    [block] = [each for each in blocks if words in each]
+    """Return the manual's only block for Kubernetes that contains ``words``."""
+    [block] = [each for each in blocks_of("Kubernetes") if words in each]
     return block
 
 

@@ -1,12 +1,12 @@
 """A Debian system that boots systemd in a sandbox, with a peer installed by the manual's commands."""
 
 import json
-import re
 import shlex
 import shutil
 from pathlib import Path
 
 from tests.support.waiting import until
+from tests.system.deploy.manual import blocks_of
 
 SERVICE_JSON = "/var/lib/raft-node/peer/service.json"
 PATIENCE_S = 300
@@ -30,13 +30,6 @@ def wait_until(holds, what):
     return until(holds, within_s=PATIENCE_S, every_s=0.5, explain=lambda: f"expected: {what}")
 
 
-def commands_of_manual(source):
-    """Return the code blocks of the section "systemd" as one script."""
-    page = (source / "docs/guide/deploy.md").read_text()
-    section = page.partition("\n## systemd\n")[2].partition("\n## ")[0]
-    return "".join(re.findall(r"(?ms)^```sh\n(.*?)^```", section))
-
-
 class Machine:
     """The system's disk is the folder ``root`` of the sandbox. Its network has only loopback."""
 
@@ -45,7 +38,11 @@ class Machine:
         self._root = sandbox.folder / "root"
 
     def install(self, base_system, source, kubo):
-        """Boot a copy of ``base_system``, start Kubo, and follow the manual."""
+        """Boot a copy of ``base_system``, start Kubo, and follow the manual.
+
+        Once the manual's peer is ready on its managed Kubo, it changes to the Kubo of the system. So
+        the cases cover both kinds: the case of a managed Kubo creates a peer of its own.
+        """
         self._sandbox.run(f"cp -a {base_system} root; cp -a {source} root/root/source")
         shutil.copy(kubo, self._root / "usr/local/bin/ipfs")
         self.write("/etc/systemd/system/ipfs.service", _KUBO_UNIT)
@@ -55,7 +52,10 @@ class Machine:
             "export IPFS_PATH=/var/lib/ipfs IPFS_TELEMETRY=off; ipfs init --profile test;"
             "ipfs config Addresses.API /ip4/127.0.0.1/tcp/5001; systemctl enable --now ipfs"
         )
-        self.run(f"cd /root/source\n{commands_of_manual(source)}", timeout_s=1800)
+        self.run("cd /root/source\n" + "".join(blocks_of("systemd")), timeout_s=1800)
+        self.wait_until_ready()
+        self.set("ipfs_connector.ipfshttp.node_multiaddress", "/ip4/127.0.0.1/tcp/5001")
+        self.run("systemctl restart raft-node")
 
     def boot(self):
         """Start systemd, and wait until it has started its units."""
