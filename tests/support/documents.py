@@ -8,6 +8,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 
 from tests.support.paths import PROJECT
@@ -25,10 +26,48 @@ def blocks(page: Path, language: str = "python") -> list[str]:
     return re.findall(rf"^```{language}\n(.*?)^```", page.read_text(), re.DOTALL | re.MULTILINE)
 
 
-def save(name: str, path: Path) -> Path:
-    """Write the program of the page ``name`` to ``path``."""
-    path.write_text("\n\n".join(blocks(PAGES[name])))
-    return path
+@dataclass
+class Program:
+    """A program of a page, with the output that the page shows."""
+
+    code: str
+    output: str = ""
+
+    def save(self, path: Path) -> Path:
+        path.write_text(self.code)
+        return path
+
+
+def programs(page: Path) -> list[Program]:
+    """Return the programs of ``page``. A block without imports continues the previous block."""
+    found: list[Program] = []
+    for language, text in re.findall(r"(?ms)^```(python|text)\n(.*?)^```", page.read_text()):
+        if language == "text":
+            found[-1].output += text
+        elif re.search(r"(?m)^(from|import) ", text):
+            found.append(Program(text))
+        else:
+            found[-1].code += f"\n\n{text}"
+    return found
+
+
+@dataclass
+class GoName:
+    """An entry of docs/internals/go-names.md."""
+
+    go: str
+    python: str
+    remark: str
+    test: str
+
+
+def go_names(heading: str) -> list[GoName]:
+    """Return the entries below ``heading``, each of which must name a test."""
+    page = (PROJECT / "docs/internals/go-names.md").read_text()
+    section = page.partition(f"## {heading}\n")[2].partition("\n## ")[0]
+    entries = re.findall(r"(?m)^- (.+?): ([^;\n]+)(.*)\n  \(`(tests/.+)`\)$", section)
+    assert 0 < len(entries) == section.count("\n- ")
+    return [GoName(*entry) for entry in entries]
 
 
 def run(*command: str | Path, cwd: Path, stdin: str = "", is_silent: bool = False) -> str:

@@ -14,31 +14,40 @@ import httpx
 import pytest
 
 from tests.project.compatibility.interface import PACKAGES
-from tests.support.documents import PAGES, blocks, run, save, started
+from tests.support.documents import PAGES, blocks, programs, run, started
 from tests.support.paths import PROJECT
 from tests.support.processes.daemons import free_ports
 
 KV = PROJECT / "examples/kv.py"
 KV_PYSYNCOBJ = Path(__file__).with_name("kv_pysyncobj.py")
+PROGRAMS = {
+    f"{name}-{number}": program
+    for name, page in PAGES.items()
+    for number, program in enumerate(programs(page), start=1)
+}
+TUTORIAL, FASTAPI, PYTEST = "tutorial-1", "servers-1", "state-machines-3"
+NEED_KUBO = {"client-1", "cluster-peer-1"}
+"""The tests in tests/system/interop_cluster run these programs."""
 
 
-@pytest.mark.parametrize(
-    "name", sorted(set(PAGES) - {"api", "asyncio", "client", "cluster-peer", "testing", "tutorial"})
-)
+@pytest.mark.parametrize("name", sorted(set(PROGRAMS) - {TUTORIAL, FASTAPI, PYTEST, *NEED_KUBO}))
 def test_program_of_a_page_prints_what_the_page_shows(name: str, tmp_path: Path) -> None:
-    printed = run("python", save(name, tmp_path / "program.py"), cwd=tmp_path, is_silent=True)
+    program = PROGRAMS[name]
 
-    assert blocks(PAGES[name], "text") == [printed]
+    printed = run("python", program.save(tmp_path / "program.py"), cwd=tmp_path, is_silent=True)
+
+    assert printed
+    assert program.output == printed
 
 
-def test_tests_on_the_page_about_testing_pass(tmp_path: Path) -> None:
-    save("testing", tmp_path / "test_jobs.py")
+def test_tests_in_the_section_about_testing_pass(tmp_path: Path) -> None:
+    PROGRAMS[PYTEST].save(tmp_path / "test_counters.py")
 
     assert "3 passed" in run("pytest", "-W", "error::UserWarning", cwd=tmp_path)
 
 
 def test_fastapi_application_of_the_documentation_runs_on_uvicorn(tmp_path: Path) -> None:
-    save("asyncio", tmp_path / "app.py")
+    PROGRAMS[FASTAPI].save(tmp_path / "app.py")
     with (
         socket.create_server(("127.0.0.1", 0)) as listener,
         started(
@@ -58,7 +67,7 @@ def ask(server: subprocess.Popen[str], line: str) -> str:
 
 @pytest.mark.timeout(120)
 def test_store_of_the_tutorial_survives_the_loss_of_its_leader(tmp_path: Path) -> None:
-    save("tutorial", tmp_path / "kv.py")
+    PROGRAMS[TUTORIAL].save(tmp_path / "kv.py")
     ports = dict(zip(("9001", "9002", "9003"), map(str, free_ports(3)), strict=True))
     create_keys, start = (
         re.sub("900[123]", lambda port: ports[port[0]], block)
@@ -113,7 +122,7 @@ def test_store_with_pysyncobj_is_a_working_program(tmp_path: Path) -> None:
 def test_checker_infers_operations_and_results_and_accepts_every_page(
     checker: str, tmp_path: Path
 ) -> None:
-    files = [save(name, tmp_path / f"page_{name}.py") for name in PAGES]
+    files = [program.save(tmp_path / f"page_{name}.py") for name, program in PROGRAMS.items()]
     inferred = shutil.copy(Path(__file__).with_name("inferred_types.py"), tmp_path)
 
     run(checker, inferred, *files, cwd=PROJECT)

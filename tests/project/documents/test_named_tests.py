@@ -12,6 +12,7 @@ from typing import Final
 import pytest
 
 import raft_over_libp2p
+from tests.support.documents import GoName, go_names
 from tests.support.paths import PROJECT
 
 RULES: Final = (PROJECT / "docs/internals/mixed-cluster-rules.md").read_text()
@@ -113,7 +114,7 @@ def test_map_of_the_tests_names_every_folder_and_links_every_page() -> None:
     pages = {str(file.relative_to(PROJECT)) for file in PROJECT.glob("tests/**/README.md")}
 
     assert [] == sorted(folder for folder in folders if f"`{folder}`" not in page)
-    assert [] == sorted(path for path in pages if f"(../{path})" not in page)
+    assert [] == sorted(path for path in pages if f"(../../{path})" not in page)
 
 
 def test_the_rules_are_numbered_in_order_without_the_numbers_given_up() -> None:
@@ -161,12 +162,12 @@ def test_a_test_that_does_not_name_its_rule_is_seen() -> None:
 
 
 def _table(title: str) -> list[list[str]]:
-    _, _, text = (TEXTS["features"] + TEXTS["go-names"]).partition(f"## {title}\n")
+    _, _, text = TEXTS["features"].partition(f"## {title}\n")
     rows = [line for line in text.partition("\n## ")[0].splitlines() if line.startswith("|")]
     return [[cell.strip() for cell in row.split(" | ")] for row in rows[2:]]
 
 
-API: Final = _table("hashicorp/raft's API")
+API: Final = go_names("hashicorp/raft's API")
 
 
 @pytest.mark.parametrize(
@@ -176,7 +177,6 @@ API: Final = _table("hashicorp/raft's API")
         "Features of hashicorp/raft",
         "Features beyond hashicorp/raft",
         "What is refused",
-        "hashicorp/raft's API",
     ],
 )
 def test_every_row_of_a_table_of_features_names_a_test(title: str) -> None:
@@ -186,17 +186,18 @@ def test_every_row_of_a_table_of_features_names_a_test(title: str) -> None:
     assert [] == [row[0] for row in rows if not _TEST.search(row[-1])]
 
 
-@pytest.mark.parametrize("row", API, ids=[row[0].strip("| ") for row in API])
-def test_what_is_named_for_hashicorps_api_is_there(row: list[str]) -> None:
-    for name in re.findall(r"`([A-Za-z][\w.]+)`", row[1]):
+@pytest.mark.parametrize("entry", API, ids=[entry.go for entry in API])
+def test_what_is_named_for_hashicorps_api_is_there(entry: GoName) -> None:
+    assert is_there(entry.test)
+    for name in re.findall(r"`([A-Za-z][\w.]+)`", entry.python + entry.remark):
         if name not in {"extensions", "timeout_s"}:
             assert _found(name) is not None
 
 
 def test_no_name_of_hashicorps_api_is_left_out() -> None:
-    """The API table or the section "Gaps" of the documentation mentions each name in ``GO_API``."""
-    gaps = (PROJECT / "docs/features.md").read_text().partition("## Gaps")[2]
-    told = " ".join([*(row[0] for row in API), *re.findall(r"`[^`]+`", gaps)])
+    """The list of names or the section "Gaps" of the documentation mentions each name in ``GO_API``."""
+    gaps = TEXTS["go-names"].partition("## Gaps")[2]
+    told = " ".join([*(entry.go for entry in API), *re.findall(r"`[^`]+`", gaps)])
 
     assert [] == [name for name in GO_API.split() if not re.search(rf"\b{name}\b", told)]
 

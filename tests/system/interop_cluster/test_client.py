@@ -24,7 +24,7 @@ from node import (
     Unsupported,
 )
 from pinstate import Pin, PinMode
-from tests.support.documents import PAGES, blocks, run, save
+from tests.support.documents import PAGES, programs, run
 from tests.support.processes.cluster import Cluster, open_cluster
 from tests.support.processes.daemons import Daemon
 
@@ -42,9 +42,10 @@ def test_clients_work_at_python_and_go_daemons_and_fail_over(
 ) -> None:
     python, go, third = cluster.members
     third.start()
-    program = save("client", tmp_path / "program.py")
+    example = programs(PAGES["client"])[0]
+    program = example.save(tmp_path / "program.py")
     printed = run(sys.executable, program, python.url, go.url, cwd=tmp_path)
-    assert blocks(PAGES["client"], "text") == [printed]
+    assert example.output == printed
 
     for member in (python, go):
         with ClusterClient(member.url) as client:

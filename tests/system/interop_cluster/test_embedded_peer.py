@@ -14,7 +14,7 @@ import httpx
 import pytest
 
 from node import BlockingClusterPeer, StatusChanged
-from tests.support.documents import PAGES, blocks, run, save
+from tests.support.documents import PAGES, programs, run
 from tests.support.paths import PROJECT
 from tests.support.processes.cluster import ADDRESS, PATIENCE_S, Cluster, open_cluster, running_kubo
 
@@ -106,11 +106,12 @@ def test_service_with_its_own_store_and_an_embedded_peer_are_members_beside_go(
 def test_program_of_the_page_about_cluster_peer_prints_what_the_page_shows(
     network: None, tmp_path: Path
 ) -> None:
-    program = save("cluster-peer", tmp_path / "program.py")
+    example = programs(PAGES["cluster-peer"])[0]
+    program = example.save(tmp_path / "program.py")
     with running_kubo(tmp_path / "ipfs") as kubo:
         printed = run("python", program, kubo.api_multiaddr, cwd=tmp_path, is_silent=True)
 
-    assert blocks(PAGES["cluster-peer"], "text") == [printed]
+    assert example.output == printed
 
 
 def test_example_has_at_most_60_lines() -> None:

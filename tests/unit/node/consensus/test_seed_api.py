@@ -9,13 +9,10 @@ import re
 import pytest
 
 from node.consensus import Consensus
+from tests.support.documents import GoName, go_names
 from tests.support.paths import PROJECT
 
-ROWS = [
-    [cell.strip() for cell in line.split("|")[1:-1]]
-    for line in (PROJECT / "docs/internals/go-names.md").read_text().partition("## hashicorp")[0].splitlines()
-    if line.startswith(("| `", "| observers"))
-]
+ROWS = [*go_names("Component"), *go_names("Raft wrapper"), *go_names("go-libp2p-consensus")]
 BEYOND_THE_SEED = {
     "open_on",
     "status",
@@ -54,20 +51,20 @@ def _found(dotted: str) -> object:
     return found
 
 
-@pytest.mark.parametrize("dotted", sorted({name for row in ROWS for name in _names(row[1])}))
+@pytest.mark.parametrize("dotted", sorted({name for row in ROWS for name in _names(row.python)}))
 def test_every_python_form_exists(dotted: str) -> None:
     assert _found(dotted) is not None
 
 
-@pytest.mark.parametrize("row", ROWS, ids=[row[0] for row in ROWS])
-def test_every_name_is_shown_by_a_test_that_exists(row: list[str]) -> None:
-    path, name = row[3].strip("`").split("::")
+@pytest.mark.parametrize("row", ROWS, ids=[row.go for row in ROWS])
+def test_every_name_is_shown_by_a_test_that_exists(row: GoName) -> None:
+    path, name = row.test.split("::")
 
     assert re.search(rf"^(async )?def {name}\(", (PROJECT / path).read_text(), re.MULTILINE)
 
 
 def test_no_name_of_the_seed_is_left_out() -> None:
-    seed = {name for row in ROWS for name in re.findall(r"\b[A-Z]\w+", row[0])}
+    seed = {name for row in ROWS for name in re.findall(r"\b[A-Z]\w+", row.go)}
 
     assert {
         "NewConsensus", "WaitForSync", "SetClient", "Ready", "LogPin", "LogUnpin", "LogAddPeer",
@@ -83,7 +80,7 @@ def test_every_public_call_of_the_component_is_the_seeds_or_named_as_beyond_it()
     named = {
         dotted.rpartition(".")[2]
         for row in ROWS
-        for dotted in _names(row[1])
+        for dotted in _names(row.python)
         if dotted.startswith("node.consensus.Consensus.")
     }
 
