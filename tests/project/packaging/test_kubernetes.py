@@ -47,7 +47,7 @@ def test_client_that_reads_block_by_block_stays_with_one_pod() -> None:
 
 
 def test_variables_and_probes_of_the_pod_are_in_the_manual() -> None:
-    pages = ("reference/settings.md", "access.md")
+    pages = ("reference/settings.md", "guide/access.md")
     settings = "".join((PROJECT / "docs" / page).read_text() for page in pages)
     routes = yaml.safe_load((PROJECT / "docs/reference/openapi.yaml").read_text())
 

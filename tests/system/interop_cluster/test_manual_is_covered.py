@@ -1,4 +1,4 @@
-"""Each section of the operator's manual has a test with real content, or is known to need none."""
+"""Each section of the operator's manual has a test, or is known to need none."""
 
 from __future__ import annotations
 
@@ -9,44 +9,56 @@ from pathlib import Path
 from tests.support.paths import PROJECT
 
 _HERE = Path(__file__).parent
-_DOCS = PROJECT / "docs"
-_PAGES = (
-    "founding.md",
-    "members.md",
-    "content.md",
-    "access.md",
-    "backup.md",
-    "lost-folders.md",
-    "migration.md",
-    "state.md",
-    "staging.md",
-    "from-crdt.md",
-)
+_DOCS = PROJECT / "docs/guide"
+_PAGES = ("members.md", "pins.md", "access.md", "recover.md", "beside-go.md")
 _PROCEDURES_OF_OTHER_PAGES = {
-    "deployment.md": {"Settings", "Wide networks"},
-    "monitoring.md": {"Status and web page"},
-    "pin-lists.md": {"Forms"},
+    "deploy.md": {"Settings", "Wide networks"},
+    "monitor.md": {"Status and web page"},
+    "storage.md": {"IPFS daemons that cannot reach each other", "Pins during a garbage collection"},
     "troubleshooting.md": {"Different pinsets"},
     "upgrading.md": {"Restarting and upgrading"},
 }
+_TESTED_ELSEWHERE = {
+    "scenarios/content/test_adoption.py": {"Adopted copies"},
+    "scenarios/content/test_groups.py": {"Groups"},
+    "system/interop_cluster/test_addresses.py": {"WebSocket", "/dnsaddr"},
+    "system/interop_cluster/test_bootstrap.py": {"Adding and removing members"},
+    "system/interop_cluster/test_proxy.py": {
+        "The IPFS proxy",
+        "Who may use the proxy",
+        "Commands of the cluster",
+    },
+    "system/interop_cluster/test_sockets.py": {"Unix sockets"},
+    "unit/node/http/test_roles.py": {"Tokens", "The role of each route"},
+}
+"""Files below ``tests/``, each with the sections whose subject it tests."""
+_INTRODUCTIONS = {
+    "Founding a cluster",
+    "Lost and wrong folders",
+    "Export, import and cleanup",
+    "Staging clusters and cloned machines",
+    "Operating a mixed cluster",
+    "From CRDT",
+}
+"""The procedures of these sections are in their subsections."""
 _WITHOUT_PROCEDURE = {
-    "What a peer does",
     "Limits of a list of founders",
-    "The member file",
+    "Host names",
     "The cluster's ID",
-    "What this costs",
     "What cannot be detected",
-    "What is migrated",
     "What is refused",
     "Refused settings",
     "Files and their owners",
     "Who can read the content",
+    "Limits and errors of the proxy",
     "Why it is safe",
     "Time and space",
-    "Many members",
-    "Room for a new copy",
-    "The order of pins, and long queues",
-    "Work on the whole pinset",
+    "Spreadsheets",
+    "What a Go member weakens",
+    "Space and status",
+    "Clients of a Go daemon",
+    "Slow links and disks",
+    "Recipes for ipfs-cluster-service",
 }
 
 
@@ -66,4 +78,7 @@ def test_every_procedure_of_the_manual_is_named_by_a_test() -> None:
         for heading in getattr(test, "procedures", ())
     }
 
-    assert sorted(named | _WITHOUT_PROCEDURE) == sorted(set(sections))
+    known = named.union(_INTRODUCTIONS, _WITHOUT_PROCEDURE, *_TESTED_ELSEWHERE.values())
+
+    assert known == set(sections)
+    assert [] == [file for file in _TESTED_ELSEWHERE if not (PROJECT / "tests" / file).is_file()]

@@ -36,7 +36,7 @@ def cluster(network: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator
         yield cluster
 
 
-@follows("Backup", "Forms")
+@follows("Backup", "Undoing a removal", "Pin lists", "Forms")
 def test_mistaken_removal_is_undone_and_a_list_keeps_options(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -54,6 +54,23 @@ def test_mistaken_removal_is_undone_and_a_list_keeps_options(
 
         assert before == first.get("/allocations")
         assert "kept" == stored_pin(first, cid)["name"]
+
+
+@follows("Changing and removing pins", "The options of a pinned CID")
+@pytest.mark.long
+def test_new_version_gets_the_options_of_the_old_one_which_gets_an_expiry(cluster: Cluster) -> None:
+    first, second, _ = cluster.members
+    with sole_copies(cluster) as files:
+        old, new = files.add(second), files.add(second)
+        run(first, "pin", "add", "--keep-options", "--name", "site", old)
+
+        run(first, "pin", "update", "--wait", old, new)
+        run(first, "pin", "add", "--keep-options", "--expire-in", "30d", old)
+
+        old_pin, new_pin = stored_pin(first, old), stored_pin(first, new)
+        assert "site" == old_pin["name"] == new_pin["name"]
+        assert [second.peer_id] == old_pin["allocations"] == new_pin["allocations"]
+        assert "0001-01-01T00:00:00Z" == new_pin["expire_at"] != old_pin["expire_at"]
 
 
 @follows("The pinning service", "Status and web page", "Transferring leadership")
@@ -201,7 +218,7 @@ def test_lost_peer_is_replaced_and_its_pins_are_repaired(cluster: Cluster) -> No
         repair(first)
 
 
-@follows("Moving a cluster", "Addresses", "After addresses changed")
+@follows("Moving a cluster", "Addresses of peers", "After addresses changed")
 @pytest.mark.long
 def test_peer_continues_in_another_folder_at_another_address(
     cluster: Cluster, tmp_path_factory: pytest.TempPathFactory

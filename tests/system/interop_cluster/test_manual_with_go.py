@@ -145,7 +145,7 @@ def test_sharded_file_of_a_go_peer_survives_imports_and_a_drain_and_is_removed_w
 
 
 @follows("How to migrate a cluster", "How to go back to Go", "Different pinsets")
-@follows("Changing the cluster's secret")
+@follows("Changing the cluster's secret", "A new secret")
 def test_go_holder_is_migrated_and_returns_with_a_new_secret(cluster: Cluster) -> None:
     ours, go = cluster.members
     old, new = secret_of(ours), ClusterSecret.generate().reveal_hex()
@@ -165,7 +165,7 @@ def test_go_holder_is_migrated_and_returns_with_a_new_secret(cluster: Cluster) -
         replace(go, "go")
 
 
-@follows("A majority is lost for good")
+@follows("A majority is lost for good", "Recovering with Go members")
 @pytest.mark.long
 def test_go_holder_keeps_its_content_through_recover_cluster(
     cluster: Cluster, tmp_path: Path
