@@ -84,13 +84,15 @@ async def test_status_and_manual_list_each_task_of_a_member_once(cluster: Cluste
 
     [status] = (await machine.request("GET /raft/status")).objects
     assert [task["name"] for task in status["tasks"]] == sorted(made) == sorted(set(made))
-    for page in ("docs/guide/monitor.md", "node/work/README.md"):
-        text = (PROJECT / page).read_text()
-        section = text.partition("## Background tasks")[2].partition("\n## ")[0]
-        first_cells = "".join(re.findall(r"(?m)^\|[^|]*", section))
-        assert sorted(re.findall("`(.*?)`", first_cells)) == sorted(
-            [*made, "founders", "managed-kubo"]
-        )
+    described = _tasks_in_table("node/work/README.md")
+    assert sorted(described) == sorted([*made, "founders", "managed-kubo"])
+    # The guide gives one remedy for most tasks, and lists those that need another.
+    assert set() < set(_tasks_in_table("docs/guide/monitor.md")) <= set(described)
+
+
+def _tasks_in_table(page: str) -> list[str]:
+    section = (PROJECT / page).read_text().partition("## Background tasks")[2].partition("\n## ")[0]
+    return re.findall("`(.*?)`", "".join(re.findall(r"(?m)^\|[^|]*", section)))
 
 
 @pytest.mark.parametrize(
