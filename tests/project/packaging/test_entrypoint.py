@@ -5,6 +5,7 @@ from __future__ import annotations
 import fcntl
 import itertools
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -195,5 +196,17 @@ def test_container_that_cannot_take_over_refuses_to_start(
 
     assert (2, "") == (ran.returncode, ran.stdout)
     assert advice in ran.stderr
-    assert 'docs/guide/deploy.md, "Upgrading"' in ran.stderr
+    assert "CHANGELOG.md" in ran.stderr
     assert before == _files(tmp_path)
+
+
+def test_refusal_cites_a_section_of_the_changelog_in_the_image(tmp_path: Path) -> None:
+    dockerfile = (PROJECT / "packaging/Dockerfile").read_text()
+    [version] = re.findall(r"FROM python:([\d.]+)-slim AS build", dockerfile)
+    [venv] = re.findall(r"-m venv (\S+)", dockerfile)
+    headings = re.findall(r"(?m)^#+ (.+)$", (PROJECT / "CHANGELOG.md").read_text())
+
+    message = _container(tmp_path, {"service.json": b"{}"}).run().stderr
+
+    assert f" {venv}/lib/python{version}/site-packages/node/manual/CHANGELOG.md\n" in message
+    assert set() < set(re.findall('"(.*?)"', message)) <= set(headings)

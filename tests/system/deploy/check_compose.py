@@ -157,6 +157,9 @@ def test_compose_upgrade_takes_over_the_folders_of_the_released_file(machine):
         "podman run --rm -v raft-node_peers:/data raft-node_peer-1", check=False
     )
     assert (2, True) == (misplaced.returncode, "Upgrading" in misplaced.stderr)
+    cited = misplaced.stderr.partition(" IMAGE ")[2].split()[0]
+    notes = machine.run(f"podman run --rm --entrypoint cat raft-node_peer-1 {cited}")
+    assert "### The compose file" in notes.stdout
 
     machine.run(_MAKE_SECRET)
     machine.compose("up --detach --no-build --remove-orphans")
