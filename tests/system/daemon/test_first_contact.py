@@ -1,4 +1,4 @@
-"""README's instructions for a first file, a second machine and programs, followed in two namespaces."""
+"""The instructions of the README and of the tutorial, followed in network namespaces."""
 
 from __future__ import annotations
 
@@ -26,6 +26,7 @@ from tests.system.chaos.network import open_network
 pytestmark = [pytest.mark.go, pytest.mark.root, pytest.mark.timeout(180)]
 
 _README = PROJECT / "README.md"
+_TUTORIAL = PROJECT / "docs/tutorial.md"
 _PATIENCE_S = 60.0
 
 
@@ -138,6 +139,35 @@ def test_commands_and_programs_of_the_readme_work_one_after_another(
         assert (0, "") == (ran.returncode, ran.stderr)
         printed += ran.stdout
     assert re.fullmatch(r"(12D3KooW\w+ 1\nb'hello'\nb'hello again'\n)\1", printed)
+
+
+def _on_screen(output: str) -> str:
+    """Return what a terminal shows of ``output``: no colours, and no progress bars, which erase themselves."""
+    output = re.sub(r"(?s)\x1b\[\?25l.*?\x1b\[\?25h", "", output)
+    return re.sub(r"\x1b\[[\d;]*[A-Za-z]|\r", "", output)
+
+
+def _without_dates(text: str) -> str:
+    return re.sub(r"\d{4}-\d\d-\d\dT[\d:]{8}Z", "DATE", text)
+
+
+def test_commands_of_the_tutorial_print_what_it_shows(machines: tuple[Machine, Machine]) -> None:
+    machine, _ = machines
+    init, daemon = blocks(_TUTORIAL, "sh")[0].splitlines()
+    steps = re.findall(r"(?m)^\$ (.*)\n((?:[^$].*\n)*)", "".join(blocks(_TUTORIAL, "console")))
+    script = "".join(f"echo @@; {command}\n" for command, _ in steps)
+
+    assert 0 == machine.run(init).returncode
+    _wait_for(machine.start(daemon), "leader: ")
+    code, shown = machine.run_and_type(f"set -e; cd; stty cols 80 rows 24\n{script}", "", "")
+
+    assert 0 == code, shown
+    outputs = _on_screen(shown).split("@@\n")[1:]
+    for (command, expected), output in zip(steps, outputs, strict=True):
+        pattern = re.escape(_without_dates(expected)).replace(re.escape("..."), ".*")
+        assert re.fullmatch(pattern, _without_dates(output), re.DOTALL), f"{command}\n{output}"
+    assert "COLOUR=blue\n" == (machine.home / "restored/.env").read_text()
+    assert 2 == len(machine.run("raft-node pin ls --json").stdout.splitlines())
 
 
 def test_two_machines_make_a_cluster_by_following_the_readme(
