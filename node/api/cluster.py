@@ -258,6 +258,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         """Return a page of the pins that meet all given conditions, as fresh as those of :meth:`get`.
 
         The newest pin is first. With ``name_prefix``, the pins are in the order of their names.
+        With ``name`` or ``name_prefix``, the ``timestamp`` of the pin takes the place of ``created``.
 
         Args:
             name: The whole name.

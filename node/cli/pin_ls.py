@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import shutil
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import accumulate
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 from urllib.parse import quote
 
@@ -17,6 +15,7 @@ from node.api.search_query import MAX_HITS, SEARCH_PATH, HitInJSON, PageInJSON, 
 from node.cli.console import warn
 from node.cli.options import Options, api_options, combined
 from node.cli.pin_options import metadata_pair
+from node.cli.pin_table import PinTable
 from node.escaping import escape_controls, escape_json_controls
 
 if TYPE_CHECKING:
@@ -27,7 +26,10 @@ _Batch: TypeAlias = list[dict[str, Any]]
 
 _NOT_CONFIRMED: Final = frozenset({503, 504})
 """HTTP statuses of a read that no leader confirmed. The peer's own copy can still be read."""
-_PIPE_COLUMNS: Final = 1000
+_UNSORTED: Final = (
+    "the pins are not sorted by date: too many have this name, or the daemon runs release 0.5 or "
+    "earlier. Select fewer with --since and --before"
+)
 _PIN_COLUMNS: Final = {
     "CID": 59,
     "NAME": 18,
@@ -90,8 +92,9 @@ def ls_command(
     The list contains every pin that was acknowledged before the command started. If no leader
     answers, it is the peer's own copy, which may be out of date, and a warning is printed.
 
-    A search prints the newest pins first, or with --name-prefix in the order of their names. It needs
-    a Python daemon.
+    A search prints the newest pins first, or with --name-prefix in the order of their names. With
+    --name or --name-prefix, the order, --since and --before use the date that is shown. Other searches
+    take an imported pin for newer than all pins that were there before it. A search needs a Python daemon.
     """
     search = _query_of(conditions)
     if cids and (search or limit):
@@ -139,7 +142,7 @@ def _print_pins(
         for cid in cids:
             yield [client.get(f"/allocations/{quote(cid, safe='')}", params)]
 
-    table = _Table(_PIN_COLUMNS)
+    table = PinTable(_PIN_COLUMNS, "ADDED")
     for pins in _freshest(read, query, is_local=is_local):
         if is_json:
             _print_json(pins)
@@ -164,9 +167,14 @@ def _print_hits(
                 return
             params = query | {"cursor": page.cursor}
 
-    table, cursor = _Table(_HIT_COLUMNS), None
+    table, cursor = PinTable(_HIT_COLUMNS, "CREATED"), None
+    seems_sorted, dates = bool(query.get("name")) and "name-prefix" not in query, list[str]()
     for page in _freshest(read, query, is_local=is_local):
         cursor = page.cursor
+        dates = dates[-1:] + [str(hit.pin.get("timestamp")) for hit in page.hits]
+        if seems_sorted and dates != sorted(dates, reverse=True):
+            seems_sorted = False
+            warn(_UNSORTED)
         if is_json:
             _print_json([hit.pin for hit in page.hits])
         else:
@@ -183,42 +191,6 @@ def _print_json(pins: _Batch) -> None:
     click.echo(text, nl=False, color=True)  # Without ``color``, click searches the text for styles.
 
 
-class _Table:
-    """Prints rows as they arrive. Fixed widths make that possible for millions of pins.
-
-    A terminal gets the columns that fit, and a pipe gets all.
-    """
-
-    def __init__(self, columns: Mapping[str, int]) -> None:
-        space = shutil.get_terminal_size().columns if sys.stdout.isatty() else _PIPE_COLUMNS
-        ends = accumulate(width + 2 for width in columns.values())
-        self._widths = [
-            width for width, end in zip(columns.values(), ends, strict=True) if end - 2 <= space
-        ] or [0]
-        self._format = "  ".join(f"{{:<{width}}}" for width in self._widths).format
-        self._heading = self._format(*columns).rstrip()
-        self._count = 0
-
-    def print(self, rows: Sequence[Sequence[str]]) -> None:
-        if rows and not self._count:
-            click.secho(self._heading, bold=True)
-        self._count += len(rows)
-        click.echo("".join([self._line(row).rstrip() + "\n" for row in rows]), nl=False)
-
-    def print_count(self) -> None:
-        if sys.stdout.isatty():
-            click.secho(f"{self._count} pin{'s' * (self._count != 1)}", fg="cyan", err=True)
-
-    def _line(self, cells: Sequence[str]) -> str:
-        line = self._format(*cells)
-        if line.isascii() and line.isprintable():
-            return line
-        from rich.cells import cell_len  # A Chinese character takes two columns.
-
-        pairs = zip(map(escape_controls, cells), self._widths, strict=False)
-        return "  ".join(text + " " * (width - cell_len(text)) for text, width in pairs)
-
-
 def _pin_row(pin: Mapping[str, object]) -> tuple[str, ...]:
     expiry = str(pin.get("expire_at", ""))
     allocations = pin.get("allocations")
@@ -233,6 +205,6 @@ def _pin_row(pin: Mapping[str, object]) -> tuple[str, ...]:
 
 
 def _hit_row(hit: HitInJSON) -> tuple[str, ...]:
-    cid, name, _, allocated, *_ = _pin_row(hit.pin)
+    cid, name, _, allocated, date, _ = _pin_row(hit.pin)
     holders = allocated if allocated == "everywhere" else ", ".join(sorted(hit.holders.values()))
-    return cid, name, f"{hit.created.isoformat()[:19]}Z", holders
+    return cid, name, date, holders

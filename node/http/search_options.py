@@ -3,7 +3,7 @@
 No option is ignored: a search that finds more than its user asked for may end in the removal of the wrong
 pins. So an unknown, repeated or empty option is an error.
 
-A cursor holds a ``Place``, which only the peer that wrote it can interpret, and only for the same conditions.
+A cursor holds a place, which only the peer that wrote it can interpret, and only for the same conditions.
 It carries a hash of both and of ``PinIndex.generation``, so that any other use is refused.
 """
 
@@ -26,6 +26,7 @@ from node.api.search_query import DEFAULT_HITS, MAX_HITS
 from node.http.errors import APIError
 from node.http.pin_options import metadata_of, strict_flag, wanted_types
 from node.peers.directory import Directory
+from node.pinset.date_order import DatedPlace
 from node.pinset.search import NAME_KEY_BYTES, PinSearch, Place
 from pinstate.pin import NANOSECONDS_PER_S, ZERO_TIME_UNIX_S
 from pinstate.pin_json import parse_time
@@ -34,8 +35,9 @@ _OPTIONS: Final = (
     *("q", "name", "name-prefix", "ignore-case", "holder", "since", "before", "filter"),
     *("limit", "cursor", "consistency", "timeout"),
 )
-_CURSOR_HEAD: Final = struct.Struct(">6s6sq")
-"""The hashes of the peer and of the conditions, and ``created_ms``. The key of the name follows."""
+_CURSOR_HEAD: Final = struct.Struct(">6s6sq?q")
+"""The hashes of the peer and of the conditions, ``created_ms``, whether there is a date, and that date.
+The key of the name follows."""
 _DATE: Final = re.compile(r"\d{4}-\d\d-\d\d", re.ASCII)
 _NANOSECONDS_PER_MS: Final = 1_000_000
 
@@ -67,31 +69,34 @@ def limit_of(query: Mapping[str, str]) -> int:
     return int(text)
 
 
-def cursor_of(place: Place, search: PinSearch, peer: PeerID, generation: str) -> str:
-    """Return the text with which ``peer`` continues ``search`` after ``place``."""
-    head = _CURSOR_HEAD.pack(*_hashes(search, peer, generation), place.created_ms)
+def cursor_of(after: DatedPlace, search: PinSearch, peer: PeerID, generation: str) -> str:
+    """Return the text with which ``peer`` continues ``search`` at ``after``."""
+    place, date_s = after
+    hashes = _hashes(search, peer, generation)
+    head = _CURSOR_HEAD.pack(*hashes, place.created_ms, date_s is not None, date_s or 0)
     data = head + (place.name_key if search.name_prefix else b"")
     return base64.b32encode(data).decode().rstrip("=").lower()
 
 
-def place_of(cursor: str, search: PinSearch, peer: PeerID, generation: str) -> Place:
+def place_of(cursor: str, search: PinSearch, peer: PeerID, generation: str) -> DatedPlace:
     """Return the place in a result of :func:`cursor_of`. Raises APIError."""
     data = b""
     with suppress(ValueError):
         data = base64.b32decode(cursor + "=" * (-len(cursor) % 8), casefold=True)
+    own_hash, expected_hash = _hashes(search, peer, generation)
+    # The cursor of another release may have another length. Only 421 makes a client try its next peer.
+    if len(data) > len(own_hash + expected_hash) and not data.startswith(own_hash):
+        raise APIError(421, "the cursor is from another peer; ask that one, or search again")
     if not 0 <= len(data) - _CURSOR_HEAD.size <= NAME_KEY_BYTES:
         raise APIError(400, f"{cursor[:40]!r} is not the cursor of a search")
-    peer_hash, search_hash, created_ms = _CURSOR_HEAD.unpack_from(data)
-    own_hash, expected_hash = _hashes(search, peer, generation)
-    if peer_hash != own_hash:
-        raise APIError(421, "the cursor is from another peer; ask that one, or search again")
+    _, search_hash, created_ms, has_date, date_s = _CURSOR_HEAD.unpack_from(data)
     if search_hash != expected_hash:
         raise APIError(
             400,
             "the cursor is from a search with other conditions, or from before this peer rebuilt its "
             "database; search again",
         )
-    return Place(data[_CURSOR_HEAD.size :], created_ms)
+    return DatedPlace(Place(data[_CURSOR_HEAD.size :], created_ms), date_s if has_date else None)
 
 
 def _hashes(search: PinSearch, peer: PeerID, generation: str) -> tuple[bytes, bytes]:

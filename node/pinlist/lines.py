@@ -8,6 +8,7 @@ Each line shows its own form, and forms may be mixed, also with JSON. These thin
 - The folder of ``ipfs add -w`` has no name, and nothing shows where its upload begins. It contains the
   file or folder above it. If there are several, some may be of earlier uploads, and the list is refused.
 - ``CID ok`` is a CID with a name. But if all lines are like it, the list may be that of ``ipfs pin verify``.
+- A line ``name: TEXT`` belongs to the row of ``raft-node pin ls`` above it.
 - A name may contain a CID. But if that line is the only one, the list may have lost its line ends.
 """
 
@@ -93,6 +94,25 @@ class LineReader:
         return self._dialect.form == "plain"
 
     def _items(self) -> Iterator[_Item]:
+        """Yield the items, with each name that stands below a row of a table put into that row."""
+        row = None
+        for item in self._separate_items():
+            if row and item.text.startswith(listings.NAME_BELOW):
+                cid, date = row.text.split()
+                name = item.text.removeprefix(listings.NAME_BELOW)
+                yield row._replace(text=f"{cid}  {name}  {date}")
+                row = None
+                continue
+            if row:
+                yield row
+            may_lack_name = " " in item.text and not self._is_plain
+            row = item if may_lack_name and listings.ROW_WITHOUT_NAME.fullmatch(item.text) else None
+            if not row:
+                yield item
+        if row:
+            yield row
+
+    def _separate_items(self) -> Iterator[_Item]:
         cursor = self._text.cursor()
         while first := cursor.skip_space():
             if first in "{[":

@@ -38,11 +38,14 @@ _LIKE_NAMES: Final = {
 _CUT_EXPIRY: Final = re.compile(r"\| Exp: [\d-]+$")
 _CTL_FIX: Final = "Use `ipfs-cluster-ctl --enc=json pin ls`"
 _STAMP: Final = r"\d{4,}-\d\d-\d\dT[\d:.+Z-]{8,}"
+NAME_BELOW: Final = "name: "
+"""In a narrow terminal, ``raft-node pin ls`` prints a long name below its row, after this text."""
+ROW_WITHOUT_NAME: Final = re.compile(rf"(?P<cid>\w+) +({_STAMP})")
 _TABLE_CELLS: Final = {
     "NAME": r"(?P<name>\S.*?)",
     "MODE": r"(?P<mode>recursive|direct)",
     "ALLOCATED": r"(?P<allocated>everywhere|\d+)",
-    "ADDED": _STAMP,
+    "ADDED": rf"(?P<added>{_STAMP})",
     "EXPIRES": rf"(?P<expiry>never|{_STAMP})",
     "CREATED": _STAMP + "(?:  .*)?",
     "HOLDERS": "",
@@ -105,6 +108,8 @@ def table_heading(text: str) -> list[str]:
     """Return the columns after the CID if ``text`` is a heading of ``raft-node pin ls``."""
     first, *columns = text.upper().split()
     is_heading = first == "CID" and len(_TABLE_CELLS.keys() & columns) == len(columns)
+    if columns in (["ADDED"], ["CREATED"]):  # All names are below their rows.
+        columns.insert(0, "NAME")
     return columns if is_heading else []
 
 
@@ -153,6 +158,8 @@ def _ctl_record(line: int, text: str, dialect: Dialect) -> Record:
 def _table_record(line: int, text: str, columns: list[str], dialect: Dialect) -> Record | None:
     if columns:
         found = _row_pattern(tuple(columns), 1).fullmatch(text)
+        if columns[1:] in (["ADDED"], ["CREATED"]):
+            found = found or ROW_WITHOUT_NAME.fullmatch(text)
     else:
         rows = (_row_pattern(tuple(each), 2).fullmatch(text) for each in _WITHOUT_HEADING)
         found = next(filter(None, rows), None)
@@ -164,6 +171,8 @@ def _table_record(line: int, text: str, columns: list[str], dialect: Dialect) ->
     fields = fields_of(row["cid"], "" if row.get("name") == "-" else row.get("name"))
     if "mode" in row:
         fields["mode"] = row["mode"]
+        if row.get("added", "").endswith("Z"):  # Other times are cut.
+            fields["timestamp"] = row["added"]
     if row.get("allocated") == "everywhere":
         fields |= {"replication_factor_min": -1, "replication_factor_max": -1}
     # The table cuts a time after 20 characters: before the fraction, or inside the zone.

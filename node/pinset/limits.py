@@ -18,6 +18,8 @@ PAGE_BYTES: Final = 1 * MIB
 """A page of large pins ends early."""
 FIRST_SEARCH_PAGE_PINS: Final = 16
 """Most searches want few hits. Later pages are larger."""
+MAX_SORTED_PINS: Final = 20_000
+"""The most pins of one name that a search sorts by date. Each page of the results reads all of them."""
 COUNT_PAGE_PINS: Final = 16 * KIB
 """Entries of an index that are counted at once, in about a millisecond."""
 LOOKUP_LAYERS: Final = 6

@@ -53,9 +53,13 @@ class PinSearch:
             and (self.allocated_to is None or self.allocated_to in allocations)
             and (self.types is None or pin.type in self.types)
             and (self.expired_at is None or 0 < (pin.expire_at or 0) <= self.expired_at)
-            and (self.before_ms is None or hit.created_ms < self.before_ms)
-            and (self.after_ms is None or hit.created_ms > self.after_ms)
+            and self.admits_time(hit.created_ms)
         )
+
+    def admits_time(self, time_ms: int) -> bool:
+        """Tell whether ``time_ms`` is between ``after_ms`` and ``before_ms``."""
+        is_early = self.after_ms is not None and time_ms <= self.after_ms
+        return not is_early and (self.before_ms is None or time_ms < self.before_ms)
 
     def _admits_name(self, name: str) -> bool:
         fold = str.casefold if self.ignores_case else str

@@ -146,13 +146,14 @@ async function downloadUnknown(event) {
 
 /** Return a hit. `status` is undefined until the members have answered. */
 function hitItem({ pin, created, holders }, status) {
+  const date = pin.timestamp.startsWith("0001-") ? created : pin.timestamp; // An imported pin keeps its date.
   const reports = status && (status.peer_map ?? {});
   const sorted = Object.entries(holders).sort(([, a], [, b]) => a.localeCompare(b));
   const metadata = Object.entries(pin.metadata ?? {}).map(([key, value]) => `${key}=${value}`);
   return element("li", {},
     element("div", {},
       element("bdi", { class: pin.name ? "name" : "quiet" }, visible(pin.name) || "unnamed"), " ",
-      element("time", { class: "quiet", datetime: created }, `${created.slice(0, 19).replace("T", " ")} UTC`),
+      element("time", { class: "quiet", datetime: date }, `${date.slice(0, 19).replace("T", " ")} UTC`),
       element("code", {}, pin.cid),
       element("p", { class: "quiet metadata" }, ...metadata.map((pair) => element("bdi", {}, visible(pair))))),
     element("ul", { class: "holders", "aria-label": "Holders" },

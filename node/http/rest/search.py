@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import aclosing
 from dataclasses import replace
 from functools import cache
 from typing import Final
@@ -20,6 +19,7 @@ from node.api.search_query import SEARCH_PATH
 from node.http.backend import Backend
 from node.http.rest.pins import read_pinset
 from node.http.search_options import cursor_of, limit_of, place_of, search_of
+from node.pinset.date_order import first_hits
 from node.pinset.search import Hit, PinSearch
 from node.work.batches import batched
 from pinstate.cid import InvalidCid, parse_cid
@@ -51,15 +51,13 @@ class SearchHandlers:
         origin = search, own, self._backend.consensus.index.generation
         after = place_of(query["cursor"], *origin) if "cursor" in query else None
         hits = await self._of_cid(query["q"], search) if "q" in query and not after else []
+        cursor = None
         if not hits:
             self._backend.consensus.index.check_complete()
-            async with aclosing(self._backend.consensus.index.find(search, after)) as pages:
-                async for page in pages:
-                    hits += page
-                    if len(hits) > limit:
-                        break
-        cursor = cursor_of(hits[limit - 1].place, *origin) if len(hits) > limit else None
-        return {"hits": await self._in_json(hits[:limit], members), "cursor": cursor}
+            found = await first_hits(self._backend.consensus.index, search, after, limit + 1)
+            hits = [hit for hit, _ in found[:limit]]
+            cursor = cursor_of(found[limit - 1][1], *origin) if len(found) > limit else None
+        return {"hits": await self._in_json(hits, members), "cursor": cursor}
 
     async def _of_cid(self, text: str, search: PinSearch) -> list[Hit]:
         """Return the pin of the CID in ``text``, if it meets the other conditions."""

@@ -18,6 +18,7 @@ PEER = "12D3KooWHtXDDYUYc4gsBUZaPhCHr7JDjr5e5sDLs2Y2bPey83rM"
 SITE, NOTES = {"cid": A, "name": "site"}, {"cid": B, "name": "notes"}
 RECURSIVE, DIRECT = {"mode": "recursive"}, {"mode": "direct"}
 EVERYWHERE = {"replication_factor_min": -1, "replication_factor_max": -1}
+_DATED = {"timestamp": "2026-01-01T00:00:00Z"}
 NEVER, LATER = {"expire_at": "0001-01-01T00:00:00Z"}, {"expire_at": "2131-01-25T00:00:00Z"}
 EXPORTED = {
     "replication_factor_min": 1,
@@ -240,13 +241,21 @@ SAMPLES = {
         f"{A}   a  b   recursive  2   2026-01-01T00:00:00.  2131-01-25T00:00:00.\n"
         f"{B}  -   direct     everywhere  2026-01-01T00:00:00Z  never\n2 pins\n",
         Form.OWN_TABLE,
-        [{"cid": A, "name": "a  b"} | RECURSIVE | LATER, {"cid": B} | DIRECT | EVERYWHERE | NEVER],
+        [
+            {"cid": A, "name": "a  b"} | RECURSIVE | LATER,
+            {"cid": B} | DIRECT | EVERYWHERE | NEVER | _DATED,
+        ],
+    ),
+    "own narrow table": Sample(
+        f"CID   ADDED\n{A} 2026-01-01T00:00:00Z\n  name: site\n{B} 2026-01-01T00:00:00Z\n",
+        Form.OWN_TABLE,
+        [SITE, {"cid": B}],
     ),
     "own rows": Sample(
         f"{A}     site    direct     everywhere  2026-01-01T00:00:00Z  never\n"
         f"{B}  notes    direct\n{B}  notes    2026-01-01T00:00:00Z  peer1, peer2\n",
         Form.OWN_TABLE,
-        [SITE | DIRECT | EVERYWHERE | NEVER, NOTES | DIRECT, NOTES],
+        [SITE | DIRECT | EVERYWHERE | NEVER | _DATED, NOTES | DIRECT, NOTES],
     ),
     "own row from a web page": Sample(
         f"{B}\xa0 notes\xa0\xa0direct\n", Form.OWN_TABLE, [NOTES | DIRECT]
