@@ -122,7 +122,7 @@ class ContentCalls(Calls):
             OutcomeUnknown: the disk failed while the complete download got its final names.
 
         """
-        place, saved = _path_of(path), Target(target, force=force)
+        place, saved = _path_of(path), Target(target, force=force, is_car=car)
         self._call_s(timeout_s)
         save = partial(self._save, saved, progress or (lambda _done, _total: None))
         is_cancelled = False

@@ -7,7 +7,8 @@ Invariants:
 2. Without ``force``, nothing is replaced, even if it appeared during the download.
 3. With ``force``, a file or a link is replaced if the download has an entry of that name. A folder is
    never removed: it gets the download's entries, and keeps its others. All conflicts are looked for first.
-4. No link in the target is followed.
+4. No link in the target is followed. A link is not replaced by a CAR file, because the user would
+   expect that export where the link leads.
 5. The methods exclude each other, and ``discard`` is final. So a thread that a cancelled call has left
    behind creates nothing after it.
 """
@@ -47,12 +48,13 @@ _SINGLE_SYNCS: Final = 100
 class Target:
     """The place of one download. Its methods block, and raise the errors of ``node.api.errors``."""
 
-    def __init__(self, path: object, *, force: bool) -> None:
+    def __init__(self, path: object, *, force: bool, is_car: bool = False) -> None:
         if not isinstance(path, str | os.PathLike) or not os.fspath(path) or "\0" in str(path):
             raise InvalidRequest(f"target must be the path of a file or folder, not {path!r:.80}")
         self.path = Path(os.fsdecode(path))
         self._names_folder = os.fsdecode(path).endswith(("/", "/."))
         self._force = force
+        self._is_car = is_car
         self._lock = threading.Lock()
         self._opened = ExitStack()
         self.is_discarded = False
@@ -66,6 +68,10 @@ class Target:
             self._final = path.resolve() if path.name == ".." else path
             if not self._final.parent.is_dir():
                 raise InvalidRequest(f"cannot write {self.path}: its folder does not exist")
+            if self._is_car and self._final.is_symlink():
+                raise NotDone(
+                    f"{self.path} is a link. Give the file that it leads to, or a new name"
+                )
             if not self._force and os.path.lexists(self._final):
                 raise self._exists()
 
@@ -152,6 +158,8 @@ class Target:
             raise OSError(error.errno, f"the entry {name!r:.200}: {reason}") from error
 
     def _exists(self) -> NotDone:
+        if self._final.is_fifo() or self._final.is_char_device():
+            return NotDone(f"{self.path} exists as a pipe or a device. Give the name of a new file")
         return NotDone(
             f"{self.path} exists, and the target becomes the file or folder itself. "
             "Choose a new name, or overwrite with --force (force=True in Python)"

@@ -94,6 +94,10 @@ def get_command(options: Options, *, path: str, target: str | None, force: bool,
     before the whole download is on the disk. --timeout limits the time without progress.
     """
     place = ContentPath.of(path)
+    if target == "-" and car:
+        raise click.UsageError(
+            "--car writes only to a file; give its name, or -o ./- for that name"
+        )
     if target == "-":
         raise click.UsageError("use `raft-node cat` for standard output, or -o ./- for that name")
     if target is None:

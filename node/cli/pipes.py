@@ -6,6 +6,8 @@ Invariants:
 2. A command that only lists ends at once, with the exit code 0.
 3. Any other command finishes its work without output. So a change is not left half done, and the exit
    code tells its result.
+
+A backup or an export is of no use in part, so ``node.cli.export_target`` reports its closed pipe as an error.
 """
 
 from __future__ import annotations
@@ -22,9 +24,7 @@ import click
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
 
-_LISTINGS: Final = frozenset(
-    {"cat", "ls", "pin ls", "pin status", "snapshot inspect", "state export"}
-)
+_LISTINGS: Final = frozenset({"cat", "ls", "pin ls", "pin status", "snapshot inspect"})
 
 
 def guard_pipes(context: click.Context) -> None:

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import shutil
+import sys
+import tempfile
 from collections.abc import Callable, Iterator
+from contextlib import redirect_stdout
 from http import HTTPStatus
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -12,6 +16,7 @@ import click
 from node import limits
 from node.api.errors import ClusterError
 from node.cli.console import new_console, print_fields, print_json, progress_bar, warn
+from node.cli.export_target import export_target, is_same_stream, write_errors
 from node.cli.folder_owner import owned
 from node.cli.options import Options, api_options, folder_options
 from node.cli.recovery import progress_lines, storage_errors
@@ -28,36 +33,56 @@ def snapshot_command() -> None:
 
 
 @snapshot_command.command("save", short_help="Save the pinset and the members to a file.")
-@click.argument("file", metavar="FILE", type=click.Path(path_type=Path))
+@click.argument("file", metavar="FILE|-", type=click.Path(readable=False, allow_dash=True))
 @click.option("--stale", is_flag=True, help="Accept that the latest writes are missing.")
 @api_options
-def save_command(options: Options, *, file: Path, stale: bool) -> None:
+def save_command(options: Options, *, file: str, stale: bool) -> None:
     """Save the pinset and the list of members to FILE, which is replaced.
 
     The snapshot contains every write that was acknowledged before. Without a leader, use --stale to
     save this peer's own copy.
 
+    FILE may be a link, a pipe, or - for standard output. A pipe gets the backup after it was verified in
+    a temporary file in TMPDIR.
+
     FILE contains neither the pinned content, nor the peers' private keys and the cluster's secret.
     """
+    with options.client() as client, export_target(file, reader_wait_s=client.timeout_s) as target:
+        report = sys.stderr if is_same_stream(target, sys.stdout) else sys.stdout
+        if isinstance(target, Path):
+            contents = _save(client, target, is_stale=stale)
+        elif target.isatty():
+            raise click.UsageError("a backup is no text for a terminal; give a file, or use a pipe")
+        else:
+            with tempfile.TemporaryDirectory(prefix="raft-node-") as folder:
+                copy = Path(folder, "backup.tar")
+                contents = _save(client, copy, is_stale=stale)
+                verified = copy.open("rb")
+            # The copy has no name by now, so a kill during a slow write leaves nothing behind.
+            with verified, write_errors(file):
+                shutil.copyfileobj(verified, target)
+    with redirect_stdout(report):
+        _print_contents(contents, options, {"saved": "standard output" if file == "-" else file})
+
+
+def _save(client: JSONClient, file: Path, *, is_stale: bool) -> SnapshotContents:
     from node.maintenance.recover import inspect
 
     with (
-        options.client() as client,
         storage_errors(disk_full=""),
         progress_lines(),
         new_console().status("the peer is writing its snapshot") as status,
     ):
         try:
-            _download(client, file, status.stop, is_stale=stale)
+            _download(client, file, status.stop, is_stale=is_stale)
         except ClusterError as error:
-            if stale or error.status != HTTPStatus.SERVICE_UNAVAILABLE:
+            if is_stale or error.status != HTTPStatus.SERVICE_UNAVAILABLE:
                 raise
             message = f"{error}. Use --stale to save this peer's own copy of the pins."
             raise NodeError(message, error.exit_code) from error
         status.update("verifying the file")
         status.start()
-        contents = inspect(file)
-    _print_contents(contents, options, {"saved": str(file)})
+        return inspect(file)
 
 
 def _download(
@@ -145,8 +170,8 @@ def restore_command(options: Options, *, snapshot: Path) -> None:
 
     FILE is from `raft-node snapshot save`, or a folder such as
     raft/snapshots/2-1731-1763890000000 of a Python or Go peer. Create the new peer's folder with
-    `raft-node init` first. This peer becomes the only member. Add other peers as usual. Then run
-    `raft-node pin repair`, because the pins are still allocated to the old members.
+    `raft-node init --ipfs managed` first. This peer becomes the only member. Add other peers as usual.
+    Then run `raft-node pin repair`, because the pins are still allocated to the old members.
 
     Do not add peers that still have Raft data of the old cluster: their pins could differ. Empty
     their folders first.

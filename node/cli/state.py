@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable
 from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
+from node import limits
 from node.cli.console import print_fields, print_json, warn
+from node.cli.export_target import export_target, write_errors
 from node.cli.folder_owner import as_owner, owned
 from node.cli.list_options import dialect_of, dialect_options
 from node.cli.options import Options, folder_option, folder_options
 from node.cli.recovery import progress_lines, storage_errors
-from node.errors import NodeError
 
 if TYPE_CHECKING:
     from node.maintenance.imported_pins import PinTally
@@ -38,28 +38,33 @@ def state_command() -> None:
 @click.option(
     "--file",
     "-f",
-    type=click.Path(dir_okay=False, readable=False, path_type=Path),
+    type=click.Path(dir_okay=False, readable=False, allow_dash=True),
+    default="-",
     metavar="FILE",
-    help="Replace FILE when the export is complete [standard output].",
+    help="Replace FILE when the export is complete. It may also be a link or a pipe [-, standard output].",
 )
 @folder_option
-def export_command(options: Options, *, file: Path | None) -> None:
+def export_command(options: Options, *, file: str) -> None:
     """Write the pins of a stopped Python or Go peer, one in JSON per line.
 
     The export has the newest snapshot and all entries of the log, committed or not. Both this program
     and ipfs-cluster-service can import it.
     """
     from node.maintenance.state_export import stored_pins
+    from node.maintenance.whole_file import write_whole_file
 
     folder = options.folder()
     with storage_errors(), progress_lines(), ExitStack() as held:
+        target = held.enter_context(
+            export_target(file, reader_wait_s=limits.MAX_OPERATION_TIMEOUT_S)
+        )
         with as_owner(folder, only_reads=True):  # The export itself belongs to the caller.
             stored = held.enter_context(stored_pins(folder))
-        if file is None:
-            sys.stdout.buffer.writelines(stored.lines())
-            sys.stdout.buffer.flush()
-        else:
-            _write(file, stored.lines())
+        with write_errors(file):
+            if isinstance(target, Path):
+                write_whole_file(target, stored.lines())
+            else:
+                target.writelines(stored.lines())
         count = len(stored.pinset)
     if not stored.is_certain:
         warn(
@@ -67,21 +72,6 @@ def export_command(options: Options, *, file: Path | None) -> None:
             "were never committed"
         )
     click.echo(f"exported {count} pins", err=True)
-
-
-def _write(file: Path, lines: Iterable[bytes]) -> None:
-    from node.maintenance.whole_file import write_whole_file
-
-    try:
-        # Write directly to a pipe, a device or /dev/stdout, because these must not be replaced by a new file.
-        is_descriptor = file.is_symlink() and file.is_relative_to("/dev")
-        if is_descriptor or (file.exists() and not file.is_file()):
-            with file.open("wb") as stream:
-                stream.writelines(lines)
-        else:
-            write_whole_file(file.resolve(), lines)
-    except OSError as error:
-        raise NodeError(f"cannot write {file}: {error.strerror}") from error
 
 
 def _peer_ids(_context: click.Context, _option: click.Parameter, text: str) -> tuple[bytes, ...]:

@@ -70,6 +70,8 @@ def open_snapshot(path: Path) -> SnapshotReader:
         StorageError: ``path`` does not contain a snapshot.
 
     """
+    if path.is_fifo() or (str(path) == "-" and not path.exists()):
+        raise StorageError(f"{path}: a backup cannot be read from a pipe; write it to a file first")
     if not path.is_file():
         return open_snapshot_folder(ReadOnlyFileSystem(), str(path.absolute()))
     try:

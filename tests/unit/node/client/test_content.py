@@ -274,3 +274,15 @@ def test_failed_sync_keeps_the_old_target(daemon, tmp_path, monkeypatch) -> None
     with ClusterClient(daemon.url) as client, pytest.raises(NotDone, match="No space"):
         client.download(CID, tmp_path / "out", force=True)
     assert {"out": b"old"} == tree_of(tmp_path)
+
+
+@pytest.mark.parametrize("force", [False, True])
+@pytest.mark.parametrize("behind", ["old", "absent"])
+def test_car_download_refuses_a_target_that_is_a_link(daemon, tmp_path, behind, force) -> None:
+    serve_file(daemon, DATA)
+    (tmp_path / "old").write_bytes(b"old")
+    (tmp_path / "out").symlink_to(behind)
+    before = tree_of(tmp_path)
+    with ClusterClient(daemon.url) as client, pytest.raises(NotDone, match="a link"):
+        client.download(CID, tmp_path / "out", force=force, car=True)
+    assert before == tree_of(tmp_path)
