@@ -200,7 +200,7 @@ def checked_cid(value: object) -> str:
     try:
         return cid_text(parse_cid(text.removeprefix("/ipfs/")))
     except ValueError as error:
-        raise InvalidRequest(f"{text!r:.80} is not a CID: {error}") from error
+        raise InvalidRequest(str(error)) from error
 
 
 def checked_path(value: object) -> str:

@@ -40,6 +40,8 @@ class Part(NamedTuple):
     expected_bytes: int = 0
     """The size before the upload. A file may grow, and pipes and virtual files have no true size."""
     is_pipe: bool = False
+    left_out: tuple[str, ...] = ()
+    """The names of a folder's hidden entries that the upload lacks."""
 
 
 async def parts_of(content: object, run_blocking: _RunBlocking, *, has_hidden: bool) -> list[Part]:
@@ -86,22 +88,25 @@ def parts_of_path(path: Path, *, has_hidden: bool) -> list[Part]:
 
 
 def _walk(path: Path, name: str, *, has_hidden: bool) -> Iterator[Part]:
-    children = []
+    children, hidden = list[Path](), list[Path]()
     try:
         if path.is_symlink():
             yield Part(name, "application/symlink", os.fsencode(path.readlink()))
         elif path.is_dir():
-            children = sorted(path.iterdir())
-            yield Part(name, "application/x-directory", b"")
+            for child in sorted(path.iterdir()):
+                (children if has_hidden or not child.name.startswith(".") else hidden).append(child)
+            left_out = tuple(child.name for child in hidden)
+            yield Part(name, "application/x-directory", b"", left_out=left_out)
         elif path.is_file():
             yield Part(name, _FILE, path, path.stat().st_size)
         else:
-            raise InvalidRequest(f"{path} is neither a file nor a folder")
+            raise InvalidRequest(
+                f"{path} is neither a file nor a folder; move it away. Nothing is pinned."
+            )
     except OSError as error:
         raise _unreadable(path, error) from error
     for child in children:
-        if has_hidden or not child.name.startswith("."):
-            yield from _walk(child, f"{name}/{child.name}", has_hidden=has_hidden)
+        yield from _walk(child, f"{name}/{child.name}", has_hidden=has_hidden)
 
 
 class Upload:
@@ -125,7 +130,7 @@ class Upload:
         self.content_type = f"multipart/form-data; boundary={self._boundary}"
         self.expected_bytes = sum(part.expected_bytes for part in self._parts)
         self.headers = {EXPECTED_LENGTH: str(self.expected_bytes)}
-        self._has_opened_pipe = False
+        self._has_opened_pipe = self._has_ended = False
         contents = (part.content for part in self._parts)
         self._streams = [each for each in contents if not isinstance(each, bytes | Path)]
 
@@ -133,6 +138,11 @@ class Upload:
     def can_restart(self) -> bool:
         """False once the upload has begun to read content that cannot be read again."""
         return not self._has_opened_pipe and all(stream.can_restart for stream in self._streams)
+
+    @property
+    def is_cut_off(self) -> bool:
+        """Whether the body cannot be repeated, and its end was never yielded. No peer pins such a body."""
+        return not (self.can_restart or self._has_ended)
 
     def __iter__(self) -> Iterator[bytes]:
         self._check_restart()
@@ -161,6 +171,7 @@ class Upload:
             self._has_opened_pipe |= part.is_pipe
             yield from ((chunk, len(chunk)) for chunk in _chunks(part))
             yield b"\r\n", 0
+        self._has_ended = True
         yield f"--{self._boundary}--\r\n".encode(), 0
 
 

@@ -36,6 +36,7 @@ _ADDER_FLAGS: Final = (
 """Flags that are sent under their own names."""
 _NAMELESS: Final = re.compile(r"-|/dev/stdin|/(dev|proc/self)/fd/\d+")
 """Paths that say nothing about their content."""
+_SHOWN_HIDDEN: Final = 3
 
 
 @click.command("add")
@@ -47,7 +48,12 @@ _NAMELESS: Final = re.compile(r"-|/dev/stdin|/(dev|proc/self)/fd/\d+")
     metavar="PATH...",
 )
 @click.option("--recursive", "-r", is_flag=True, help="Add folders with everything in them.")
-@click.option("--hidden", "-H", is_flag=True, help="Include hidden files in folders.")
+@click.option(
+    "--hidden",
+    "-H",
+    is_flag=True,
+    help="Include entries whose names begin with a dot, such as .env.",
+)
 @click.option("--wrap-with-directory", "-w", is_flag=True, help="Put the files into a new folder.")
 @click.option("--quiet", "-q", is_flag=True, help="Print only CIDs.")
 @click.option("--quieter", "-Q", is_flag=True, help="Print only the last CID.")
@@ -88,8 +94,10 @@ def add_command(
 ) -> None:
     """Upload files or folders to IPFS, and pin them in the cluster.
 
-    A PATH may be a pipe, or - for standard input. Several PATHs are put into a new folder.
-    The last CID in the output is the pinned one.
+    A PATH may be a pipe, or - for standard input. Several PATHs are put into a new folder, so their
+    last names must differ. The last CID in the output is the pinned one.
+
+    Without -H, the hidden entries of folders are left out, and a warning counts them.
 
     Without --name or --keep-options, the pin is named after its files or folders. --name "" gives it no name.
 
@@ -105,7 +113,7 @@ def add_command(
     fields = fields_of(flags)
     if flags["name"] is None and not flags["keep_options"]:
         fields["name"] = _default_name(paths)
-    parts = [part for path in paths for part in _parts_of(path, flags)]
+    parts = _parts_of_all(paths, flags)
     with options.client() as client:
         fields = fields_for(client, fields)
         total_bytes = None if "-" in paths else sum(part.expected_bytes for part in parts)
@@ -128,6 +136,9 @@ def add_command(
         for item in added[-1:] if quieter else added:
             text = f"added {item['cid']} {item['name']}"
             print_answer(item, item["cid"] if quiet or quieter else text, is_json=options.is_json)
+        _warn_of_hidden(
+            parts
+        )  # Before a long list of files, the warning would scroll out of sight.
         if wait and added and not flags["no_pin"]:
             if flags["keep_options"]:
                 fields = find_pin(client, added[-1]["cid"]) or fields
@@ -139,6 +150,28 @@ def _check_paths(paths: tuple[str, ...], flags: dict[str, object]) -> None:
         raise click.UsageError("standard input can be read only once, so give - only once")
     if flags["format"] == "car" and (len(paths) > 1 or Path(paths[0]).is_dir()):
         raise click.UsageError("--format car takes one file")
+
+
+def _parts_of_all(paths: tuple[str, ...], flags: dict[str, object]) -> list[Part]:
+    """Refuse two paths with one last name. IPFS would silently merge two such folders."""
+    parts: list[Part] = []
+    path_by_name: dict[str, str] = {}
+    for path in dict.fromkeys(paths):
+        new = _parts_of(path, flags)
+        if (other := path_by_name.setdefault(new[0].name, path)) != path:
+            raise click.UsageError(
+                f"{other!r} and {path!r} would have the same name, {new[0].name!r}, in the new folder. "
+                "Add them one by one, or add a folder that contains both"
+            )
+        parts += new
+    return parts
+
+
+def _warn_of_hidden(parts: list[Part]) -> None:
+    if hidden := [f"{part.name}/{name}" for part in parts for name in part.left_out]:
+        shown = ", ".join(hidden[:_SHOWN_HIDDEN]) + (", ..." if hidden[_SHOWN_HIDDEN:] else "")
+        noun, pronoun = ("entry", "it") if len(hidden) == 1 else ("entries", "them")
+        warn(f"left out {len(hidden)} hidden {noun} ({shown}); use -H to include {pronoun}")
 
 
 def _parts_of(text: str, flags: dict[str, object]) -> list[Part]:

@@ -13,6 +13,7 @@ from node.cli.console import print_fields, print_json, warn
 from node.cli.folder_owner import owned
 from node.cli.options import Options, folder_options, split_commas
 from node.escaping import escape_controls
+from node.manual_pages import page_path
 
 if TYPE_CHECKING:
     from node.maintenance.folder_setup import NewPeer
@@ -78,7 +79,7 @@ _READERS: Final = "whoever knows a CID, unless that daemon is private (see --ipf
 )
 @click.option(
     "--ipfs",
-    metavar="MULTIADDR",
+    metavar="managed|none|MULTIADDR",
     help='HTTP API of the IPFS daemon that holds the content; "managed" lets the peer run its own Kubo, '
     'and "none" stores nothing [/ip4/127.0.0.1/tcp/5001].',
 )
@@ -132,6 +133,9 @@ def init_command(
     source: str | None,
 ) -> None:
     """Create the folder of a new peer: identity, cluster secret and service.json.
+
+    Begin with `raft-node init --ipfs managed`: the peer then runs its own Kubo, the IPFS daemon, and
+    downloads it if necessary. Without --ipfs, the peer needs a Kubo that you run yourself.
 
     Without --founders, --join, --wait or --peers, the peer starts as a cluster of one.
 
@@ -228,7 +232,7 @@ def _refuse_unsupported(consensus: str | None, source: str | None) -> None:
         raise click.UsageError(
             "--consensus crdt is not supported: this peer speaks only Raft. For a new cluster, use "
             "--consensus raft (in a container, IPFS_CLUSTER_CONSENSUS=raft). To convert a CRDT cluster, "
-            "use `raft-node migrate from-crdt` (docs/guide/beside-go.md)"
+            f"use `raft-node migrate from-crdt` ({page_path('docs/guide/beside-go.md')})"
         )
     if source is not None:
         # The argument is not shown, because a URL may contain a password.

@@ -15,6 +15,7 @@ import click
 
 from node.cli.options import Options, global_options
 from node.cli.startup import skip_httpx_command_line
+from node.manual_pages import page_path
 
 _COMMANDS: Final = {
     "init": ("node.cli.init", "Create a folder for a new peer."),
@@ -63,6 +64,11 @@ class LazyGroup(click.Group):
         with formatter.section("Commands"):
             formatter.write_dl([(name, text) for name, (_, text) in _COMMANDS.items()])
 
+    def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        super().format_epilog(ctx, formatter)
+        # click would wrap a long path, which then could not be copied.
+        formatter.write(f"\n  Manual: {page_path('docs/index.md')}\n")
+
 
 @click.group(
     cls=LazyGroup,
@@ -77,8 +83,8 @@ class LazyGroup(click.Group):
 def cli(_options: Options) -> None:
     """Run and manage Python peers of an IPFS Cluster with Raft consensus.
 
-    To start, run `raft-node init` and then `raft-node daemon`. The other commands ask that daemon, or
-    the one given with --host.
+    To start, run `raft-node init --ipfs managed` and then `raft-node daemon`. That peer runs its own
+    IPFS daemon. The other commands ask that peer, or the one given with --host.
     """
 
 

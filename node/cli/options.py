@@ -27,6 +27,8 @@ _Command: TypeAlias = Callable[..., None]
 _Decorator: TypeAlias = Callable[[_Command], _Command]
 
 _KEY = "raft-node"
+_HAS_CHANGED = "raft-node.has_changed"
+"""A key in click's ``meta``, which is set once a daemon has answered a change."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,7 +74,7 @@ class Options:
         """
         import_blocking_httpcore()
         from node.api.errors import Unsupported
-        from node.client.answers import Unreachable
+        from node.client.answers import Unanswered, Unreachable
         from node.client.daemons import Daemons
         from node.client.json_client import JSONClient
         from node.client.transport import BlockingTransport
@@ -96,9 +98,11 @@ class Options:
             trust=trust,
             advice={
                 Unreachable: f". Start it with `{start}`, or use --host for another address.",
+                Unanswered: ". It may be waiting for other members: see `raft-node status`, or "
+                "raise --timeout.",
                 Unsupported: "; use --host",
             },
-            on_response=_sync_warner(),
+            on_response=_response_watcher(),
         )
         return JSONClient(daemons, timeout_s)
 
@@ -120,7 +124,7 @@ class Options:
 
         text = self.timeout or "30s"
         try:
-            seconds = parse_duration(text if not text.isdigit() else f"{text}s")
+            seconds = parse_duration(text if not text.isdigit() else f"{text}s", has_days=True)
         except ValueError as error:
             raise click.UsageError(f"--timeout: {error}") from error
         # 0 means no limit in ipfs-cluster-ctl. Here every command ends.
@@ -139,7 +143,7 @@ def combined(*options: _Decorator) -> _Decorator:
 
 
 def time_option(*names: str, text: str) -> _Decorator:
-    """Return an option with a duration such as ``24h``, in seconds."""
+    """Return an option with a duration such as ``12h`` or ``30d``, in seconds."""
     return click.option(*names, type=_seconds, metavar="TIME", help=text)
 
 
@@ -152,7 +156,7 @@ def _seconds(text: str) -> float:
     from node.config.durations import parse_duration
 
     try:
-        return parse_duration(text)
+        return parse_duration(text, has_days=True)
     except ValueError as error:
         raise click.BadParameter(str(error)) from error
 
@@ -234,8 +238,22 @@ def daemon_options(command: _Command) -> _Command:
 
 
 def api_options(command: _Command) -> _Command:
-    """Add the options of a command that talks to a daemon."""
-    return _with(command, _FOLDER, *_API, *_OUTPUT)
+    """Add the options of a command that talks to a daemon. Its errors get ``node.cli.advice``."""
+
+    @wraps(command)
+    def run(options: Options, **arguments: object) -> None:
+        from node.errors import NodeError
+
+        try:
+            command(options, **arguments)
+        except (click.UsageError, NodeError) as error:
+            from node.cli.advice import add_advice
+
+            has_changed = _HAS_CHANGED in click.get_current_context().meta
+            add_advice(error, arguments, options.client, has_changed=has_changed)
+            raise
+
+    return _with(run, _FOLDER, *_API, *_OUTPUT)
 
 
 def folder_options(command: _Command) -> _Command:
@@ -292,15 +310,17 @@ def _trust(api: APIConfig) -> SSLContext | None:
         raise ConfigError("API", "ssl_cert_file", str(error)) from error
 
 
-def _sync_warner() -> Callable[[Response], None]:
-    """Return a function that warns of the first response from a peer that is not in sync."""
+def _response_watcher() -> Callable[[str, Response], None]:
+    """Return a function that notes changes, and warns once of a peer that is not in sync."""
     from node.cli.console import warn
     from node.client.daemons import is_out_of_sync
 
-    has_warned = False
+    has_warned, context = False, click.get_current_context(silent=True)
 
-    def check(response: Response) -> None:
+    def check(method: str, response: Response) -> None:
         nonlocal has_warned
+        if context and method != "GET":
+            context.meta[_HAS_CHANGED] = True
         if is_out_of_sync(response) and not has_warned:
             has_warned = True
             warn("the peer is not in sync, so its pins may be out of date; see `raft-node status`")

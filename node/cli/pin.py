@@ -182,6 +182,9 @@ def pin_import(options: Options, *, file: BinaryIO, **flags: object) -> None:
 
     A CID that is pinned already keeps the options that the list does not give. An exported pin gives
     all options. Parts of sharded pins are refused.
+
+    A pinned CID keeps its date, unless it gets a new mode, expiry or named holder. An exported pin that
+    is absent gets its old date back.
     """
     with options.client() as client:
         _change_list(client, "POST", file, {}, flags, options)

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from node.client.json_client import JSONClient
 
 NAME = click.option("--name", "-n", metavar="NAME", help="Name of the pin.")
-EXPIRY = time_option("--expire-in", text='Remove the pin after this time, such as "24h".')
+EXPIRY = time_option("--expire-in", text='Remove the pin after this time, such as "12h" or "30d".')
 WAIT_TIMEOUT = time_option(
     "--wait-timeout", "--wt", text="With --wait: give up after this time [never]."
 )

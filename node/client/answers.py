@@ -37,6 +37,10 @@ class Unreachable(Unavailable):
     exit_code = ExitCode.UNREACHABLE
 
 
+class Unanswered(Unreachable):
+    """The daemon accepted the connection, but the time of a read ended before its answer."""
+
+
 @dataclass(frozen=True, slots=True)
 class Answer:
     """A response whose body is not read yet."""

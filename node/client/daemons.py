@@ -5,7 +5,7 @@ The failover keeps these invariants:
 1. A change goes to the next daemon only if it was definitely not done: no connection was made, or the
    daemon said so, with 503 or by lacking the route. So a call applies a change at most once.
 2. Every other failure of a change that may have reached a daemon ends the call. It raises
-   OutcomeUnknown unless the daemon said that nothing was done.
+   OutcomeUnknown unless the daemon said that nothing was done, or an upload from a pipe lacks its end.
 3. A read goes to the next daemon after any failure except a definite answer, such as "not found".
 4. No request goes to the next daemon after an item of its answer was yielded, or after an upload has
    opened a pipe.
@@ -40,7 +40,7 @@ from node.api.errors import (
     Unsupported,
 )
 from node.client.addresses import socket_path
-from node.client.answers import CONNECTION_ERRORS, Answer, Unreachable, reason
+from node.client.answers import CONNECTION_ERRORS, Answer, Unanswered, Unreachable, reason
 from node.client.connections import SOCKET_PATH, Queue
 from node.client.transport import Transport
 
@@ -118,7 +118,7 @@ class Daemons:
         basic_auth: tuple[str, str] | None = None,
         trust: ssl.SSLContext | None = None,
         advice: Mapping[type[ClusterError], str] | None = None,
-        on_response: Callable[[httpx.Response], None] = lambda _: None,
+        on_response: Callable[[str, httpx.Response], None] = lambda *_: None,
     ) -> None:
         """With ``trust``, all URLs use HTTPS. ``advice`` ends the message if all daemons fail."""
         if trust:
@@ -248,7 +248,7 @@ class Daemons:
             async with self.transport.send(request, wait_s) as (response, chunks):
                 if needs_sync and is_out_of_sync(response):
                     raise _NotInSync(f"the daemon at {url} is not in sync")
-                self._on_response(response)
+                self._on_response(call.method, response)
                 limit_read()
                 answer = Answer(
                     url, request, response, chunks, lambda: self.transport.now() > deadline
@@ -264,7 +264,8 @@ class Daemons:
     def _request(self, url: str, call: Call, share_s: float) -> httpx.Request:
         query = dict(call.query)
         if call.daemon_s:
-            query["timeout"] = f"{max(min(call.daemon_s, share_s), _MIN_ATTEMPT_S):f}s"
+            daemon_s = max(min(call.daemon_s, share_s), _MIN_ATTEMPT_S)
+            query["timeout"] = f"{round(daemon_s, 3):f}s"  # The daemon's errors show this number.
         headers = self._headers | ({"Content-Type": call.content_type} if call.content_type else {})
         headers |= call.headers
         path = socket_path(url)
@@ -283,9 +284,18 @@ class Daemons:
     def _lost(self, url: str, call: Call, error: Exception) -> ClusterError:
         """Return the error after a lost connection; a change that was sent may be done."""
         if call.method != "GET" and not isinstance(error, _NOT_SENT):
+            if not isinstance(call.body, bytes | None) and call.body.is_cut_off:
+                return Unavailable(
+                    f"the upload to {url} broke off ({reason(error)}); nothing is pinned. If the "
+                    f"input pauses for the limit of {limits.STALLED_CLIENT_S:g} s, write it to a file first."
+                )
             return OutcomeUnknown(
                 f"no answer from {url} ({reason(error)}). The operation may or may not be done; "
                 "check before you repeat it."
+            )
+        if isinstance(error, httpx.ReadTimeout):
+            return Unanswered(
+                f"the daemon at {url} accepted the connection, but its answer timed out"
             )
         return Unreachable(f"no daemon answers at {url} ({reason(error)})")
 

@@ -121,8 +121,8 @@ class JSONClient:
 
     def _call(self, method: str, path: str, params: Mapping[str, str] | None) -> Call:
         query = params or {}
-        # A daemon that waits for a leader must leave time for the next one.
-        is_limited = method != "GET" or ("consistency" in query and len(self.daemons.urls) > 1)
+        # A daemon that waits for a leader must give up before the client does, and tell the cause.
+        is_limited = method != "GET" or "consistency" in query
         daemon_s = self.timeout_s if is_limited else None
         return Call(method, path, query, timeout_s=self.timeout_s, daemon_s=daemon_s)
 

@@ -52,7 +52,7 @@ class ListRequests:
             yield await self._change_one(pin)
 
     def _call_for(self, pins: Sequence[PinFields]) -> Call:
-        query, body = request_of(pins)
+        query, body = request_of(self.method, pins)
         return Call(
             self.method,
             "/pins",
@@ -133,8 +133,8 @@ async def find_pin(
     daemons: Daemons, cid: str, timeout_s: float, query: Mapping[str, str] | None = None
 ) -> PinFields | None:
     """Return the stored pin of ``cid``, or None."""
-    # A daemon that waits for a leader must leave time for the next one.
-    daemon_s = timeout_s if query and len(daemons.urls) > 1 else None
+    # A daemon that waits for a leader must give up before the client does, and tell the cause.
+    daemon_s = timeout_s if query else None
     path = f"/allocations/{quote(cid, safe='')}"
     try:
         call = Call("GET", path, query or {}, timeout_s=timeout_s, daemon_s=daemon_s)

@@ -15,15 +15,19 @@ _UNITS_S: Final = {
     "s": Decimal(1),
     "m": Decimal(60),
     "h": Decimal(3600),
+    "d": Decimal(86_400),
 }
-_PART: Final = re.compile(r"(\d+\.?\d*|\.\d+)(ns|us|µs|μs|ms|s|m|h)", re.ASCII)
+_PART: Final = re.compile(r"(\d+\.?\d*|\.\d+)(ns|us|µs|μs|ms|s|m|h|d)", re.ASCII)
 _MAX_TEXT_CHARS: Final = 64
 _MAX_S: Final = Decimal(2**63) / Decimal(10**9)
 """Go stores nanoseconds in 64 bits: about 292 years."""
 
 
-def parse_duration(text: str) -> float:
-    """Return ``text`` in seconds, like Go's ``time.ParseDuration``; raises ValueError."""
+def parse_duration(text: str, *, has_days: bool = False) -> float:
+    """Return ``text`` in seconds, like Go's ``time.ParseDuration``; raises ValueError.
+
+    ``has_days`` also accepts "d" for 24 hours. Go refuses that unit, so it is only for the command line.
+    """
     negative = text.startswith("-")
     rest = text[1:] if text[:1] in {"-", "+"} else text
     if rest == "0":
@@ -31,13 +35,14 @@ def parse_duration(text: str) -> float:
     total, position = Decimal(0), 0
     while position < len(rest) <= _MAX_TEXT_CHARS:
         part = _PART.match(rest, position)
-        if part is None:
+        if part is None or (part[2] == "d" and not has_days):
             break
         total += Decimal(part[1]) * _UNITS_S[part[2]]
         position = part.end()
     if not rest or position != len(rest) or total >= _MAX_S:
+        units = "ns, us, ms, s, m, h" + (", d" if has_days else "")
         raise ValueError(
             f"{text[:_MAX_TEXT_CHARS]!r} is not a duration; write a number and a unit "
-            '(ns, us, ms, s, m, h), e.g. "15s", "500ms" or "1h30m"'
+            f'({units}), e.g. "15s", "500ms" or "1h30m"'
         )
     return float(-total if negative else total)

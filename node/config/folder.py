@@ -168,8 +168,8 @@ class Folder:
         for file in (self.service_json, self.identity_json):
             if not file.is_file():
                 raise FolderError(
-                    f"{file} does not exist. Run `{self.command('init')}` first, or use -c or "
-                    f"RAFT_NODE_PATH for the folder of an existing peer.{_advice_on_go_folder(self)}"
+                    f"{file} does not exist. Run `{self.command('init --ipfs managed')}` first, or use "
+                    f"-c or RAFT_NODE_PATH for the folder of an existing peer.{_advice_on_go_folder(self)}"
                 )
 
     def check_not_go(self, data_folder: Path) -> None:

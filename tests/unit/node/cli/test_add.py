@@ -56,7 +56,8 @@ def test_add_uploads_a_folder_as_ipfs_add_does(
 
     ran = run("--host", daemon.url, "add", "-r", str(folder))
 
-    assert (0, f"added {CID_V1} a\nadded {CID_V0} \n", "") == ran
+    note = "warning: left out 1 hidden entry (my folder/.hidden); use -H to include it\n"
+    assert (0, f"added {CID_V1} a\nadded {CID_V0} \n", note) == ran
     assert {
         "my folder": ("application/x-directory", b""),
         "my folder/below": ("application/x-directory", b""),
@@ -279,3 +280,40 @@ def test_add_refuses_bad_arguments_before_the_upload(
 
     assert (2, []) == (ran.code, daemon.requests)
     assert problem in ran.err
+
+
+@pytest.mark.parametrize("flag", ["-Q", "--json"])
+def test_add_counts_the_hidden_entries_that_it_left_out(
+    run: Run, daemon: FakeDaemon, folder: Path, flag: str
+) -> None:
+    for name in (".git/.a", ".\x1b", "below/.cache"):
+        (folder / name).mkdir(parents=True)
+    add = ("--host", daemon.url, "add", "-r", flag, str(folder))
+
+    ran = run(*add)
+
+    assert "left out 4 hidden entries" in ran.err
+    assert "my folder/.hidden, ...); use -H" in ran.err
+    assert "\x1b" not in ran.err
+    assert (0, ran.out, "") == run(*add, "-H")
+
+
+@pytest.mark.parametrize("paths", ["a/x b/x/", "-w a/stdin b/stdin", "- a/stdin", "a/x/.. b/a"])
+def test_add_refuses_two_paths_with_the_same_last_name(
+    run: Run, daemon: FakeDaemon, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, paths: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    for name in ("a/x", "b/x"):
+        Path(name).mkdir(parents=True)
+    for name in ("a/stdin", "b/stdin", "b/a"):
+        Path(name).touch()
+
+    ran = run("--host", daemon.url, "add", "-r", *paths.split())
+
+    assert (2, True, []) == (ran.code, "the same name" in ran.err, daemon.requests)
+
+
+def test_days_in_flags_are_sent_in_a_unit_that_go_knows(run: Run, daemon: FakeDaemon) -> None:
+    ran = run("--host", daemon.url, "add", "-t", "1d", "--wt", "1.5d", "--expire-in", "30d1h", "-")
+
+    assert (0, "2595600.000000s") == (ran.code, daemon.requests[0].query["expire-in"])

@@ -98,4 +98,5 @@ def test_verify_sends_a_list_in_batches_and_an_empty_one_not_at_all(
     "words", [[""], ["no-cid"], [f"{CID_V0}/a"], ["-", CID_V0], ["--format", "csv"]]
 )
 def test_verify_refuses_what_is_no_cid(run: Run, daemon: FakeDaemon, words: list[str]) -> None:
-    assert (2, []) == (run("--host", daemon.url, "pin", "verify", *words).code, daemon.requests)
+    assert 2 == run("--host", daemon.url, "pin", "verify", *words).code
+    assert ["GET /raft/search"] * (words == ["no-cid"]) == [each.name for each in daemon.requests]
