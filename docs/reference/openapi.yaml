@@ -202,6 +202,8 @@ paths:
       description: |
         Python only. Returns a page of the pins that meet all conditions, the newest first. With `name-prefix` or `q`,
         the pins are in the order of their names. An unknown or repeated parameter is an error.
+        With `name`, `name-prefix` or `q`, the pin's `timestamp` takes the place of `created` in `since`, in `before`,
+        and in the order of up to 20 000 pins of one name.
         A peer that still builds its search indexes answers 503 with `Retry-After`, unless `q` is the CID of a pin.
       parameters:
         - name: name
@@ -297,6 +299,12 @@ paths:
         - {$ref: "#/components/parameters/origins"}
         - {$ref: "#/components/parameters/pin-update"}
         - {$ref: "#/components/parameters/shard-size"}
+        - name: keep-dates
+          in: query
+          description: >-
+            A pinned CID keeps its `timestamp`, unless it gets a new mode, expiry or named holder. An absent one gets
+            the `timestamp` of its line, if that is in the past and the line gives the mode.
+          schema: {type: boolean, default: false}
       requestBody: {$ref: "#/components/requestBodies/PinLines"}
       responses:
         "200": {$ref: "#/components/responses/LineResults"}
@@ -479,6 +487,9 @@ paths:
         "400":
           $ref: "#/components/responses/Error"
           description: An option or the body is malformed, or the DAG of a CAR is incomplete.
+        "408":
+          $ref: "#/components/responses/Error"
+          description: The body paused for 120 s, or took longer than `read_timeout`.
         "500":
           $ref: "#/components/responses/Error"
           description: Too few members can hold content.
@@ -983,6 +994,8 @@ paths:
         `If-None-Match`. A symbolic link is not followed, and its body is its target. Raw blocks and CARs
         follow the [Trustless Gateway specification](../guide/files.md#as-a-trustless-gateway). `Accept` can ask for
         them, too, with the parameters `version`, `order` and `dups`. The query wins over `Accept`.
+        Reads wait for their turns. If memory or connections run short, the read that has paused longest is
+        disconnected. A client that reads block by block must stay with one member.
       parameters:
         - {name: path, in: path, required: true, schema: {type: string}, description: "`CID` or `CID/a/b`. Names are percent-encoded bytes."}
         - name: format
@@ -1097,7 +1110,7 @@ paths:
             application/json:
               schema: {$ref: "#/components/schemas/Error"}
         "503":
-          description: No holder answers, or too many reads run.
+          description: No holder answers, all connections for reads are busy, or the read has waited for 600 s.
           headers:
             Retry-After: {$ref: "#/components/headers/Retry-After"}
             X-Content-Type-Options: *nosniff

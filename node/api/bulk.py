@@ -87,7 +87,7 @@ class BulkCalls(Calls):
         already keeps the options that are not given, but ``mode`` always applies. A path replaces all
         options, as in :meth:`pin`. An item that is a ``Pin`` has its own name and metadata. Its
         replication factors, expiry and origins apply unless the call has that option, and a direct
-        ``Pin`` stays direct.
+        ``Pin`` stays direct. A pinned CID keeps its date, unless it gets a new mode, expiry or ``holders``.
         """
         given = checked_fields(name, replication, holders, metadata, expire_in_s, origins)
         if mode not in tuple(PinMode):

@@ -33,6 +33,8 @@ Sender: TypeAlias = Callable[[Sequence[PinFields]], AsyncGenerator[ClusterError 
 
 RETRIED: Final = frozenset({ExitCode.OUTCOME_UNKNOWN, ExitCode.NO_LEADER})
 """A pin is sent again after an error with one of these exit codes, which an election causes."""
+KEEP_DATES: Final = "keep-dates"
+"""The parameter with which ``POST /pins`` keeps and restores dates. Releases up to 0.5 ignore it."""
 _OUTCOMES: Final = ("not-done", "no-leader", "unknown")
 
 
@@ -50,9 +52,10 @@ def line_of(pin: PinFields) -> bytes:
     return json.dumps({name: pin[name] for name in pin if name != EXPIRE_IN}).encode() + b"\n"
 
 
-def request_of(group: Sequence[PinFields]) -> tuple[dict[str, str], bytes]:
+def request_of(method: str, group: Sequence[PinFields]) -> tuple[dict[str, str], bytes]:
     """Return the query and the body of ``POST /pins`` or ``DELETE /pins``."""
-    return query_of({EXPIRE_IN: group[0].get(EXPIRE_IN)}), b"".join(map(line_of, group))
+    dates = {KEEP_DATES: "true"} if method == "POST" else {}
+    return query_of({EXPIRE_IN: group[0].get(EXPIRE_IN)}) | dates, b"".join(map(line_of, group))
 
 
 def is_path(pin: PinFields) -> bool:

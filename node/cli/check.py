@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 import click
 
 from node import limits
-from node.api.pin_query import PinFields
+from node.api.pin_query import PinFields, factors_in
 from node.cli.cluster_clock import Clock, cluster_clock
 from node.cli.console import print_json, print_table, progress_bar
 from node.cli.options import Options, api_options
@@ -117,8 +117,8 @@ def check_command(options: Options, *, repair: bool, merge: bool) -> None:
     values where members disagree about them. It skips pins that change meanwhile.
 
     --merge writes each pin that differs between Python members again, in its newest version. Among versions
-    with the same timestamp, the majority decides. It removes no pin, so a removed pin that one member has
-    kept returns.
+    with the same timestamp and replication factors, the majority decides. It removes no pin, so a removed
+    pin that one member has kept returns.
 
     Go peers do not tell all fields of their pins. Exit code 1 if pinsets differ, or if a member could
     not be compared.
@@ -170,8 +170,7 @@ def _corrected(found: Differences, leader: str = "") -> Iterator[PinFields]:
     for lines in found.by_pin():
         pin: PinFields = {}
         for line in lines:
-            # With another timestamp, or on one peer only, it comes from another entry of the log.
-            if line["fields"] and "timestamp" not in line["fields"]:
+            if line["fields"] and _may_be_one_write(line["here"], line["there"]):
                 pin = pin or line["here"] | {"expected": line["here"]}
                 if line["peer"] == leader:
                     pin["expected"] = line["there"]
@@ -181,6 +180,13 @@ def _corrected(found: Differences, leader: str = "") -> Iterator[PinFields]:
                     pin["mode"] = "direct"  # Its depth is 0, which Go omits.
         if pin:
             yield pin
+
+
+def _may_be_one_write(first: PinFields, second: PinFields) -> bool:
+    """Compare the timestamps, and the factors that both pins have. New factors can keep the timestamp."""
+    factors = zip(factors_in(first), factors_in(second), strict=True)
+    are_alike = all(one == other for one, other in factors if one and other)
+    return are_alike and first.get("timestamp") == second.get("timestamp")
 
 
 def _merged(
@@ -210,11 +216,11 @@ def _of_python_members(lines: Sequence[Mapping[str, Any]], members: _Members) ->
 def _best_version(copies: Sequence[PinFields], clock: Clock) -> PinFields:
     """Return the version to keep. ``copies`` has the pin of each Python member that has one.
 
-    A version drops out if most copies with its timestamp agree on another one that has not expired.
+    A version drops out if most copies of the same write agree on another one that has not expired.
     """
 
     def is_outvoted(pin: PinFields) -> bool:
-        rivals = [each for each in copies if each.get("timestamp") == pin.get("timestamp")]
+        rivals = [each for each in copies if _may_be_one_write(each, pin)]
         most = max(rivals, key=rivals.count)
         return pin != most and 2 * rivals.count(most) > len(rivals) and _precedence(most, clock)[0]
 
@@ -226,13 +232,16 @@ def _best_version(copies: Sequence[PinFields], clock: Clock) -> PinFields:
     return max(filterfalse(is_outvoted, copies), key=rank)
 
 
-def _precedence(pin: Mapping[str, Any], clock: Clock) -> tuple[bool, bool, int, float, int]:
+def _precedence(pin: Mapping[str, Any], clock: Clock) -> tuple[bool, *tuple[float, ...]]:
     """Prefer a pin that has not expired, a recursive one, the newest, and one that keeps more content."""
     version = pin_from_json(pin)
-    holders = sys.maxsize if version.is_everywhere else len(version.allocations or ())
+    factors = version.replication_factor_max, version.replication_factor_min
+    holders = (
+        (sys.maxsize,) if version.is_everywhere else (*factors, len(version.allocations or ()))
+    )
     expiry = version.expire_at or math.inf
     is_valid = not version.expire_at or expiry > clock()
-    return is_valid, bool(version.max_depth), version.timestamp or 0, expiry, holders
+    return is_valid, bool(version.max_depth), version.timestamp or 0, expiry, *holders
 
 
 def _python_leader(client: JSONClient, members: _Members) -> str:

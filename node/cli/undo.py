@@ -1,6 +1,7 @@
 """Tells a user in a terminal how to undo ``pin rm``.
 
-A few pins get one command each. Other pins are saved as a list, because the user may have piped them in.
+Only a list restores a pin's date. A few pins get one command each, with the pin in it. Other pins are saved
+in a file, because the user may have piped them in.
 """
 
 from __future__ import annotations
@@ -16,13 +17,11 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from node.api.pin_query import PinFields
-from node.cli.cluster_clock import Clock, cluster_clock
 from node.cli.console import warn
 from node.cli.options import Options
 from node.errors import NodeError
 from node.escaping import escape_controls
-from pinstate.pin import NANOSECONDS_PER_S
-from pinstate.pin_json import pin_from_json
+from pinstate.pin_json import time_text
 
 if TYPE_CHECKING:
     from node.client.json_client import JSONClient
@@ -40,12 +39,14 @@ def undo_commands(client: JSONClient, removed: Iterable[PinFields], options: Opt
     given = {"--config": options.config, "--host": options.host}
     given["--basic-auth"] = options.basic_auth and "USER:PASS"
     flags = [*_WAIT, *(f"{flag}={value}" for flag, value in given.items() if value)]
-    pins, clock = _addable(removed), cluster_clock(client)
+    pins, pin_add = _addable(removed), shlex.join(["raft-node", "pin", "add", "-", *flags])
     try:
         first = list(islice(pins, MAX_COMMANDS + 1))
-        gone = _former_members(client, first)
-        commands = [_pin_add(*_words_of(pin, clock, gone), *flags) for pin in first]
-        if len(first) <= MAX_COMMANDS and all(map(_is_exact, first, commands)):
+        if any(pin.get("allocations") for pin in first) and _is_go(client):
+            # A Go daemon prefers the members that have the blocks only if they are named.
+            first = [pin | {"user_allocations": pin.get("allocations")} for pin in first]
+        commands = [f"echo {shlex.quote(_short_json(pin))} | {pin_add}" for pin in first]
+        if len(first) <= MAX_COMMANDS and all(map(_can_be_copied, commands)):
             return commands
         with tempfile.NamedTemporaryFile(
             "w", encoding="ascii", prefix="removed-pins-", suffix=".json", delete=False
@@ -54,7 +55,7 @@ def undo_commands(client: JSONClient, removed: Iterable[PinFields], options: Opt
     except (NodeError, OSError, ValueError) as error:  # A full disk must not prevent a removal.
         warn(f"cannot prepare the undo of this removal: {error}")
         return []
-    return [f"{_pin_add('-', *flags)} < {shlex.quote(file.name)}"]
+    return [f"{pin_add} < {shlex.quote(file.name)}"]
 
 
 def print_undo(commands: list[str]) -> None:
@@ -74,43 +75,19 @@ def _addable(pins: Iterable[PinFields]) -> Iterator[PinFields]:
             yield pin | {"pin_update": None}
 
 
-def _former_members(client: JSONClient, pins: list[PinFields]) -> set[str]:
-    """Return the holders of ``pins`` that have left. A Python daemon refuses them in ``--allocations``."""
+def _is_go(client: JSONClient) -> bool:
     from node.cli.status import get_status
 
-    holders = {peer for pin in pins for peer in pin.get("allocations") or ()}
     with suppress(NodeError):
-        if holders and (status := get_status(client)):
-            return holders - {member["id"] for member in status["members"]}
-    return set()
+        return not get_status(client)
+    return False
 
 
-def _pin_add(*words: str) -> str:
-    return shlex.join(["raft-node", "pin", "add", *words])
+def _short_json(pin: PinFields) -> str:
+    given = {key: value for key, value in pin.items() if value and value != time_text(None)}
+    return json.dumps(given, ensure_ascii=False, separators=(",", ":"))
 
 
-def _words_of(pin: PinFields, clock: Clock, gone: set[str]) -> Iterator[str]:
-    holders = (peer for peer in pin.get("allocations") or () if peer not in gone)
-    expire_at = pin_from_json(pin).expire_at
-    values = {
-        "--name": pin.get("name"),
-        "--rmin": pin.get("replication_factor_min"),
-        "--rmax": pin.get("replication_factor_max"),
-        "--mode": pin.get("mode") == "direct" and "direct",
-        "--expire-in": expire_at and f"{max(1, (expire_at - clock()) // NANOSECONDS_PER_S)}s",
-        "--allocations": ",".join(holders),  # These members have the blocks.
-        "--origins": ",".join(pin.get("origins") or ()),
-    }
-    yield pin["cid"]
-    for flag, value in values.items():
-        yield from (flag, str(value)) if value else ()
-    for key, value in (pin.get("metadata") or {}).items():
-        yield from ("--metadata", f"{key}={value}")
-
-
-def _is_exact(pin: PinFields, command: str) -> bool:
-    """Tell whether ``command`` can be copied into a shell, and then restores ``pin``."""
-    has_odd_key = any("=" in key or not key for key in pin.get("metadata") or ())
-    # In fish, a backslash also escapes within single quotes.
-    is_plain = command.isprintable() and "\\" not in command
-    return is_plain and len(command) <= _MAX_COMMAND_CHARS and not has_odd_key
+def _can_be_copied(command: str) -> bool:
+    # In fish, and for the ``echo`` of some shells, a backslash also escapes within single quotes.
+    return command.isprintable() and "\\" not in command and len(command) <= _MAX_COMMAND_CHARS

@@ -21,6 +21,7 @@ from node.consensus.interface import pinset_of
 from node.content.members.clocks import REUSE_S, Clocks
 from node.content.moves import Moves
 from node.content.placement.allocation import CannotAllocate, NotEnoughPeers
+from node.content.placement.pin_dates import date_of
 from node.content.placement.pin_placement import has_surplus
 from node.content.placement.replaced_pins import marked, unmarked
 from node.content.status.shards import UPLOAD_PAUSE_S, may_be_uploading, parts_of, root_of
@@ -29,7 +30,7 @@ from node.pinset.stored_state import look_up
 from node.tracker.ownership.adoption import CannotAdopt
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.ownership.temporary_pins import TemporaryPins
-from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
+from pinstate.pin import Pin, PinMode, PinType
 from pinstate.state import PinState
 from raft_over_libp2p.errors import (
     NoLeader,
@@ -113,6 +114,7 @@ class ClusterPins:
         timeout_s: float,
         amend: Amend | None = None,
         stocked: Collection[bytes] = (),
+        listed: Pin | None = None,
     ) -> Pin:
         """Choose the peers that hold ``pin``, commit it, and return it as it was committed.
 
@@ -120,6 +122,7 @@ class ClusterPins:
         can hold content. Other holders of the earlier pin stay until the new ones have the content.
         Peers in ``user_allocations`` replace other holders. With ``pin_update`` this does the same as
         :meth:`update`. The ``stocked`` members have the blocks, so they can be holders even when full.
+        ``listed`` is the pin as a list describes it, which can keep or restore its date (``pin_dates``).
 
         Raises:
             CannotAllocate, PinConflict, NotPinned: nothing was committed.
@@ -135,14 +138,14 @@ class ClusterPins:
             stocked = await self._stocked(pin.cid, named, deadline)
         allocate = partial(self._moves.allocate, stocked=stocked)
         try:
-            new = await self._commit(pin, allocate, deadline, amend)
+            new = await self._commit(pin, allocate, deadline, amend, listed)
         except NotEnoughPeers:
             # The holders in a backup may have given the pin to other members since.
             members = {peer.multihash for peer in self._consensus.peers() if named}
             if not (found := await self._stocked(pin.cid, members, deadline)):
                 raise
             allocate = partial(allocate, stocked=found.union(stocked))
-            new = await self._commit(pin, allocate, deadline, amend)
+            new = await self._commit(pin, allocate, deadline, amend, listed)
         await self.keep(new, deadline)
         return new
 
@@ -195,7 +198,7 @@ class ClusterPins:
         if self._temporary_pins is not None:
             await self._temporary_pins.keep(pin, deadline - _AFTER_KEEPING_S)
 
-    async def ensure(self, pin: Pin, *, timeout_s: float) -> Pin:
+    async def ensure(self, pin: Pin, *, timeout_s: float, listed: Pin | None = None) -> Pin:
         """Return the stored pin of the CID of ``pin``. If there is none, do as :meth:`pin`."""
         deadline = self._begin_write(timeout_s)
         while True:
@@ -205,7 +208,8 @@ class ClusterPins:
                 new = unmarked(stored)
             else:
                 allocations = self._moves.allocate(pin, None)
-                new = unmarked(pin).replace(allocations=allocations, timestamp=self._clock())
+                date_ns = date_of(pin, None, listed, self._clock())
+                new = unmarked(pin).replace(allocations=allocations, timestamp=date_ns)
             if new == stored or await self._log_if_unchanged(stored, new, deadline):
                 await self.keep(new, deadline)
                 return new
@@ -349,6 +353,7 @@ class ClusterPins:
         allocate: Callable[[Pin, Pin | None], tuple[bytes, ...]],
         deadline: float,
         amend: Amend | None = None,
+        listed: Pin | None = None,
     ) -> Pin:
         """Commit ``wanted`` with the holders that ``allocate`` chooses for it and the stored pin."""
         raft, cid = self._consensus.raft, wanted.cid
@@ -358,19 +363,15 @@ class ClusterPins:
             stored = self.find(cid)
             pin = amend(wanted, stored) if amend else wanted
             _check_repin(stored, pin)
-            allocations, now = allocate(pin, stored), self._clock()
-            if stored and stored.mode != pin.mode:
-                # A holder reports the timestamp of its pin in whole seconds, but not the mode. With
-                # equal seconds, a report about the direct pin would count for the recursive one.
-                now = max(now, (stored.timestamp or 0) + NANOSECONDS_PER_S)
-            return stored, unmarked(pin).replace(allocations=allocations, timestamp=now)
+            pin = unmarked(pin).replace(allocations=allocate(pin, stored))
+            return stored, pin.replace(timestamp=date_of(pin, stored, listed, self._clock()))
 
         if raft.is_disk_full:
             stored, pin = decide()
             await self._log_unsynced(stored, pin, deadline)
             return pin
         may_take_away = not wanted.is_everywhere or wanted.mode != PinMode.RECURSIVE
-        needs_stored = may_take_away or amend is not None
+        needs_stored = may_take_away or amend is not None or listed is not None
         is_checked = needs_stored and not await self._is_leader_go(deadline)
         # A sync with a Go leader takes several of its ``commit_timeout``, so a new CID gets none.
         if needs_stored and (self.find(cid) or (not is_checked and raft.may_apply_soon(cid))):

@@ -189,7 +189,7 @@ class LocalCluster(LocalContent, Cluster):
                 await self._unpin(pins[0]["cid"], timeout_s)
             yield None
             return
-        query, body = request_of(pins)
+        query, body = request_of(method, pins)
         options = QueryParams(query | {"timeout": f"{timeout_s:f}s"})
         async with aclosing(_one_piece(body)) as pieces:
             with limited(timeout_s):

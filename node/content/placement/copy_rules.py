@@ -53,6 +53,9 @@ def has_applied(report: PinInfo, pin: Pin) -> bool:
     if report.status & (TrackerStatus.UNPINNED | UNPINNING):
         # A member that gives up a moved pin has one of these statuses, too.
         return bool(pin.allocations) and report.pin.allocations == pin.allocations
+    if report.status is TrackerStatus.REMOTE and pin.is_everywhere and not pin.allocations:
+        # A pin can keep its timestamp when it becomes one for all members.
+        return not report.pin.allocations and is_version_of(report.pin, pin)
     # A Go member describes an operation by the version that started it.
     is_operation = bool(report.status & (FETCHING | TrackerStatus.PIN_ERROR))
     return is_operation or is_version_of(report.pin, pin)

@@ -14,6 +14,7 @@ from __future__ import annotations
 import math
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing, suppress
+from hashlib import blake2b
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -25,11 +26,12 @@ from node.content.members.member_trackers import MemberTrackers
 from node.pinset.scratch_tables import ScratchFailed, ScratchTables
 from node.tracker.verification import Finding
 from pinstate.pin import Pin
+from pinstate.pin_protobuf import encode_pin
 
 PATIENCE_S: Final = 30.0
 """A round goes on when no verification of its batch has ended for this time."""
 _SCHEMA: Final = """CREATE TABLE verified (
-    cid BLOB, member BLOB, timestamp INT, PRIMARY KEY (cid, member)) WITHOUT ROWID"""
+    cid BLOB, member BLOB, version BLOB, PRIMARY KEY (cid, member)) WITHOUT ROWID"""
 
 
 class Stored(NamedTuple):
@@ -54,10 +56,10 @@ class DrainVerification:
 
     def unverified(self, batch: Sequence[Stored]) -> list[Stored]:
         """Return the pins of ``batch`` of which too few copies were verified in earlier rounds."""
-        query = "SELECT member FROM verified WHERE cid = ? AND timestamp = ?"
+        query = "SELECT member FROM verified WHERE cid = ? AND version = ?"
 
         def is_verified(each: Stored) -> bool:
-            rows = self._table.read(query, each.pin.cid, each.pin.timestamp or 0)
+            rows = self._table.read(query, each.pin.cid, _version(each.pin))
             return sum(member in each.copies for (member,) in rows) >= each.needed
 
         with suppress(ScratchFailed):
@@ -90,6 +92,11 @@ class DrainVerification:
         with suppress(ScratchFailed):
             # Rows of different rounds could name two members that share an IPFS daemon.
             self._table.write("DELETE FROM verified WHERE cid = ?", [(pin.cid,) for pin in done])
-            rows = [(p.cid, member, p.timestamp or 0) for p in done for member in found[p.cid]]
+            rows = [(p.cid, member, _version(p)) for p in done for member in found[p.cid]]
             self._table.write("INSERT INTO verified VALUES (?, ?, ?)", rows)
         return [each for each in batch if len(found[each.pin.cid]) < each.needed]
+
+
+def _version(pin: Pin) -> bytes:
+    """Return a hash of the whole pin, because a list can change a pin and keep its timestamp."""
+    return blake2b(encode_pin(pin), digest_size=8).digest()

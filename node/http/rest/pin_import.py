@@ -4,6 +4,8 @@ A CID that is pinned already keeps the options that neither its line nor the URL
 ``type`` is a whole pin, and replaces all options. A line with ``"expected": PIN`` is written only if the
 leader still has exactly that pin, and keeps its holders. With ``"is_exact": true`` too, the pin is written as
 it is, of any type, and ``expected`` is null if the leader must lack the pin. Only an admin may do that.
+
+Each write renews the pin's date. With ``keep-dates=true``, ``node.content.placement.pin_dates`` decides.
 """
 
 from __future__ import annotations
@@ -13,11 +15,13 @@ from collections.abc import Callable
 import trio
 from starlette.datastructures import QueryParams
 
+from node.api.pin_lists import KEEP_DATES
+from node.content.placement.pin_dates import date_of
 from node.content.placement.replaced_pins import unmarked
 from node.http.backend import Backend
 from node.http.errors import APIError, bad_request
 from node.http.json_objects import JSONObject
-from node.http.pin_options import check_expiry, pin_of_json, with_given_options
+from node.http.pin_options import check_expiry, flag, pin_of_json, with_given_options
 from pinstate.pin import Pin, PinMode, PinType
 from pinstate.pin_json import pin_from_json
 from pinstate.pin_protobuf import decode_pin, encode_pin
@@ -39,6 +43,7 @@ class PinImport:
         self._query = query
         self._require_admin = require_admin
         self._options = options
+        self._keeps_dates = flag(query, KEEP_DATES)
 
     async def add(self, fields: JSONObject, timeout_s: float) -> None:
         """Add the pin of one line."""
@@ -58,17 +63,19 @@ class PinImport:
                 check_expiry(pin, now_ns)
 
         pin = pin_of_json(fields, self._options)
+        listed = _as_listed(fields) if self._keeps_dates else None
         await check(pin)
         if self._keeps_options(fields):
-            stored = await self._pins.ensure(pin, timeout_s=left_s())
+            stored = await self._pins.ensure(pin, timeout_s=left_s(), listed=listed)
             pin = with_given_options(stored, pin, fields, self._query)
             if pin != stored:
                 await check(pin)
-                await self._pins.pin(pin.replace(pin_update=None), timeout_s=left_s())
+                pin = pin.replace(pin_update=None)
+                await self._pins.pin(pin, timeout_s=left_s(), listed=listed)
         elif "expected" in fields:
             await self._correct(fields["expected"], pin, left_s())
         else:
-            await self._pins.pin(pin, timeout_s=left_s())
+            await self._pins.pin(pin, timeout_s=left_s(), listed=listed)
 
     def _keeps_options(self, fields: JSONObject) -> bool:
         return not (fields.get("type") or "expected" in fields or self._options.pin_update)
@@ -86,6 +93,8 @@ class PinImport:
         if old.is_everywhere != pin.is_everywhere:
             raise APIError(409, "the pin would need other holders; add it again with its options")
         new = unmarked(pin).replace(allocations=() if pin.is_everywhere else old.allocations)
+        if self._keeps_dates:
+            new = new.replace(timestamp=date_of(new, old, old, new.timestamp or 0))
         await self._write_over(old, new, timeout_s)
 
     async def _write_exact(self, fields: JSONObject, timeout_s: float) -> None:
@@ -105,3 +114,15 @@ class PinImport:
         if not all(await self._consensus.log_if_unchanged([(old, new)], timeout_s=timeout_s)):
             raise APIError(409, "the pin was written or removed meanwhile, and stays as it is now")
         await self._pins.keep(new, deadline)
+
+
+def _as_listed(fields: JSONObject) -> Pin:
+    """Return the pin of a valid line. It has a date only if the line shows which mode had that date."""
+    if len(fields) == 1:  # The longest lists have only CIDs, and need no second decoding.
+        return Pin()
+    listed = pin_from_json(fields)
+    if "max_depth" in fields:  # A depth that contradicts the mode shows an edited line.
+        has_mode = bool(listed.max_depth) == (listed.mode == PinMode.RECURSIVE)
+    else:
+        has_mode = bool(fields.get("mode"))
+    return listed if has_mode else listed.replace(timestamp=None)

@@ -5,11 +5,12 @@ cannot observe what happens then. So it records the opposite: a copy is *ceded* 
 other holders, or only keeps it for them. Every other moved copy went in its absence. Invariants:
 
 1. A user's write cedes a copy, unless this peer has been absent for ``BRIEF_S``. So an election changes
-   nothing. A user's write has a new timestamp, and the moves of the cluster keep the old one.
+   nothing. A user's write has a new timestamp or new factors, and the moves of the cluster keep both.
 2. A move of the cluster cedes a copy, unless this peer is absent or has returned within ``SETTLE_S``. So a
    pin cannot move back and forth while this peer stays present.
 3. A copy stays ceded, also after a restart, until it is released or this peer is to keep it again.
 4. If this peer misses writes while it is present, all pins with a timestamp of that time are ceded.
+   That omits a pin that kept its date. This peer may take it back, which overrides no named holder.
 5. As an exception to 2, a move of the cluster cedes nothing if the link to a member was down within
    ``SETTLE_S``. That member may have taken this peer for absent. This peer's presence is then *disputed*
    until all links are up or it returns from an absence. It takes nothing back meanwhile.
@@ -24,6 +25,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import islice
+from operator import attrgetter
 from typing import Final
 
 import trio
@@ -51,6 +53,7 @@ _CHECK_S: Final = 1.0
 _GAP_S: Final = 3.0
 """A longer time between two successful checks is an absence."""
 _MAX_UNSAVED_PINS: Final = 65_536
+_SET_BY_USERS: Final = attrgetter("timestamp", "replication_factor_min", "replication_factor_max")
 _CEDE: Final = "INSERT OR IGNORE INTO ceded SELECT cid FROM copies WHERE cid IN ({cids})"
 _PAGE: Final = "SELECT cid FROM ceded WHERE cid > ? ORDER BY cid LIMIT ?"
 _UNCEDE: Final = "DELETE FROM ceded WHERE cid IN ({cids})"
@@ -143,7 +146,7 @@ class Absences:
         """Tell whether ``new``, in which this peer does not stay, cedes its copy. Note a dispute."""
         if old is None or (new.user_allocations and self._consensus.raft.is_in_sync):
             return True
-        if old.timestamp != new.timestamp:
+        if _SET_BY_USERS(old) != _SET_BY_USERS(new):
             return self._absent_s() < BRIEF_S
         if not self._stays(old) or self.present_s <= SETTLE_S:
             return False

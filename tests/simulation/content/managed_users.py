@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from tests.simulation.content.adopting_users import AdoptingUsers
 from tests.simulation.content.cluster import Cluster
 from tests.simulation.content.journal import BIG_FILES, BLOCKS, VERSIONS
+from tests.simulation.content.list_users import ListUsers
 from tests.simulation.content.room_watch import give_room, leave_room
 from tests.simulation.content.seams import SCALED_MIB
 
 _PAUSE_S = 10
 
 
-class ManagedUsers(AdoptingUsers):
+class ManagedUsers(ListUsers):
     async def add_big_file(self) -> None:
         await self._add_large(self._rng.choice(list(BIG_FILES)))
 

@@ -52,6 +52,16 @@ def test_short_run_with_adoptions_and_kills_keeps_all_content(has_store: bool) -
     assert journal.events["crashes"]
 
 
+@pytest.mark.parametrize("seed", first_in_ci(1, range(8)))
+def test_lists_that_keep_dates_keep_all_content(seed: int) -> None:
+    requests = ("upload", "move", "read_status", *("list_factor", "remove_and_import") * 2)
+    fixed = _SHORT | {"requests": requests, "files": 4, "faults_s": 60, "kubo_s": 0.002}
+    journal = run_seed(seed, **fixed, faults=("partition", "crash"), procedures=("drain",))
+
+    assert journal.violation is None, "\n".join(journal.lines)
+    assert journal.events["keeps a date"]
+
+
 def test_short_run_with_car_uploads_keeps_all_content() -> None:
     fixed = _SHORT | {"requests": ("upload_car", "upload_car", "remove"), "faults_s": 25}
     journal = run_seed(0, **fixed, faults=("partition_kubos", "stop_kubo"), procedures=())

@@ -44,7 +44,9 @@ class SyncedPins(FakeClusterPins):
     async def latest_state(self, *, timeout_s: float) -> PinState:
         return self.consensus.pins
 
-    async def pin(self, pin: Pin, *, timeout_s: float, amend: Amend | None = None) -> Pin:
+    async def pin(
+        self, pin: Pin, *, timeout_s: float, amend: Amend | None = None, **_: object
+    ) -> Pin:
         amended = amend(pin, self.consensus.pins.get(pin.cid)) if amend else pin
         return await super().pin(amended, timeout_s=timeout_s)
 

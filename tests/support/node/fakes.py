@@ -367,7 +367,7 @@ class FakeClusterPins:
     async def keep(self, pin: Pin, deadline: float) -> None:
         pass
 
-    async def ensure(self, pin: Pin, *, timeout_s: float) -> Pin:
+    async def ensure(self, pin: Pin, *, timeout_s: float, **_: object) -> Pin:
         return self.find(pin.cid) or await self.pin(pin, timeout_s=timeout_s)
 
     async def replace(self, old: bytes, pin: Pin, *, timeout_s: float) -> Pin:

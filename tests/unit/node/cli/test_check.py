@@ -207,6 +207,9 @@ def test_merge_writes_the_version_that_loses_no_content(
 
 MIXED_UP, DIRECT = OLD | {"metadata": {"owner": "ann"}}, OLD | {"max_depth": 0}
 EXPIRING, EXPIRED = (OLD | {"expire_at": f"{year}-01-02T00:00:00Z"} for year in (2200, 2025))
+ONE_COPY, TWO_COPIES = (
+    OLD | {"replication_factor_min": 1, "replication_factor_max": n} for n in (1, 2)
+)
 
 
 @pytest.mark.parametrize(
@@ -218,6 +221,7 @@ EXPIRING, EXPIRED = (OLD | {"expire_at": f"{year}-01-02T00:00:00Z"} for year in 
         ((OLD, EXPIRING, EXPIRING), EXPIRING),
         ((OLD, EXPIRED, EXPIRED), OLD),
         ((NEW, OLD, OLD), NEW),
+        ((TWO_COPIES, ONE_COPY, ONE_COPY), TWO_COPIES),
         ((OLD, None, None), OLD),
         ((MIXED_UP, OLD, None), OLD),
         ((MIXED_UP, DIRECT, EXPIRING), MIXED_UP),
@@ -236,6 +240,12 @@ def test_merge_breaks_ties_of_timestamps_by_the_majority_at_any_contacted_peer(
         repair(run, daemon, *lines, member(B, OF_GO), member(C, [], "it lags"), flag="--merge")
 
         assert kept | {"expected": here, "is_exact": True} == written(daemon)[place]
+
+
+def test_repair_takes_no_new_factor_for_a_mix_up(run: Run, daemon: FakeDaemon) -> None:
+    code, _ = repair(run, daemon, member(B, ALL), differing(B, TWO_COPIES, ONE_COPY))
+
+    assert (1, []) == (code, written(daemon))
 
 
 def test_merge_writes_no_pin_of_a_go_member(run: Run, daemon: FakeDaemon) -> None:

@@ -48,6 +48,8 @@ class Terminal:
             words, stdin = shlex.split(line)[1:], b""
             if words[-2] == "<":
                 words, stdin = words[:-2], Path(words[-1]).read_bytes()
+            else:
+                words, stdin = words[3:], words[0].encode()
             results.append(self._run(*words, *flags, stdin=stdin))
         return results
 
@@ -68,7 +70,7 @@ def pins_of(count: int, **options: object) -> list[Pin]:
     [
         (2, "-it's $(a) `b` 図", "k", False),
         (1, "two\nlines\x1b", "k", True),
-        (1, "name", "k=k", True),
+        (1, "name", "k=k", False),
         (MAX_COMMANDS + 1, "name", "k", True),
     ],
 )
@@ -100,14 +102,24 @@ def test_undo_without_a_copy_fails_and_names_pin_rm_for_each_pin(terminal, count
     assert all(f"`raft-node pin rm {pin.cid_text}`" in ran.err for pin in pins)
 
 
-def test_undo_names_only_holders_that_are_still_members(terminal, consensus) -> None:
+def test_undo_gives_the_date_and_works_after_a_holder_has_left(terminal, consensus) -> None:
     member, gone = consensus.peer_id, Identity(b"g" * 32).peer_id
-    factors = {"replication_factor_min": 1, "replication_factor_max": 2}
+    factors = {"replication_factor_min": 1, "replication_factor_max": 2, "timestamp": 10**18}
 
     removal = terminal.remove(pins_of(1, allocations=(gone.multihash, member.multihash), **factors))
 
-    assert f" --allocations {member} " in removal.out
+    assert f'"allocations":["{gone}","{member}"]' in removal.out
+    assert '"timestamp":"2001-09-09T01:46:40Z"' in removal.out
+    assert "user_allocations" not in removal.out
     assert [0] == [ran.code for ran in terminal.undo(removal)]
+
+
+def test_undo_names_the_holders_for_a_go_daemon(terminal, consensus, monkeypatch) -> None:
+    monkeypatch.setattr("node.cli.status.get_status", lambda _client: None)
+
+    removal = terminal.remove(pins_of(1, allocations=(consensus.peer_id.multihash,)))
+
+    assert f'"user_allocations":["{consensus.peer_id}"]' in removal.out
 
 
 def test_removals_before_a_failed_one_get_their_undo(terminal) -> None:

@@ -186,6 +186,8 @@ async def test_drain_counts_a_verified_copy_only_for_the_same_version_of_the_pin
     await checks.collect([first])
 
     assert [second] == checks.unverified([first, second])
+    same_date = first._replace(pin=first.pin.replace(replication_factor_max=7))
+    assert [same_date] == checks.unverified([same_date])
 
 
 async def test_new_drain_forgets_what_an_unfinished_drain_has_verified(autojump_clock) -> None:

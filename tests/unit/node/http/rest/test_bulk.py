@@ -156,7 +156,7 @@ class _FailingPins(FakeClusterPins):
 
     errors: list[RaftError]
 
-    async def pin(self, pin: Pin, *, timeout_s: float) -> Pin:
+    async def pin(self, pin: Pin, *, timeout_s: float, **_: object) -> Pin:
         if self.errors:
             raise self.errors.pop()
         return await super().pin(pin, timeout_s=timeout_s)

@@ -118,3 +118,14 @@ async def test_copy_that_came_back_during_a_restart_is_no_longer_ceded(autojump_
         await trio.sleep(30)
         record = peer.tracker.owned_pins.histories.record
         assert [(cid("away"),)] == record.read("SELECT cid FROM ceded")
+
+
+async def test_new_factor_with_the_old_date_is_a_users_write(autojump_clock, peer: Peer) -> None:
+    peer.raft.is_in_sync = False
+    new = peer.share.state.get(CID).replace(
+        allocations=(OTHER.multihash,), replication_factor_max=2
+    )
+
+    peer.absences.follow(peer.share.state, [LogOp.pin(new)])
+
+    assert not await peer.may_take_back()

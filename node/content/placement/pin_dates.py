@@ -1,0 +1,56 @@
+"""Decides when a pin in a list keeps its date, or gets an earlier one back.
+
+The timestamp is the date by which users tell the pins of one name apart. It is also the pin's version.
+Invariants:
+
+1. One timestamp stands for one mode. A holder reports only the timestamp and the allocations
+   (``copy_rules``), so its direct copy would otherwise count for a recursive pin.
+2. A new expiry renews the timestamp. ``check --merge`` could otherwise bring back the earlier expiry.
+3. A named holder renews the timestamp. A former holder would otherwise take the write for a repair, and
+   might take the pin back (``absences``).
+4. A list's own date counts only for an absent pin. So no stored pin gets an earlier date.
+5. No restored date is in the future. Every later version would seem older.
+6. Equal timestamps do not mean equal factors or holders. A conditional write and ``drain_verification``
+   compare whole pins. ``absences`` and ``check`` compare the factors, and ``copy_rules`` the allocations.
+7. No timestamp tells when a move began. Each member takes that time from its own clock when it sees the
+   write, so an old date makes no old verification count.
+
+The other readers take the timestamp for an age, and treat such a pin like an old one that has moved. It gets
+no priority (``scheduler``), its missing copies count at once (``tally``), a new member waits for it
+(``peer_restore``), and ``scrub`` suspects it by the time of its fetch. ``expiry`` and ``shards`` read only
+the timestamps of sharded pins, which no list can write. A list removes the mark of ``replaced_pins``.
+"""
+
+from __future__ import annotations
+
+from pinstate.pin import NANOSECONDS_PER_S, Pin
+
+
+def date_of(new: Pin, stored: Pin | None, listed: Pin | None, now_ns: int) -> int:
+    """Return the timestamp for ``new``, which has its holders, and replaces ``stored``.
+
+    ``listed`` is the pin as its list describes it. Without a list, every write renews the date.
+    """
+    if stored and stored.mode != new.mode:
+        # A holder reports whole seconds, so the two modes must not share one.
+        return max(now_ns, (stored.timestamp or 0) + NANOSECONDS_PER_S)
+    if listed is None:
+        return now_ns
+    earlier = stored or listed
+    date_ns = earlier.timestamp or 0
+    if stored:
+        named = _staying(new).intersection(listed.allocations or ())
+        is_moved = new.user_allocations or (not stored.is_everywhere and named - _staying(stored))
+    else:
+        is_moved = set(new.user_allocations or ()).difference(listed.allocations or ())
+        date_ns = min(date_ns, now_ns)
+    is_same = earlier.mode == new.mode and _expiry_s(earlier) == _expiry_s(new)
+    return date_ns if is_same and not is_moved and date_ns >= NANOSECONDS_PER_S else now_ns
+
+
+def _staying(pin: Pin) -> set[bytes]:
+    return set((pin.allocations or ())[: max(0, pin.replication_factor_max)])
+
+
+def _expiry_s(pin: Pin) -> int:
+    return (pin.expire_at or 0) // NANOSECONDS_PER_S
