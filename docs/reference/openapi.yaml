@@ -93,7 +93,7 @@ paths:
         - {$ref: "#/components/parameters/timeout"}
         - name: force
           in: query
-          description: Also remove a [part of a sharded file](../guide/pins.md#sharded-files) that has no root, or a root whose parts cannot be read. This needs the role `admin`. Go ignores it.
+          description: Also remove a [part of a sharded file](../guide/beside-go.md#sharded-files) that has no root, or a root whose parts cannot be read. This needs the role `admin`. Go ignores it.
           schema: {type: boolean, default: false}
       responses:
         "200":
@@ -599,7 +599,7 @@ paths:
       tags: [Content]
       summary: Add a pin, and hand this peer's own copy over to the cluster
       description: >-
-        Python only. An unpin then removes the [adopted copy](../guide/guarantees.md#adopted-copies). This peer is preferred
+        Python only. An unpin then removes the [adopted copy](../guide/pins.md#adopted-copies). This peer is preferred
         as a holder of a new pin. `pin-update` is refused. After an unknown outcome, repeat the request.
       parameters:
         - {$ref: "#/components/parameters/cidOrPath"}
@@ -637,7 +637,7 @@ paths:
       summary: Add a pin, and keep the stored options
       description: >-
         Python only. It works like `POST /pins/{cid}`. A CID that is pinned already
-        [keeps the options](../guide/files.md#the-options-of-a-pinned-cid) that the request does not name.
+        [keeps the options](../guide/pins.md#the-options-of-a-pinned-cid) that the request does not name.
       parameters: *pinParameters
       responses:
         "200":
@@ -653,7 +653,7 @@ paths:
       summary: Adopt a copy, and keep the stored options
       description: >-
         Python only. It works like `POST /raft/adopt/{cid}`. A CID that is pinned already
-        [keeps the options](../guide/files.md#the-options-of-a-pinned-cid) that the request does not name.
+        [keeps the options](../guide/pins.md#the-options-of-a-pinned-cid) that the request does not name.
       parameters: *pinParameters
       responses:
         "200":
@@ -669,7 +669,7 @@ paths:
       summary: Upload files, and keep the stored options
       description: >-
         Python only. It works like `POST /add`. A CID that is pinned already
-        [keeps the options](../guide/files.md#the-options-of-a-pinned-cid) that the request does not name.
+        [keeps the options](../guide/pins.md#the-options-of-a-pinned-cid) that the request does not name.
       parameters: *addParameters
       requestBody:
         required: true
