@@ -16,6 +16,8 @@ JOIN_GIVE_UP_S: Final = 600.0
 """Time for a new peer to be added to a cluster. If it is not, its daemon ends with the reason."""
 MAX_API_CONNECTIONS: Final = 1024
 """Open connections of one HTTP API; fewer if the process may open few files. An idle one takes 15 KiB."""
+MAX_REST_CONNECTIONS: Final = 2048
+"""The REST API has more, because one Helia client asks for 1024 blocks at once."""
 RESERVED_FILES: Final = 128
 """Open files reserved for the log, snapshots, locks and listening sockets."""
 MIN_OPEN_FILES: Final = 256

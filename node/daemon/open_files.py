@@ -34,14 +34,16 @@ def allow_connections(*, has_proxy: bool = False) -> ConnectionLimits:
         NodeError: the limit is below ``MIN_OPEN_FILES``; says how to raise it.
 
     """
-    soft, hard = resource.getrlimit(_NOFILE)
-    with suppress(ValueError, OSError):  # macOS rejects its own hard limit.
-        resource.setrlimit(_NOFILE, (hard, hard))
-        soft = hard
     shares = 4 if has_proxy else 2  # A client of the proxy needs a connection to Kubo, too.
     most = (
-        limits.RESERVED_FILES + swarm_limits.MAX_CONNECTIONS + shares * limits.MAX_API_CONNECTIONS
+        limits.RESERVED_FILES + swarm_limits.MAX_CONNECTIONS + shares * limits.MAX_REST_CONNECTIONS
     )
+    soft, hard = resource.getrlimit(_NOFILE)
+    for wanted in (hard, max(soft, most)):  # macOS rejects its own hard limit.
+        with suppress(ValueError, OSError):
+            resource.setrlimit(_NOFILE, (wanted, hard))
+            soft = wanted
+            break
     files = most if soft == resource.RLIM_INFINITY else min(soft, most)
     if files < limits.MIN_OPEN_FILES:
         raise NodeError(

@@ -1,14 +1,18 @@
-"""Limits the reads of content that run or wait at the same time.
+"""Shares the processor, the memory and the connections of a server among the reads of content.
 
 Invariants:
 
-1. At most ``MAX_READS`` reads run. Others wait in the order of their arrival.
-2. Running and waiting reads together use at most half of the server's connections.
-3. A read waits at most ``MAX_WAIT_S``.
-4. While a read waits, a client that is slower than ``MIN_BYTES_PER_S`` loses its place. Otherwise only
-   the server's limit for stalled clients applies.
-5. Socket buffers hide how much a client has read. So a write times out only ``STALLED_S`` after a client
-   at ``MIN_BYTES_PER_S`` would have read all bytes sent so far.
+1. A read holds a place only while it produces a chunk, and never while it waits for its client.
+   ``MAX_READS`` places are for first chunks, and as many for later ones. So a queue of new reads does not
+   hold up a download. Both queues are served in order.
+2. A read is *paused* once a write has taken ``PAUSE_S``. It then holds no blocks that were read ahead, and
+   has no request open at Kubo or at a member.
+3. While reads keep more than ``MAX_KEPT_BYTES`` between their chunks, new reads wait.
+4. A read is disconnected only if memory or connections are short, and only while it waits for its client.
+   The longest wait ends first.
+5. Reads leave a part of the connections to probes and writes. A read is refused only if the other
+   connections all have reads that are not paused, or after it has waited for ``MAX_WAIT_S``.
+6. The read that overdraws the memory for walks needs no place, because all places may wait for that read.
 """
 
 from __future__ import annotations
@@ -16,79 +20,168 @@ from __future__ import annotations
 import math
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
+from dataclasses import dataclass, field
 from typing import Final
 
 import trio
 
 from node.api.content_request import TOO_MANY_READS
 from node.http.errors import RETRY_SOON, APIError
+from node.unixfs.memory import Share
 
 MAX_READS: Final = 16
-MAX_WAIT_S: Final = 30.0
+MAX_KEPT_BYTES: Final = 128 * 1024 * 1024
+MAX_WAIT_S: Final = 600.0
+"""It is long, because Helia asks for 1024 blocks at once, and gives up the whole file at one refusal."""
+PAUSE_S: Final = 1.0
 STALLED_S: Final = 5.0
-MIN_BYTES_PER_S: Final = 16 * 1024
-MAX_WRITE_S: Final = 300.0
-"""Linux reopens the window of a full 32 MiB receive buffer only after the client has read megabytes.
-That takes minutes at ``MIN_BYTES_PER_S``."""
+"""A shorter pause may come from a slow link. So new reads first wait for memory, for ``STARVED_S``."""
+STARVED_S: Final = 15.0
+CHECK_S: Final = 0.25
+_MIN_SPARED_CONNECTIONS: Final = 16
+_CONNECTION_BYTES: Final = 128 * 1024
+"""The tasks and buffers of a read's connection."""
 
 
-def send_deadline(previous: float, size_bytes: int) -> float:
-    """Return the time by which a client at ``MIN_BYTES_PER_S`` has read a write of ``size_bytes``.
+@dataclass(slots=True, eq=False)
+class Read:
+    """The state of one read."""
 
-    ``previous`` is the deadline of the preceding write.
-    """
-    now = trio.current_time()
-    return min(max(previous, now) + size_bytes / MIN_BYTES_PER_S, now + MAX_WRITE_S)
+    memory: Share = field(default_factory=Share)
+    place: trio.Semaphore | None = None
+    wait: trio.CancelScope = field(default_factory=trio.CancelScope)
+    """Ends the current wait for the client or for a place."""
+    buffered_bytes: int = 0
+    """The chunk that is being sent, with its copies."""
+    stalled_at: float = math.inf
+
+    def leave_place(self) -> None:
+        if self.place:
+            self.place.release()
+            self.place = None
 
 
 class ReadPlaces:
-    """The places of one server."""
+    """The places of one server. Pauses are noticed while :meth:`run` runs."""
 
-    def __init__(self) -> None:
-        self._places = trio.CapacityLimiter(MAX_READS)
-        self._waiting = 0
-        self._sending: dict[trio.CancelScope, float] = {}
-        """The reads that wait for their clients, and when each client should have taken its bytes."""
+    def __init__(self, max_connections: int) -> None:
+        spared = min(max(max_connections // 4, _MIN_SPARED_CONNECTIONS), max_connections // 2)
+        self.max_connections = max_connections - spared
+        """The connections that reads may use."""
+        self.kept_bytes = 0
+        self._first_places = trio.Semaphore(MAX_READS)
+        self._later_places = trio.Semaphore(MAX_READS)
+        self._reads: set[Read] = set()
+        self._kept: dict[Read, int] = {}
+        """The memory of each read that has produced a chunk."""
+        self._sending: dict[Read, float] = {}
+        """The reads that wait for their clients, and since when. The longest wait is first."""
+        self._room = trio.lowlevel.ParkingLot()
+        self._starved_at = math.inf
+        self._idle = trio.lowlevel.ParkingLot()
 
     @asynccontextmanager
-    async def place(self, max_connections: int) -> AsyncIterator[None]:
-        """Hold a place during the block, or raise ``APIError`` if none becomes free."""
-        self._places.total_tokens = max(min(MAX_READS, max_connections // 4), 1)
+    async def admit(self) -> AsyncIterator[Read]:
+        """Yield a read that has the place for its first chunk, or raise ``APIError``."""
+        if len(self._reads) >= self.max_connections:
+            longest = next(iter(self._sending), None)
+            if not (longest and longest.memory.is_paused):
+                raise APIError(503, TOO_MANY_READS, headers=RETRY_SOON)
+            self._end(longest)
+        self._reads.add(read := Read())
+        self._idle.unpark()
         try:
-            self._places.acquire_nowait()
-        except trio.WouldBlock:
-            await self._wait(max_connections // 2 - self._places.borrowed_tokens)
-        try:
-            yield
+            with trio.move_on_after(MAX_WAIT_S) as waiting:
+                await _acquire(self._first_places)
+                read.place = self._first_places
+                while self._is_short:
+                    if not self._room:
+                        self._starved_at = trio.current_time() + STARVED_S
+                    await self._room.park()
+            if waiting.cancelled_caught:
+                raise APIError(503, TOO_MANY_READS, headers=RETRY_SOON)
+            yield read
         finally:
-            self._places.release()
+            self._end(read)
 
     @contextmanager
-    def sending(self, due_at: float) -> Iterator[trio.CancelScope]:
-        """Wrap a socket write. Cancel it ``STALLED_S`` after ``due_at``, if other reads are queued."""
-        with trio.CancelScope() as scope:
-            self._sending[scope] = due_at
-            self._set_deadline(scope)
-            try:
-                yield scope
-            finally:
-                del self._sending[scope]
+    def sending(self, read: Read, spared_until: float = -math.inf) -> Iterator[None]:
+        """Wrap a socket write, for which ``read`` leaves its place. Raises ``APIError`` to disconnect it.
 
-    async def _wait(self, max_waiting: int) -> None:
-        if self._waiting < max_waiting:
-            self._count_waiting(1)
-            try:
-                with trio.move_on_after(MAX_WAIT_S):
-                    await self._places.acquire()
-                    return
-            finally:
-                self._count_waiting(-1)
-        raise APIError(503, TOO_MANY_READS, headers=RETRY_SOON)
+        The client does not count as stalled before ``spared_until``.
+        """
+        self._count(read)
+        read.leave_place()
+        now = self._sending[read] = trio.current_time()
+        read.stalled_at = max(now, spared_until) + STALLED_S
+        try:
+            with trio.CancelScope() as read.wait:
+                yield
+        finally:
+            self._sending.pop(read, None)
+        if read.wait.cancel_called:
+            raise APIError(
+                503, "the client paused, and other reads needed its memory or connection"
+            )
 
-    def _count_waiting(self, change: int) -> None:
-        self._waiting += change
-        for scope in self._sending:
-            self._set_deadline(scope)
+    async def next_turn(self, read: Read) -> None:
+        """Wait until ``read`` may produce its next chunk."""
+        if not read.memory.is_overdrawer:
+            with trio.CancelScope() as read.wait:
+                await _acquire(self._later_places)
+                read.place = self._later_places
 
-    def _set_deadline(self, scope: trio.CancelScope) -> None:
-        scope.deadline = self._sending[scope] + STALLED_S if self._waiting else math.inf
+    async def run(self) -> None:
+        """Pause and disconnect reads until cancelled."""
+        while True:
+            if not self._reads:
+                await self._idle.park()
+            await trio.sleep(CHECK_S)
+            now = trio.current_time()
+            for read in self._kept:
+                if now - self._sending.get(read, now) >= PAUSE_S and not read.memory.is_paused:
+                    read.memory.pause()
+                    self._count(read)
+                elif read.memory.is_overdrawer and read not in self._sending:
+                    read.wait.cancel()
+            self._free_memory(now)
+
+    @property
+    def _is_short(self) -> bool:
+        """Whether the reads keep too much. ``MAX_READS`` reads always fit, even with the largest blocks."""
+        return self.kept_bytes > MAX_KEPT_BYTES and len(self._kept) > MAX_READS
+
+    def _free_memory(self, now: float) -> None:
+        is_starved = bool(self._room) and now >= self._starved_at
+        for read in list(self._sending):
+            is_stalled = now >= read.stalled_at or (is_starved and read.memory.is_paused)
+            # Reads can grow after their admission, so holding back new ones is not always enough.
+            if self._is_short and (is_stalled or self.kept_bytes > 2 * MAX_KEPT_BYTES):
+                self._end(read)
+            elif is_stalled and read.memory.holds_up_others:
+                self._end(read)
+                break  # The memory of its walk returns later, and may be enough.
+        if not self._is_short:
+            self._room.unpark_all()
+
+    def _count(self, read: Read) -> None:
+        size_bytes = _CONNECTION_BYTES + read.buffered_bytes + read.memory.kept_bytes
+        self.kept_bytes += size_bytes - self._kept.get(read, 0)
+        self._kept[read] = size_bytes
+
+    def _end(self, read: Read) -> None:
+        read.wait.cancel()
+        read.leave_place()
+        self._reads.discard(read)
+        self._sending.pop(read, None)
+        self.kept_bytes -= self._kept.pop(read, 0)
+        if not self._is_short:
+            self._room.unpark()
+
+
+async def _acquire(places: trio.Semaphore) -> None:
+    """Take a place. A free one costs no turn of the event loop, which would slow down each chunk."""
+    if places.value:
+        places.acquire_nowait()
+    else:
+        await places.acquire()

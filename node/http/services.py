@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import resource
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, replace
@@ -37,6 +38,7 @@ REST_API: Final = Service(
     "API",
     lambda config: config.api,
     lambda backend, config: build_app(replace(backend, config=config.api)),
+    limits.MAX_REST_CONNECTIONS,
 )
 SERVICES: Final = (
     REST_API,
@@ -70,9 +72,17 @@ def bind_servers(
     config: NodeConfig,
     hosts: Hosts | None = None,
     *,
-    max_connections: int = limits.MAX_API_CONNECTIONS,
+    max_connections: int | None = None,
 ) -> Iterator[Servers]:
-    """Listen for each service until the block ends. Raises the errors of :meth:`APIServer.bind`."""
+    """Listen for each service until the block ends. Raises the errors of :meth:`APIServer.bind`.
+
+    By default, a server's clients get at most half of the open files, so that the log can open its own.
+    """
+    if max_connections is None:
+        files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+        max_connections = (
+            limits.MAX_REST_CONNECTIONS if files == resource.RLIM_INFINITY else files // 2
+        )
     with ExitStack() as stack:
         servers = {}
         for service in SERVICES:

@@ -55,6 +55,10 @@ class Content:
         return self.path.item.kind
 
     @property
+    def memory(self) -> Share:
+        return self._blocks.memory
+
+    @property
     def stated_bytes(self) -> int:
         """The size of all blocks below the item, as its links state it. Nothing checks that."""
         return sum(link.size_bytes for link in self.path.item.node.links)
@@ -64,7 +68,7 @@ class Content:
 
         The offsets apply only to ``bytes`` and ``raw``. Raises ``BadDag``, and the errors of ``Blocks``.
         """
-        return _joined(self._pieces(start, stop), self._blocks.memory)
+        return _joined(self._pieces(start, stop), self.memory)
 
     def _pieces(self, start: int, stop: int | None) -> AsyncGenerator[bytes]:
         item, length_bytes = self.path.item, self.length_bytes or 0
@@ -134,6 +138,7 @@ async def _joined(pieces: AsyncGenerator[bytes], memory: Share) -> AsyncGenerato
             if held_bytes >= CHUNK_BYTES:
                 memory.has_sent = True
                 yield b"".join(held)
+                memory.resume(held_bytes)
                 held, held_bytes = [], 0
             held.append(piece)
             held_bytes += len(piece)

@@ -200,11 +200,15 @@ class Dag:
 
     def _keep(self, cid: bytes, data: bytes) -> None:
         size_bytes = len(cid) + len(data) + _LINK_BYTES
+        memory = self.blocks.memory
+        memory.largest_block_bytes = max(memory.largest_block_bytes, size_bytes)
         if size_bytes <= _SMALL_BLOCK_BYTES:
             if self._kept_bytes + size_bytes > _KEPT_BYTES:
+                memory.cached_bytes -= self._kept_bytes
                 self._kept, self._kept_bytes = {}, 0
             self._kept[cid] = data
             self._kept_bytes += size_bytes
+            memory.cached_bytes += size_bytes
 
     async def next_item(self, cursor: Cursor) -> Item:
         """Return the next block of ``cursor``, decoded."""

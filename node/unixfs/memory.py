@@ -11,11 +11,14 @@ Invariants:
 3. A read that has sent nothing waits at most ``MAX_WAIT_S`` at a time. Any other read waits until its
    client gives up, because an error would cut that client off.
 4. A read returns all its memory when it ends.
+5. A paused read holds nothing of the part for reading ahead. Afterwards it reads ahead only about as much
+   as it has sent since. So a client that pauses often does not have the same blocks fetched many times.
 """
 
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -30,6 +33,7 @@ OWN_BYTES: Final = 4 * 1024 * 1024
 STEP_BYTES: Final = 512 * 1024
 """A large read asks for room only when it has grown by this much. The files in its folders need less."""
 MAX_WAIT_S: Final = 120.0
+_RESUMED_WINDOW_BYTES: Final = 64 * 1024
 
 
 @dataclass(slots=True, eq=False)
@@ -50,7 +54,13 @@ class Share:
 
     def __init__(self, budget: Budget | None = None) -> None:
         self.budget = budget or Budget()
-        self.has_sent = False
+        self.has_sent = self.is_paused = False
+        self.window_bytes = math.inf
+        """How far the read may read ahead, within the other limits."""
+        self.on_pause: list[Callable[[], None]] = []
+        """Each of these drops blocks that were read ahead."""
+        self.largest_block_bytes = self.cached_bytes = 0
+        self._listed_bytes = 0
         self._held_bytes = 0
         self._allowed_bytes = 0
         """How much the read may draw without asking."""
@@ -65,6 +75,41 @@ class Share:
     def _drawn_bytes(self) -> int:
         return max(self._held_bytes - OWN_BYTES, 0)
 
+    @property
+    def is_overdrawer(self) -> bool:
+        return self.budget.overdrawer is self
+
+    @property
+    def holds_up_others(self) -> bool:
+        """Whether walks wait for memory of which this read has a part."""
+        return bool(self._drawn_bytes and self.budget.waiting)
+
+    @property
+    def kept_bytes(self) -> int:
+        """An estimate of the read's memory outside of the budget. A block is kept raw and decoded."""
+        own_bytes = min(self._held_bytes, OWN_BYTES) + self._listed_bytes * self.is_paused
+        return own_bytes + self.cached_bytes + 2 * self.largest_block_bytes
+
+    def add_listed(self, size_bytes: int) -> None:
+        """Count entries that were listed ahead. A pause cannot drop them, so they then count as kept."""
+        self._listed_bytes += size_bytes
+        if not self.is_paused:
+            self.budget.ahead_bytes -= size_bytes
+
+    def pause(self) -> None:
+        """Give back what was read ahead. Call this between two chunks, at most once."""
+        for drop in self.on_pause:
+            drop()
+        self.is_paused, self.window_bytes = True, _RESUMED_WINDOW_BYTES
+        self.budget.ahead_bytes += self._listed_bytes
+
+    def resume(self, sent_bytes: int) -> None:
+        """Note that the client has taken a chunk of ``sent_bytes``, and wants the next."""
+        if self.is_paused:
+            self.is_paused = False
+            self.budget.ahead_bytes -= self._listed_bytes
+        self.window_bytes += sent_bytes
+
     def add(self, size_bytes: int) -> None:
         """Count memory that the read has taken. A negative size returns memory."""
         if self._is_closed:  # A cancelled task that read ahead can end after its read.
@@ -75,7 +120,7 @@ class Share:
             return
         self._allowed_bytes = min(self._allowed_bytes, drawn_bytes + STEP_BYTES)
         budget.walks_bytes -= drawn_bytes - before_bytes
-        has_repaid = budget.overdrawer is self and not drawn_bytes
+        has_repaid = self.is_overdrawer and not drawn_bytes
         if budget.overdrawer and (has_repaid or not self.is_scarce):
             budget.overdrawer = None
             budget.waiting.unpark_all()
@@ -97,4 +142,5 @@ class Share:
     def close(self) -> None:
         """Return all memory."""
         self.add(-self._held_bytes)
+        self.on_pause.clear()  # A cycle of references would keep blocks until a garbage collection.
         self._is_closed = True

@@ -13,6 +13,7 @@ Invariants:
    when they take ``_SCOUTED_BYTES``, or earlier if other reads use the budget for reading ahead. The tree
    then has no known length, and may be refused midway.
 5. The end mark follows only after the scout has accepted the whole tree.
+6. If the client pauses, the scouted files are reduced to their links, and the output fetches them again.
 """
 
 from __future__ import annotations
@@ -75,24 +76,38 @@ class Archive:
         self._scout, self._dag = Dag(blocks, ["folder"], top), Dag(blocks, ["folder", "file"])
         self._files = FileReader(self._dag, 0)
         self._tally = _Tally(top.cid, blocks.memory)
-        self._budget = blocks.memory.budget
+        self._memory = blocks.memory
+        self._memory.on_pause.append(self._drop_blocks)
         self._unscouted = _walk(self._scout, _Entry(name, top, 0), self._tally.add_if_known)
         self._scouted: deque[_Entry | _Repeat] = deque()
         self._scouted_bytes = 0
 
     async def aclose(self) -> None:
         """End the scout's walk, and return its memory."""
+        self._memory.on_pause.remove(self._drop_blocks)
         self._count_scouted(-self._scouted_bytes)
         await self._unscouted.aclose()
 
     def _count_scouted(self, size_bytes: int) -> None:
         self._scouted_bytes += size_bytes
-        self._budget.ahead_bytes -= size_bytes
+        self._memory.add_listed(size_bytes)
+
+    def _drop_blocks(self) -> None:
+        self._dag.later.clear()
+        for _ in range(len(self._scouted)):
+            entry = old = self._scouted.popleft()
+            if isinstance(old, _Entry) and (old.links or len(old.item.data) > _ENTRY_BYTES):
+                entry = _Repeat(old.path, Link(b"", old.item.cid, len(old.item.data)), old.depth)
+                self._count_scouted(entry.memory_bytes - old.memory_bytes)
+            self._scouted.append(entry)
+            if entry.links:
+                self._dag.later.append(entry.links)
 
     async def measure(self) -> int | None:
         """Walk ahead as far as memory allows. Return the archive's length if that was the whole tree."""
-        while self._scouted_bytes < _SCOUTED_BYTES and (
-            self._scouted_bytes < _SCARCE_SCOUTED_BYTES or self._budget.ahead_bytes > _SPARED_BYTES
+        while self._scouted_bytes < min(_SCOUTED_BYTES, self._memory.window_bytes) and (
+            self._scouted_bytes < _SCARCE_SCOUTED_BYTES
+            or self._memory.budget.ahead_bytes > _SPARED_BYTES
         ):
             if (entry := await anext(self._unscouted, None)) is None:
                 return self._tally.length_bytes + len(_END)
@@ -167,7 +182,7 @@ class _Entry(NamedTuple):
 
 
 class _Repeat(NamedTuple):
-    """An entry that the scout has skipped, with all below it."""
+    """An entry that the scout has skipped or dropped, with all below it."""
 
     path: bytes
     link: Link

@@ -11,7 +11,7 @@ Invariants:
 3. A waiting reader never waits for room. Without room it asks for one block at a time, so readers that
    stall cannot stop the others.
 4. A forecast follows at most ``_AHEAD_LINKS`` links, and each CID once. So an endless DAG costs little.
-5. A block is dropped before its reader has taken it only if the walk holds ``_HELD_BYTES``.
+5. A block is dropped before its reader has taken it only if the walk holds ``_HELD_BYTES``, or pauses.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from node.ipfs.links import RAW
 from node.rpc.blocks import FULL_REPLY_BYTES
 from node.unixfs.blocks import Walk
 from node.unixfs.dag import memory_of
-from node.unixfs.memory import Budget
+from node.unixfs.memory import Share
 from raft_over_libp2p.errors import RaftError
 
 Fetch: TypeAlias = Callable[[Sequence[bytes]], Awaitable[list[bytes]]]
@@ -75,7 +75,7 @@ class _Lane:
     def expected_bytes(self, link: Link) -> int:
         return link.size_bytes if _tells_size(link) else self.guessed_bytes
 
-    def forecast(self, cid: bytes) -> tuple[dict[bytes, Link], bool]:
+    def forecast(self, cid: bytes, max_bytes: float) -> tuple[dict[bytes, Link], bool]:
         """Return the links from ``cid`` on, by their CIDs, and whether a limit has cut them short."""
         links, size_bytes = dict[bytes, Link](), 0
         stack = [chain([Link(b"", cid, 0)], self.walk.upcoming() if self.walk else ())]
@@ -92,7 +92,7 @@ class _Lane:
                 if held and held.links:
                     stack.append(chain(held.links))
             links[link.cid] = link
-            if size_bytes >= _AHEAD_BYTES:
+            if size_bytes >= max_bytes:
                 break
         return links, True
 
@@ -105,13 +105,14 @@ class ReadAhead:
         fetch: Fetch,
         check: Callable[[bytes], None],
         tasks: trio.Nursery,
-        shared: Budget,
+        memory: Share,
     ) -> None:
         """``check`` raises an error for a CID that this read must not return."""
         self._fetch = fetch
         self._check = check
         self._tasks = tasks
-        self._budget = shared
+        self._memory, self._budget = memory, memory.budget
+        memory.on_pause.append(self.close)
         self._lanes: dict[Walk | None, _Lane] = {}
         self._batches: dict[trio.CancelScope, int] = {}
         """The running batches, and what each is charged."""
@@ -135,7 +136,7 @@ class ReadAhead:
         return held.found
 
     def close(self) -> None:
-        """Stop all batches, and drop all blocks."""
+        """Stop all batches, and drop all blocks. A later :meth:`get` fetches them again."""
         while self._batches:
             scope, charged_bytes = self._batches.popitem()
             scope.cancel()
@@ -145,7 +146,7 @@ class ReadAhead:
 
     def _fill(self, lane: _Lane, cid: bytes) -> None:
         """Drop the blocks that the reader has passed, and start batches. The reader wants ``cid`` now."""
-        links, is_cut_short = lane.forecast(cid)
+        links, is_cut_short = lane.forecast(cid, min(_AHEAD_BYTES, self._memory.window_bytes))
         lane.progress = 0
         for other, held in list(lane.held.items()):
             if other not in links:

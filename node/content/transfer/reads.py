@@ -27,7 +27,7 @@ from node.content.cluster_pins import NotPinned
 from node.content.members.member_trackers import MemberTrackers
 from node.content.status.shards import list_shards
 from node.content.transfer.read_ahead import ReadAhead
-from node.errors import IPFSError, IPFSUnavailable
+from node.errors import IPFSError
 from node.ipfs.blocks import cid_versions
 from node.ipfs.daemon import IPFSDaemon
 from node.rpc.errors import CALL_FAILED
@@ -43,10 +43,6 @@ from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
 from raft_over_libp2p.errors import NoLeader, ProposalRefused
 
-_MAX_READS: Final = 128
-"""The most reads at the same time. Each may hold a block beside the budget."""
-_TURN_S: Final = 60.0
-"""A further read waits this long for another one to end."""
 _SYNC_S: Final = 5.0
 _MAX_NETWORK_SEARCHES: Final = 32
 _PROBE: Final = b"\x01\x55\x00\x00"
@@ -81,7 +77,6 @@ class HeldBlocks:
         self._repair = ReadRepair(self._trackers)
         self.tasks = self._repair.tasks
         self._searches = trio.CapacityLimiter(_MAX_NETWORK_SEARCHES)
-        self._places = trio.Semaphore(_MAX_READS)
         self._is_running = trio.Event()
         self._nursery: trio.Nursery
 
@@ -95,35 +90,29 @@ class HeldBlocks:
     async def below(self, root: bytes) -> AsyncIterator[Blocks]:
         """Yield the blocks for one read below ``root``. Their methods raise ``IPFSError``.
 
+        The caller limits the number of its reads, because each takes memory beside the budget.
+
         Raises:
             NotPinned: neither version of ``root`` is in the pinset or among the links served below a pin.
             NoLeader, ProposalRefused: this peer lacks the pin, but its pinset may be old.
-            IPFSUnavailable: too many reads run.
 
         """
         pins = [] if root == _PROBE else await self._pins_of(root)
         pinned = pins[0].cid if pins else root
-        with trio.move_on_after(_TURN_S) as waiting:
-            await self._is_running.wait()
-            await self._places.acquire()
-        if waiting.cancelled_caught:
-            raise IPFSUnavailable(f"this peer serves {_MAX_READS} reads already; try again later")
-        try:
-            is_direct = all(map(_is_direct, pins))
+        await self._is_running.wait()
+        is_direct = all(map(_is_direct, pins))
 
-            def check(cid: bytes) -> None:
-                if is_direct and cid not in cid_versions(root):
-                    raise NotCovered("the pin is direct, so the cluster holds only its root block")
+        def check(cid: bytes) -> None:
+            if is_direct and cid not in cid_versions(root):
+                raise NotCovered("the pin is direct, so the cluster holds only its root block")
 
-            for meta in [pin for pin in pins if pin.type == PinType.META]:
-                pins.remove(meta)
-                pins += await self._shards_of(meta)
-            with self._reading(pins, check) as blocks:
-                # What other reads have kept would lead past the root block of a direct pin.
-                shared = replace(blocks, pinned=pinned, folders=self._folders, served=self._served)
-                yield blocks if is_direct else shared
-        finally:
-            self._places.release()
+        for meta in [pin for pin in pins if pin.type == PinType.META]:
+            pins.remove(meta)
+            pins += await self._shards_of(meta)
+        with self._reading(pins, check) as blocks:
+            # What other reads have kept would lead past the root block of a direct pin.
+            shared = replace(blocks, pinned=pinned, folders=self._folders, served=self._served)
+            yield blocks if is_direct else shared
 
     @contextmanager
     def _reading(
@@ -134,7 +123,7 @@ class HeldBlocks:
         )
         with (
             closing(Share(self.budget)) as memory,
-            closing(ReadAhead(search.fetch, check, self._nursery, self.budget)) as ahead,
+            closing(ReadAhead(search.fetch, check, self._nursery, memory)) as ahead,
         ):
             yield Blocks(ahead.get, memory)
 

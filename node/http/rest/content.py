@@ -9,6 +9,8 @@ Invariants:
 3. A client cannot tell why a response broke, and goes on with a range. So a DAG that was refused after the
    first chunk is then refused before it, for a while. Otherwise an endless file would be read for ever.
 4. No browser runs or renders content: it would have the origin, and so the password, of the API.
+5. Socket buffers hide how much a client has read. So a write times out only ``STALLED_S`` after a client
+   at ``_MIN_BYTES_PER_S`` would have read all bytes sent so far.
 """
 
 from __future__ import annotations
@@ -36,7 +38,7 @@ from node.escaping import escape_controls
 from node.http.backend import Backend
 from node.http.content_formats import media_type, negotiate
 from node.http.errors import EXPECTED_ERRORS, RETRY_SOON, APIError, Failure, bad_request
-from node.http.read_places import STALLED_S, ReadPlaces, send_deadline
+from node.http.read_places import STALLED_S, Read, ReadPlaces
 from node.unixfs.content import WHOLE_DAG, Content, Form, open_content
 from node.unixfs.errors import BadDag, NoMemory, NoSuchPath
 from node.unixfs.export import Selection
@@ -60,8 +62,12 @@ _AS_CAR: Final = (
 _MIN_SEND_BYTES, _MAX_SEND_BYTES = 32 * 1024, 512 * 1024
 """The sizes of socket writes. Each write has a deadline, which must not depend on the size of a block.
 
-A response starts with small writes, whose short deadlines detect a stalled client early.
+Writes are small at the start and after a pause, so that a slow client does not look like a stalled one.
 """
+_MIN_BYTES_PER_S: Final = 16 * 1024
+_MAX_WRITE_S: Final = 300.0
+"""Linux reopens the window of a full 32 MiB receive buffer only after the client has read megabytes.
+That takes minutes at ``_MIN_BYTES_PER_S``."""
 _MAX_ROOTS_BYTES: Final = 4096
 """``X-Ipfs-Roots`` is omitted if its binary CIDs exceed this size, because clients refuse long headers."""
 _RANGE: Final = re.compile(r"bytes=[ \t]*([0-9]{0,30})-([0-9]{0,30})", re.IGNORECASE)
@@ -82,7 +88,6 @@ class ContentHandlers:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        self._places = ReadPlaces()
         self._refusals = _Refusals()
 
     def routes(self) -> list[Route]:
@@ -119,18 +124,21 @@ class ContentHandlers:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer a request (ASGI)."""
-        request, reply = Request(scope), _Reply(send, self._places)
-        max_connections = scope.get("state", {}).get("max_connections", limits.MAX_API_CONNECTIONS)
+        state = scope.get("state", {})
+        state["is_read"] = True
+        places = state.get("read_places") or ReadPlaces(limits.MAX_API_CONNECTIONS)
+        request, reply = Request(scope), _Reply(send, places)
         try:
             root, names = _parse_path(scope["raw_path"])
             opening = self.open(root, names, *negotiate(request))
-            async with self._places.place(max_connections), opening as opened:
+            async with places.admit() as read, opening as opened:
+                read.memory = opened.memory
                 content = replace(
                     opened, has_entries=request.query_params.get("entries") != "false"
                 )
                 head = _head(request, content)
                 with self._refusals.remembering(content, head):
-                    await reply.send(content, head, has_body=request.method == "GET")
+                    await reply.send(read, content, head, has_body=request.method == "GET")
         except EXPECTED_ERRORS as error:
             if reply.is_started:
                 path, reason = escape_controls(scope["path"][:200]), escape_controls(str(error))
@@ -175,20 +183,28 @@ class _Reply:
         self._piece_bytes = _MIN_SEND_BYTES
         self.is_started = False
 
-    async def send(self, content: Content, head: _Head, *, has_body: bool) -> None:
+    async def send(self, read: Read, content: Content, head: _Head, *, has_body: bool) -> None:
         if has_body and head.status != 304:  # noqa: PLR2004 - Not Modified
+            left_bytes = float(head.headers.get("content-length", math.inf))
             async with aclosing(content.chunks(*head.span)) as chunks:
                 async for chunk in chunks:
-                    start = 0
+                    start, read.buffered_bytes = 0, 2 * min(len(chunk), _MAX_SEND_BYTES)
                     while piece := chunk[start : start + self._piece_bytes]:
-                        await self._send_part(head, piece)
+                        await self._send_part(read, head, piece, is_block=content.form == "raw")
                         start += len(piece)
                         self._piece_bytes = min(
                             self._piece_bytes + len(piece) // 8, _MAX_SEND_BYTES
                         )
-        await self._send_part(head, b"")
+                        if read.memory.is_paused:
+                            self._piece_bytes = _MIN_SEND_BYTES
+                    left_bytes -= len(chunk)
+                    if left_bytes:
+                        await self._places.next_turn(read)
+        await self._send_part(read, head, b"")
 
-    async def _send_part(self, head: _Head, chunk: bytes) -> None:
+    async def _send_part(
+        self, read: Read, head: _Head, chunk: bytes, *, is_block: bool = False
+    ) -> None:
         """Send ``chunk``, after the head if it is the first. An empty chunk ends the response."""
         if not self.is_started:
             self.is_started = True
@@ -196,14 +212,13 @@ class _Reply:
             await self._send(
                 {"type": "http.response.start", "status": head.status, "headers": headers}
             )
-        self._due_at = send_deadline(self._due_at, len(chunk))
+        now = trio.current_time()
+        due_at = max(self._due_at, now) + len(chunk) / _MIN_BYTES_PER_S
+        self._due_at = min(due_at, now + _MAX_WRITE_S)
         body = {"type": "http.response.body", "body": chunk, "more_body": bool(chunk)}
-        with self._places.sending(self._due_at) as scope:
+        # The many blocks that one client asks for share its link, so each of them arrives slowly.
+        with self._places.sending(read, self._due_at if is_block else now):
             await self._send(body | {"due_at": self._due_at + STALLED_S})
-        if scope.cancelled_caught:
-            raise APIError(
-                503, "the client took less than 16 KiB a second while other reads waited"
-            )
 
 
 def _parse_path(raw_path: bytes) -> tuple[bytes, list[bytes]]:

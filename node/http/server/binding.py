@@ -31,7 +31,8 @@ Address: TypeAlias = tuple[str, int | None]
 Hosts: TypeAlias = Mapping[str, str | OSError]
 """The IP address of each multiaddr, or the error of its lookup."""
 
-_BACKLOG: Final = 256
+_BACKLOG: Final = 2048
+"""Helia opens 1024 connections at once. A probe that finds the backlog full is delayed by a second."""
 _LOCK_ATTEMPTS: Final = 100
 _LOCK_PAUSE_S: Final = 0.01
 

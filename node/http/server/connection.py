@@ -81,15 +81,16 @@ class Connection:
         try:
             if not await self._read_head(request, exchange, idle_s):
                 return False
-            self._request = request
+            self._request, self._client.is_idle = request, False
             request.scope.update(scheme=self._scheme, server=self._address)
             await self._app(request.scope, exchange.receive, exchange.send)
+            self._client.has_read_content = "is_read" in request.scope["state"]
             if not request.is_complete:
                 await exchange.skip_body()
         except APIError as error:
             await exchange.answer_error(error)
         finally:
-            self._request = None
+            self._request, self._client.is_idle = None, True
         return exchange.response.is_complete and request.keeps_alive
 
     async def _read_head(
@@ -101,7 +102,7 @@ class Connection:
         """
         if not self._client.ahead:
             await self._client.more(trio.current_time() + idle_s)
-        began = trio.current_time()
+        began, self._client.has_read_content = trio.current_time(), False
         while not request.read_head(self._client.ahead):
             if self._client.ended.is_set():
                 return False
@@ -134,12 +135,30 @@ class _Exchange:
                 request.awaits_continue = False
                 await client.send(b"HTTP/1.1 100 Continue\r\n\r\n")
                 continue
-            stalled = trio.current_time() + limits.STALLED_CLIENT_S
-            await client.more(min(self.read_until, stalled), request.max_body_bytes)
+            await self._more_body()
         self._is_body_received = request.is_complete
         if request.is_complete:
             client.read_on()
         return {"type": "http.request", "body": body, "more_body": not request.is_complete}
+
+    async def _more_body(self) -> None:
+        """Wait for more of the body. A late upload gets 408, and any other late client is dropped."""
+        request = self._request
+        until = min(self.read_until, trio.current_time() + limits.STALLED_CLIENT_S)
+        if request.max_body_bytes < math.inf:
+            await self._client.more(until, request.max_body_bytes)
+            return
+        with trio.move_on_at(until):
+            await self._client.more(until + limits.LINGER_S, math.inf)
+            return
+        request.keeps_alive = False
+        if until == self.read_until:
+            raise APIError(408, "the upload took longer than read_timeout in service.json allows")
+        raise APIError(
+            408,
+            f"the upload paused for {limits.STALLED_CLIENT_S:g} s, which is the limit. "
+            "Write slow input to a file first, and send that file",
+        )
 
     async def send(self, message: Message) -> None:
         response = self.response
@@ -147,8 +166,17 @@ class _Exchange:
         if response.ends_with_connection:
             self._client.reset_at_close(is_wanted=True)
         if data:
-            due_at = message.get("due_at", -math.inf)  # This key is not part of ASGI.
-            await self._client.send(data, self.write_until, due_at, is_last=response.is_complete)
+            due_at = message.get("due_at", -math.inf)  # Reads add this key, which ASGI lacks.
+            try:
+                await self._client.send(
+                    data, self.write_until, due_at, is_last=response.is_complete
+                )
+            except trio.Cancelled:
+                if due_at > -math.inf:
+                    # Without a reset, the kernel would keep megabytes for a client that does not read.
+                    self._client.reset_at_close(is_wanted=True)
+                    self._request.keeps_alive = False
+                raise
         if response.ends_with_connection and response.is_complete:
             self._client.reset_at_close(is_wanted=False)
 
@@ -183,6 +211,10 @@ class ClientStream:
         """Received bytes that the parser has not read yet."""
         self.ended = trio.Event()
         """Set after the client's last byte."""
+        self.is_idle = True
+        """Whether no request is being answered."""
+        self.has_read_content = False
+        """Whether the latest request was a read of content, and has ended."""
         self._stream = stream
         self._socket = stream if isinstance(stream, trio.SocketStream) else None
         self._transport = stream.transport_stream if isinstance(stream, trio.SSLStream) else stream
@@ -239,8 +271,10 @@ class ClientStream:
             self._read_bytes = int(max(_READ_BYTES, min(body_bytes, _BODY_READ_BYTES)))
             self._wanted.unpark()
         self._begin_wait(until)
-        await self._arrived.park()
-        self._end_wait()
+        try:
+            await self._arrived.park()
+        finally:
+            self._end_wait()
 
     async def send(
         self,

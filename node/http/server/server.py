@@ -13,7 +13,7 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field, replace
 from errno import EADDRINUSE
 from functools import partial
-from typing import Self
+from typing import Final, Self
 
 import trio
 from starlette.types import ASGIApp, Receive, Scope, Send
@@ -24,10 +24,15 @@ from node.config.endpoint import TCPEndpoint, parse_endpoint
 from node.config.settings import APIConfig
 from node.errors import ConfigError, ExitCode, NodeError
 from node.http.errors import RETRY_SOON, APIError, Failure
+from node.http.read_places import ReadPlaces
 from node.http.server.binding import Address, Binding, Hosts, is_local
 from node.http.server.connection import ClientStream, Connection, Scheme
 
 _log = logging.getLogger(__name__)
+
+_SETTLING_TURNS: Final = 8
+"""Turns of the event loop in which a read that is being refused becomes idle. A full server accepts one
+connection in a turn, so this also limits the connections that are not counted yet."""
 
 
 @dataclass(slots=True)
@@ -40,12 +45,17 @@ class APIServer:
     max_connections: int
     _app: ASGIApp = field(init=False)
     """Answers requests while the server runs."""
-    _connections: set[Connection] = field(default_factory=set)
+    _connections: dict[ClientStream, Connection] = field(default_factory=dict)
     _waiting: dict[ClientStream, float] = field(default_factory=dict)
     """Clients that the server waits for, and when it gives up. The longest wait is first."""
     _accept_stream: Callable[[trio.abc.Stream], None] | None = None
     """Serves a libp2p stream while the server runs."""
     _has_started: trio.Event = field(default_factory=trio.Event)
+    _read_places: ReadPlaces = field(init=False)
+    """The server has them, because reads outlast the application that a reload replaces."""
+
+    def __post_init__(self) -> None:
+        self._read_places = ReadPlaces(self.max_connections)
 
     @classmethod
     def bind(
@@ -100,7 +110,7 @@ class APIServer:
             self.config, self.tls = replace(config, listen_multiaddrs=listening), tls
             self._app = app
             users = config.users
-            for connection in self._connections:
+            for connection in self._connections.values():
                 connection.drop_if_revoked(users)
 
         return use
@@ -124,6 +134,7 @@ class APIServer:
                 connections.start_soon, partial(self._serve, "libp2p", None)
             )
             async with trio.open_nursery() as accepting:
+                accepting.start_soon(self._read_places.run)
                 await self._accept(self.bindings, accepting, connections)
                 self._has_started.set()
                 task_status.started()
@@ -131,7 +142,7 @@ class APIServer:
                 accepting.cancel_scope.cancel()
             self._accept_stream = None
             connections.cancel_scope.deadline = trio.current_time() + limits.API_GRACE_S
-            for connection in self._connections:
+            for connection in self._connections.values():
                 connection.stop()
 
     async def run_early(self, app: ASGIApp, is_for_app: Callable[[str], bool]) -> None:
@@ -197,26 +208,49 @@ class APIServer:
         self, scheme: Scheme, address: Address | None, stream: trio.abc.Stream
     ) -> None:
         app: ASGIApp = self._answer
-        if len(self._connections) >= self.max_connections:
-            if self._waiting:
-                longest_idle = next(iter(self._waiting))
-                del self._waiting[longest_idle]
-                longest_idle.drop()
-            else:
-                busy = APIError(503, "too many requests at once", headers=RETRY_SOON)
-                app = Failure.of(busy).response()
+        if not await self._make_room():
+            busy = APIError(503, "too many requests at once", headers=RETRY_SOON)
+            app = Failure.of(busy).response()
         client = ClientStream(stream, self._waiting)
         connection = Connection(client, app, self.config, scheme, address)
-        self._connections.add(connection)
+        self._connections[client] = connection
         try:
             await connection.run()
         except Exception:  # noqa: BLE001 - one connection must not stop the server
             _log.exception("a connection to the API failed")
         finally:
-            self._connections.discard(connection)
+            self._connections.pop(client, None)
+
+    async def _make_room(self) -> bool:
+        """Drop clients that the server waits for, if a new one needs that. Return whether there is room.
+
+        Connections that are idle after a read go first, and before the server is full. Other idle ones go
+        next, unless they are so few that they may be new clients. So a burst of reads displaces no upload.
+        """
+        for_reads = self._read_places.max_connections
+        for _ in range(_SETTLING_TURNS):
+            if (excess := len(self._connections) + 1 - for_reads) <= 0:
+                return True
+            idle = [client for client in self._waiting if client.is_idle]
+            has_dropped = self._drop([each for each in idle if each.has_read_content][:excess])
+            if has_dropped or len(self._connections) < self.max_connections:
+                return True
+            if len(idle) > (self.max_connections - for_reads) // 4:
+                return self._drop(idle[:1])
+            await (
+                trio.lowlevel.cancel_shielded_checkpoint()
+            )  # A cancellation would leak the stream.
+        return self._drop(list(self._waiting)[:1])
+
+    def _drop(self, clients: list[ClientStream]) -> bool:
+        for client in clients:
+            del self._waiting[client]
+            self._connections.pop(client, None)
+            client.drop()
+        return bool(clients)
 
     async def _answer(self, scope: Scope, receive: Receive, send: Send) -> None:
-        scope["state"]["max_connections"] = self.max_connections
+        scope["state"]["read_places"] = self._read_places
         await self._app(scope, receive, send)
 
 

@@ -58,7 +58,7 @@ def _read(client):
 
 
 if __name__ == "__main__":
-    # Each request has a connection of its own, so that the service spreads them over the pods.
+    # Each request has a connection of its own, so that the service can choose a pod that is ready.
     with httpx.Client(
         base_url=os.environ["URL"],
         auth=("admin", os.environ["PASSWORD"]),

@@ -8,6 +8,8 @@ import pytest
 
 from node.daemon.open_files import ConnectionLimits, allow_connections
 from node.errors import NodeError
+from node.http.read_places import ReadPlaces
+from node.http.services import REST_API
 
 
 class _Process:
@@ -41,8 +43,8 @@ def test_proxy_has_two_files_for_each_client(monkeypatch: pytest.MonkeyPatch) ->
     [
         (256, ConnectionLimits(swarm=64, api=32)),
         (1024, ConnectionLimits(swarm=256, api=320)),
-        (1 << 30, ConnectionLimits(swarm=256, api=1024)),
-        (resource.RLIM_INFINITY, ConnectionLimits(swarm=256, api=1024)),
+        (1 << 30, ConnectionLimits(swarm=256, api=2048)),
+        (resource.RLIM_INFINITY, ConnectionLimits(swarm=256, api=2048)),
     ],
 )
 def test_connections_leave_128_open_files_to_the_log_and_snapshots(
@@ -76,6 +78,28 @@ def test_a_hard_limit_that_the_system_refuses_leaves_the_soft_one(
 
     assert ConnectionLimits(swarm=64, api=32) == allow_connections()
     assert 256 == process.limits[0]
+
+
+def test_soft_limit_is_raised_as_far_as_needed_if_the_hard_one_is_refused(monkeypatch) -> None:
+    process = _process(monkeypatch, 256, resource.RLIM_INFINITY)
+
+    def as_macos(kind: int, new: tuple[int, int]) -> None:
+        if not 0 < new[0] <= 10240:
+            raise ValueError("current limit exceeds maximum limit")
+        process.setrlimit(kind, new)
+
+    monkeypatch.setattr(resource, "setrlimit", as_macos)
+
+    assert ConnectionLimits(swarm=256, api=2048) == allow_connections(has_proxy=True)
+
+
+@pytest.mark.parametrize(("files", "has_proxy"), [(3200, False), (6000, True)])
+def test_documented_hard_limit_lets_1024_reads_wait(monkeypatch, files, has_proxy) -> None:
+    _process(monkeypatch, 1024, files)
+
+    connections = min(allow_connections(has_proxy=has_proxy).api, REST_API.max_connections)
+
+    assert 1024 <= ReadPlaces(connections).max_connections
 
 
 def test_a_process_that_may_open_too_few_files_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:

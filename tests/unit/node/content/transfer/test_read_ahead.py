@@ -64,8 +64,8 @@ class FarHolder(MemoryBlocks):
     async def open(self, root: bytes, form: Form = "tar") -> AsyncIterator[Content]:
         async with trio.open_nursery() as nursery:
             with (
-                closing(ReadAhead(self.fetch, lambda _: None, nursery, self.budget)) as ahead,
                 closing(Share(self.budget)) as memory,
+                closing(ReadAhead(self.fetch, lambda _: None, nursery, memory)) as ahead,
             ):
                 async with open_content(Blocks(ahead.get, memory), root, form=form) as content:
                     yield content

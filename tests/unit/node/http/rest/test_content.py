@@ -20,7 +20,6 @@ from node import AsyncClusterClient, ClusterError, NotDone, limits
 from node.http import read_places
 from node.http.application import build_application
 from node.http.backend import Backend
-from node.http.errors import APIError
 from node.http.rest.content import ContentHandlers
 from node.http.server.connection import ClientStream, Connection
 from node.http.server.server import APIServer
@@ -278,67 +277,43 @@ async def test_curl_resumes_a_broken_download(tmp_path: Path) -> None:
     assert site.parts[0] not in site.fetched
 
 
-@pytest.mark.parametrize("is_stalled", [False, True])
-async def test_waiting_read_displaces_only_a_stalled_one(
-    autojump_clock: trio.testing.MockClock, *, is_stalled: bool
-) -> None:
-    places, outcomes = read_places.ReadPlaces(), []
-
-    async def hold() -> None:
-        async with places.place(4):
-            if not is_stalled:
-                await trio.sleep(1000)
-            with places.sending(trio.current_time()):
-                await trio.sleep(1000)
-
-    async def wait() -> None:
-        try:
-            async with places.place(4):
-                outcomes.append(("served", autojump_clock.current_time() - began))
-        except APIError:
-            outcomes.append(("refused", autojump_clock.current_time() - began))
-
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(hold)
-        await trio.sleep(100)
-        began = autojump_clock.current_time()
-        nursery.start_soon(wait)
-        nursery.start_soon(wait)  # It would take more than half of the connections.
-    last = ("served", 0) if is_stalled else ("refused", read_places.MAX_WAIT_S)
-    assert sorted(outcomes) == [("refused", 0), last]
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("block_bytes", [10_000, 4_000_000])
 @pytest.mark.parametrize("buffer_bytes", [1, 1_000_000])
 @pytest.mark.parametrize("bytes_per_s", [16 * 1024, 4 * 1024])
-async def test_reader_of_16_kib_a_second_is_never_cut_off(
+async def test_slow_reader_is_never_cut_off(
     tmp_path, autojump_clock, block_bytes, buffer_bytes, bytes_per_s
 ) -> None:
-    """The buffers on the way make room only when they are empty, and another read always waits."""
+    """The buffers on the way make room only when they are empty, and other reads go on."""
     site, sent, buffered = _Site(tmp_path), [], []
     root = site.file([(site.put(bytes(block_bytes)), block_bytes)] * (8_000_000 // block_bytes))
     handlers, path = ContentHandlers(SimpleNamespace(held_blocks=site)), f"/ipfs/{cid_text(root)}"
     scope = {"type": "http", "method": "GET", "path": path, "raw_path": path.encode()}
-    scope |= {"query_string": b"", "headers": [], "state": {"max_connections": 4}}
+    scope |= {
+        "query_string": b"",
+        "headers": [],
+        "state": {"read_places": (places := read_places.ReadPlaces(4))},
+    }
 
     async def send(message) -> None:
         buffered.append(len(message.get("body", b"")))
         sent.append(buffered[-1])
         if sum(buffered) >= buffer_bytes:
-            with trio.fail_after(limits.STALLED_CLIENT_S):
+            with trio.fail_after(limits.STALLED_CLIENT_S * 16 * 1024 / bytes_per_s):
                 await trio.sleep(sum(buffered) / bytes_per_s)
             buffered.clear()
 
     async def wait() -> None:
         while True:
             await handlers(scope, None, AsyncMock())
+            await trio.sleep(200)
 
     async with trio.open_nursery() as nursery:
+        nursery.start_soon(places.run)
         nursery.start_soon(wait)
         await handlers(scope, None, send)
         nursery.cancel_scope.cancel()
-    assert (bytes_per_s == 16 * 1024) == (sum(sent) == 8_000_000)
+    assert 8_000_000 == sum(sent)
 
 
 @pytest.mark.slow
@@ -371,3 +346,22 @@ async def test_client_may_pause_while_it_empties_a_large_receive_buffer(
             received_bytes += len(piece)
     assert received_bytes > first_bytes
     assert is_served == (received_bytes > 2**23)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("version", [b"1.0", b"1.1"])
+async def test_connection_of_a_displaced_read_is_reset(tmp_path, monkeypatch, version) -> None:
+    monkeypatch.setattr(read_places, "MAX_KEPT_BYTES", 0)
+    site = _Site(tmp_path)
+    site.root = site.doubled(bytes(2**18), 10)
+    async with (
+        site.client() as client,
+        await trio.open_tcp_stream(client.base_url.host, client.base_url.port or 0) as stream,
+    ):
+        target = client.base_url.raw_path + b"?format=car&car-dups=y"
+        await stream.send_all(b"GET %b HTTP/%b\r\nHost: localhost\r\n\r\n" % (target, version))
+        await stream.receive_some()
+        monkeypatch.setattr(read_places, "MAX_READS", 0)  # Even this one read is now too much.
+        assert (await client.head("", timeout=30)).is_success
+        with pytest.raises(trio.BrokenResourceError):
+            _ = [len(piece) async for piece in stream]
