@@ -28,5 +28,5 @@ Allocator: TypeAlias = Callable[[Pin, Sequence[Candidate]], Iterable[Candidate]]
 
 The candidates arrive in the order of the default allocator. The peer takes as many as the pin's replication
 factor asks for, and refuses the pin if there are too few. The function runs in the peer's thread, and must
-not block.
+not block. It is not called for a pin that is for all members.
 """

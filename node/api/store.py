@@ -32,14 +32,21 @@ class ContentStore(ABC):
 
     @abstractmethod
     def list(self) -> Iterable[str]:
-        """Return the CIDs whose content is complete and durable. Other texts are ignored."""
+        """Return the CIDs whose content is complete and durable, as :meth:`pin` got them.
+
+        Raise an exception if the storage is absent, because an empty list means that the content is lost.
+        A large store should return an iterator. Texts that are no CIDs are ignored.
+        """
 
     @abstractmethod
     def free_bytes(self) -> int:
         """Return the space for new content. A full member still gets the pins that are for all members."""
 
     def has(self, cid: str) -> bool:
-        """Tell whether :meth:`list` contains ``cid``. A large store needs a faster method of its own."""
+        """Tell whether :meth:`list` contains ``cid``.
+
+        The default reads the list for each status, so a store with thousands of pins needs its own method.
+        """
         return cid in self.list()
 
     def verify(self, cid: str) -> bool:
@@ -47,6 +54,7 @@ class ContentStore(ABC):
 
         Return False only for missing or altered data. Raise an exception if anything else keeps you from
         reading. After False, the member calls :meth:`pin` again, which should fetch the damaged parts.
+        The member then verifies again. If the copy stays damaged, the pin needs another holder.
 
         This method is optional. Without it, the store's copies count without a verification.
         """
@@ -56,7 +64,8 @@ class ContentStore(ABC):
 class AsyncContentStore(ABC):
     """A :class:`ContentStore` whose methods run in the event loop that opened the peer.
 
-    Running calls are cancelled when the peer stops.
+    With ``BlockingClusterPeer``, that is the peer's own trio loop. A pin or unpin is cancelled only when
+    the peer stops. Other calls are also cancelled when their time is over.
     """
 
     @abstractmethod

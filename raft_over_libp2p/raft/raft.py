@@ -622,6 +622,9 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
     ) -> Index:
         """Add a voter at once (hashicorp/raft ``AddVoter``); :meth:`join` is safer.
 
+        The server counts for the quorum before it has the log. Until it has caught up, it cannot stand
+        in for a voter that is down. If it loses all but its key during this call, it may count twice.
+
         Returns the index of the new configuration, which is then committed, and durable on a
         majority of its voters. With ``prev_index``, the change is refused unless the latest
         configuration has that index. ``address`` is deprecated.
