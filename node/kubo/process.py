@@ -15,6 +15,7 @@ import trio
 
 from node.config.endpoint import MAX_SOCKET_PATH_BYTES
 from node.config.settings import KuboConfig
+from node.errors import FolderError
 from node.kubo import guard
 from node.kubo.commands import kubo_environment
 from raft_over_libp2p.threads import run_in_thread
@@ -25,6 +26,7 @@ _READY: Final = "Daemon is ready"
 _FATAL: Final = re.compile(r"^(?:Error: |(?=panic: |fatal error: )|\S+\tFATAL\t)(.+)")
 _READ_BYTES: Final = 65536
 _MAX_LINE_BYTES: Final = 2000
+_PROC: Final = Path("/proc/self")
 _PRIVATE: Final = {
     "LIBP2P_FORCE_PNET": "1",  # Kubo refuses to run without a swarm key.
     "LIBP2P_TCP_MUX": "false",
@@ -39,7 +41,7 @@ class KuboProcess:
     async def start(cls, program: Path, config: KuboConfig) -> KuboProcess:
         """Start ``program`` on a prepared repository. Raises ``OSError``."""
         socket = config.socket
-        api = f"--api=/unix{socket if _fits(socket) else Path('/proc/self/cwd', socket.name)}"
+        api = f"--api=/unix{socket if _fits(socket) else _PROC / 'cwd' / socket.name}"
         command = [program, "daemon", api, "--migrate=true"]
 
         def start_guard() -> subprocess.Popen[bytes]:
@@ -97,14 +99,27 @@ class KuboProcess:
 
 
 async def connect(socket: Path) -> trio.SocketStream:
-    """Connect to the Unix socket ``socket``. On Linux, its path may have any length."""
+    """Connect to the Unix socket ``socket``. With /proc, its path may have any length."""
     if _fits(socket):
         return await trio.open_unix_socket(socket)
     folder = os.open(socket.parent, os.O_RDONLY)
     try:
-        return await trio.open_unix_socket(f"/proc/self/fd/{folder}/{socket.name}")
+        return await trio.open_unix_socket(f"{_PROC}/fd/{folder}/{socket.name}")
     finally:
         os.close(folder)
+
+
+def check_socket(config: KuboConfig) -> None:
+    """Raise ``FolderError`` if Kubo's socket is reachable only through /proc, and the system has none."""
+    if _fits(config.socket) or (_PROC / "fd").is_dir():
+        return
+    problem = "has a character that is not printable"
+    if (excess_bytes := len(os.fsencode(config.socket)) - MAX_SOCKET_PATH_BYTES) > 0:
+        problem = f"is too long by {excess_bytes} byte{'s' * (excess_bytes > 1)}"
+    raise FolderError(
+        f"the path {str(config.folder.path)!r} {problem} for the socket of a managed Kubo on a system "
+        "without /proc; put the peer's folder at a short, plain path"
+    )
 
 
 def _fits(socket: Path) -> bool:

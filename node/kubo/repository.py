@@ -21,10 +21,12 @@ from node.config.folder_access import user_name
 from node.config.settings import KuboConfig
 from node.errors import FolderError
 from node.kubo.commands import POLL_S, attempts, kubo_environment, publish, run_command
+from node.kubo.process import check_socket
 from node.kubo.program import find_program, install_program, locked
 from node.kubo.reserve import fill_reserve
 from node.kubo.settings import apply_settings, swarm_key
 from node.kubo.storage_limit import choose_limit, remember_limit
+from node.manual_pages import page_path
 
 logger = logging.getLogger(__name__)
 
@@ -44,6 +46,7 @@ def set_up(config: KuboConfig, tell: Callable[[str], None]) -> Path:
 
     """
     check_user(config)
+    check_socket(config)
     folder = config.folder.kubo
     try:
         if folder.is_symlink() and not folder.exists():
@@ -60,8 +63,9 @@ def set_up(config: KuboConfig, tell: Callable[[str], None]) -> Path:
                     logger.warning(
                         "%s did not exist, so this peer fetches its pins from other members into a new "
                         "repository. Content in an earlier repository or IPFS daemon stays there; "
-                        "docs/guide/storage.md tells how to bring it over",
+                        "%s tells how to bring it over",
                         config.repository,
+                        page_path("docs/guide/storage.md"),
                     )
     except OSError as error:
         raise FolderError(f"cannot set up Kubo in {folder}: {error}") from error

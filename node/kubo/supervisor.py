@@ -14,7 +14,7 @@ import trio
 from node.config.settings import KuboConfig
 from node.errors import IPFSUnavailable, NodeError
 from node.kubo.health import Health
-from node.kubo.process import KuboProcess, connect
+from node.kubo.process import KuboProcess, check_socket, connect
 from node.kubo.repository import check_user, maintain, prepare_start, renew_config, set_up
 from node.kubo.reserve import has_room_for_start, release_reserve
 from node.work.backoff import Backoff
@@ -44,6 +44,7 @@ class ManagedKubo:
     async def open(cls, config: KuboConfig) -> AsyncIterator[ManagedKubo]:
         """Run Kubo until the block ends. The block begins when Kubo is ready, or has failed once."""
         check_user(config)
+        check_socket(config)
         kubo = cls(config)
         try:
             async with trio.open_nursery() as nursery:
