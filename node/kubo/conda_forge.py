@@ -24,7 +24,14 @@ async def _install(specs: list[str], folder: Path) -> None:
         gateway=rattler.Gateway(cache_dir=downloads / "index"),
         virtual_packages=rattler.VirtualPackage.detect(),
     )
-    await rattler.install(records, folder, cache_dir=downloads / "packages", show_progress=False)
+    # A link script would run before the caller has checked the download.
+    await rattler.install(
+        records,
+        folder,
+        cache_dir=downloads / "packages",
+        execute_link_scripts=False,
+        show_progress=False,
+    )
     shutil.rmtree(downloads)
 
 

@@ -1,9 +1,14 @@
-"""Finds the program ``ipfs``, or installs it from conda-forge."""
+"""Finds the program ``ipfs``, or installs it from conda-forge.
+
+A download is run or installed only if its SHA-256 is in ``BUILDS``. The channel's index is not trusted.
+"""
 
 from __future__ import annotations
 
 import fcntl
+import hashlib
 import os
+import platform
 import re
 import shutil
 import sys
@@ -11,13 +16,31 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from node.errors import NodeError
 from node.kubo.commands import POLL_S, attempts, kubo_environment, publish, run_command
 
+
+class Build(NamedTuple):
+    """A package of Kubo on conda-forge."""
+
+    name: str
+    package_sha256: str
+    program_sha256: str
+    """Of the package's file ``bin/ipfs``."""
+
+
 VERSION: Final = "0.40.1"
 """The release that a peer installs."""
+BUILDS: Final = {
+    "Linux x86_64": Build(
+        "hfc2019e_0",
+        "ca5111872d9d685248abaab677b868004290026e73861ce2e4916f8d8af20312",
+        "1601266f4374aed82578c8c4c986959f5b4f742fcc0a6155476c94e18c56d926",
+    ),
+}
+"""By the output of ``uname -sm``. Each must pass ``make test-versions ARGS=kubo-managed`` on its platform."""
 INSTALL_S: Final = 1800.0
 """The time limit of an installation. It allows a download of 100 MB at 0.5 Mbit/s."""
 _OLDEST: Final = (0, 39)
@@ -49,14 +72,22 @@ def install_program(folder: Path, tell: Callable[[str], None]) -> Path:
         NodeError: nothing was installed. The message names the remedy.
 
     """
+    system = f"{platform.system()} {platform.machine()}"
+    if (build := BUILDS.get(system)) is None:
+        raise NodeError(f"there is no tested download of Kubo for {system}; {_OWN_KUBO}")
     tell(f"no recent `ipfs` is on the PATH; installing Kubo {VERSION} from conda-forge in {folder}")
     packages = folder / ".download"
     try:
-        download([f"kubo=={VERSION}"], packages)
+        download([f"kubo=={VERSION}[build={build.name},sha256={build.package_sha256}]"], packages)
+        if not _has_sha256(packages / "bin/ipfs", build.program_sha256):
+            raise NodeError(
+                f"the downloaded Kubo {VERSION} has the wrong SHA-256, so it was not run or installed. "
+                f"Check your proxy or mirror, or {_OWN_KUBO}"
+            )
         _release(packages / "bin/ipfs")  # The disk may be mounted with noexec.
         publish(packages / "bin/ipfs", folder / "ipfs")  # Kubo needs no other file.
     except OSError as error:
-        remedy = "Check the network and the disk"
+        remedy = "Check the network, any proxy or mirror, and the disk,"
         if isinstance(error, _NoInstaller):
             remedy = "Install the Python package py-rattler"
         raise NodeError(
@@ -97,6 +128,13 @@ def locked(folder: Path) -> Iterator[None]:
     finally:
         fcntl.flock(descriptor, fcntl.LOCK_UN)  # A forked child may share the descriptor.
         os.close(descriptor)
+
+
+def _has_sha256(path: Path, sha256: str) -> bool:
+    if path.is_symlink() or not path.is_file():  # A link would lose its target after the download.
+        return False
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest() == sha256
 
 
 def _release(program: Path) -> tuple[int, int]:

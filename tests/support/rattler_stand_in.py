@@ -2,14 +2,23 @@
 
 from __future__ import annotations
 
+import hashlib
+import platform
 import shutil
 from pathlib import Path
 from typing import Final
 
+from node.kubo.program import Build
 from tests.support.kubo.stand_in import script
 from tests.support.paths import PROJECT
 
 DEMO: Final = PROJECT / "examples" / "demo"
+BUILDS: Final = {
+    f"{platform.system()} {platform.machine()}": Build(
+        "stand_in_0", "ab" * 32, hashlib.sha256(script().encode()).hexdigest()
+    )
+}
+"""In place of ``node.kubo.program.BUILDS``, this makes a peer accept the stand-in's package."""
 
 _MODULE: Final = """
 import os, pathlib, time
@@ -24,8 +33,10 @@ async def solve(channels, specs, **_):
     assert channels == ["conda-forge"]
     return specs
 
-async def install(specs, folder, **_):
+async def install(specs, folder, execute_link_scripts=False, **_):
+    assert not execute_link_scripts
     here = pathlib.Path(__file__).parent
+    (here / "specs").write_text(" ".join(specs))
     (folder / "bin").mkdir()
     (folder / "bin/ipfs").write_text((here / "package").read_text())
     (folder / "bin/ipfs").chmod(0o755)

@@ -130,8 +130,15 @@ class API:
 
     async def tells_bytes(self) -> bool:
         """Tell whether the progress of a pin has ``Bytes``, as it has since Kubo 0.40."""
+        return await self._minor_version() >= 40
+
+    async def has_local_export(self) -> bool:
+        """Tell whether ``dag/export`` knows ``local-only``. Kubo before 0.42 ignores the option."""
+        return await self._minor_version() >= 42
+
+    async def _minor_version(self) -> int:
         [identity] = await self.ask("id")
-        return int(identity["AgentVersion"].split(".")[1]) >= 40
+        return int(identity["AgentVersion"].split(".")[1])
 
     async def is_complete(self, cid: str) -> bool:
         refs = await self.ask("refs", cid, recursive="true", offline="true")
@@ -836,7 +843,12 @@ async def test_local_export_silently_leaves_out_a_block(kubo: API, file: File, k
     *leaves, root = (Block(*item) for item in file.blocks.items() if item[0] != file.leaf)
     kubo.damage(file.leaf, kind)
 
-    assert car(file.root, root, *leaves) == await kubo.export(file.root, is_local=True)
+    if await kubo.has_local_export():
+        assert car(file.root, root, *leaves) == await kubo.export(file.root, is_local=True)
+    else:
+        query = {"arg": file.text, "local-only": "true", "offline": "true"}
+        with pytest.raises(IPFSError, match=f'could not load link "{cid_text(file.leaf)}"'):
+            await kubo.client.read("dag/export", query, timeout_s=30)
 
 
 async def test_bad_sector_stays_until_its_file_is_dropped(
@@ -893,7 +905,8 @@ async def test_export_of_a_long_hash_ends_the_daemon(
     await kubo.daemon.put_blocks(list(blocks.items()))
     await kubo.ask("pin/add", cid_text(root))
     assert await kubo.is_complete(cid_text(root))
-    assert data in await kubo.export(root, is_local=True)
+    if await kubo.has_local_export():
+        assert data in await kubo.export(root, is_local=True)
 
     with trio.fail_after(20), suppress(IPFSUnavailable):
         await kubo.export(root)

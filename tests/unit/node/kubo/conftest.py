@@ -1,6 +1,6 @@
 import pytest
 
-from tests.support.rattler_stand_in import write_stand_in
+from tests.support.rattler_stand_in import BUILDS, write_stand_in
 
 
 @pytest.fixture
@@ -9,4 +9,5 @@ def tools(tmp_path, monkeypatch):
     folder = tmp_path / "tools"
     for name, value in (write_stand_in(folder) | {"PATH": str(folder)}).items():
         monkeypatch.setenv(name, value)
+    monkeypatch.setattr("node.kubo.program.BUILDS", BUILDS)
     return folder

@@ -17,7 +17,12 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 
-INIT = (sys.executable, "-m", "node", "init", "--ipfs", "managed", "-c")
+MAIN = """
+import runpy, node.kubo.program, tests.support.rattler_stand_in as stand_in
+node.kubo.program.BUILDS = stand_in.BUILDS
+runpy.run_module("node", run_name="__main__")
+"""
+INIT = (sys.executable, "-c", MAIN, "init", "--ipfs", "managed", "-c")
 
 
 def calls(tools):
@@ -57,6 +62,38 @@ def test_init_without_a_network_names_the_remedy_and_leaves_nothing(tmp_path, to
     for text in ("installing Kubo 0.40.1", "or put Kubo 0.39 or later on the PATH", "no route to"):
         assert text in ran.stderr
     assert ["tools"] == names(tmp_path)
+
+
+def test_download_asks_for_one_build_by_its_hash(tmp_path, tools):
+    set_up(config_of(tmp_path / "peer"), str)
+
+    assert f"kubo==0.40.1[build=stand_in_0,sha256={'ab' * 32}]" == (tools / "specs").read_text()
+
+
+def test_download_with_another_hash_is_neither_run_nor_installed(tmp_path, tools):
+    (tools / "package").write_text(f"#!/bin/sh\n: > {tmp_path}/ran\necho ipfs version 0.40.1\n")
+
+    with pytest.raises(NodeError, match="wrong SHA-256"):
+        set_up(config_of(tmp_path / "peer"), str)
+    assert ["peer", "tools"] == names(tmp_path)
+    assert [] == names(tmp_path / "peer")
+
+
+def test_platform_without_a_tested_build_needs_its_own_kubo(tmp_path, tools, monkeypatch):
+    monkeypatch.setattr("platform.machine", lambda: "vax")
+    config = config_of(tmp_path / "peer")
+
+    with pytest.raises(NodeError, match=r"no tested download of Kubo for \w+ vax; put Kubo"):
+        set_up(config, pytest.fail)
+    assert [] == calls(tools) == names(tmp_path / "peer")
+    assert write_ipfs(tools) == set_up(config, pytest.fail)
+
+
+def test_kubo_that_an_earlier_release_installed_stays_in_use(tmp_path, tools, monkeypatch):
+    monkeypatch.setattr("node.kubo.program.BUILDS", {})
+    config = config_of(tmp_path / "peer")
+
+    assert write_ipfs(config.folder.kubo) == set_up(config, pytest.fail)
 
 
 def test_missing_installer_is_named(tmp_path, tools):
