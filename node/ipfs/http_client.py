@@ -10,6 +10,7 @@ A daemon that refuses access counts as unavailable. Its refusal says nothing abo
 from __future__ import annotations
 
 import json
+import socket
 import sys
 from collections.abc import (
     AsyncIterable,
@@ -48,6 +49,10 @@ _MIN_PAUSE_S: Final = 0.001
 _TRICKLE_READS: Final = 8
 _TRICKLE_PAUSE_S: Final = 0.002
 """After that many short reads in a row, each read waits this long. Kubo sends a packet for each answer."""
+_SMALL_BUFFER_BYTES: Final = 16 * 1024
+"""Twice the buffer of a Unix socket on macOS. Kubo stands still during a pause once the buffer is full."""
+_SMALL_RESPONSE_BYTES: Final = 8 * 1024
+"""Pipelined responses that are larger on average get no pause, because they would fill any buffer."""
 _OK: Final = 200
 _REFUSED: Final = frozenset({401, 403})
 _SECRET_SETTING: Final = "ipfs_connector.ipfshttp.auth_secret"  # noqa: S105 - the name of a setting
@@ -251,6 +256,8 @@ class Exchange:
         """The successful body that :meth:`bodies` is reading. A growing buffer would copy it often."""
         self._keep_bytes = sys.maxsize
         self._short_reads = 0
+        # TLS returns one record for each read, so a pause would gather nothing.
+        self._may_pause = isinstance(stream, trio.SocketStream)
         self._status = 0
         self._refusal_status = 0
         self._keeps_alive = True
@@ -331,17 +338,15 @@ class Exchange:
         bodies: list[bytes | None] = []
         self._bodies = bodies
         try:
-            read_bytes, is_behind = len(self._unparsed), False
+            read_bytes = len(self._unparsed)
             self._parse()
             while not self._is_complete and read_bytes <= max_bytes:
                 pause_s = min(_GATHER_S, (self._requests - len(bodies)) * _RESPONSE_S)
-                if read_bytes >= _READ_BYTES:
-                    pause_s = max(pause_s, _TRICKLE_PAUSE_S)
-                if pause_s >= _MIN_PAUSE_S and not is_behind:
-                    await trio.sleep(pause_s)
+                if read_bytes > (len(bodies) + 1) * _SMALL_RESPONSE_BYTES:
+                    pause_s = 0
                 is_long = self._requests > 1 or read_bytes >= _READ_BYTES
-                data = await self._next_data(_LONG_READ_BYTES if is_long else _READ_BYTES)
-                read_bytes, is_behind = read_bytes + len(data), len(data) == _LONG_READ_BYTES
+                data = await self._next_data(_LONG_READ_BYTES if is_long else _READ_BYTES, pause_s)
+                read_bytes += len(data)
                 self._feed(data)
             return bodies
         finally:
@@ -367,18 +372,22 @@ class Exchange:
             self._body = bytearray()
 
     async def _receive(self, most_bytes: int = _READ_BYTES) -> None:
-        # TLS returns one record for each read, so its reads are short even if more data waits.
-        if self._short_reads >= _TRICKLE_READS and isinstance(self._stream, trio.SocketStream):
-            await trio.sleep(_TRICKLE_PAUSE_S)
-        data = await self._next_data(most_bytes)
+        is_trickle = most_bytes == _READ_BYTES and self._short_reads >= _TRICKLE_READS
+        data = await self._next_data(most_bytes, _TRICKLE_PAUSE_S if is_trickle else 0)
         self._short_reads = self._short_reads + 1 if len(data) < _READ_BYTES // 2 else 0
         self._unparsed += data
 
-    async def _next_data(self, most_bytes: int) -> bytes | bytearray:
+    async def _next_data(self, most_bytes: int, pause_s: float) -> bytes | bytearray:
+        """Let data gather for ``pause_s``, unless that may stall the daemon. Then read."""
+        if has_paused := self._may_pause and pause_s >= _MIN_PAUSE_S:
+            await trio.sleep(pause_s)
         with _reported(), trio.fail_after(self._timeout_s):
             data = await self._stream.receive_some(most_bytes)
             if not data:
                 raise ConnectionResetError("it closed the connection")
+        if has_paused and len(data) <= _SMALL_BUFFER_BYTES:
+            # The buffer of TCP grows with the traffic. That of a Unix socket may have been full.
+            self._may_pause = socket_of(self._stream).family != socket.AF_UNIX
         return data
 
     def received(self) -> Iterator[dict[str, Any]]:
