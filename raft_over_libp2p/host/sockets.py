@@ -40,6 +40,8 @@ def flight_of(stream: trio.SocketStream) -> Flight | None:
         held = fcntl.ioctl(stream.socket.fileno(), termios.TIOCOUTQ, bytes(4))
     except (OSError, struct.error):  # The socket is closed, or Linux is older than 4.1.
         return None
+    if not segment_bytes:  # gVisor reports 0, and the limit of the flight divides by this size.
+        return None
     # Segments that arrived after a lost one have left the link, although the socket still holds them.
     in_flight_bytes = max(int.from_bytes(held, sys.byteorder) - sacked * segment_bytes, 0)
     return Flight(
