@@ -63,8 +63,9 @@ test-long: $(VENV)/.dev
 	@$(BIN)/python -m pytest -n 2 --dist loadfile -m "long and not alone" $(ARGS)
 	@$(if $(ARGS),:,$(BIN)/python -m pytest -m "long and alone" $(ALONE))
 
-# The quick tests on Python 3.12 and 3.13, and the contract with Kubo on old and new releases. Downloads them, and
-# needs go. ARGS=--help lists the runs.
+# The quick tests on Python 3.12 and 3.13, the unit tests at the lower bounds of pyproject.toml, and the contract
+# with Kubo on the managed build and on old and new releases. Downloads them, and needs go.
+# ARGS=--help lists the runs.
 test-versions: $(VENV)/.dev
 	@$(BIN)/python -m tests.project.versions $(ARGS)
 

@@ -1,4 +1,5 @@
-# The long tests, and new seeds for all simulations. A failed seed prints the command that replays it.
+# The long tests, the lowest dependencies, the downloaded Kubo, and new seeds for all simulations.
+# A failed seed prints the command that replays it.
 name: Nightly
 
 on:
@@ -26,6 +27,23 @@ jobs:
           cache-dependency-path: tests/**/go.sum
       # Root creates the network namespaces of the tests.
       - run: sudo --preserve-env env "PATH=$PATH" PYTHON=python3 .ci/run test-long
+
+  test-versions:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: tests/support/processes/go/peer/go.mod
+          cache-dependency-path: tests/**/go.sum
+      # Root creates the network namespaces of the tests.
+      - run: sudo --preserve-env env "PATH=$PATH" PYTHON=python3 .ci/run test-versions ARGS="lowest kubo-managed"
 
   simulate:
     runs-on: ubuntu-24.04

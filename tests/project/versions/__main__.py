@@ -1,6 +1,6 @@
-"""Run the tests on other releases of Python and Kubo: ``make test-versions``.
+"""Run the tests on other releases of Python, Kubo and the dependencies: ``make test-versions``.
 
-The programs come from conda-forge and from Go modules, so this needs the network and ``go``. Without
+The programs come from conda-forge, PyPI and Go modules, so this needs the network and ``go``. Without
 arguments, all runs happen, one after another. The last line counts them.
 """
 
@@ -11,11 +11,14 @@ import json
 import os
 import subprocess
 import sys
+import tempfile
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Final
 
+from node.errors import NodeError
+from node.kubo.program import install_program
 from tests.support.conda_forge import CACHE, install
 from tests.support.paths import PROJECT
 from tests.support.processes.go_build import GoBuildError, build_go_program
@@ -25,6 +28,12 @@ _ALL_KUBO_TESTS: Final = (
     *_PIN_TESTS,
     "tests/system/interop/test_kubo_healing.py",
     "tests/system/interop/test_kubo_contract.py",
+)
+_MANAGED_TESTS: Final = (
+    *_ALL_KUBO_TESTS,
+    "tests/system/interop/test_kubo_walks.py",
+    "tests/system/interop/test_capacity.py",
+    "tests/system/daemon/test_managed_kubo.py",
 )
 
 
@@ -37,6 +46,30 @@ def _built_kubo(version: str, *flags: str) -> Path:
     download = ["go", "mod", "download", "-json", f"github.com/ipfs/kubo@v{version}"]
     module = json.loads(subprocess.check_output(download, cwd=PROJECT, timeout=600))
     return build_go_program(module["Dir"], "./cmd/ipfs", flags=flags)
+
+
+def _managed_kubo() -> Path:
+    """Download Kubo as a peer does. Each run downloads anew, and so notices a withdrawn package."""
+    folder = CACHE / "managed-kubo"
+    folder.mkdir(parents=True, exist_ok=True)
+    return install_program(folder, str)
+
+
+def _lowest_bounds() -> int:
+    """Run the unit tests with the lowest release of each dependency that pyproject.toml allows."""
+    uv = Path(sys.executable).with_name("uv")
+    with tempfile.TemporaryDirectory(prefix="lowest-") as folder:
+        python = Path(folder, "bin/python")
+        subprocess.check_call([uv, "venv", "--quiet", "--python", sys.executable, folder])
+        install_with = [uv, "pip", "install", "--python", python]
+        for arguments in (
+            ["--resolution=lowest-direct", "-r", "pyproject.toml", "--all-extras", "--group=test"],
+            ["--no-deps", "--no-build-isolation", "--editable", "."],
+        ):
+            subprocess.check_call([*install_with, *arguments], cwd=PROJECT, timeout=1800)
+        # The slow tests are included, because most tests of the command line are among them.
+        tests = ["-q", "-n", "2", "-m", "not (go or root or long or alone)", "tests/unit"]
+        return subprocess.call([python, "-m", "pytest", *tests], cwd=PROJECT)
 
 
 def _quick_tests(version: str) -> int:
@@ -55,6 +88,8 @@ def _kubo_tests(get_binary: Callable[[], Path], files: tuple[str, ...] = _ALL_KU
 _RUNS: Final[dict[str, Callable[[], int]]] = {
     "python-3.12": partial(_quick_tests, "3.12.15"),
     "python-3.13": partial(_quick_tests, "3.13.16"),
+    "lowest": _lowest_bounds,
+    "kubo-managed": partial(_kubo_tests, _managed_kubo, _MANAGED_TESTS),
     # The oldest release on conda-forge, under Kubo's former name. It pins, but cannot be healed.
     "kubo-0.12": partial(
         _kubo_tests, partial(_from_conda_forge, "go-ipfs", "0.12.2", "ipfs"), _PIN_TESTS
@@ -70,7 +105,7 @@ def _passes(name: str) -> bool:
     sys.stdout.flush()
     try:
         return _RUNS[name]() == 0
-    except (GoBuildError, OSError, subprocess.SubprocessError) as error:
+    except (GoBuildError, NodeError, OSError, subprocess.SubprocessError) as error:
         sys.stderr.write(f"error: {name} cannot be installed: {error}\n")
         return False
 
