@@ -107,7 +107,7 @@ CLUSTER: Final = Component(
         ),
         flag(
             "follower_mode",
-            "If true, this peer [refuses every change of the pinset](../guide/beside-go.md#follower-mode). "
+            "If true, this peer [refuses every change of the pinset](../guide/access.md#follower-mode). "
             "It still votes and stores content.",
             is_optional=True,
         ),
