@@ -3,7 +3,7 @@
 ``member_trackers`` asks one member, which may be this peer. ``holders`` asks all holders of some pins.
 ``clocks`` asks for the time, ``pin_sizes`` for the size that a root states, and ``stored_sizes`` for measured
 sizes. ``member_space`` asks how full a member is that reports no space. ``receivers`` asks what a new
-copy would need on a member.
+copy would need on a member. ``member_lag`` asks the leader whether a Go member lags.
 ``go_services`` serves the methods that Go has, too. ``status_service``, ``survey_service`` and
 ``verify_service`` serve those of Python members. Invariants:
 

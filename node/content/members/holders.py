@@ -29,6 +29,7 @@ from node.pinset.holders import is_holder
 from node.rpc.asking import ask_all
 from node.rpc.errors import MethodMissing
 from node.tracker.interface import PinInfo, TrackerStatus
+from node.tracker.verification import Finding
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import RaftError
 
@@ -101,7 +102,11 @@ class Holders:
 
         async def verify(peer: PeerID) -> None:
             asked = {cid: began[cid] for cid in ready if peer.multihash in reported[cid]}
-            for cid, verification in (await self._trackers.verify(peer, asked)).items():
+            results = await self._trackers.verify(peer, asked)
+            is_unchecked = any(each.finding is Finding.UNSUPPORTED for each in results.values())
+            if is_unchecked and await self._trackers.is_lagging(peer):
+                return  # The entries that it lacks may make it unpin the content.
+            for cid, verification in results.items():
                 if is_verified(verification):
                     whole[cid].add(peer.multihash)
 

@@ -14,6 +14,7 @@ from keys.peer_id import PeerID
 from node import limits
 from node.consensus import Consensus
 from node.content.members.go_services import RECOVER, RECOVER_ALL, STATUS, STATUS_ALL
+from node.content.members.member_lag import is_lagging
 from node.content.members.status_service import Settled, own_statuses, statuses_in
 from node.content.members.survey_service import ListsUnusual, list_unusual
 from node.content.members.verify_service import verify
@@ -195,6 +196,10 @@ class MemberTrackers:
             request = VerifyRequest(pins=ages, wait_s=VERIFY_WAIT_S, heals=heals, resumed=some)
             found.update(zip(page, await self._verify(peer, request), strict=True))
         return found
+
+    async def is_lagging(self, peer: PeerID) -> bool:
+        """Tell whether the leader knows that ``peer`` lags behind the log."""
+        return await is_lagging(peer, self._consensus, self._client)
 
     async def _verify(self, peer: PeerID, request: VerifyRequest) -> list[Verification]:
         timeout_s = request.wait_s + limits.CONFIRM_S

@@ -21,6 +21,7 @@ from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.consensus.loading import until_loaded
 from node.content.members.go_services import STATUS_ALL
+from node.content.members.member_lag import is_lagging
 from node.content.members.member_trackers import SILENCE_PER_PIN_S
 from node.pinset.scratch_tables import ScratchTables
 from node.pinset.stored_state import look_up, pages_of, reading
@@ -32,6 +33,7 @@ from node.tracker.interface import PinInfo
 from pinstate import pin_protobuf
 from pinstate.pin import Pin
 from pinstate.state import PinState
+from raft_over_libp2p.errors import NotReady
 
 _FIELDS: Final = tuple(
     name for name in Pin.__struct_fields__ if name not in {"cid", "user_allocations"}
@@ -125,7 +127,7 @@ class PinsetCheck:
         Raises:
             RpcError, ValueError: the pinset of ``peer`` could not be read.
             StorageError: the scratch database cannot be written.
-            NotReady: this peer still loads its pinset.
+            NotReady: this peer still loads its pinset, or ``peer`` is a Go peer that lags.
 
         """
         await until_loaded(self._consensus)
@@ -138,6 +140,9 @@ class PinsetCheck:
             except MethodMissing:
                 if result.count:
                     raise
+                # ``check --repair`` would take a new name for a mix-up, and erase it.
+                if await is_lagging(peer, self._consensus, self._client):
+                    raise NotReady("it lags behind the leader; see `raft-node status`") from None
                 result = Comparison(own, _FIELDS_OF_GO, scratch)
                 await self._read(peer, STATUS_ALL, 0, result)
             await result.add_absent()

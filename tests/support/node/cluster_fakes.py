@@ -80,7 +80,10 @@ class Consensus(FakeConsensus):
 
     def status(self) -> RaftStatus:
         link = SimpleNamespace(is_connected=True)
-        return replace(super().status(), links=dict.fromkeys(map(str, self.members), link))
+        status = super().status()
+        caught_up = tuple(replace(each, lag_entries=0) for each in status.core.peers)
+        core = replace(status.core, peers=caught_up)
+        return replace(status, core=core, links=dict.fromkeys(map(str, self.members), link))
 
     def state(self) -> PinState:
         if not len(self.pins):

@@ -276,3 +276,23 @@ def test_statuses_reach_the_caller_unless_they_do_not_fit() -> None:
 def test_request_for_statuses_beyond_its_limits_is_refused(cids: list[bytes]) -> None:
     with pytest.raises(MalformedMessage):
         STATUSES_REQUEST.decode(STATUSES_REQUEST.encode(StatusesRequest(cids=cids)))
+
+
+@pytest.mark.parametrize("is_stuck", [True, False])
+async def test_go_holder_counts_only_when_it_has_the_applied_entries(
+    autojump_clock, is_stuck: bool
+) -> None:
+    member = member_with(OTHER).answer_statuses()
+    member.findings[OTHER, CID] = Finding.UNSUPPORTED
+    status, writes = member.consensus.status(), iter(range(100))
+
+    def busy_status():
+        count = next(writes)
+        progress = replace(status.core.peers[0], peer=str(OTHER), lag_entries=3 + count * is_stuck)
+        return replace(
+            status, core=replace(status.core, applied_index=9 + count, peers=(progress,))
+        )
+
+    member.consensus.status = busy_status
+
+    assert await verified(member) == {CID: set() if is_stuck else {OTHER}}

@@ -20,8 +20,8 @@ from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import parse_cid, raw_sha256_cid
 from pinstate.pin import Pin
 from pinstate.state import PinState
-from raft_over_libp2p.errors import ProposalRefused, StorageError
-from tests.support.node.fakes import CID_ABSENT, CID_V0, CID_V1, B, FakeConsensus
+from raft_over_libp2p.errors import NotReady, ProposalRefused, StorageError
+from tests.support.node.fakes import CID_ABSENT, CID_V0, CID_V1, B, C, FakeConsensus
 from tests.support.node.watched_pins import WatchedPins, numbered_pins, traced_peak
 
 PEER = PeerID.parse(B)
@@ -84,6 +84,14 @@ async def test_member_that_lags_sends_no_pins() -> None:
 
     with pytest.raises(ProposalRefused, match="it lags: entry 41"):
         await compare_with(client, FakeConsensus(applied=41))
+
+
+async def test_go_member_that_lags_is_not_compared(autojump_clock, tmp_path: Path) -> None:
+    check = PinsetCheck(FakeConsensus(applied=41), FakeClient({}), tmp_path)
+
+    with pytest.raises(NotReady, match="it lags"):
+        async with check.compare(PeerID.parse(C)):
+            pass
 
 
 async def compare_with_python_peer(here: Sequence[Pin], there: Sequence[Pin]) -> SimpleNamespace:
