@@ -7,11 +7,13 @@ Invariants:
    (``copy_rules``), so its direct copy would otherwise count for a recursive pin.
 2. A new expiry renews the timestamp. ``check --merge`` could otherwise bring back the earlier expiry.
 3. A named holder renews the timestamp. A former holder would otherwise take the write for a repair, and
-   might take the pin back (``absences``).
+   might take the pin back (``absences``). The ``allocations`` of an export name nobody. Its import would
+   otherwise turn each old version that has moved since into the newest one.
 4. A list's own date counts only for an absent pin. So no stored pin gets an earlier date.
 5. No restored date is in the future. Every later version would seem older.
 6. Equal timestamps do not mean equal factors or holders. A conditional write and ``drain_verification``
    compare whole pins. ``absences`` and ``check`` compare the factors, and ``copy_rules`` the allocations.
+   A Go member that lags is not compared, and its copy does not end a move (``member_lag``).
 7. No timestamp tells when a move began. Each member takes that time from its own clock when it sees the
    write, so an old date makes no old verification count.
 
@@ -39,17 +41,12 @@ def date_of(new: Pin, stored: Pin | None, listed: Pin | None, now_ns: int) -> in
     earlier = stored or listed
     date_ns = earlier.timestamp or 0
     if stored:
-        named = _staying(new).intersection(listed.allocations or ())
-        is_moved = new.user_allocations or (not stored.is_everywhere and named - _staying(stored))
+        is_moved = set(new.user_allocations or ())
     else:
         is_moved = set(new.user_allocations or ()).difference(listed.allocations or ())
         date_ns = min(date_ns, now_ns)
     is_same = earlier.mode == new.mode and _expiry_s(earlier) == _expiry_s(new)
     return date_ns if is_same and not is_moved and date_ns >= NANOSECONDS_PER_S else now_ns
-
-
-def _staying(pin: Pin) -> set[bytes]:
-    return set((pin.allocations or ())[: max(0, pin.replication_factor_max)])
 
 
 def _expiry_s(pin: Pin) -> int:

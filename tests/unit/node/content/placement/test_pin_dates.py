@@ -34,10 +34,10 @@ def test_only_a_mode_an_expiry_or_a_named_holder_renews_a_listed_date(changes, e
     assert NOW == date_of(new, OLD, None, NOW)
 
 
-def test_list_that_moves_a_pin_to_its_own_holders_renews_the_date() -> None:
+def test_export_from_before_a_move_keeps_the_date() -> None:
     moved = OLD.replace(allocations=(b"b", b"a"))
 
-    assert NOW == date_of(moved, OLD, Pin(allocations=(b"b",)), NOW)
+    assert THEN == date_of(moved, OLD, Pin(allocations=(b"b",)), NOW)
     assert THEN == date_of(OLD, OLD, Pin(allocations=(b"no member",)), NOW)
 
 
