@@ -136,9 +136,8 @@ def add_command(
         for item in added[-1:] if quieter else added:
             text = f"added {item['cid']} {item['name']}"
             print_answer(item, item["cid"] if quiet or quieter else text, is_json=options.is_json)
-        _warn_of_hidden(
-            parts
-        )  # Before a long list of files, the warning would scroll out of sight.
+        # Before a long list of files, the warning would scroll out of sight.
+        _warn_of_hidden(parts)
         if wait and added and not flags["no_pin"]:
             if flags["keep_options"]:
                 fields = find_pin(client, added[-1]["cid"]) or fields

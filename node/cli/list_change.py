@@ -19,7 +19,7 @@ from node import limits
 from node.api.errors import ClusterError
 from node.api.pin_query import EXPIRE_IN, PinFields
 from node.cli.cluster_clock import cluster_clock
-from node.cli.console import new_console, print_json, progress_bar
+from node.cli.console import new_console, print_json, progress_bar, warn
 from node.cli.list_options import dialect_of
 from node.cli.list_preview import Change, catch_up, changes_of, check_addition
 from node.cli.options import Options
@@ -121,10 +121,11 @@ class ListChange:
 
     def _check(self) -> int:
         """Return the number of pins. Raises ``PinListError`` if a peer would refuse one."""
-        total = 0
+        total = overriding = 0
         direct: set[bytes] = set()
         for entry in self._entries():
             total += 1
+            overriding += not self._defaults.items() <= entry.fields.items()
             if self._waits and not entry.pin.cid:
                 raise click.UsageError(f"--wait needs a list of CIDs; line {entry.line} has a path")
             if entry.fields.get("mode") == "direct" and len(direct) <= limits.MAX_CLIENT_LIST_PINS:
@@ -138,6 +139,11 @@ class ListChange:
             entries = (entry for entry in self._entries() if is_many or entry.pin.cid in direct)
             for _ in changes_of(self._client, self._clock, entries, len(direct), is_removal=False):
                 pass
+        if overriding and not self._is_removal:
+            warn(
+                f"in {overriding} of {total} entries, the list's own options override your flags. "
+                "To apply the flags to all pins, list only their CIDs"
+            )
         return total
 
     def _preview(self, total: int) -> None:

@@ -30,6 +30,12 @@ _UNSORTED: Final = (
     "the pins are not sorted by date: too many have this name, or the daemon runs release 0.5 or "
     "earlier. Select fewer with --since and --before"
 )
+_SAME_SECOND: Final = (
+    "the newest pins of this name are from the same second, so the first may not be the last one added. "
+    "Check that before you remove the others"
+)
+_APART_S: Final = 0.1
+"""An import or a snapshot loses the order within a second. Its pins arrive a millisecond apart."""
 _PIN_COLUMNS: Final = {
     "CID": 59,
     "NAME": 18,
@@ -171,6 +177,8 @@ def _print_hits(
     seems_sorted, dates = bool(query.get("name")) and "name-prefix" not in query, list[str]()
     for page in _freshest(read, query, is_local=is_local):
         cursor = page.cursor
+        if seems_sorted and not dates and page.hits[1:] and _may_be_swapped(*page.hits[:2]):
+            warn(_SAME_SECOND)
         dates = dates[-1:] + [str(hit.pin.get("timestamp")) for hit in page.hits]
         if seems_sorted and dates != sorted(dates, reverse=True):
             seems_sorted = False
@@ -183,6 +191,14 @@ def _print_hits(
         table.print_count()
     if cursor:
         click.echo(f"more pins match; continue with --cursor {escape_controls(cursor)}", err=True)
+
+
+def _may_be_swapped(first: HitInJSON, second: HitInJSON) -> bool:
+    """Tell whether two pins share a date, and their arrivals do not show which one is newer."""
+    date = str(first.pin.get("timestamp"))
+    is_on_time = date.startswith(first.created.isoformat()[:19])
+    is_apart = (first.created - second.created).total_seconds() >= _APART_S
+    return date == second.pin.get("timestamp") and not (is_on_time and is_apart)
 
 
 def _print_json(pins: _Batch) -> None:

@@ -230,3 +230,10 @@ def test_paths_and_repeated_cids_get_requests_of_their_own(run: Run, daemon: Fak
 
     sent = [(r.body.count(b"\n"), r.query.get("name")) for r in daemon.requests]
     assert ("5 added\n", [(2, None), (1, None), (0, "inner"), (1, None)]) == (ran.out, sent)
+
+
+def test_flag_that_the_list_overrides_causes_a_warning(pin: Command) -> None:
+    line = json.dumps({"cid": A, "name": "own"})
+
+    assert "in 1 of 2 entries" in pin(f"{line}\n{B}", "add", "--name", "other").err
+    assert "warning" not in pin(f"{line}\n{B}", "add", "--name", "own").err

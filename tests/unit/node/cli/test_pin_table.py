@@ -48,3 +48,9 @@ def test_pin_ls_warns_if_the_pins_of_a_name_are_not_sorted(run, url, consensus, 
     monkeypatch.setattr("node.pinset.date_order._date_s", lambda hit: -hit.created_ms)
 
     assert "not sorted by date" in run(*command).err
+
+
+def test_pin_ls_warns_if_a_snapshot_has_lost_the_order_of_the_newest_pins(run, url, consensus):
+    consensus.pins = PinState(Pin.of(cid, name="site", timestamp=10**18) for cid in (V0, V1))
+
+    assert "same second" in run("--host", url, "pin", "ls", "--name", "site", "--json").err
