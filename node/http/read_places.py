@@ -7,12 +7,14 @@ Invariants:
    hold up a download. Both queues are served in order.
 2. A read is *paused* once a write has taken ``PAUSE_S``. It then holds no blocks that were read ahead, and
    has no request open at Kubo or at a member.
-3. While reads keep more than ``MAX_KEPT_BYTES`` between their chunks, new reads wait.
+3. While reads keep more than ``MAX_KEPT_BYTES`` between their chunks, new large reads wait in a queue of
+   their own. ``MAX_READS`` small ones still fit, so slow downloads do not lock them out.
 4. A read is disconnected only if memory or connections are short, and only while it waits for its client.
    The longest wait ends first.
 5. Reads leave a part of the connections to probes and writes. A read is refused only if the other
    connections all have reads that are not paused, or after it has waited for ``MAX_WAIT_S``.
-6. The read that overdraws the memory for walks needs no place, because all places may wait for that read.
+6. A read that needs ``PAUSE_S`` for a later chunk goes on without its place. So reads that wait for a silent
+   member, or for the memory of another walk, do not stop the other downloads.
 """
 
 from __future__ import annotations
@@ -31,12 +33,12 @@ from node.unixfs.memory import Share
 
 MAX_READS: Final = 16
 MAX_KEPT_BYTES: Final = 128 * 1024 * 1024
+SMALL_BYTES: Final = 1024 * 1024
 MAX_WAIT_S: Final = 600.0
 """It is long, because Helia asks for 1024 blocks at once, and gives up the whole file at one refusal."""
 PAUSE_S: Final = 1.0
-STALLED_S: Final = 5.0
-"""A shorter pause may come from a slow link. So new reads first wait for memory, for ``STARVED_S``."""
-STARVED_S: Final = 15.0
+STALLED_S: Final = 10.0
+"""A steady client at 16 KiB/s needs 8 s to empty a receive buffer of 128 KiB, and looks paused meanwhile."""
 CHECK_S: Final = 0.25
 _MIN_SPARED_CONNECTIONS: Final = 16
 _CONNECTION_BYTES: Final = 128 * 1024
@@ -49,11 +51,22 @@ class Read:
 
     memory: Share = field(default_factory=Share)
     place: trio.Semaphore | None = None
+    placed_at: float = math.inf
     wait: trio.CancelScope = field(default_factory=trio.CancelScope)
-    """Ends the current wait for the client or for a place."""
-    buffered_bytes: int = 0
-    """The chunk that is being sent, with its copies."""
+    """Ends the current wait for the client."""
+    buffered_bytes: int = SMALL_BYTES
+    """The chunk that is being sent, with its copies. A guess at first, so that a burst is counted in time."""
     stalled_at: float = math.inf
+    refused_at: float = math.inf
+
+    async def take_place(self, places: trio.Semaphore) -> None:
+        """Move to one of ``places``. A free one costs no turn of the event loop, so chunks stay fast."""
+        self.leave_place()
+        if places.value:
+            places.acquire_nowait()
+        else:
+            await places.acquire()
+        self.place, self.placed_at = places, trio.current_time()
 
     def leave_place(self) -> None:
         if self.place:
@@ -71,13 +84,15 @@ class ReadPlaces:
         self.kept_bytes = 0
         self._first_places = trio.Semaphore(MAX_READS)
         self._later_places = trio.Semaphore(MAX_READS)
+        self._deferred_places = trio.Semaphore(MAX_READS)
         self._reads: set[Read] = set()
+        self._extra: set[Read] = set()
+        """The small reads that began although memory was short."""
         self._kept: dict[Read, int] = {}
-        """The memory of each read that has produced a chunk."""
+        """The memory of each read that has been allowed to begin."""
         self._sending: dict[Read, float] = {}
         """The reads that wait for their clients, and since when. The longest wait is first."""
         self._room = trio.lowlevel.ParkingLot()
-        self._starved_at = math.inf
         self._idle = trio.lowlevel.ParkingLot()
 
     @asynccontextmanager
@@ -88,21 +103,36 @@ class ReadPlaces:
             if not (longest and longest.memory.is_paused):
                 raise APIError(503, TOO_MANY_READS, headers=RETRY_SOON)
             self._end(longest)
-        self._reads.add(read := Read())
+        self._reads.add(read := Read(refused_at=trio.current_time() + MAX_WAIT_S))
         self._idle.unpark()
         try:
-            with trio.move_on_after(MAX_WAIT_S) as waiting:
-                await _acquire(self._first_places)
-                read.place = self._first_places
-                while self._is_short:
-                    if not self._room:
-                        self._starved_at = trio.current_time() + STARVED_S
-                    await self._room.park()
-            if waiting.cancelled_caught:
-                raise APIError(503, TOO_MANY_READS, headers=RETRY_SOON)
+            with _limited_wait(read):
+                await read.take_place(self._first_places)
             yield read
         finally:
             self._end(read)
+
+    async def may_begin(self, read: Read, size_bytes: int) -> bool:
+        """Tell whether a response of ``size_bytes`` has memory. If not, close it and call :meth:`defer`."""
+        if read.place is self._deferred_places:
+            return True
+        if size_bytes > SMALL_BYTES and (self._is_short or not self._deferred_places.value):
+            return False
+        with _limited_wait(read):
+            while self._is_short and len(self._extra) >= MAX_READS:
+                await self._room.park()
+        if self._is_short:
+            self._extra.add(read)
+        self._count(read)
+        return True
+
+    async def defer(self, read: Read) -> None:
+        """Wait until there is memory for a large read, or raise ``APIError``."""
+        with _limited_wait(read):
+            await read.take_place(self._deferred_places)
+            while self._is_short:
+                await self._room.park()
+        self._count(read)
 
     @contextmanager
     def sending(self, read: Read, spared_until: float = -math.inf) -> Iterator[None]:
@@ -126,10 +156,7 @@ class ReadPlaces:
 
     async def next_turn(self, read: Read) -> None:
         """Wait until ``read`` may produce its next chunk."""
-        if not read.memory.is_overdrawer:
-            with trio.CancelScope() as read.wait:
-                await _acquire(self._later_places)
-                read.place = self._later_places
+        await read.take_place(self._later_places)
 
     async def run(self) -> None:
         """Pause and disconnect reads until cancelled."""
@@ -142,8 +169,8 @@ class ReadPlaces:
                 if now - self._sending.get(read, now) >= PAUSE_S and not read.memory.is_paused:
                     read.memory.pause()
                     self._count(read)
-                elif read.memory.is_overdrawer and read not in self._sending:
-                    read.wait.cancel()
+                elif read.place is self._later_places and now - read.placed_at >= PAUSE_S:
+                    read.leave_place()
             self._free_memory(now)
 
     @property
@@ -152,9 +179,8 @@ class ReadPlaces:
         return self.kept_bytes > MAX_KEPT_BYTES and len(self._kept) > MAX_READS
 
     def _free_memory(self, now: float) -> None:
-        is_starved = bool(self._room) and now >= self._starved_at
         for read in list(self._sending):
-            is_stalled = now >= read.stalled_at or (is_starved and read.memory.is_paused)
+            is_stalled = now >= read.stalled_at
             # Reads can grow after their admission, so holding back new ones is not always enough.
             if self._is_short and (is_stalled or self.kept_bytes > 2 * MAX_KEPT_BYTES):
                 self._end(read)
@@ -175,13 +201,13 @@ class ReadPlaces:
         self._reads.discard(read)
         self._sending.pop(read, None)
         self.kept_bytes -= self._kept.pop(read, 0)
-        if not self._is_short:
-            self._room.unpark()
+        self._extra.discard(read)
+        self._room.unpark_all()
 
 
-async def _acquire(places: trio.Semaphore) -> None:
-    """Take a place. A free one costs no turn of the event loop, which would slow down each chunk."""
-    if places.value:
-        places.acquire_nowait()
-    else:
-        await places.acquire()
+@contextmanager
+def _limited_wait(read: Read) -> Iterator[None]:
+    with trio.move_on_at(read.refused_at) as waiting:
+        yield
+    if waiting.cancelled_caught:
+        raise APIError(503, TOO_MANY_READS, headers=RETRY_SOON)

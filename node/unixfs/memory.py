@@ -11,8 +11,8 @@ Invariants:
 3. A read that has sent nothing waits at most ``MAX_WAIT_S`` at a time. Any other read waits until its
    client gives up, because an error would cut that client off.
 4. A read returns all its memory when it ends.
-5. A paused read holds nothing of the part for reading ahead. Afterwards it reads ahead only about as much
-   as it has sent since. So a client that pauses often does not have the same blocks fetched many times.
+5. A paused read holds nothing of the part for reading ahead. Afterwards it reads ahead only about a quarter
+   of what it has sent since. A slow client pauses often, and each pause wastes what was read ahead.
 """
 
 from __future__ import annotations
@@ -76,10 +76,6 @@ class Share:
         return max(self._held_bytes - OWN_BYTES, 0)
 
     @property
-    def is_overdrawer(self) -> bool:
-        return self.budget.overdrawer is self
-
-    @property
     def holds_up_others(self) -> bool:
         """Whether walks wait for memory of which this read has a part."""
         return bool(self._drawn_bytes and self.budget.waiting)
@@ -108,7 +104,7 @@ class Share:
         if self.is_paused:
             self.is_paused = False
             self.budget.ahead_bytes -= self._listed_bytes
-        self.window_bytes += sent_bytes
+        self.window_bytes += sent_bytes // 4
 
     def add(self, size_bytes: int) -> None:
         """Count memory that the read has taken. A negative size returns memory."""
@@ -120,7 +116,7 @@ class Share:
             return
         self._allowed_bytes = min(self._allowed_bytes, drawn_bytes + STEP_BYTES)
         budget.walks_bytes -= drawn_bytes - before_bytes
-        has_repaid = self.is_overdrawer and not drawn_bytes
+        has_repaid = budget.overdrawer is self and not drawn_bytes
         if budget.overdrawer and (has_repaid or not self.is_scarce):
             budget.overdrawer = None
             budget.waiting.unpark_all()

@@ -130,15 +130,14 @@ class ContentHandlers:
         request, reply = Request(scope), _Reply(send, places)
         try:
             root, names = _parse_path(scope["raw_path"])
-            opening = self.open(root, names, *negotiate(request))
-            async with places.admit() as read, opening as opened:
-                read.memory = opened.memory
-                content = replace(
-                    opened, has_entries=request.query_params.get("entries") != "false"
-                )
-                head = _head(request, content)
-                with self._refusals.remembering(content, head):
-                    await reply.send(read, content, head, has_body=request.method == "GET")
+            wanted = negotiate(request)
+            async with places.admit() as read:
+                while True:
+                    async with self.open(root, names, *wanted) as opened:
+                        if await self._try_reply(request, reply, read, opened):
+                            return
+                    del opened  # Each waiting read would keep its root block.
+                    await places.defer(read)
         except EXPECTED_ERRORS as error:
             if reply.is_started:
                 path, reason = escape_controls(scope["path"][:200]), escape_controls(str(error))
@@ -149,6 +148,22 @@ class ContentHandlers:
             response = Failure.of(APIError(412, str(error)) if is_miss else error).response()
             response.headers.update(_SECURITY_HEADERS)
             await response(scope, receive, send)
+
+    async def _try_reply(
+        self, request: Request, reply: _Reply, read: Read, opened: Content
+    ) -> bool:
+        """Send the response. Return False instead if it must wait for memory."""
+        content = replace(opened, has_entries=request.query_params.get("entries") != "false")
+        head = _head(request, content)
+        has_body = request.method == "GET" and head.status != 304  # noqa: PLR2004 - Not Modified
+        guessed_bytes = 0 if content.form == "json" else content.stated_bytes
+        size_bytes = int(head.headers.get("content-length", guessed_bytes)) if has_body else 0
+        if not await reply.places.may_begin(read, size_bytes):
+            return False
+        read.memory = content.memory
+        with self._refusals.remembering(content, head):
+            await reply.send(read, content, head, has_body=has_body)
+        return True
 
 
 class _Refusals:
@@ -178,13 +193,13 @@ class _Reply:
 
     def __init__(self, send: Send, places: ReadPlaces) -> None:
         self._send = send
-        self._places = places
+        self.places = places
         self._due_at = -math.inf
         self._piece_bytes = _MIN_SEND_BYTES
         self.is_started = False
 
     async def send(self, read: Read, content: Content, head: _Head, *, has_body: bool) -> None:
-        if has_body and head.status != 304:  # noqa: PLR2004 - Not Modified
+        if has_body:
             left_bytes = float(head.headers.get("content-length", math.inf))
             async with aclosing(content.chunks(*head.span)) as chunks:
                 async for chunk in chunks:
@@ -199,7 +214,7 @@ class _Reply:
                             self._piece_bytes = _MIN_SEND_BYTES
                     left_bytes -= len(chunk)
                     if left_bytes:
-                        await self._places.next_turn(read)
+                        await self.places.next_turn(read)
         await self._send_part(read, head, b"")
 
     async def _send_part(
@@ -217,7 +232,7 @@ class _Reply:
         self._due_at = min(due_at, now + _MAX_WRITE_S)
         body = {"type": "http.response.body", "body": chunk, "more_body": bool(chunk)}
         # The many blocks that one client asks for share its link, so each of them arrives slowly.
-        with self._places.sending(read, self._due_at if is_block else now):
+        with self.places.sending(read, self._due_at if is_block else now):
             await self._send(body | {"due_at": self._due_at + STALLED_S})
 
 

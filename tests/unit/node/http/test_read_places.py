@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from contextlib import asynccontextmanager, closing, suppress
-from itertools import count, repeat
+from itertools import count, cycle, repeat
 from types import SimpleNamespace
 
 import h11
@@ -17,7 +17,7 @@ from node.content.transfer.read_ahead import ReadAhead
 from node.http import read_places
 from node.http.application import build_application
 from node.http.errors import APIError
-from node.http.read_places import CHECK_S, MAX_READS, STALLED_S, ReadPlaces
+from node.http.read_places import CHECK_S, MAX_READS, PAUSE_S, SMALL_BYTES, STALLED_S, ReadPlaces
 from node.http.rest.content import ContentHandlers
 from node.http.server.server import APIServer
 from node.unixfs.blocks import Blocks
@@ -133,6 +133,7 @@ async def _served(folder, seed=0, max_connections=limits.MAX_REST_CONNECTIONS):
         assert (
             read_places.MAX_READS
             == site.places._first_places.value
+            == site.places._deferred_places.value
             == site.places._later_places.value
         )
         site.tasks.cancel_scope.cancel()
@@ -155,7 +156,7 @@ async def test_any_mix_of_readers_gets_exact_bytes_in_bounded_memory(
             "slow": lambda: repeat(0.1),
             "trickling": lambda: repeat(chance.uniform(1, 4)),
             "paused": lambda: [0] * chance.randrange(9) + [100],
-            "resuming": lambda: (chance.choice([0, 0, 0, 0, 2, 9]) for _ in count()),
+            "resuming": lambda: (chance.choice([0, 0, 0, 0, 2, STALLED_S + 4]) for _ in count()),
             "vanishing": lambda: [0] * chance.randrange(9) + [chance.uniform(0, 9), None],
         }
         clients = [(chance.choice(list(expected)), habit) for habit in list(habits) * 6]
@@ -167,7 +168,9 @@ async def test_any_mix_of_readers_gets_exact_bytes_in_bounded_memory(
                     assert b"small" == await site.ask("small")
                 await trio.sleep(3)
     for (form, habit), result in zip(clients, results, strict=True):
-        may_be_cut = habit == "vanishing" or (is_short and habit not in {"fast", "slow"})
+        may_be_cut = habit == "vanishing" or (
+            is_short and habit not in {"fast", "slow", "trickling"}
+        )
         assert result in [expected[form]] + [_CUT] * may_be_cut, (form, habit)
     assert site.most_kept_bytes < 2 * read_places.MAX_KEPT_BYTES
 
@@ -194,6 +197,40 @@ async def test_client_that_pauses_often_causes_few_repeated_fetches(autojump_clo
     async with _served(tmp_path) as site:
         assert _CUT != await site.ask(form, repeat(2))
     assert len(site.fetched) < 3 * len(set(site.fetched))
+
+
+@pytest.mark.slow
+async def test_client_that_reads_in_bursts_has_few_blocks_fetched_twice(autojump_clock, tmp_path):
+    async with _served(tmp_path) as site, site.readers([("file", cycle([2] + [0.1] * 9))]):
+        await trio.sleep(1.9)
+        site.fetched.clear()
+    assert len(site.fetched) < 1.3 * len(set(site.fetched))
+
+
+@pytest.mark.slow
+async def test_steady_readers_beyond_the_memory_are_not_cut_and_let_small_reads_pass(
+    autojump_clock, tmp_path, monkeypatch
+):
+    monkeypatch.setattr(read_places, "MAX_READS", 1)
+    monkeypatch.setattr(read_places, "MAX_KEPT_BYTES", 2_000_000)
+    plans = [("file", cycle([8, 0, 0, 0])) for _ in range(6)]
+    async with _served(tmp_path) as site, site.readers(plans, gap_s=1) as results:
+        with trio.fail_after(1):
+            assert b"small" == await site.ask("small")
+            assert (await site.ask("json")).startswith(b"{")
+    assert {20 * _PART_BYTES} == set(map(len, results))
+
+
+@pytest.mark.slow
+async def test_many_paused_small_reads_stay_within_the_memory(
+    autojump_clock, tmp_path, monkeypatch
+):
+    monkeypatch.setattr(read_places, "MAX_READS", 1)
+    monkeypatch.setattr(read_places, "MAX_KEPT_BYTES", 2_000_000)
+    async with _served(tmp_path) as site, site.readers([("raw", [3])] * 20) as results:
+        pass
+    assert {_PART_BYTES} == set(map(len, results))
+    assert site.most_kept_bytes < 3_000_000
 
 
 @pytest.mark.slow
@@ -291,9 +328,9 @@ async def test_read_is_refused_after_its_longest_wait(autojump_clock, monkeypatc
 
 @pytest.mark.parametrize(
     ("each_bytes", "spared_until", "wait_s"),
-    [(8e6, 0, STALLED_S), (8e6, 99, read_places.STARVED_S), (1e6, 0, 0)],
+    [(8e6, 0, STALLED_S), (8e6, 9, 9 + STALLED_S), (1e6, 0, 0)],
 )
-async def test_new_read_waits_briefly_for_the_memory_of_paused_ones(
+async def test_only_a_large_read_waits_for_the_memory_of_paused_ones(
     autojump_clock, each_bytes, spared_until, wait_s
 ):
     async with _running() as (places, nursery):
@@ -301,7 +338,12 @@ async def test_new_read_waits_briefly_for_the_memory_of_paused_ones(
             (memory := Share()).cached_bytes = each_bytes
             nursery.start_soon(_stall, places, memory, spared_until)
         await trio.testing.wait_all_tasks_blocked()
-        async with places.admit():
+        async with places.admit() as read:
+            assert await places.may_begin(read, SMALL_BYTES)
+            assert 0 == trio.current_time()
+        async with places.admit() as read:
+            if not await places.may_begin(read, SMALL_BYTES + 1):
+                await places.defer(read)
             assert wait_s == trio.current_time()
 
 
@@ -316,12 +358,14 @@ async def test_paused_read_is_disconnected_if_another_walk_waits_for_its_memory(
     assert STALLED_S == trio.current_time()
 
 
-async def test_read_that_overdraws_while_it_waits_needs_no_place(autojump_clock, monkeypatch):
+async def test_download_that_waits_for_a_member_or_for_memory_stops_no_other(
+    autojump_clock, monkeypatch
+):
     monkeypatch.setattr(read_places, "MAX_READS", 1)
-    async with _running() as (places, nursery), places.admit() as read:
-        with places.sending(read):
-            await places.next_turn(read_places.Read())
-        read.memory.add(OWN_BYTES + WALKS_BYTES)
-        nursery.start_soon(read.memory.checkpoint)
-        with trio.fail_after(2 * CHECK_S):
-            await places.next_turn(read)
+    async with _running() as (places, _), places.admit() as stuck:
+        with places.sending(stuck):
+            pass
+        await places.next_turn(stuck)
+        async with places.admit() as read:
+            with trio.fail_after(PAUSE_S + CHECK_S):
+                await places.next_turn(read)
