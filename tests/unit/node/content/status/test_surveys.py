@@ -329,7 +329,7 @@ async def test_pinned_is_never_false_while_pins_change_and_members_lag(
     async with surveying(tmp_path) as cluster, trio.open_nursery() as nursery:
         nursery.start_soon(disturb, cluster)
         trackers = dict(zip(cluster.peers, cluster.trackers, strict=True))
-        for _ in range(10):
+        for _ in range(30):
             for tracker in cluster.trackers:
                 tracker.busy_s, tracker.fetch_s = draw.random(), draw.random() * 2
             began = trio.current_time()
@@ -339,7 +339,7 @@ async def test_pinned_is_never_false_while_pins_change_and_members_lag(
                     claims += 1
         nursery.cancel_scope.cancel()
 
-    assert claims > 10
+    assert claims > 30
 
 
 @pytest.mark.slow
