@@ -1,6 +1,7 @@
 """Reads all blocks of a DAG from the IPFS daemon, to verify, count or send them.
 
-This peer follows the links itself, because Kubo's own walks can harm Kubo (docs/internals/upstream.md). Invariants:
+This peer follows the links itself, because Kubo's own walks can harm Kubo (docs/internals/upstream.md).
+Invariants:
 
 1. Each block is requested by its CID, so the daemon cannot leave one out unnoticed.
 2. Each block is visited once, however many links lead to it.

@@ -3,8 +3,8 @@
 Most py-libp2p types are used only in this module. Errors of a stream are raised as
 :class:`StreamBroken`, and failures to connect or to open a stream as :class:`PeerUnreachable`.
 
-The numbers of faults are those in docs/internals/upstream.md. Every call may be cancelled, and no other stream of
-the connection notices that. For py-libp2p's own muxers, ``transport.stock_streams`` sees to this.
+The numbers of faults are those in docs/internals/upstream.md. Every call may be cancelled, and no other
+stream of the connection notices that. For py-libp2p's own muxers, ``transport.stock_streams`` sees to this.
 """
 
 from __future__ import annotations

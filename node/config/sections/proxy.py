@@ -31,8 +31,9 @@ def _own(key: str) -> Setting:
 IPFSPROXY: Final = Component(
     ("api", "ipfsproxy"),
     "CLUSTER_IPFSPROXY",
-    "The [IPFS proxy](../guide/access.md#the-ipfs-proxy), which Kubo's clients use. It is off if this section is absent or "
-    "`null`. `raft-node init --proxy-listen` writes it. Switching it on or off needs a restart.",
+    "The [IPFS proxy](../guide/access.md#the-ipfs-proxy), which Kubo's clients use. "
+    "It is off if this section is absent or `null`. `raft-node init --proxy-listen` writes it. "
+    "Switching it on or off needs a restart.",
     (
         replace(
             _OF_REST_API["http_listen_multiaddress"],
