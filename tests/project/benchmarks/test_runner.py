@@ -27,7 +27,7 @@ def folder(tmp_path: Path, monkeypatch) -> Path:
     monkeypatch.setattr(runner, "describe_commit", lambda: "abc1234")
     monkeypatch.setattr(runner, "_draw_chart", lambda *_: True)
     (tmp_path / "benchmarks/images").mkdir(parents=True)
-    (tmp_path / "docs").mkdir()
+    (tmp_path / MANUAL_PAGE).parent.mkdir(parents=True)
     for page in (RESULTS_PAGE, DETAILS_PAGE, MANUAL_PAGE):
         (tmp_path / page).write_text(DOCUMENT)
     for name in "ab":

@@ -60,6 +60,7 @@ def test_links_and_source_paths_of_a_page_exist(page: Path) -> None:
 
 def test_pages_that_the_code_names_exist() -> None:
     files = [PROJECT / "Makefile", *filter(Path.is_file, PROJECT.glob("packaging/**/*"))]
+    files = [file for file in files if file.suffix != ".pyc"]  # An install compiles the build hook.
     files += [file for folder in _FOLDERS for file in (PROJECT / folder).rglob("*.py")]
     named = {link for file in files for link in _PAGE_IN_CODE.findall(file.read_text())}
 
