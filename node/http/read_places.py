@@ -13,7 +13,7 @@ Invariants:
    The longest wait ends first.
 5. Reads leave a part of the connections to probes and writes. A read is refused only if the other
    connections all have reads that are not paused, or after it has waited for ``MAX_WAIT_S``.
-6. A read that needs ``PAUSE_S`` for a later chunk goes on without its place. So reads that wait for a silent
+6. A read gives up its place if a later chunk takes longer than ``PAUSE_S``. So reads that wait for a silent
    member, or for the memory of another walk, do not stop the other downloads.
 """
 

@@ -94,7 +94,10 @@ class LineReader:
         return self._dialect.form == "plain"
 
     def _items(self) -> Iterator[_Item]:
-        """Yield the items, with each name that stands below a row of a table put into that row."""
+        """Yield the items of the list.
+
+        In a narrow terminal, ``pin ls`` prints a long name below its row. The two lines become one item.
+        """
         row = None
         for item in self._separate_items():
             if row and item.text.startswith(listings.NAME_BELOW):

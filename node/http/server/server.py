@@ -52,7 +52,7 @@ class APIServer:
     """Serves a libp2p stream while the server runs."""
     _has_started: trio.Event = field(default_factory=trio.Event)
     _read_places: ReadPlaces = field(init=False)
-    """The server has them, because reads outlast the application that a reload replaces."""
+    """A reload replaces the application while reads go on, so the server must keep their count."""
 
     def __post_init__(self) -> None:
         self._read_places = ReadPlaces(self.max_connections)
@@ -237,9 +237,8 @@ class APIServer:
                 return True
             if len(idle) > (self.max_connections - for_reads) // 4:
                 return self._drop(idle[:1])
-            await (
-                trio.lowlevel.cancel_shielded_checkpoint()
-            )  # A cancellation would leak the stream.
+            # A cancellation here would leave the new client's stream open.
+            await trio.lowlevel.cancel_shielded_checkpoint()
         return self._drop(list(self._waiting)[:1])
 
     def _drop(self, clients: list[ClientStream]) -> bool:
