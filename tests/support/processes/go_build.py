@@ -33,7 +33,6 @@ _CACHE: Final = PROJECT / ".cache" / "go-peers"
 _MODULE_FILES: Final = {
     "1.6.0": "raft-1.6.0.mod",
     DEFAULT_RELEASE: "go.mod",
-    "1.8.0": "raft-1.8.0.mod",
 }
 _TAGS: Final = {"1.6.0": "raft_1_6"}
 

@@ -10,7 +10,7 @@ from tests.system.interop.matrix.settings import CASES, Setting
 _G2P1 = Setting("G2P1", "1.6.0", "tls", "go")
 _OUTCOMES = [
     Outcome("a/test_matrix.py", CASES[0], _G2P1, has_passed=True, seconds=1.0),
-    Outcome("a/test_matrix.py", CASES[0], Setting("G2P1", "1.8.0", "tls", "go"), False, 2.0),
+    Outcome("a/test_matrix.py", CASES[0], Setting("G2P1", "1.7.3", "tls", "go"), False, 2.0),
     Outcome("a/test_other.py", "test_this", None, has_passed=True, seconds=0.5),
 ]
 
@@ -22,7 +22,7 @@ def test_a_case_has_a_cell_for_each_value_of_each_axis() -> None:
     assert "| a leader is elected and another one when it dies" == cells["| case"]
     assert ["2, 1.5 s, 1 FAILED"] * 3 == [cells[value] for value in ("all", "G2P1", "tls")]
     assert "1, 1.0 s" == cells["1.6.0"]
-    assert "1, 2.0 s, 1 FAILED" == cells["1.8.0"]
+    assert "1, 2.0 s, 1 FAILED" == cells["1.7.3"]
     assert ["", ""] == [cells[value] for value in ("G3P2", "python dials")]
     assert "2.0 s |" == cells["longest |"]
 
@@ -32,7 +32,7 @@ def test_other_tests_are_counted_by_file() -> None:
 
 
 def test_json_has_every_test() -> None:
-    assert ["1.6.0", "1.8.0", None] == [
+    assert ["1.6.0", "1.7.3", None] == [
         (outcome["setting"] or {}).get("release") for outcome in json.loads(as_json(_OUTCOMES))
     ]
 

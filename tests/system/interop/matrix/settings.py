@@ -21,7 +21,7 @@ COMPOSITIONS: Final[dict[str, tuple[Language, ...]]] = {
 
 AXES: Final[dict[str, tuple[str, ...]]] = {
     "composition": tuple(COMPOSITIONS),
-    "release": ("1.6.0", "1.7.3", "1.8.0"),
+    "release": ("1.6.0", "1.7.3"),
     "security": ("noise", "tls"),
     "dialler": ("go", "python"),
 }
