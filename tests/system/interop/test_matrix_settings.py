@@ -41,7 +41,7 @@ def test_the_chosen_settings_are_few() -> None:
 def test_the_full_matrix_has_every_combination_once() -> None:
     settings = settings_of(CASES[0], is_full=True)
 
-    assert 4 * 3 * 2 * 2 == len(settings) == len(set(settings))
+    assert 4 * 2 * 2 * 2 == len(settings) == len(set(settings))
 
 
 def test_the_cases_are_the_tests_that_run_in_a_setting() -> None:
