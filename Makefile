@@ -4,10 +4,11 @@ PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
+STAND_INS := requirements/stand-ins.txt
 # Many containers set this. The tests start hundreds of processes, and each would compile the project again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run test test-half-1 test-half-2 test-all test-alone test-simulated test-rest test-long test-versions docs reference check lint format types imports simulate simulate-server simulate-founders simulate-content mutants model crash-images go-peers interop interop-cluster chaos chaos-content fuzz bench bench-embedding install-check deploy-check picture lock clean
+.PHONY: run test test-half-1 test-half-2 test-all test-alone test-simulated test-rest test-long test-versions docs reference check lint format types imports simulate simulate-server simulate-founders simulate-content mutants model crash-images go-peers interop interop-cluster chaos chaos-content fuzz bench bench-embedding install-check deploy-check picture lock clean always
 
 run: $(VENV)/.run
 	@$(BIN)/python examples/demo $(ARGS)
@@ -63,7 +64,7 @@ test-long: $(VENV)/.dev
 	@$(BIN)/python -m pytest -n 2 --dist loadfile -m "long and not alone" $(ARGS)
 	@$(if $(ARGS),:,$(BIN)/python -m pytest -m "long and alone" $(ALONE))
 
-# The quick tests on Python 3.12 and 3.13, the unit tests at the lower bounds of pyproject.toml, and the contract
+# The quick tests on each Python from 3.11 to 3.15, the unit tests at the lower bounds of pyproject.toml, and the contract
 # with Kubo on the managed build and on old and new releases. Downloads them, and needs go.
 # ARGS=--help lists the runs.
 test-versions: $(VENV)/.dev
@@ -182,43 +183,60 @@ picture: $(VENV)/.dev
 	@PYTHONPATH=examples/demo $(BIN)/python -m tests.system.browser.picture docs/images/status-page.png
 
 # The lock files: every package with its version and hashes. Needs uv (https://docs.astral.sh/uv).
-LOCK := uv pip compile --quiet --universal --generate-hashes --no-emit-find-links --no-emit-index-url \
-  --no-annotate --custom-compile-command 'make lock' --python-version 3.11
+# The overrides leave a package out where it has a stand-in.
+LOCK := grep -v '^\./' $(STAND_INS) | uv pip compile --quiet --universal --generate-hashes --overrides - \
+  --no-emit-find-links --no-emit-index-url --no-annotate --custom-compile-command 'make lock' --python-version 3.11
 lock:
-	$(LOCK) --extra daemon --group build pyproject.toml -o requirements/run.lock
-	$(LOCK) --extra daemon --group dev pyproject.toml -o requirements/dev.lock
-	$(LOCK) --extra daemon --group test --constraint requirements/dev.lock pyproject.toml -o requirements/test.lock
+	$(LOCK) --group build pyproject.toml -o requirements/run.lock
+	$(LOCK) --group dev pyproject.toml -o requirements/dev.lock
+	$(LOCK) --group test --constraint requirements/dev.lock pyproject.toml -o requirements/test.lock
 	$(LOCK) --group bench --constraint requirements/dev.lock -o requirements/bench.lock
 
-$(VENV)/bin/python:
-	@if $(PYTHON) -c 'import sys; sys.exit(not (3, 11) <= sys.version_info[:2] <= (3, 13))' 2>/dev/null; then \
+# The environment is created again until an installation has succeeded in it, so that the next try may name
+# another Python. It is also created again if it has lost pip, as after an upgrade of the system's Python.
+IS_USABLE := $(shell test -e $(VENV)/.run && $(BIN)/python -c 'import pip' 2>/dev/null && echo yes)
+IS_RECENT := $(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null
+$(VENV)/pyvenv.cfg: $(if $(IS_USABLE),,always)
+	@rm -f $(BIN)/python $(BIN)/python3* $(VENV)/.run $(VENV)/.test $(VENV)/.dev $(VENV)/.bench
+	@if $(IS_RECENT) && $(PYTHON) -c 'import ensurepip' 2>/dev/null; then \
 	  $(PYTHON) -m venv $(VENV); \
 	elif command -v uv >/dev/null; then \
-	  echo "$(PYTHON) is not Python 3.11 to 3.13. Using uv to find or download a supported version ..."; \
-	  uv venv --quiet --seed --python '>=3.11,<3.14' $(VENV); \
+	  wanted=$$($(IS_RECENT) && echo '$(PYTHON)' || echo '>=3.11,<3.16'); \
+	  echo "$(PYTHON) is missing, is older than 3.11, or lacks ensurepip. Creating $(VENV) with uv ..."; \
+	  uv venv --quiet --seed --allow-existing --python "$$wanted" $(VENV); \
+	elif $(IS_RECENT); then \
+	  echo "$(PYTHON) cannot create a virtual environment, because it lacks ensurepip. On Debian and Ubuntu, run" \
+	    "\"sudo apt install $$($(PYTHON) -c 'import sys; print("python%d.%d-venv" % sys.version_info[:2])')\"." \
+	    "Or install uv (https://docs.astral.sh/uv). Then run make again." >&2; \
+	  exit 1; \
 	else \
-	  echo "$(PYTHON) is not Python 3.11 to 3.13. Name a supported one (make PYTHON=python3.12), or install uv" \
-	    "(https://docs.astral.sh/uv), and make downloads one." >&2; \
+	  echo "$(PYTHON) is missing, or is older than 3.11. Name another Python (make PYTHON=python3.14), or install" \
+	    "uv (https://docs.astral.sh/uv), with which make downloads one." >&2; \
 	  exit 1; \
 	fi
 
-$(VENV)/.run: requirements/run.lock pyproject.toml | $(VENV)/bin/python
-	@echo "Setting up .venv: downloading about 75 packages (90 MB) named in requirements/run.lock ..."
-	@$(PIP) --no-deps --require-hashes -r requirements/run.lock
-	@$(PIP) --no-deps --no-build-isolation -e .
+# Installs the lock file that is the rule's first prerequisite, then the stand-ins and the project.
+define install
+@echo "Setting up $(VENV): downloading the packages named in $< ..."
+@$(PIP) --no-deps --require-hashes -r $< $(1) && $(PIP) --no-deps --no-build-isolation -r $(STAND_INS) -e . || { \
+  echo "pip could not fill $(VENV), and its cause is above. After a failed download or a full disk, run make again." \
+    "If pip tried to compile a package, this system or Python has no wheel for it: see docs/install.md#platforms," \
+    "or name another Python (make clean; make PYTHON=python3.14)." >&2; \
+  exit 1; }
+endef
+INSTALL_INPUTS := pyproject.toml $(STAND_INS) $(shell find packaging/stand_ins -name '*.py' -o -name '*.toml')
+
+$(VENV)/.run: requirements/run.lock $(INSTALL_INPUTS) $(VENV)/pyvenv.cfg
+	$(call install)
 	@touch $@
 
 # Most modules of these packages are never imported, so Python compiles each at its first use.
-$(VENV)/.test: requirements/test.lock pyproject.toml | $(VENV)/bin/python
-	@echo "Setting up .venv: downloading about 85 packages named in requirements/test.lock ..."
-	@$(PIP) --no-deps --no-compile --require-hashes -r requirements/test.lock
-	@$(PIP) --no-deps --no-build-isolation -e .
+$(VENV)/.test: requirements/test.lock $(INSTALL_INPUTS) $(VENV)/pyvenv.cfg
+	$(call install,--no-compile)
 	@touch $@ $(VENV)/.run
 
-$(VENV)/.dev: requirements/dev.lock pyproject.toml | $(VENV)/bin/python
-	@echo "Setting up .venv: downloading about 150 packages named in requirements/dev.lock ..."
-	@$(PIP) --no-deps --no-compile --require-hashes -r requirements/dev.lock
-	@$(PIP) --no-deps --no-build-isolation -e .
+$(VENV)/.dev: requirements/dev.lock $(INSTALL_INPUTS) $(VENV)/pyvenv.cfg
+	$(call install,--no-compile)
 	@# libp2p pulls in trio-typing, whose outdated stubs would hide trio's own types from mypy.
 	@rm -rf $(VENV)/lib/python*/site-packages/trio-stubs
 	@touch $@ $(VENV)/.test $(VENV)/.run

@@ -2,16 +2,17 @@
 FROM python:3.11-slim AS build
 WORKDIR /source
 RUN python -m venv /opt/raft-node
-COPY requirements/run.lock requirements/
+COPY requirements/run.lock requirements/stand-ins.txt requirements/
 RUN /opt/raft-node/bin/pip install --no-cache-dir --no-deps --require-hashes -r requirements/run.lock
 COPY pyproject.toml README.md CHANGELOG.md SECURITY.md LICENSE ./
 COPY packaging/build_hook.py packaging/
+COPY packaging/stand_ins packaging/stand_ins
 COPY docs docs
 COPY keys keys
 COPY node node
 COPY pinstate pinstate
 COPY raft_over_libp2p raft_over_libp2p
-RUN /opt/raft-node/bin/pip install --no-cache-dir --no-deps --no-build-isolation .
+RUN /opt/raft-node/bin/pip install --no-cache-dir --no-deps --no-build-isolation -r requirements/stand-ins.txt .
 
 FROM python:3.11-slim
 # A volume that has a peer directly in /data is found through ~/.raft-node.

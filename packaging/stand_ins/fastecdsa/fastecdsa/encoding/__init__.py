@@ -1,0 +1,3 @@
+from types import SimpleNamespace
+
+util = SimpleNamespace(int_bytelen=None)

@@ -1,0 +1,3 @@
+"""libp2p imports this name."""
+
+SEC1Encoder = None
