@@ -1,16 +1,12 @@
-"""Starts ``raft-node``, or explains how to install the packages that it needs."""
+"""Starts ``raft-node``."""
 
 from __future__ import annotations
 
 import gc
 import os
 import signal
-import sys
-from importlib.util import find_spec
 from typing import Final, NoReturn
 
-_DAEMON_MODULES: Final = ("click", "rich")
-"""The modules of the extra ``daemon``."""
 _GC_THRESHOLD: Final = 100_000
 """The number of new objects that triggers a garbage collection.
 The imports of a short command create fewer objects, and no garbage."""
@@ -21,14 +17,6 @@ def main() -> NoReturn:
     gc.set_threshold(_GC_THRESHOLD)
     if os.getpid() == 1:
         _end_at_sigterm()
-    if missing := [name for name in _DAEMON_MODULES if find_spec(name) is None]:
-        from node.manual_pages import page_path
-
-        # No pip command: the project is on no package index, and pip would build fastecdsa.
-        sys.exit(
-            f"error: raft-node needs {', '.join(missing)}. Install the project again with its extra, "
-            f"as '.[daemon]' in a clone ({page_path('docs/install.md')})"
-        )
     from node.cli.main import main as run
 
     try:

@@ -218,19 +218,11 @@ def test_raft_over_libp2p_can_be_imported_beside_a_foreign_module_named_keys(
     subprocess.run([sys.executable, "-c", program], cwd=tmp_path, env=environment, check=True)
 
 
-WITHOUT_EXTRA = "import sys; sys.modules.update(dict.fromkeys(['click', 'rich']))\n"
+WITHOUT_CLI = "import sys; sys.modules.update(dict.fromkeys(['click', 'rich']))\n"
 
 
-def test_libraries_need_no_package_of_the_extra_daemon() -> None:
+def test_libraries_import_no_package_of_the_command_line() -> None:
     imports = "".join(f"from {package} import *\n" for package in PUBLIC)
-    program = f"{WITHOUT_EXTRA}{imports}import raft_over_libp2p.raft.serving"
+    program = f"{WITHOUT_CLI}{imports}import raft_over_libp2p.raft.serving"
 
     subprocess.run([sys.executable, "-c", program], check=True)
-
-
-def test_command_without_the_extra_daemon_says_how_to_install_it() -> None:
-    program = f"{WITHOUT_EXTRA}from node.__main__ import main; main()"
-
-    ran = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
-
-    assert ran.stderr.endswith(f"as '.[daemon]' in a clone ({PROJECT}/docs/install.md)\n")
