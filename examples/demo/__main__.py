@@ -4,7 +4,7 @@ The demo starts three peers, each with a managed Kubo, and uploads a folder. It 
 writes without it, and restarts it. It then damages a block on a disk, has the cluster heal the block,
 and reads the folder back. All daemons listen on loopback, and contact only each other.
 
-If the PATH has no recent `ipfs`, the demo installs Kubo from conda-forge into the project's folder
+If the PATH has no recent `ipfs`, the demo downloads Kubo into the project's folder
 `.cache`. If that fails, the cluster stores no content, and agrees on CIDs only.
 
 Exit code: 0 if the pinsets are equal and the folder came back byte for byte, else 1.

@@ -2,29 +2,46 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import pwd
 from pathlib import Path
+from typing import Final
+
+_HIDDEN_BY_SYSTEMD: Final = ("/home", "/root", "/run/user")
 
 
 def explain(error: OSError) -> str:
-    """Return a message for ``error``. If a right is missing, the message names the owner and the remedy."""
+    """Return a message for ``error``. If a right is missing, the message names the remedy."""
     if not isinstance(error.filename, str | Path):
         return str(error)
     path = Path(error.filename)
+    # A link may lead to another disk, and the remedy applies there.
+    target = Path(os.path.realpath(path))
+    if error.errno == errno.EROFS:
+        return (
+            f"cannot write to {target}: {error.strerror}. Under systemd, add its folder to "
+            "ReadWritePaths= of the unit. Otherwise, check the disk and how it is mounted."
+        )
     if isinstance(error, PermissionError):
         # The last path that can be inspected is the one that denies the access.
-        for each in (path, *path.parents):
+        for each in (target, *target.parents):
             try:
                 status = each.stat()
             except OSError:
                 continue
-            return (
-                f"cannot use {path}: {error.strerror}. {each} belongs to user "
-                f"{user_name(status.st_uid)} (mode {status.st_mode & 0o777:04o}), and this is user "
-                f"{user_name(os.geteuid())}. Run as the owner, or correct the owner or the mode."
-            )
+            return f"cannot use {path}: {error.strerror}. {_describe_denial(each, status)}"
     return f"cannot use {path}: {error.strerror}"
+
+
+def _describe_denial(path: Path, status: os.stat_result) -> str:
+    mode = status.st_mode & 0o777
+    if mode == 0 and str(path) in _HIDDEN_BY_SYSTEMD:
+        return f"The systemd unit hides {path} (ProtectHome=). Use a folder outside of it."
+    return (
+        f"{path} belongs to user {user_name(status.st_uid)} (mode {mode:04o}), and this is user "
+        f"{user_name(os.geteuid())}. Run as the owner, or correct the owner or the mode."
+    )
 
 
 def user_name(user_id: int) -> str:

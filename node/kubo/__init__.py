@@ -11,7 +11,8 @@ Its files are in the folder ``kubo`` of the peer. Invariants:
 7. Only a configuration that is missing, empty, zeroed or cut off is made anew. The damaged file is kept, and
    blocks and pins stay. ``storage_limit`` chooses the limit.
 
-``program`` finds or installs Kubo, and ``repository`` prepares its files. ``process`` runs it once, below
-the script ``guard``. ``supervisor`` restarts it, and ``reserve`` keeps disk space for that.
+``program`` finds Kubo, or installs one of the ``builds`` with the script ``downloader``. ``repository``
+prepares its files. ``process`` runs it once, below the script ``guard``. ``supervisor`` restarts it,
+and ``reserve`` keeps disk space for that.
 ``health`` tells the supervisor what the peer's commands have shown.
 """

@@ -1,68 +1,36 @@
-"""Finds the program ``ipfs``, or installs it from conda-forge.
-
-A download is run or installed only if its SHA-256 is in ``BUILDS``. The channel's index is not trusted.
-"""
+"""Finds the program ``ipfs``, or installs it. These functions block."""
 
 from __future__ import annotations
 
+import errno
 import fcntl
-import hashlib
 import os
 import platform
 import re
 import shutil
-import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
+from node.config.folder_access import explain
 from node.errors import NodeError
+from node.kubo.builds import BUILDS, INSTALL_S, Archive, DownloadFailed, Package
 from node.kubo.commands import POLL_S, attempts, kubo_environment, publish, run_command
 
-
-class Build(NamedTuple):
-    """A package of Kubo on conda-forge."""
-
-    name: str
-    package_sha256: str
-    program_sha256: str
-    """Of the package's file ``bin/ipfs``."""
-
-
-VERSION: Final = "0.40.1"
-"""The release that a peer installs."""
-BUILDS: Final = {
-    "Linux x86_64": Build(
-        "hfc2019e_0",
-        "ca5111872d9d685248abaab677b868004290026e73861ce2e4916f8d8af20312",
-        "1601266f4374aed82578c8c4c986959f5b4f742fcc0a6155476c94e18c56d926",
-    ),
-}
-"""By the output of ``uname -sm``. Each must pass ``make test-versions ARGS=kubo-managed`` on its platform."""
-INSTALL_S: Final = 1800.0
-"""The time limit of an installation. It allows a download of 100 MB at 0.5 Mbit/s."""
 _OLDEST: Final = (0, 39)
 """The first release that can remove a damaged block."""
 _OWN_KUBO: Final = (
     "put Kubo 0.39 or later on the PATH (https://docs.ipfs.tech/install/command-line/)"
 )
-
-
-class _NoInstaller(OSError):
-    """The package py-rattler is missing."""
+_INSTALL_MB: Final = 300
+"""The room for a download and the program that is unpacked from it."""
 
 
 def find_program(folder: Path) -> Path | None:
     """Return a recent ``ipfs`` from the PATH, else the one that was installed into ``folder``."""
-    on_path = shutil.which("ipfs")
-    programs = [*([Path(on_path).absolute()] if on_path else []), folder / "ipfs"]
-    for program in programs:
-        with suppress(OSError):
-            if _release(program) >= _OLDEST:
-                return program
-    return None
+    return next((program for program in _candidates(folder) if not _why_unusable(program)), None)
 
 
 def install_program(folder: Path, tell: Callable[[str], None]) -> Path:
@@ -72,44 +40,33 @@ def install_program(folder: Path, tell: Callable[[str], None]) -> Path:
         NodeError: nothing was installed. The message names the remedy.
 
     """
+    # A user who has a Kubo must learn why it is not used, above all if the download fails too.
+    unusable = "".join(
+        f"{program} {why}; " for program in _candidates(folder) if (why := _why_unusable(program))
+    )
     system = f"{platform.system()} {platform.machine()}"
     if (build := BUILDS.get(system)) is None:
-        raise NodeError(f"there is no tested download of Kubo for {system}; {_OWN_KUBO}")
-    tell(f"no recent `ipfs` is on the PATH; installing Kubo {VERSION} from conda-forge in {folder}")
-    packages = folder / ".download"
-    try:
-        download([f"kubo=={VERSION}[build={build.name},sha256={build.package_sha256}]"], packages)
-        if not _has_sha256(packages / "bin/ipfs", build.program_sha256):
-            raise NodeError(
-                f"the downloaded Kubo {VERSION} has the wrong SHA-256, so it was not run or installed. "
-                f"Check your proxy or mirror, or {_OWN_KUBO}"
-            )
-        _release(packages / "bin/ipfs")  # The disk may be mounted with noexec.
-        publish(packages / "bin/ipfs", folder / "ipfs")  # Kubo needs no other file.
-    except OSError as error:
-        remedy = "Check the network, any proxy or mirror, and the disk,"
-        if isinstance(error, _NoInstaller):
-            remedy = "Install the Python package py-rattler"
-        raise NodeError(
-            f"cannot install Kubo from conda-forge. {remedy} and try again, or {_OWN_KUBO}. "
-            f"The cause: {error}"
-        ) from error
-    finally:
-        shutil.rmtree(packages, ignore_errors=True)
-    return folder / "ipfs"
-
-
-def download(specs: Sequence[str], folder: Path) -> None:
-    """Replace ``folder`` with the packages ``specs`` of conda-forge. Raises ``OSError``."""
-    shutil.rmtree(folder, ignore_errors=True)
-    folder.mkdir()
-    script = Path(__file__).with_name("conda_forge.py")
-    code, output = run_command(
-        [sys.executable, "-P", script, str(os.getpid()), folder, *specs], timeout_s=INSTALL_S
+        raise NodeError(f"{unusable}there is no download of Kubo for {system}; {_OWN_KUBO}")
+    tell(
+        f"{unusable or 'no `ipfs` is on the PATH; '}"
+        f"installing Kubo {build.version} from {build.source} in {folder}"
     )
-    if code:
-        kind = _NoInstaller if "No module named 'rattler'" in output else OSError
-        raise kind(" ".join(output.split()) or f"the installer has ended with code {code}")
+    download = folder / ".download"
+    try:
+        shutil.rmtree(download, ignore_errors=True)
+        download.mkdir()
+        program = build.fetch(download)
+        if why := _why_unusable(program):
+            raise NodeError(
+                f"{unusable}the downloaded Kubo {why}. Correct that, or put a Kubo 0.39 or later that "
+                "runs here on the PATH, such as the one from this system's own packages"
+            )
+        publish(program, folder / "ipfs")  # Kubo needs no other file.
+    except OSError as error:
+        raise NodeError(unusable + _describe_failure(error, build, folder)) from error
+    finally:
+        shutil.rmtree(download, ignore_errors=True)
+    return folder / "ipfs"
 
 
 @contextmanager
@@ -130,17 +87,50 @@ def locked(folder: Path) -> Iterator[None]:
         os.close(descriptor)
 
 
-def _has_sha256(path: Path, sha256: str) -> bool:
-    if path.is_symlink() or not path.is_file():  # A link would lose its target after the download.
-        return False
-    with path.open("rb") as file:
-        return hashlib.file_digest(file, "sha256").hexdigest() == sha256
+def _describe_failure(error: OSError, build: Package | Archive, folder: Path) -> str:
+    if isinstance(error, DownloadFailed):
+        return (
+            f"cannot download Kubo from {build.source}. Check the network and any proxy (HTTPS_PROXY) "
+            f"and try again, or {_OWN_KUBO}. The cause: {error}"
+        )
+    if error.errno in {errno.ENOSPC, errno.EDQUOT}:
+        return (
+            f"cannot install Kubo in {folder}: {error.strerror}. Make room for {_INSTALL_MB} MB there "
+            f"and try again, or {_OWN_KUBO}"
+        )
+    return f"cannot install Kubo: {explain(error).rstrip('.')}. Correct that, or {_OWN_KUBO}"
 
 
-def _release(program: Path) -> tuple[int, int]:
+def _candidates(folder: Path) -> list[Path]:
+    on_path = shutil.which("ipfs")
+    programs = [*([Path(on_path).absolute()] if on_path else []), folder / "ipfs"]
+    return [program for program in programs if os.path.exists(program)]  # noqa: PTH110 - never raises
+
+
+def _why_unusable(program: Path) -> str:
+    """Return the end of a sentence about ``program``, or "" if it is a recent Kubo that runs."""
     # Even this command reads a repository's configuration, and fails if that is damaged.
     environment = kubo_environment(Path("/nonexistent"))
-    _, output = run_command([program, "version"], environment=environment)
-    if found := re.search(r"ipfs version (\d{1,9})\.(\d{1,9})", output):
-        return int(found[1]), int(found[2])
-    raise OSError(f"{program} does not tell its version")
+    try:
+        code, output = run_command([program, "version"], environment=environment)
+    except FileNotFoundError:  # The program exists, so the missing file is its loader.
+        return (
+            "cannot run on this system, which lacks the program's loader (on Alpine, that of glibc)"
+        )
+    except OSError as error:
+        if _is_on_noexec_disk(program):
+            return "cannot run, because its disk is mounted with noexec"
+        return f"cannot run: {error.strerror or error}"
+    if not (found := re.search(r"ipfs version (\d{1,9})\.(\d{1,9})", output)):
+        said = " ".join(output.split())[:200] or f"it has ended with code {code}"
+        return f"does not tell its version: {said}"
+    is_recent = (int(found[1]), int(found[2])) >= _OLDEST
+    return "" if is_recent else f"is Kubo {found[1]}.{found[2]}, which is too old"
+
+
+def _is_on_noexec_disk(program: Path) -> bool:
+    with suppress(OSError):
+        return bool(
+            os.statvfs(program).f_flag & getattr(os, "ST_NOEXEC", 0)
+        )  # macOS lacks the flag.
+    return False

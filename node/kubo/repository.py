@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from keys.private_file import replace_private_file
 from node.config.folder import read_limited
-from node.config.folder_access import user_name
+from node.config.folder_access import explain, user_name
 from node.config.settings import KuboConfig
 from node.errors import FolderError
 from node.kubo.commands import POLL_S, attempts, kubo_environment, publish, run_command
@@ -49,8 +49,8 @@ def set_up(config: KuboConfig, tell: Callable[[str], None]) -> Path:
     check_socket(config)
     folder = config.folder.kubo
     try:
-        if folder.is_symlink() and not folder.exists():
-            raise FolderError(f"{folder} is a link to a missing folder; is its disk mounted?")
+        if folder.is_symlink():
+            _check_link(folder)
         folder.mkdir(mode=0o700, exist_ok=True)
         folder.chmod(0o700)  # Kubernetes gives a group access at each start of a pod.
         with locked(folder):
@@ -68,11 +68,20 @@ def set_up(config: KuboConfig, tell: Callable[[str], None]) -> Path:
                         page_path("docs/guide/storage.md"),
                     )
     except OSError as error:
-        raise FolderError(f"cannot set up Kubo in {folder}: {error}") from error
+        raise FolderError(f"cannot set up Kubo in {folder}: {explain(error)}") from error
     finally:
         with suppress(OSError):
             folder.rmdir()  # This fails unless the folder is empty.
     return program
+
+
+def _check_link(folder: Path) -> None:
+    try:
+        folder.stat()
+    except FileNotFoundError as error:
+        raise FolderError(
+            f"{folder} is a link to the missing folder {folder.readlink()}; is its disk mounted?"
+        ) from error
 
 
 def check_user(config: KuboConfig) -> None:
@@ -107,7 +116,7 @@ def renew_config(program: Path, config: KuboConfig) -> str:
             state = f"damaged, and is kept as {kept.name}"
         publish(staged, path)
     except OSError as error:
-        raise FolderError(f"cannot read or renew {path}: {error}") from error
+        raise FolderError(f"cannot read or renew {path}: {explain(error)}") from error
     return f"{path} was {state}. The peer made a new one; repeat any changes that you made to it"
 
 
@@ -144,7 +153,7 @@ def prepare_start(config: KuboConfig) -> None:
         if not config.is_private:
             key.unlink(missing_ok=True)
     except OSError as error:
-        raise FolderError(f"cannot prepare Kubo's repository: {error}") from error
+        raise FolderError(f"cannot prepare Kubo's repository: {explain(error)}") from error
 
 
 def maintain(config: KuboConfig, released_bytes: int) -> None:

@@ -1,6 +1,9 @@
 """Keeps the programs that the checks install from conda-forge, such as Kubernetes and other Pythons."""
 
-from node.kubo.program import download, locked
+import shutil
+
+from node.kubo.builds import install_packages
+from node.kubo.program import locked
 from tests.support.paths import PROJECT
 
 CACHE = PROJECT / ".cache" / "conda-forge"
@@ -17,6 +20,8 @@ def install(specs, folder):
     with locked(folder.parent):
         if not (marker.exists() and marker.read_text() == wanted):
             marker.unlink(missing_ok=True)
-            download(specs, folder)
+            shutil.rmtree(folder, ignore_errors=True)
+            folder.mkdir()
+            install_packages(specs, folder)
             marker.write_text(wanted)
     return folder / "bin"

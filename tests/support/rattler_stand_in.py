@@ -8,14 +8,14 @@ import shutil
 from pathlib import Path
 from typing import Final
 
-from node.kubo.program import Build
+from node.kubo.builds import Package
 from tests.support.kubo.stand_in import script
 from tests.support.paths import PROJECT
 
 DEMO: Final = PROJECT / "examples" / "demo"
 BUILDS: Final = {
-    f"{platform.system()} {platform.machine()}": Build(
-        "stand_in_0", "ab" * 32, hashlib.sha256(script().encode()).hexdigest()
+    f"{platform.system()} {platform.machine()}": Package(
+        "0.40.1", "stand_in_0", "ab" * 32, hashlib.sha256(script().encode()).hexdigest()
     )
 }
 """In place of ``node.kubo.program.BUILDS``, this makes a peer accept the stand-in's package."""

@@ -6,10 +6,12 @@ import sys
 import time
 import uuid
 from pathlib import Path
+from textwrap import dedent
 
 import pytest
 
 from node.daemon.late_addresses import WAIT_S
+from tests.support.paths import PROJECT
 from tests.support.processes.go_build import build_ipfs
 from tests.system.deploy.sandbox import Sandbox
 from tests.system.deploy.systemd_machine import SERVICE_JSON, Machine, wait_until
@@ -264,3 +266,37 @@ def test_unit_runs_a_managed_kubo_through_kills_and_a_reboot(machine):
 
     machine.run("systemctl stop raft-node")
     assert ("success", []) == (machine.unit("Result"), kubos())
+
+
+def test_kubo_on_another_disk_names_the_setting_that_the_manual_gives(machine):
+    def move_kubo(target):
+        machine.run(
+            f'systemctl stop raft-node; mkdir -p {Path(target).parent}; mv "$(realpath {folder}/kubo)" '
+            f"{target}; ln -sfn {target} {folder}/kubo; systemctl start raft-node"
+        )
+
+    def wait_for_status(text):
+        wait_until(lambda: text in machine.run("raft-node status", check=False).stdout, text)
+
+    folder, override = "/var/lib/raft-node/moving", f"{UNIT}.d/override.conf"
+    machine.run(f"sudo -u raft-node raft-node init --ipfs managed -c {folder}")
+    machine.write(UNIT, machine.file(UNIT).read_text().replace("/var/lib/raft-node/peer", folder))
+    machine.run(f"mkdir -p {UNIT}.d; systemctl daemon-reload; systemctl restart raft-node")
+    machine.wait_until_ready()
+    cid = machine.run("echo moved | raft-node add -Q --wait -").stdout.strip()
+
+    move_kubo("/home/disk/kubo")
+    wait_for_status("ProtectHome=")
+    move_kubo("/mnt/disk/kubo")
+    wait_for_status("ReadWritePaths=")
+    manual = (PROJECT / "docs/guide/deploy.md").read_text()
+    machine.write(override, dedent(re.search(r"(?s)```ini\n(.*?) *```", manual)[1]))
+    try:
+        machine.run("systemctl daemon-reload; systemctl restart raft-node")
+        machine.wait_until_ready()
+        assert "moved\n" == machine.run(f"raft-node cat {cid}").stdout
+
+        machine.run("systemctl stop raft-node; mv /mnt/disk /mnt/away; systemctl start raft-node")
+        wait_for_status("is its disk mounted?")
+    finally:
+        machine.file(override).unlink()

@@ -1,10 +1,12 @@
 """Kubo is taken from the PATH or installed, with a stand-in for py-rattler."""
 
+import hashlib
 import os
 import signal
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 
 import pytest
 import trio
@@ -13,6 +15,7 @@ from node import ClusterPeer
 from node.errors import NodeError
 from node.kubo.repository import set_up
 from tests.support.kubo.stand_in import config_of, is_running, write_ipfs
+from tests.support.rattler_stand_in import BUILDS
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -83,7 +86,7 @@ def test_platform_without_a_tested_build_needs_its_own_kubo(tmp_path, tools, mon
     monkeypatch.setattr("platform.machine", lambda: "vax")
     config = config_of(tmp_path / "peer")
 
-    with pytest.raises(NodeError, match=r"no tested download of Kubo for \w+ vax; put Kubo"):
+    with pytest.raises(NodeError, match=r"no download of Kubo for \w+ vax; put Kubo"):
         set_up(config, pytest.fail)
     assert [] == calls(tools) == names(tmp_path / "peer")
     assert write_ipfs(tools) == set_up(config, pytest.fail)
@@ -96,11 +99,55 @@ def test_kubo_that_an_earlier_release_installed_stays_in_use(tmp_path, tools, mo
     assert write_ipfs(config.folder.kubo) == set_up(config, pytest.fail)
 
 
-def test_missing_installer_is_named(tmp_path, tools):
-    (tools / "rattler.py").write_text("raise ModuleNotFoundError(\"No module named 'rattler'\")")
+@pytest.mark.parametrize(
+    ("failure", "named"),
+    [
+        ("ModuleNotFoundError(\"No module named 'rattler'\")", "No module named 'rattler'"),
+        ("Exception('failed to link: No space left on device (os error 28)')", "Make room for"),
+        ("OSError(28, 'No space left on device')", "Make room for"),
+    ],
+)
+def test_local_failure_of_a_download_is_not_blamed_on_the_network(tmp_path, tools, failure, named):
+    (tools / "rattler.py").write_text(f"raise {failure}")
 
-    with pytest.raises(NodeError, match="Install the Python package py-rattler"):
+    with pytest.raises(NodeError, match=named) as raised:
         set_up(config_of(tmp_path / "peer"), str)
+    assert "Check the network" not in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("text", "named"),
+    [
+        # A missing interpreter and a missing loader of glibc give the same error.
+        ("#!/nonexistent/loader\n", "cannot run on this system, which lacks the program's loader"),
+        ("a program for another processor", "cannot run: Exec format error"),
+        ("#!/bin/sh\necho GLIBC_2.34 not found >&2; exit 1", "GLIBC_2.34 not found"),
+    ],
+)
+def test_download_that_cannot_run_names_the_cause(tmp_path, tools, monkeypatch, text, named):
+    (tools / "package").write_text(text)
+    [(system, package)] = BUILDS.items()
+    package = replace(package, program_sha256=hashlib.sha256(text.encode()).hexdigest())
+    monkeypatch.setattr("node.kubo.program.BUILDS", {system: package})
+
+    with pytest.raises(NodeError, match=f"^the downloaded Kubo .*{named}.*own packages"):
+        set_up(config_of(tmp_path / "peer"), str)
+    assert [] == names(tmp_path / "peer")
+
+
+def test_failed_download_tells_why_the_present_programs_are_not_used(tmp_path, tools):
+    config = config_of(tmp_path / "peer")
+    old, installed = write_ipfs(tools, version="0.38.2"), write_ipfs(config.folder.kubo)
+    installed.chmod(0o644)
+    (tools / "fail").touch()
+
+    with pytest.raises(NodeError) as raised:
+        set_up(config, str)
+    assert str(raised.value).startswith(
+        f"{old} is Kubo 0.38, which is too old; {installed} cannot run: Permission denied; "
+        "cannot download Kubo from conda-forge. Check the network"
+    )
+    assert installed.exists()
 
 
 def test_killed_init_ends_its_download_and_can_be_repeated(tmp_path, tools):
@@ -121,7 +168,7 @@ def test_killed_init_ends_its_download_and_can_be_repeated(tmp_path, tools):
 
 def test_download_that_hangs_ends_at_its_time_limit(tmp_path, tools, monkeypatch):
     (tools / "hold").touch()
-    monkeypatch.setattr("node.kubo.program.INSTALL_S", 1)
+    monkeypatch.setattr("node.kubo.builds.INSTALL_S", 1)
 
     with pytest.raises(NodeError, match="within 1 s"):
         set_up(config_of(tmp_path / "peer"), str)

@@ -1,0 +1,79 @@
+"""A script that downloads packages of conda-forge, or one file::
+
+    downloader.py PARENT_PID packages FOLDER SPEC...
+    downloader.py PARENT_PID file PATH URL
+
+It is a process of its own, so that its caller can end it at once, and keeps none of the solver's memory.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import sys
+import threading
+import time
+from pathlib import Path
+from typing import Final
+
+_MAX_FILE_BYTES: Final = 200_000_000
+"""Without a limit, a wrong server could fill the disk before the file's hash is checked."""
+_SILENCE_S: Final = 60.0
+
+
+async def _install_packages(folder: Path, specs: list[str]) -> None:
+    import rattler
+
+    downloads = folder / ".downloads"
+    records = await rattler.solve(
+        ["conda-forge"],
+        specs,
+        gateway=rattler.Gateway(cache_dir=downloads / "index"),
+        virtual_packages=rattler.VirtualPackage.detect(),
+    )
+    # A link script would run before the caller has checked the download.
+    await rattler.install(
+        records,
+        folder,
+        cache_dir=downloads / "packages",
+        execute_link_scripts=False,
+        show_progress=False,
+    )
+    shutil.rmtree(downloads)
+
+
+def _save_file(path: Path, url: str) -> None:
+    import httpx
+
+    # A proxy's certificate is usually among the system's, and some Pythons on macOS find none of those.
+    certificates = httpx.create_ssl_context()
+    certificates.load_default_certs()
+    with (
+        httpx.Client(verify=certificates, follow_redirects=True, timeout=_SILENCE_S) as client,
+        client.stream("GET", url, headers={"Accept-Encoding": "identity"}) as answer,
+        path.open("wb") as file,
+    ):
+        if not answer.is_success:
+            raise OSError(f"{url} answers {answer.status_code} {answer.reason_phrase}")
+        for piece in answer.iter_raw():
+            if file.tell() + len(piece) > _MAX_FILE_BYTES:
+                raise OSError(f"{url} has more than {_MAX_FILE_BYTES} bytes")
+            file.write(piece)
+
+
+def _exit_with(parent: int) -> None:
+    while os.getppid() == parent:
+        time.sleep(0.1)
+    os._exit(1)
+
+
+if __name__ == "__main__":
+    # The caller shows the output as the cause of a failure.
+    sys.excepthook = lambda kind, error, _: sys.stderr.write(f"{kind.__name__}: {error}")
+    parent_pid, kind, target, *sources = sys.argv[1:]
+    threading.Thread(target=_exit_with, args=[int(parent_pid)], daemon=True).start()
+    if kind == "packages":
+        asyncio.run(_install_packages(Path(target), sources))
+    else:
+        _save_file(Path(target), *sources)
