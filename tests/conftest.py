@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.entropy import deterministic_PRNG
 
 from raft_over_libp2p import limits
 from tests.simulation.model.tlc import is_java_here
@@ -33,6 +34,10 @@ def pytest_collection() -> Iterator[None]:
 
     They take 400 MB, and repeated scans of them double the processor time of many tests.
     """
+    # Hypothesis creates its generator at the first use, and warns unless the collector sees an object
+    # that refers to it. Since Python 3.14, that object would be frozen by then.
+    with deterministic_PRNG():
+        pass
     gc.disable()
     try:
         return (yield)
