@@ -116,7 +116,9 @@ class Identity:
     @staticmethod
     def load_or_create(path: str | os.PathLike[str]) -> Identity:
         """Read an identity file, and create it first if it is missing. See :meth:`load`."""
-        if not Path(path).exists():
+        try:
+            Path(path).stat()  # Since Python 3.14, Path.exists returns False after any error.
+        except FileNotFoundError:
             Path(path).parent.mkdir(parents=True, exist_ok=True)
             Identity.generate().save(path)
         identity = Identity.load(path)

@@ -30,6 +30,7 @@ from typing import Final
 from node.api.content_request import FILE, FOLDER, ContentHead, name_text
 from node.api.content_tar import TarEntry, TarReader
 from node.api.errors import InvalidRequest, NotDone, OutcomeUnknown
+from node.config.file_status import exists, is_dir, is_file, is_symlink
 from node.errors import ExitCode
 from raft_over_libp2p.storage.filesystem import sync_fully
 
@@ -66,9 +67,9 @@ class Target:
         with self._step():
             path = self.path.absolute()
             self._final = path.resolve() if path.name == ".." else path
-            if not self._final.parent.is_dir():
+            if not is_dir(self._final.parent):
                 raise InvalidRequest(f"cannot write {self.path}: its folder does not exist")
-            if self._is_car and self._final.is_symlink():
+            if self._is_car and is_symlink(self._final):
                 raise NotDone(
                     f"{self.path} is a link. Give the file that it leads to, or a new name"
                 )
@@ -176,14 +177,14 @@ class Target:
             return False
         if not self._force:
             raise self._exists()
-        if path.is_dir() and path.is_symlink():
+        if is_dir(path) and is_symlink(path):
             raise NotDone(f"{self.path} is a link to a folder. Give that folder as the target")
-        if path.is_dir() and not self._is_folder:
+        if is_dir(path) and not self._is_folder:
             raise _folder_in_the_way(self.path)
         # /dev/stdout is a link, which may lead to a regular file.
-        if path.parent == Path("/dev") or (path.exists() and not (path.is_file() or path.is_dir())):
+        if path.parent == Path("/dev") or (exists(path) and not (is_file(path) or is_dir(path))):
             raise NotDone(f"{self.path} is neither a file nor a folder, and is not replaced")
-        return path.is_dir()
+        return is_dir(path)
 
     def _check_merge(self, new: int, old: int, shown: Path) -> None:
         if os.fstat(old).st_dev != os.fstat(new).st_dev:

@@ -15,6 +15,7 @@ from urllib.parse import quote_plus
 from node import limits
 from node.api.errors import InvalidRequest, NotDone
 from node.api.upload_stream import AsyncStream, BlockingStream, stream_of
+from node.config.file_status import is_dir, is_file, is_symlink
 
 EXPECTED_LENGTH: Final = "X-Expected-Entity-Length"
 """Tells about how large a chunked upload is, so that a managed Kubo can collect its garbage beforehand."""
@@ -90,14 +91,14 @@ def parts_of_path(path: Path, *, has_hidden: bool) -> list[Part]:
 def _walk(path: Path, name: str, *, has_hidden: bool) -> Iterator[Part]:
     children, hidden = list[Path](), list[Path]()
     try:
-        if path.is_symlink():
+        if is_symlink(path):
             yield Part(name, "application/symlink", os.fsencode(path.readlink()))
-        elif path.is_dir():
+        elif is_dir(path):
             for child in sorted(path.iterdir()):
                 (children if has_hidden or not child.name.startswith(".") else hidden).append(child)
             left_out = tuple(child.name for child in hidden)
             yield Part(name, "application/x-directory", b"", left_out=left_out)
-        elif path.is_file():
+        elif is_file(path):
             yield Part(name, _FILE, path, path.stat().st_size)
         else:
             raise InvalidRequest(

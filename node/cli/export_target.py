@@ -22,6 +22,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, nullco
 from pathlib import Path
 from typing import IO, BinaryIO, Final
 
+from node.config.file_status import is_symlink
 from node.errors import NodeError
 
 _READER_POLL_S: Final = 0.05
@@ -94,7 +95,7 @@ def _open(name: str, reader_wait_s: float) -> AbstractContextManager[Path | Bina
     if stat.S_ISDIR(mode) or name.endswith("/"):
         raise OSError(errno.EISDIR, "it names a folder; add the name of a file")
     while not (path.name.isdecimal() and path.parent.resolve() == Path("/dev/fd").resolve()):
-        if not path.is_symlink():
+        if not is_symlink(path):
             return nullcontext(path) if stat.S_ISREG(mode) else _open_special(path, reader_wait_s)
         path = path.parent / path.readlink()
     # The path names a descriptor, as /dev/stdout does. A file to which the shell appends keeps its content.

@@ -12,6 +12,7 @@ import click
 from node.cli.console import print_fields, print_json, warn
 from node.cli.folder_owner import owned
 from node.cli.options import Options, folder_options, split_commas
+from node.config.file_status import exists
 from node.escaping import escape_controls
 from node.manual_pages import page_path
 
@@ -171,7 +172,7 @@ def init_command(
     if non_voter and not (split_commas(join) or has_founders):
         raise click.UsageError("--non-voter needs --join or --founders")
     folder = options.folder()
-    keeps_secret = force and folder.service_json.exists()
+    keeps_secret = force and exists(folder.service_json)
     owned(folder, only_warns=not keeps_secret)
     needs_secret = bool(join or wait or has_founders or (peers and keeps_secret))
     peer = NewPeer(
@@ -195,7 +196,7 @@ def init_command(
     check_unused(folder, peer)  # Do not ask for a secret that cannot be used.
     secret = _read_secret(is_asked=custom_secret, is_needed=needs_secret, can_keep=keeps_secret)
     peer = replace(peer, secret_hex=secret)
-    was_member = folder.member_file.exists()
+    was_member = exists(folder.member_file)
     made = create_folder(
         folder, peer, tell=lambda text: click.echo(escape_controls(text), err=True)
     )

@@ -10,6 +10,7 @@ from node.cli.console import print_fields, print_json, warn
 from node.cli.folder_owner import owned
 from node.cli.from_crdt import from_crdt_command
 from node.cli.options import Options, folder_options
+from node.config.file_status import is_dir
 
 if TYPE_CHECKING:
     from node.migration.steps import Direction, Migration
@@ -80,7 +81,7 @@ def _migrate(
 
     fs = ReadOnlyFileSystem() if dry_run else RealFileSystem()
     folder = owned(Folder(Path(os.path.realpath(Folder.find(source).path))), only_reads=dry_run)
-    if not folder.path.is_dir():
+    if not is_dir(folder.path):
         raise FolderError(f"{folder.path} is not a folder. Nothing was changed.")
     base = str(folder.path)
     target = os.path.realpath(Path(new).expanduser()) if new else None

@@ -12,6 +12,7 @@ import click
 
 from node.cli.pipes import guard_pipes
 from node.cli.startup import import_blocking_httpcore
+from node.config.file_status import exists
 
 if TYPE_CHECKING:
     from ssl import SSLContext
@@ -81,7 +82,7 @@ class Options:
 
         credentials, trust = _credentials(self.basic_auth), None
         hosts = self.host or "127.0.0.1"
-        if self.host is None and self.folder().service_json.exists():
+        if self.host is None and exists(self.folder().service_json):
             api = self._own_api()
             hosts, trust = api.listen_multiaddrs[0], _trust(api)
             for anywhere, here in (("/ip4/0.0.0.0/", "/ip4/127.0.0.1/"), ("/ip6/::/", "/ip6/::1/")):

@@ -14,6 +14,7 @@ from typing import Final
 from keys.errors import InvalidIdentity
 from keys.identity import Identity
 from node import limits
+from node.config.file_status import exists, is_file
 from node.config.folder_access import explain
 from node.config.identity_variables import identity_of_environment
 from node.config.service_json import ServiceJSON
@@ -166,7 +167,7 @@ class Folder:
         """Raise FolderError unless ``raft-node init`` was run here."""
         self.check_no_migration()
         for file in (self.service_json, self.identity_json):
-            if not file.is_file():
+            if not is_file(file):
                 raise FolderError(
                     f"{file} does not exist. Run `{self.command('init --ipfs managed')}` first, or use "
                     f"-c or RAFT_NODE_PATH for the folder of an existing peer.{_advice_on_go_folder(self)}"
@@ -178,7 +179,7 @@ class Folder:
         If both programs ran, one server could vote twice in a term.
         """
         # In this program's data folders, raft.db is a directory, which keeps Go from starting.
-        if (data_folder / "raft.db").is_file():
+        if is_file(data_folder / "raft.db"):
             raise FolderError(
                 f"{data_folder / 'raft.db'} is the Raft log of a Go peer (ipfs-cluster-service). "
                 "Convert the folder with `raft-node migrate from-go`, or use an empty one."
@@ -209,14 +210,14 @@ class Folder:
             "CLUSTER_RAFT_DATAFOLDER if that is set. If Go has run with this folder, then run "
             "`raft-node migrate from-go`."
         )
-        if is_found or (peerstore.is_file() and peerstore.stat().st_size):
+        if is_found or (is_file(peerstore) and peerstore.stat().st_size):
             raise FolderError(f"{problem} Nothing was changed.")
         logger.warning("%s", problem)
 
     def _is_made_for_this_program(self) -> bool:
         # Every `raft-node init` writes this key, and Go's init does not.
         own = ServiceJSON.read(self.service_json).table(("consensus", "raft_node"))
-        return "bootstrap" in own or self.member_file.exists()
+        return "bootstrap" in own or exists(self.member_file)
 
 
 def _folder_at(path: str | Path) -> Folder:

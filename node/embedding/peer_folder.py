@@ -18,6 +18,7 @@ from urllib.parse import urlsplit
 from keys.cluster_secret import ClusterSecret
 from keys.errors import InvalidClusterSecret
 from node.config import Folder, NodeConfig, ServiceJSON, load_config
+from node.config.file_status import exists
 from node.config.folder_access import explain
 from node.config.founders import FOUNDERS
 from node.config.schema import JSONValue
@@ -186,8 +187,8 @@ def _replace_secret(config: NodeConfig, secret_hex: str) -> None:
     """Correct the secret of a peer that could not join with the old one."""
     folder = config.folder
     check_not_running(config)
-    has_log = config.data_folder.exists() and not is_fresh(folder, config.data_folder, {})
-    if has_log or folder.member_file.exists():
+    has_log = exists(config.data_folder) and not is_fresh(folder, config.data_folder, {})
+    if has_log or exists(folder.member_file):
         raise FolderError(
             f"the peer in {folder.path} belongs to a cluster with another secret. Nothing was changed. "
             "Leave out secret=, or use another folder."

@@ -23,6 +23,7 @@ from keys.cluster_secret import ClusterSecret
 from keys.errors import InvalidIdentity
 from keys.identity import Identity
 from node.config import load_config
+from node.config.file_status import exists, is_symlink
 from node.config.folder import Folder
 from node.config.identity_variables import IDENTITY_VARIABLES, identity_of_environment
 from node.config.schema import COMPONENTS, JSONValue
@@ -112,7 +113,7 @@ def create_folder(
     stored = _stored_identity(folder, earlier)
     first = stored or peer.identity or Identity.generate()
     identity = identity_of_environment(peer.environ, lambda: first) or first
-    if peer.is_rewritten and peer.secret_hex is None and folder.service_json.exists():
+    if peer.is_rewritten and peer.secret_hex is None and exists(folder.service_json):
         peer = replace(peer, secret_hex=load_config(folder, {}).cluster.secret_hex)
     own = str(identity.peer_id)
     if peer.peers and (peer.join or peer.is_waiting):
@@ -132,7 +133,7 @@ def create_folder(
             peerstore = str(config.values["cluster.peerstore_file"])
             founders.merged(to_join).write(folder.path / (peerstore or folder.peerstore))
             # The identity exists only in the old service.json, which is replaced next.
-            if stored and not folder.identity_json.exists():
+            if stored and not exists(folder.identity_json):
                 stored.save(folder.identity_json)
             if not stored:  # Never overwrite a stored key with CLUSTER_PRIVATEKEY.
                 new.identity_json.replace(folder.identity_json)
@@ -179,7 +180,7 @@ def remove_interrupted_inits(folder: Folder) -> None:
 
 def _stored_identity(folder: Folder, earlier: ServiceJSON | None) -> Identity | None:
     """Return the identity in identity.json, else that in a service.json of IPFS Cluster before 0.11."""
-    if folder.identity_json.exists():
+    if exists(folder.identity_json):
         return folder.load_identity({})
     if earlier is None or not earlier.table(("cluster",)).get("private_key"):
         return None
@@ -194,8 +195,8 @@ def is_unused(folder: Folder) -> bool:
     # A link counts even without its target, which may be a volume that is not mounted yet.
     if os.path.lexists(folder.service_json):
         return False
-    if not folder.identity_json.exists():
-        return not folder.identity_json.is_symlink()
+    if not exists(folder.identity_json):
+        return not is_symlink(folder.identity_json)
     return not folder.has_run()
 
 
@@ -238,7 +239,7 @@ def check_unused(folder: Folder, peer: NewPeer) -> None:
 def _find_log(folder: Folder, environ: Mapping[str, str]) -> Path | None:
     """Return the data folder that holds the log of a cluster, if there is one."""
     for data in _data_folders(folder, environ):
-        if data.exists() and not is_fresh(folder, data, environ):
+        if exists(data) and not is_fresh(folder, data, environ):
             return data
     return None
 
@@ -260,7 +261,7 @@ def is_fresh(folder: Folder, path: Path, environ: Mapping[str, str]) -> bool:
     from raft_over_libp2p.storage.read_only import ReadOnlyFileSystem
     from raft_over_libp2p.types import ServerID
 
-    if not folder.identity_json.exists():
+    if not exists(folder.identity_json):
         return False
     own = ServerID(str(folder.load_identity(environ).peer_id))
     try:
@@ -425,7 +426,7 @@ def extract_old_identity(folder: Folder) -> None:
 
     """
     folder.check_no_migration()
-    if folder.identity_json.exists() or folder.raft.exists() or not folder.service_json.exists():
+    if exists(folder.identity_json) or exists(folder.raft) or not exists(folder.service_json):
         return
     service = ServiceJSON.read(folder.service_json)
     cluster = service.table(("cluster",))

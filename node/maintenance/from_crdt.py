@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from node.config import Folder, NodeConfig, ServiceJSON, load_config
+from node.config.file_status import exists
 from node.config.folder import read_limited
 from node.config.schema import JSONValue
 from node.config.sections.consensus import NEW_LEASE_S
@@ -163,7 +164,7 @@ def _check_crdt(service: ServiceJSON, role: Role) -> None:
 def _keep_copies(config: NodeConfig) -> None:
     """Back up service.json and the peerstore, so that the operator can undo the conversion to Raft."""
     for file in (config.folder.service_json, config.cluster.peerstore):
-        content = read_limited(file) if file.exists() else b""
+        content = read_limited(file) if exists(file) else b""
         replace_file(RealFileSystem(), f"{file}{COPY_SUFFIX}", [content])
 
 

@@ -6,6 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from node.config import NodeConfig
+from node.config.file_status import exists, is_dir
 from node.errors import FolderError
 from node.manual_pages import page_path
 from node.swarm.addresses import Peerstore
@@ -60,7 +61,7 @@ def had_logged_address(config: NodeConfig, own: str, stored: Peerstore) -> bool:
     Configuration tools write such an address, too. But only a peer that has run has a record of pins.
     """
     records = (config.folder.ipfs_pins, config.folder.store_pins)
-    return own in stored.addresses and any(record.exists() for record in records)
+    return own in stored.addresses and any(exists(record) for record in records)
 
 
 def proof_of_membership(config: NodeConfig, own: str) -> Path | None:
@@ -68,7 +69,7 @@ def proof_of_membership(config: NodeConfig, own: str) -> Path | None:
 
     Release 0.2 wrote no member file, so the peerstore counts too.
     """
-    if config.folder.member_file.exists():
+    if exists(config.folder.member_file):
         return config.folder.member_file
     peerstore = config.cluster.peerstore
     return peerstore if had_logged_address(config, own, Peerstore.read(peerstore)) else None
@@ -84,7 +85,7 @@ def check_for_loss(config: NodeConfig, own: str, stored: Peerstore) -> None:
 
     """
     data = config.data_folder
-    if not had_logged_address(config, own, stored) or (data.is_dir() and any(data.iterdir())):
+    if not had_logged_address(config, own, stored) or (is_dir(data) and any(data.iterdir())):
         return
     if config.is_bootstrapped:
         raise FolderError(

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from node.config import NodeConfig
+from node.config.file_status import exists, is_dir, is_file, is_symlink
 from node.errors import FolderError
 from node.migration.scratch import check_pinset_space, scratch_folder
 from pinstate.state import PinState
@@ -29,12 +30,12 @@ _FIRST_TERM: Final = Term(1)
 def has_files(data: Path) -> bool:
     """Tell whether ``data`` is a folder that is not empty."""
     fs = RealFileSystem()
-    return data.is_dir() and bool(fs.listdir(str(data)))
+    return is_dir(data) and bool(fs.listdir(str(data)))
 
 
 def is_of_go(data: Path) -> bool:
     """Tell whether ``data`` is the Raft folder of a Go peer."""
-    return (data / GO_STORE_NAME).is_file()
+    return is_file(data / GO_STORE_NAME)
 
 
 @contextmanager
@@ -61,7 +62,7 @@ def locked(config: NodeConfig, *, only_reads: bool = False) -> Iterator[None]:
 
 def check_movable(data: Path) -> None:
     """Raise ``FolderError`` unless ``data`` is absent, or a folder that can be renamed."""
-    if data.is_symlink() or data.is_mount() or data.is_file():
+    if is_symlink(data) or data.is_mount() or is_file(data):
         raise FolderError(
             f"{data} is a link, a mount point or a file, so it cannot be renamed to a backup. Nothing "
             "was changed. Move the data into a folder, and name that in consensus.raft.data_folder."
@@ -102,7 +103,7 @@ def set_aside(data: Path, label: str = "old") -> Path | None:
         return None
     name = f"{data.name}.{label}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}"
     backup, number = data.with_name(name), 1
-    while backup.exists():
+    while exists(backup):
         number += 1
         backup = data.with_name(f"{name}-{number}")
     rename(data, backup)

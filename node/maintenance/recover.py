@@ -11,6 +11,7 @@ from pathlib import Path
 from keys.errors import InvalidPeerID
 from keys.peer_id import PeerID
 from node.config import Folder, NodeConfig, load_config
+from node.config.file_status import exists, is_dir
 from node.config.folder import ABSENCE_NOTE
 from node.errors import FolderError
 from node.maintenance.snapshot_file import open_snapshot, saved_by
@@ -74,7 +75,7 @@ def recover(folder: Folder, peers_json: str, *, is_rehearsal: bool) -> Recovery:
 
     """
     peer_id, config = read_stopped_peer(folder)
-    if not config.data_folder.is_dir():
+    if not is_dir(config.data_folder):
         raise FolderError(f"{config.data_folder} does not exist, so there is nothing to recover.")
     try:
         configuration = read_peers_json(peers_json)
@@ -125,7 +126,7 @@ def restore(folder: Folder, saved: Path) -> RestoredPeer:
     check_no_other_founders(config, peer_id)
     with closing(open_snapshot(saved)) as reader:
         info, data = reader.info, config.data_folder.absolute()
-        disk = next(path for path in (data, *data.parents) if path.exists())
+        disk = next(path for path in (data, *data.parents) if exists(path))
         check_pinset_space(RealFileSystem(), str(disk), info.size_bytes, "the snapshot")
         pins = pins_with_expiry = 0
         for _, value in _records(reader):

@@ -19,6 +19,7 @@ from typing import BinaryIO, Final
 
 from fastcrc import crc64
 
+from node.config.file_status import exists, is_file
 from node.errors import NodeError
 from node.maintenance.whole_file import write_whole_file
 from raft_over_libp2p.errors import CorruptSnapshot, RemoteProtocolError, StorageError
@@ -70,9 +71,9 @@ def open_snapshot(path: Path) -> SnapshotReader:
         StorageError: ``path`` does not contain a snapshot.
 
     """
-    if path.is_fifo() or (str(path) == "-" and not path.exists()):
+    if path.is_fifo() or (str(path) == "-" and not exists(path)):
         raise StorageError(f"{path}: a backup cannot be read from a pipe; write it to a file first")
-    if not path.is_file():
+    if not is_file(path):
         return open_snapshot_folder(ReadOnlyFileSystem(), str(path.absolute()))
     try:
         file = path.open("rb")

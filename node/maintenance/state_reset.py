@@ -19,6 +19,7 @@ from pathlib import Path
 
 from keys.peer_id import PeerID
 from node.config import Folder, NodeConfig
+from node.config.file_status import exists
 from node.config.folder import PINNED_BY_GO
 from node.errors import FolderError
 from node.maintenance import raft_folder
@@ -66,7 +67,7 @@ def clean_up(folder: Folder, *, forgets_cluster: bool) -> Reset:
     with raft_folder.locked(config):
         if not remembers:
             _forget_cluster(config, own)
-        elif not folder.member_file.exists():
+        elif not exists(folder.member_file):
             _mark_as_member(folder)
         return Reset(peer_id=own, backup=raft_folder.set_aside(data), remembers_cluster=remembers)
 
@@ -100,7 +101,7 @@ def import_pins(folder: Folder, export: ExportFile) -> tuple[Reset, PinTally]:
 def install(config: NodeConfig, new: Path) -> Path | None:
     """Make ``new`` the Raft folder of a locked peer. Return the backup of the old one, if it had one."""
     data = config.data_folder.absolute()
-    if raft_folder.has_files(data) or config.folder.member_file.exists():
+    if raft_folder.has_files(data) or exists(config.folder.member_file):
         _mark_as_member(config.folder)
     backup = raft_folder.set_aside(data)
     raft_folder.rename(new, data)

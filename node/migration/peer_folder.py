@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from node.config import Folder, ServiceJSON, load_config
+from node.config.file_status import exists, is_file
 from node.config.folder import read_limited
 from node.config.schema import JSONValue
 from node.errors import FolderError
@@ -40,7 +41,7 @@ def read_peer_folder(folder: Folder, environ: Mapping[str, str]) -> PeerFolder:
     name = peerstore.name if peerstore.parent == folder.path else folder.peerstore.name
     try:
         files = {"identity.json": read_limited(folder.identity_json)}
-        if peerstore.exists():
+        if exists(peerstore):
             files[name] = read_limited(peerstore)
     except OSError as error:
         raise FolderError(str(error)) from error
@@ -68,12 +69,12 @@ def text_of(document: Mapping[str, JSONValue]) -> bytes:
 
 def check_has_identity(folder: Folder) -> None:
     """Raise FolderError if ``folder`` has no identity.json."""
-    if not folder.identity_json.exists():
+    if not exists(folder.identity_json):
         raise FolderError(_why_no_identity(folder))
 
 
 def _why_no_identity(folder: Folder) -> str:
-    if folder.raft.is_file():
+    if is_file(folder.raft):
         try:
             return (
                 f"{folder.path} was migrated before: {read_limited(folder.raft).decode().strip()}"

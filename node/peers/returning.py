@@ -34,6 +34,7 @@ from msgspec.structs import replace
 
 from keys.peer_id import PeerID
 from node.config import NodeConfig
+from node.config.file_status import is_dir
 from node.errors import FolderError, NodeError
 from node.maintenance import raft_folder
 from node.peers.absence_note import Absence, AbsenceNote
@@ -243,7 +244,7 @@ def settle_replacement(config: NodeConfig) -> None:
 
     """
     data = config.data_folder.absolute()
-    if not _successor_of(data).is_dir():
+    if not is_dir(_successor_of(data)):
         return
     try:
         with raft_folder.locked(config):

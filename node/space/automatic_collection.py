@@ -39,6 +39,7 @@ from typing import Final, Protocol
 import trio
 
 from keys.peer_id import PeerID
+from node.config.file_status import exists
 from node.consensus import Consensus
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon, RepoStat
@@ -308,7 +309,7 @@ class AutomaticCollection:
                 is_empty = len(await self._ipfs.some_blocks(_NEW_BLOCKS + 1)) <= _NEW_BLOCKS
         has_unpinned = self._owned_pins and await self._owned_pins.has_ever_unpinned()
         with suppress(OSError):
-            self._is_marked = bool(self.marker and self.marker.exists())
+            self._is_marked = bool(self.marker and exists(self.marker))
             self._may_have_moved = not self._is_marked
         if has_unpinned and not self._is_marked:
             self._gate.leavings |= Leavings.UNPIN

@@ -18,6 +18,7 @@ from typing import Final
 
 import trio
 
+from node.config.file_status import exists
 from node.errors import Cause, IPFSError
 from node.ipfs.daemon import IPFSDaemon
 from node.work.backoff import Backoff
@@ -38,7 +39,7 @@ class DiskProbe:
     def __init__(self, ipfs: IPFSDaemon, flag: Path | None) -> None:
         self._ipfs = ipfs
         self._flag = flag
-        self._was_full = bool(flag and ipfs.is_configured and flag.exists())
+        self._was_full = bool(flag and ipfs.is_configured and exists(flag))
         if self._was_full:
             ipfs.disk.set_full(is_full=True)
         self._pause_s = 0.0

@@ -16,6 +16,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.config.file_status import exists
 from node.content.placement.planner import Candidates
 from node.rpc.asking import ask_all, successes
 from node.rpc.client import RpcClient
@@ -44,7 +45,7 @@ class Cordon:
     """How long a member counts metrics whose withdrawal it has missed, or does not understand."""
 
     def __post_init__(self) -> None:
-        self.is_draining = self._flag.exists()
+        self.is_draining = exists(self._flag)
         self.closed = Notice[[]]()
         """Sent when a drain of this peer begins, so that it withdraws its metrics and gets no new pins."""
         self._untold_at: dict[PeerID, float] = {}

@@ -20,6 +20,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
+from node.config.file_status import exists
 from node.pinset.connections import connect
 from node.pinset.database import SQLITE_ERRORS, delete, has_usable_header, is_passing
 from node.tracker.ownership.record_schema import create_tables, definitions, mirrored_tables
@@ -43,8 +44,8 @@ def replace_if_damaged(path: Path) -> None:
     Call this before the file is opened. Raises ``OSError`` and ``sqlite3.Error``.
     """
     new, aside, condemned = (_beside(path, end) for end in (".new", ".damaged", ".condemned"))
-    if path.exists():
-        if not (damage := "the last run met damage" if condemned.exists() else _damage_of(path)):
+    if exists(path):
+        if not (damage := "the last run met damage" if exists(condemned) else _damage_of(path)):
             return
         has_entries = _build(new, path)
         logger.error(
@@ -53,7 +54,7 @@ def replace_if_damaged(path: Path) -> None:
             "" if has_entries else ". Content that was pinned earlier may stay after it is unpinned",
         )  # fmt: skip
         path.replace(aside)
-    if new.exists():  # A kill may have come between the two renames.
+    if exists(new):  # A kill may have come between the two renames.
         delete(path)  # SQLite would apply the old write-ahead log to the new file.
         RealFileSystem().sync_directory(str(path.parent))
         new.replace(path)
@@ -62,7 +63,7 @@ def replace_if_damaged(path: Path) -> None:
 
 def create_if_missing(path: Path) -> None:
     """Make a record without tables, unless one exists. Raises ``OSError`` and ``sqlite3.Error``."""
-    if path.exists():
+    if exists(path):
         return
     path = path.resolve()  # A symbolic link stays.
     first = _beside(path, ".first")

@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 
 from keys import Identity, InvalidIdentity
 from tests.support.paths import VECTORS
+from tests.support.unknown_status import failing_stat
 
 CLUSTER = json.loads((VECTORS / "ipfs-cluster.json").read_bytes())
 PEERS = CLUSTER["peers"]
@@ -142,6 +143,11 @@ def test_rights_of_the_group_are_accepted_and_only_the_owning_program_takes_them
     assert stat.S_IMODE(go_file.stat().st_mode) == mode
     assert Identity.load_or_create(go_file) == identity
     assert stat.S_IMODE(go_file.stat().st_mode) == mode & 0o700
+
+
+def test_no_identity_is_created_if_its_file_cannot_be_inspected(go_file: Path) -> None:
+    with failing_stat(go_file), pytest.raises(OSError, match="Input/output"):
+        Identity.load_or_create(go_file)
 
 
 def test_read_only_identity_file_is_accepted(go_file: Path) -> None:
