@@ -45,6 +45,7 @@ _NO_SPACE: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 _NO_DESCRIPTOR: Final = frozenset({errno.EMFILE, errno.ENFILE})
 _LOCKED: Final = frozenset({errno.EACCES, errno.EAGAIN})
 _MISSING: Final = frozenset({errno.ENOENT, errno.ENOTDIR})
+_NO_SUCH_NAME: Final = _MISSING | {errno.ELOOP, errno.ENAMETOOLONG}
 _NO_FALLOCATE: Final = frozenset({errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS})
 _NO_FULL_SYNC: Final = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY})
 _OPEN_FLAGS: Final = os.O_CLOEXEC | os.O_NOFOLLOW
@@ -256,12 +257,15 @@ class RealFileSystem:
             return sorted(os.listdir(path))  # noqa: PTH208
 
     def exists(self, path: str) -> bool:
-        try:
-            os.lstat(path)
-        except PermissionError as error:  # A file in a folder that cannot be entered may exist.
-            raise StorageError(f"cannot inspect {path}: {error.strerror}. {_NO_RIGHT}") from error
-        except (OSError, ValueError):
-            return False
+        with _storage_errors("inspect", path):
+            try:
+                os.lstat(path)
+            except OSError as error:
+                if error.errno not in _NO_SUCH_NAME:  # The file may exist, as after EACCES or EIO.
+                    raise
+                return False
+            except ValueError:
+                return False
         return True
 
     def is_directory(self, path: str) -> bool:

@@ -18,6 +18,7 @@ from raft_over_libp2p.errors import (
 )
 from raft_over_libp2p.storage.filesystem import RealFileSystem
 from tests.support.raft.disks import Disk
+from tests.support.unknown_status import failing_stat
 
 
 def test_what_is_written_is_read_back(disk: Disk) -> None:
@@ -255,3 +256,10 @@ def test_space_is_reserved_by_zeros_where_the_file_system_knows_no_other_way(
     _failing(monkeypatch, "posix_fallocate", errno.EOPNOTSUPP)
     file.preallocate(3_000_000)
     assert (3_000_000, b"abc\0") == (file.size(), file.pread(4, 0))
+
+
+@pytest.mark.parametrize("code", [errno.EACCES, errno.EIO, errno.ESTALE])
+def test_file_that_cannot_be_inspected_does_not_count_as_absent(tmp_path: Path, code: int) -> None:
+    """Otherwise a server would overlook that it was a member, or that its log has forked."""
+    with failing_stat(tmp_path, code), pytest.raises(StorageError, match="cannot inspect"):
+        RealFileSystem().exists(str(tmp_path))
