@@ -20,6 +20,7 @@ from node.config.findings import Findings
 from node.config.schema import COMPONENTS, SECTIONS, TOP_LEVEL, JSONValue
 from node.config.unknown_keys import GUARDS, full_name, sets_a_guard
 from node.errors import ConfigError
+from raft_over_libp2p.json_nesting import check_nesting
 
 _SECRET_KEYS: Final = frozenset(
     {"secret", "previous_secret", "private_key", "basic_auth_credentials", "api_users"}
@@ -65,8 +66,10 @@ def read_document(path: Path, findings: Findings) -> dict[str, JSONValue]:
 def parse_document(content: bytes, path: Path, findings: Findings) -> dict[str, JSONValue]:
     """Like :func:`read_document`, but parse ``content`` instead of reading the file."""
     try:
-        parsed = json.loads(decode_text(content), object_pairs_hook=_Object)
-    except (ValueError, RecursionError) as error:
+        text = decode_text(content)
+        check_nesting(text)
+        parsed = json.loads(text, object_pairs_hook=_Object)
+    except ValueError as error:
         raise ConfigError(path, "", f"is not JSON: {error}") from error
     if not isinstance(parsed, _Object):
         raise ConfigError(path, "", "must contain one JSON object")

@@ -12,6 +12,7 @@ from starlette.types import Receive, Scope, Send
 
 from node.api.errors import BROKEN_LIST
 from node.http.errors import EXPECTED_ERRORS
+from raft_over_libp2p.json_nesting import check_nesting
 
 JSONObject: TypeAlias = dict[str, object]
 Lines: TypeAlias = Sequence[JSONObject] | bytes
@@ -29,10 +30,9 @@ def parse_object(data: bytes) -> JSONObject:
         ValueError: ``data`` is something else.
 
     """
-    try:
-        found = json.loads(data)
-    except RecursionError as error:
-        raise ValueError("the JSON is nested too deeply") from error
+    text = data.decode(json.detect_encoding(data), "surrogatepass")  # As json.loads does.
+    check_nesting(text)
+    found = json.loads(text)
     if not isinstance(found, dict):
         raise ValueError("expected a JSON object")  # noqa: TRY004 - a bad value, not a bad call
     return found

@@ -10,6 +10,7 @@ from typing import Any, Final
 from node.pinlist.records import Dialect, Form, Record, Skip, shown
 from node.pinlist.times import expiry_of
 from pinstate.pin_json import TYPE_NAMES
+from raft_over_libp2p.json_nesting import check_nesting
 
 _SPELLINGS: Final = {
     "cid": "cid cids ipfscid rootcid contentid contentidentifier cidv0 cidv1 ipfshash ipfspinhash "
@@ -127,8 +128,9 @@ def _metadata(text: str) -> dict[str, object]:
     problem = f'write the metadata {shown(text)} as KEY=VALUE;KEY=VALUE or as {{"KEY": "VALUE"}}'
     if text.startswith("{"):
         try:
+            check_nesting(text)
             return dict(json.loads(text))
-        except (ValueError, RecursionError):
+        except ValueError:
             raise ValueError(problem) from None
     pairs = [pair.partition("=") for pair in text.split(";") if pair.strip()]
     if not all(key.strip() and equals for key, equals, _ in pairs):

@@ -10,6 +10,7 @@ from typing import Final
 from node.pinlist.limits import MAX_JSON_PIN_CHARS
 from node.pinlist.records import PinListError
 from node.pinlist.text import Cursor
+from raft_over_libp2p.json_nesting import check_nesting
 
 _KUBO_KEYS: Final = re.compile(r'\{\s*"Keys"\s*:\s*(?=\{)')
 _KUBO_KEYS_CHARS: Final = 64
@@ -66,6 +67,7 @@ def _take_value(cursor: Cursor) -> object:
         ahead = len(cursor.buffer) - cursor.at
         try:
             value, end = _DECODER.raw_decode(cursor.buffer, cursor.at)
+            check_nesting(cursor.buffer[cursor.at : end])
         except json.JSONDecodeError as error:
             # No JSON token spans lines, so reading more text cannot fix an error that a newline follows.
             if "\n" not in cursor.buffer[error.pos :]:

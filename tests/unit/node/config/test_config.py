@@ -344,6 +344,7 @@ def test_secrets_are_not_in_a_repr(tmp_path: Path) -> None:
         ("", "is not JSON"),
         ('{"cluster": {', "is not JSON"),
         ("[" * 100_000, "is not JSON"),
+        ('{"x": ' + "[" * 2000 + "]" * 2000 + "}", "nested too deeply"),
         ("[]", "must contain one JSON object"),
         ('{"cluster": {"secret": "00"}, "cluster": {}}', "cluster: is duplicated"),
         ('{"clutser": {"secret": "00"}}', "clutser: unknown key; did you mean cluster?"),

@@ -162,6 +162,8 @@ def test_pin_without_a_depth_is_recursive_and_not_direct() -> None:
         (f'[\n"{A}",\n"{B}"', 3, "it ends early"),
         (f'["{A}"\n"{B}"]', 2, "expected ','"),
         (f'{{\n"cid": "{A}",\n"name" 1\n}}', 3, "Expecting ':'"),
+        (f'{{"cid": "{A}", "x": {"[" * 600}{"]" * 600}}}', 1, "nested too deeply"),
+        (f'cid,metadata\n{A},"{{""a"": {"[" * 2000}{"]" * 2000}}}"\n', 2, "KEY=VALUE"),
         ("[1]", 1, "expected a CID in quotes"),
         (f"{A}\n{B} caf".encode() + b"\xe9\n", 2, "it is not UTF-8.*--encoding cp1252"),
         (f"{A}\n".encode("utf-16")[:-1], 1, "it is not UTF-16-LE"),

@@ -99,6 +99,7 @@ async def test_options_in_the_url_apply_to_lines_without_them(tmp_path: Path) ->
     [
         ("Qm", "error decoding the line"),
         ("[" * 20000, "nested too deeply"),
+        (f'{{"cid": "{CID_V0}", "x": {"[" * 2000}{"]" * 2000}}}', "nested too deeply"),
         ("[]", "expected a JSON object"),
         ("{}", 'it has no "cid"'),
         ('{"cid": 5}', "malformed cid 5"),

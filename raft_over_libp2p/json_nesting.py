@@ -1,0 +1,25 @@
+"""Limit the nesting of JSON in the same way on each version of Python.
+
+The decoders of Python 3.11 raise ``RecursionError`` near 1000 levels. Since Python 3.14, only the size of the
+stack limits them. They may then return a value that is too deep to be encoded or shown in a message.
+"""
+
+from __future__ import annotations
+
+import re
+from itertools import accumulate
+from typing import Final
+
+_MAX_LEVELS: Final = 500
+"""Each version can decode, encode and show a value of this depth."""
+_STRING: Final = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"?', re.DOTALL)
+_BRACKET: Final = re.compile(r"[][{}]")
+_STEPS: Final = {"[": 1, "{": 1, "]": -1, "}": -1}
+
+
+def check_nesting(text: str) -> None:
+    """Raise ValueError if ``text`` is nested too deeply. It need not be valid JSON."""
+    if text.count("[") + text.count("{") > _MAX_LEVELS:
+        brackets = _BRACKET.findall(_STRING.sub("", text))
+        if max(accumulate(map(_STEPS.__getitem__, brackets), initial=0)) > _MAX_LEVELS:
+            raise ValueError("the JSON is nested too deeply")
