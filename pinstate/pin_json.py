@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping
-from datetime import datetime
+from datetime import datetime, timedelta, timezone
 from itertools import islice
 from typing import Final
 
@@ -31,8 +31,11 @@ from pinstate.pin_fields import time_text as time_text  # noqa: PLC0414 - a rele
 _TYPES: Final[dict[object, int]] = {name: number for number, name in TYPE_NAMES.items()}
 _MODES: Final[dict[object, int]] = {name: mode for mode, name in MODE_NAMES.items()}
 _TIME: Final = re.compile(
-    r"(\d{4}-\d\d-\d\d)[Tt](\d\d:\d\d:\d\d)(?:[.,](\d{1,9})\d*)?([Zz]|[+-]\d\d:\d\d)\Z", re.ASCII
+    r"(\d{4}-\d\d-\d\d)[Tt]((?!24)\d\d:\d\d:\d\d)(?:[.,](\d{1,9})\d*)?"
+    r"(?:[Zz]|([+-])(\d\d):(\d\d))\Z",
+    re.ASCII,
 )
+"""Go refuses the hour 24, which ``fromisoformat`` accepts since Python 3.14."""
 
 
 def pin_to_json(pin: Pin) -> dict[str, object]:
@@ -82,8 +85,11 @@ def parse_time(value: object) -> int | None:
     match = _TIME.match(_read_text(value))
     if match is None:
         raise ValueError("expected a time like 2026-01-02T03:04:05Z (RFC 3339)")
-    date, clock, fraction, zone = match.groups()
-    moment = datetime.fromisoformat(f"{date}T{clock}{zone.upper()}")
+    date, clock, fraction, sign, hours, minutes = match.groups()
+    # Go accepts an offset with 60 minutes, which fromisoformat refuses since Python 3.15.
+    offset = timedelta(hours=int(hours or 0), minutes=int(minutes or 0))
+    zone = timezone(-offset if sign == "-" else offset)
+    moment = datetime.fromisoformat(f"{date}T{clock}").replace(tzinfo=zone)
     seconds = int(moment.timestamp())
     nanos = int((fraction or "").ljust(9, "0"))
     if seconds == ZERO_TIME_UNIX_S and nanos == 0:

@@ -50,12 +50,20 @@ def expiry_of(text: str, dialect: Dialect) -> tuple[str, tuple[str, ...]]:
         if found is None:
             raise ValueError("write it as 2031-12-31 or as 2031-12-31T23:59:00Z")  # noqa: TRY301
         zone = _zone(found) or dialect.time_zone
-        moment = datetime(*_date(found, dialect), *_clock(found), tzinfo=zone or UTC)
+        year, month, day = _date(found, dialect)
+        moment = _on_day(datetime(year, month, 1, *_clock(found), tzinfo=zone or UTC), day)
         seconds = (moment - _EPOCH) // timedelta(seconds=1)
         nanoseconds = seconds * NANOSECONDS_PER_S + int((found["part"] or "")[:9].ljust(9, "0"))
         return time_text(nanoseconds), () if zone else (_NO_ZONE,)
     except ValueError as error:
         raise ValueError(f"the expiry {shown(text)} is not clear: {error}") from None
+
+
+def _on_day(moment: datetime, day: int) -> datetime:
+    try:
+        return moment.replace(day=day)
+    except ValueError:  # Python's own message depends on its version.
+        raise ValueError("day is out of range for month") from None
 
 
 def _date(found: re.Match[str], dialect: Dialect) -> tuple[int, int, int]:

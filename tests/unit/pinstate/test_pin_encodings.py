@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from pinstate import MalformedPin, Pin, PinMode, PinType, UnstorablePin, pin_from_json, pin_to_json
 from pinstate import pin_pb2 as pb
 from pinstate.cid import InvalidCid, raw_sha256_cid
+from pinstate.pin_json import parse_time
 from pinstate.pin_msgpack import decode_pin, encode_every_field, encode_pin
 from pinstate.pin_protobuf import canonical
 from pinstate.pin_protobuf import decode_pin as decode_stored
@@ -250,6 +251,7 @@ def test_pin_in_rest_responses_of_go_survives_round_trip(name: str) -> None:
         ({"mode": "half"}, "mode.*recursive, direct"),
         ({"type": "x"}, "type.*pin, meta-pin"),
         ({"timestamp": "yesterday"}, "timestamp.*RFC 3339"),
+        ({"expire_at": "2031-01-01T24:00:00Z"}, "expire_at.*RFC 3339"),
         ({"timestamp": "2026-13-01T00:00:00Z"}, "timestamp.*month"),
         ({"expire_at": 5}, "expire_at.*text"),
         ({"replication_factor_min": "1"}, "replication_factor_min.*whole number"),
@@ -338,3 +340,10 @@ def test_allocation_may_be_any_kind_of_bytes() -> None:
     pin = Pin.of(multihash, allocations=[bytearray(multihash), memoryview(multihash)])
 
     assert (multihash, multihash) == pin.allocations
+
+
+@pytest.mark.parametrize(
+    ("zone", "seconds"), [("z", 0), ("+01:30", -5400), ("-01:30", 5400), ("+01:60", -7200)]
+)
+def test_offset_of_a_time_is_read_as_go_does(zone: str, seconds: int) -> None:
+    assert seconds * 10**9 == parse_time(f"1970-01-01T00:00:00{zone}")
