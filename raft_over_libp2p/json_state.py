@@ -11,7 +11,6 @@ If a state has a mutable object in several places, white space after the tab enc
 
 from __future__ import annotations
 
-import inspect
 import re
 import zlib
 from collections.abc import Callable, Hashable, Iterable, Iterator
@@ -23,12 +22,14 @@ import msgspec
 
 from raft_over_libp2p.errors import LocalProtocolError
 from raft_over_libp2p.json_losses import Losses, records_in
+from raft_over_libp2p.json_nesting import check_nesting
 from raft_over_libp2p.limits import (
     MAX_ENTRY_DATA_BYTES,
     MAX_JSON_NESTING,
     MAX_SNAPSHOT_IN_MEMORY_BYTES,
 )
 from raft_over_libp2p.object_graph import Editor, Path, find_not_finite, shared_parts
+from raft_over_libp2p.signatures import annotated_names, signature_of
 from raft_over_libp2p.state_comparison import SplitObject, check_only_fields, check_same_state
 
 Op = TypeVar("Op")
@@ -52,7 +53,7 @@ class JSONCodec(Generic[Op]):
     """
 
     def __init__(self, apply: Callable[[Op, float], object]) -> None:
-        name = next(iter(inspect.signature(apply).parameters))
+        name = next(iter(signature_of(apply).parameters))
         try:
             self._decoder = msgspec.json.Decoder(get_type_hints(apply).get(name, Any))
             self._type = msgspec.inspect.type_info(self._decoder.type)
@@ -119,6 +120,8 @@ def _without_unknown_fields(data: bytes, kind: msgspec.inspect.Type) -> Losses:
 def _check_nesting(data: bytes) -> None:
     """Raise ValueError for deep nesting. Python's own limit depends on the caller's stack."""
     with suppress(RecursionError):
+        # Decoding drops the first value of a duplicated key, which may be the deep one.
+        check_nesting(data.decode("latin-1"))
         level = [msgspec.json.decode(data)]
         for _ in range(MAX_JSON_NESTING + 1):
             lists = [v.values() if type(v) is dict else v for v in level if type(v) in {dict, list}]
@@ -149,7 +152,7 @@ class JSONState(msgspec.Struct, forbid_unknown_fields=True):
     """
 
     def __init_subclass__(cls) -> None:
-        annotated = inspect.get_annotations(cls)
+        annotated = annotated_names(cls)
         for name, value in vars(cls).items():
             if (
                 name not in annotated

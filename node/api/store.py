@@ -5,7 +5,9 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from contextlib import suppress
-from inspect import iscoroutinefunction, signature
+from inspect import iscoroutinefunction
+
+from raft_over_libp2p.signatures import signature_of
 
 
 class ContentStore(ABC):
@@ -99,7 +101,7 @@ def can_verify(store: ContentStore | AsyncContentStore) -> bool:
     if getattr(method, "__func__", None) in (ContentStore.verify, AsyncContentStore.verify):
         return False
     with suppress(TypeError, ValueError):
-        signature(method).bind("cid")
+        signature_of(method).bind("cid")
         return iscoroutinefunction(method) == isinstance(store, AsyncContentStore)
     return False
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import inspect
 from typing import Any
 
 from raft_over_libp2p.deprecation import warn_deprecated
 from raft_over_libp2p.errors import LocalProtocolError
+from raft_over_libp2p.signatures import signature_of
 
 
 class RestoringMachine:
@@ -50,7 +50,7 @@ def current_machine(machine: Any) -> Any:  # noqa: ANN401
     if not _has_only_restore(machine):
         return machine
     try:
-        inspect.signature(machine.apply).bind("ops")
+        signature_of(machine.apply).bind("ops")
     except TypeError:
         return current_fsm(machine)
     warn_deprecated(

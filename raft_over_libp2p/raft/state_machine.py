@@ -17,6 +17,7 @@ from raft_over_libp2p.raft.deprecated_machines import BatchMachine, current_fsm,
 from raft_over_libp2p.raft.machine_claims import Claim
 from raft_over_libp2p.raft.pending import check_bytes
 from raft_over_libp2p.raft.snapshot_isolation import isolated_snapshot
+from raft_over_libp2p.signatures import signature_of
 from raft_over_libp2p.types import Index, LogEntry, Term
 from raft_over_libp2p.wire.go_time import unix_ns
 
@@ -278,7 +279,7 @@ def _check_interface(machine: StateMachine[Op, Result, Image]) -> None:
         if inspect.iscoroutinefunction(getattr(machine, method)):
             raise LocalProtocolError(f"{name}.{method} must not be async")
     try:
-        inspect.signature(machine.apply).bind("op", "now_s")
+        signature_of(machine.apply).bind("op", "now_s")
     except TypeError:
         raise LocalProtocolError(f"{name} needs the method apply(self, op, now_s)") from None
 
