@@ -22,7 +22,7 @@ import trio
 from node import ClusterPeer
 from pinstate import cid_text, raw_sha256_cid
 from tests.project.compatibility.write_data import cid_of
-from tests.support.documents import blocks, run, started
+from tests.support.documents import Program, blocks, programs, run, started
 from tests.support.kubo.scripted import ScriptedKubo
 from tests.support.kubo.server import on_loopback
 from tests.support.long_cases import first_in_ci
@@ -34,7 +34,7 @@ from tests.support.releases import RELEASES, extract_fixture, extract_release
 from tests.support.waiting import eventually
 
 UNTIL_0_3 = RELEASES[:3]
-"""Releases 0.4 and 0.5 changed only the archive, the demo, and the programs on three pages."""
+"""Releases 0.4 to 0.6 changed only the archive, the demo, and some programs on pages."""
 CHANGED_PAGES = ("forwarding", "leases", "members", "recovering", "upgrading", "watches")
 """The pages whose programs differ between 0.2 and 0.3, and need nothing else to run."""
 
@@ -54,6 +54,12 @@ def save_program(release: str, name: str, path: Path) -> Path:
     page = extract_fixture(f"pages-of-{release}", path.parent) / f"docs/embedding/{name}.md"
     path.write_text("\n\n".join(blocks(page)))
     return page
+
+
+def program_on_page(release: str, name: str, number: int, folder: Path) -> Program:
+    """Return a program of a page of ``release``, counting from 1. Since 0.6, a page can have several."""
+    page = extract_fixture(f"pages-of-{release}", folder) / f"docs/embedding/{name}.md"
+    return programs(page)[number - 1]
 
 
 def keep_on_loopback(program: Path) -> None:
@@ -173,6 +179,24 @@ def test_program_on_a_released_page_prints_what_the_page_shows(
 
 def test_tests_on_the_page_of_0725d88_pass(tmp_path: Path) -> None:
     save_program("0725d88", "testing", tmp_path / "test_jobs.py")
+
+    assert "3 passed" in run("pytest", cwd=tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("name", "number"), [("servers", 3), ("state-machines", 1), ("state-machines", 2)]
+)
+def test_program_on_a_page_of_0_6_prints_what_the_page_shows(
+    name: str, number: int, tmp_path: Path
+) -> None:
+    program = program_on_page("f573ea6", name, number, tmp_path)
+
+    assert program.output
+    assert program.output == run("python", program.save(tmp_path / "program.py"), cwd=tmp_path)
+
+
+def test_tests_on_the_page_of_0_6_pass(tmp_path: Path) -> None:
+    program_on_page("f573ea6", "state-machines", 3, tmp_path).save(tmp_path / "test_counters.py")
 
     assert "3 passed" in run("pytest", cwd=tmp_path)
 

@@ -8,7 +8,7 @@ import sqlite3
 import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +18,8 @@ import trio
 from keys import Identity
 from node import ClusterPeer, open_host
 from node.config import Folder, load_config
+from node.errors import ExitCode
+from node.peers.clones import CloneCheck
 from node.peers.places import Places
 from node.tracker.integrity.scrub_record import ScrubRecord
 from node.tracker.ownership.pin_record import PinRecord
@@ -32,7 +34,9 @@ from tests.project.compatibility.write_data import (
     COPY_TABLES,
     DAMAGED,
     FILES,
+    LATE_PINS,
     REMOVED,
+    STORAGE_MAX,
     UPKEEP_TABLES,
     Shelf,
     cid_of,
@@ -43,6 +47,7 @@ from tests.project.compatibility.write_data import (
     rows_of,
     run_ipfs,
     sizes_of,
+    start_until_led,
     start_until_ready,
     state_of,
     wait_for_content,
@@ -55,6 +60,7 @@ from tests.support.node.tracker_rig import recorded
 from tests.support.processes.daemons import Daemon, made_peers
 from tests.support.processes.go_build import build_ipfs
 from tests.support.processes.kubo import Kubo
+from tests.support.processes.namespaces import missing_for_namespaces, open_namespace
 from tests.support.releases import RELEASES, extract_fixture, extract_release, python_of
 from tests.support.waiting import eventually, until
 
@@ -83,9 +89,17 @@ def data_since_0_5(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     return extract_fixture(f"data-of-{request.param}", tmp_path / "data")
 
 
+@pytest.fixture(params=RELEASES[5:])
+def data_since_0_6(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+    return extract_fixture(f"data-of-{request.param}", tmp_path / "data")
+
+
 @contextmanager
 def _daemon_in(folder: Path, tmp_path: Path, ipfs: str = "") -> Iterator[Daemon]:
     """Yield a daemon that runs in ``folder``, on free ports."""
+    (folder / "last-addresses").unlink(
+        missing_ok=True
+    )  # Other programs may use these ports by now.
     with made_peers(tmp_path) as [daemon]:
         [api] = load_config(Folder(daemon.folder), {}).api.listen_multiaddrs
         daemon.folder = folder
@@ -174,6 +188,14 @@ def test_data_of_0_3_has_all_that_the_release_added(tmp_path: Path) -> None:
     assert 4 == value(data / "embedded/store/pins.sqlite", "SELECT count(*) FROM pins")
 
 
+def _ipfs_with(pins: dict[str, Any]) -> StockedKubo:
+    """Return an IPFS daemon with ``pins``, which has a mode and a name for each CID."""
+    ipfs = StockedKubo()
+    for cid, (mode, name) in pins.items():
+        ipfs.pins[parse_cid(cid)] = KuboPin(PinMode(mode).name.lower(), name)
+    return ipfs
+
+
 def _check_recovered(daemon: Daemon, ipfs: StockedKubo, expected: dict[str, Any]) -> None:
     pins, leftovers = expected["pins"], set(map(cid_of, range(20, 30)))
     daemon.start()
@@ -202,9 +224,8 @@ def _check_recovered(daemon: Daemon, ipfs: StockedKubo, expected: dict[str, Any]
 async def test_recovered_daemon_of_a_release_keeps_its_cluster_database_and_history(
     data_since_0_3: Path, tmp_path: Path, nursery: trio.Nursery
 ) -> None:
-    expected, ipfs = _expected(data_since_0_3, "recovered"), StockedKubo()
-    for cid, (mode, name) in expected["ipfs"].items():
-        ipfs.pins[parse_cid(cid)] = KuboPin(PinMode(mode).name.lower(), name)
+    expected = _expected(data_since_0_3, "recovered")
+    ipfs = _ipfs_with(expected["ipfs"])
 
     with _daemon_in(
         data_since_0_3 / "recovered", tmp_path, await on_loopback(ipfs, nursery)
@@ -217,6 +238,8 @@ async def test_embedded_peer_of_a_release_unpins_only_its_own_content_in_the_sto
 ) -> None:
     expected = _expected(data_since_0_3, "embedded")
     shelf = Shelf([*expected["store"], cid_of(99)])
+    # Other programs may use these ports by now.
+    (data_since_0_3 / "embedded/last-addresses").unlink(missing_ok=True)
 
     async with ClusterPeer.open(data_since_0_3 / "embedded", store=shelf) as peer:
         assert expected["names"] == {pin.cid_text: pin.name async for pin in peer.pins()}
@@ -380,6 +403,140 @@ def test_managed_kubo_of_a_release_keeps_its_identity_and_its_private_network(
         other.start()
         other.run("swarm", "connect", address)
         assert FILES["moved"].decode() == other.run("cat", expected["cids"]["moved"])
+
+
+@pytest.mark.go
+@pytest.mark.timeout(120, func_only=True)
+@pytest.mark.usefixtures("ipfs_program")
+def test_managed_kubo_of_a_release_keeps_its_limit_when_its_configuration_is_lost(
+    data_since_0_6: Path, tmp_path: Path
+) -> None:
+    cids, folder = _expected(data_since_0_6, "managed")["cids"], data_since_0_6 / "managed"
+    (folder / "kubo/repo/config").unlink()
+
+    with _running_with_managed_kubo(folder, tmp_path) as daemon, daemon.http() as http:
+        assert STORAGE_MAX == run_ipfs(daemon, "config", "Datastore.StorageMax")
+        assert FILES == {name: http.get(f"/ipfs/{cid}").content for name, cid in cids.items()}
+
+
+def test_forked_peer_of_a_release_refuses_to_start_and_exports_its_pins(
+    data_since_0_6: Path, tmp_path: Path
+) -> None:
+    folder, pins = data_since_0_6 / "forked", _expected(data_since_0_6, "forked")["pins"]
+    proof = json.loads((folder / "raft/CLUSTER").read_text())["fork"]
+    (folder / "peerstore").unlink()  # Other programs may use its ports by now.
+
+    with _daemon_in(folder, tmp_path) as daemon:
+        daemon.start()
+        assert ExitCode.USAGE == daemon.wait(), daemon.said()
+        exported = daemon.command("state", "export")
+
+    assert f"log has forked: {proof}" in daemon.said()
+    assert 0 == exported.returncode, exported.stderr
+    assert set(map(cid_of, range(LATE_PINS.stop))) == set(pins)
+    assert {cid: pin["name"] for cid, pin in pins.items()} == {
+        pin["cid"]: pin["name"] for pin in map(json.loads, exported.stdout.splitlines())
+    }
+
+
+def _check_return(forked: Daemon, voter: Daemon, ipfs: StockedKubo, pins: dict[str, Any]) -> None:
+    # The model of Kubo has the block of each CID that `cid_of` has returned.
+    late, content = set(map(cid_of, LATE_PINS)), set(map(cid_of, range(LATE_PINS.stop + 10)))
+    assert content - late == set(pins)
+    address = voter.multiaddr.partition("/p2p/")[0]
+    voter.environment["CLUSTER_LISTENMULTIADDRESS"] = address
+    start_until_led(voter)
+    forked.command("state", "cleanup", "--force").check_returncode()
+    with forked.settings() as service:
+        joined = f"{address}/p2p/{voter.status()['leader']}"
+        service["consensus"]["raft_node"]["join_multiaddresses"] = [joined]
+
+    start_until_led(forked)
+
+    assert pins == pinset_of(forked)
+    with forked.http() as http:  # The peer lists no leftovers before it has compared its pins.
+        forked.wait_until(lambda _: http.get("/raft/leftovers").is_success)
+    # Without `raft.fork`, the peer takes the late pins for removed, and unpins them.
+    assert late == set(leftovers_of(forked))
+    wait_for_content(ipfs, content)
+
+
+@pytest.mark.timeout(120)
+async def test_forked_peer_of_a_release_keeps_its_content_when_it_returns_after_a_reset(
+    data_since_0_6: Path, tmp_path: Path, nursery: trio.Nursery
+) -> None:
+    data = data_since_0_6
+    ipfs = _ipfs_with(_expected(data, "forked")["ipfs"])
+    for name in ("forked", "restored"):
+        (data / name / "peerstore").unlink()  # Other programs may use its ports by now.
+
+    with (
+        _daemon_in(data / "forked", tmp_path / "a", await on_loopback(ipfs, nursery)) as forked,
+        _daemon_in(data / "restored", tmp_path / "b") as voter,
+    ):
+        pins = _expected(data, "restored")
+        await trio.to_thread.run_sync(_check_return, forked, voter, ipfs, pins)
+
+
+def test_clone_of_a_release_is_refused_until_its_mark_is_deleted(
+    data_since_0_6: Path, tmp_path: Path
+) -> None:
+    folder = data_since_0_6 / "clone"
+    [mark] = folder.glob("clone-of-*")
+    (folder / "peerstore").unlink()  # Other programs may use its ports by now.
+
+    with _daemon_in(folder, tmp_path) as daemon:
+        daemon.start()
+        assert ExitCode.USAGE == daemon.wait(), daemon.said()
+        assert "at an earlier start. This folder seems to be a copy" in daemon.said()
+
+        mark.unlink()
+        assert _expected(data_since_0_6, "clone") == _pins_at_start(daemon)
+
+
+def test_peer_of_a_release_looks_for_its_original_only_if_its_addresses_have_changed(
+    data_since_0_6: Path,
+) -> None:
+    folder = Folder(data_since_0_6 / "restored")
+    own = Identity.load(folder.identity_json).peer_id
+    stored = load_config(folder, {}).cluster.listen_multiaddrs
+
+    assert not CloneCheck(RealFileSystem(), folder, own, stored).is_search_due()
+    assert CloneCheck(RealFileSystem(), folder, own, [ANY_PORT]).is_search_due()
+
+
+@pytest.fixture
+def own_network() -> Iterator[None]:
+    """Run the test in a network namespace, where the stored ports of a release are free."""
+    if missing := missing_for_namespaces():
+        pytest.skip(missing)
+    with closing(open_namespace("10.0.0.1")) as namespace, namespace.entered():
+        yield
+
+
+@pytest.mark.root
+@pytest.mark.usefixtures("own_network")
+def test_copy_of_a_folder_of_a_release_finds_its_original_at_the_last_address(
+    data_since_0_6: Path, tmp_path: Path
+) -> None:
+    folder = data_since_0_6 / "restored"
+    config = load_config(Folder(folder), {})
+    [address], [api] = config.cluster.listen_multiaddrs, config.api.listen_multiaddrs
+    original = Daemon(folder, f"http://127.0.0.1:{api.rpartition('/')[2]}", "")
+    ports = dict.fromkeys(
+        ("CLUSTER_LISTENMULTIADDRESS", "CLUSTER_RESTAPI_HTTPLISTENMULTIADDRESS"), ANY_PORT
+    )
+    copy = Daemon(shutil.copytree(folder, tmp_path / "copy"), "", "", environment=ports)
+    (copy.folder / "peerstore").unlink()  # So only `last-addresses` leads to the original.
+
+    with ExitStack() as stack:
+        stack.callback(original.kill)
+        stack.callback(copy.kill)
+        assert _expected(data_since_0_6, "restored") == _pins_at_start(original)
+        copy.start()
+        assert ExitCode.USAGE == copy.wait(), copy.said()
+
+    assert f"at {address}. This folder seems to be a copy" in copy.said()
 
 
 @pytest.mark.parametrize("release", RELEASES)

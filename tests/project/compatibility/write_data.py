@@ -26,6 +26,13 @@ Since 0.5, there is one more::
                             ``FILES``, and each of its ``COPY_TABLES`` has rows. It was killed while a pin
                             moved to the other peer, which was down. Kubo's reserve of 16 MiB is left out.
 
+Since 0.6, each peer has ``last-addresses``, ``managed/`` has ``kubo/last-storage-max``, and there are three more::
+
+    restored/, restored.json  a sole voter that returned from an older image, and so lacks ``LATE_PINS``
+    forked/, forked.json      its non-voter, which stores ``LATE_PINS``. It exited with the proof of the fork, so it
+                              has ``raft.fork``, and ``fork`` in ``raft/CLUSTER``. The voter then removed it.
+    clone/, clone.json        a copy of the voter that found its original, so with ``clone-of-<ID>``
+
 The keys and the secret in these files protect nothing.
 """
 
@@ -79,6 +86,10 @@ FILES: Final = {
     "moved": b"last copy",
 }
 """The content of ``managed/``, by the name of its pin."""
+STORAGE_MAX: Final = "777MB"
+"""The limit that the operator of ``managed/`` has set."""
+LATE_PINS: Final = range(3, 6)
+"""The numbers of the pins that ``forked/`` has, and ``restored/`` lacks."""
 
 
 class Shelf(AsyncContentStore):
@@ -195,6 +206,10 @@ def _kill_and_keep(daemon: Daemon, folder: Path, expected: object) -> None:
     time.sleep(2)  # The record follows an unpin, and the database follows the log.
     daemon.stop(signal.SIGKILL)
     until(lambda: not (daemon.folder / "kubo/repo/repo.lock").exists())  # Kubo ends after its peer.
+    _keep(daemon, folder, expected)
+
+
+def _keep(daemon: Daemon, folder: Path, expected: object) -> None:
     left_out = shutil.ignore_patterns("raft.old-*", "*.sock", "raft-node.reserve")
     shutil.copytree(daemon.folder, folder, ignore=left_out)
     folder.with_suffix(".json").write_text(json.dumps(expected))
@@ -342,6 +357,9 @@ def _use_managed(daemon: Daemon, other: Daemon, target: Path) -> None:
         init_again(each, *membership, ipfs="managed")
         start_until_ready(each)
     run_ipfs(daemon, "add", stdin=FILES["borrowed"])
+    run_ipfs(daemon, "config", "Datastore.StorageMax", STORAGE_MAX)
+    limit = daemon.folder / "kubo/last-storage-max"
+    until(lambda: limit.exists() and limit.read_text() == STORAGE_MAX)
     record, cids = Folder(daemon.folder).ipfs_pins, {}
     with daemon.http() as http:
         until(lambda: len(http.get("/monitor/metrics/freespace").json()) == 2)
@@ -366,6 +384,77 @@ def _use_managed(daemon: Daemon, other: Daemon, target: Path) -> None:
 async def _write_managed(scratch: Path, target: Path) -> None:
     with made_peers(scratch, 2) as daemons:
         await trio.to_thread.run_sync(_use_managed, *daemons, target)
+
+
+def start_until_led(daemon: Daemon) -> None:
+    """Start a daemon, and wait until it has a leader."""
+    daemon.start()
+    daemon.wait_until(lambda status: status["leader"])
+
+
+def _fork(voter: Daemon, other: Daemon, ipfs: StockedKubo, target: Path) -> None:
+    start_until_led(voter)
+    start_until_led(other)
+    _change_pins(voter, "POST", range(LATE_PINS.start))
+    other.wait_until(lambda status: status["cluster_id"])
+    assert 0 == voter.stop()
+    image = shutil.copytree(voter.folder, voter.folder.with_name("image"))
+    start_until_led(voter)
+    _change_pins(voter, "POST", LATE_PINS)
+    pins = pinset_of(other)
+    wait_for_content(ipfs, pins)
+    time.sleep(2)  # Only its database tells a restarted peer what is committed.
+    other.kill()
+    voter.kill()
+
+    shutil.rmtree(voter.folder)
+    image.rename(voter.folder)
+    start_until_led(voter)
+    assert 0 == voter.stop()
+    start_until_led(voter)  # Begin another term, because a fork within one term can go unnoticed.
+    # The voter's log must be the longer one. A shorter log begins a new history even without `raft.fork`.
+    _change_pins(voter, "POST", range(LATE_PINS.stop, LATE_PINS.stop + 10))
+    other.start()
+    assert (2, True) == (other.wait(), "log has forked" in other.said()), other.said()
+    held = {cid_text(cid): [mode, ipfs.names[cid]] for cid, mode in ipfs.pinned.items()}
+    _keep(other, target / "forked", {"pins": pins, "ipfs": held})
+    voter.command("peers", "rm", other.peer_id).check_returncode()
+
+
+def _clone(original: Daemon, target: Path) -> None:
+    assert 0 == original.stop()
+    folder = shutil.copytree(original.folder, original.folder.with_name("clone"))
+    start_until_led(original)
+    ports = {
+        "CLUSTER_LISTENMULTIADDRESS": ANY_PORT,
+        "CLUSTER_RESTAPI_HTTPLISTENMULTIADDRESS": ANY_PORT,
+    }
+    clone = Daemon(folder, "", original.peer_id, environment=ports)
+    clone.start()
+    try:
+        assert (2, True) == (clone.wait(), "seems to be a copy" in clone.said()), clone.said()
+    finally:
+        clone.kill()
+    _keep(clone, target / "clone", pinset_of(original))
+
+
+def _use_forked(
+    voter: Daemon, other: Daemon, ipfs: StockedKubo, address: str, target: Path
+) -> None:
+    init_again(voter)
+    init_again(other, "--join", voter.multiaddr, "--non-voter", ipfs=address)
+    _fork(voter, other, ipfs, target)
+    _clone(voter, target)
+    _kill_and_keep(voter, target / "restored", pinset_of(voter))
+
+
+async def _write_forked(scratch: Path, target: Path) -> None:
+    async with trio.open_nursery() as nursery:
+        ipfs = StockedKubo()
+        address = await on_loopback(ipfs, nursery)
+        with made_peers(scratch, 2) as daemons:
+            await trio.to_thread.run_sync(_use_forked, *daemons, ipfs, address, target)
+        nursery.cancel_scope.cancel()
 
 
 async def _write_library(folder: Path, target: Path) -> None:
@@ -413,6 +502,13 @@ if __name__ == "__main__":
     # The launcher forks daemons in the project's folder, where they would import today's code.
     os.environ |= {"PYTHONSAFEPATH": "1", "PYTHONPATH": f"{Path.cwd()}{os.pathsep}{PROJECT}"}
     Path(sys.argv[1]).mkdir()
-    for write in (_write_daemon, _write_listed, _write_managed, _write_library, _write_embedded):
+    for write in (
+        _write_daemon,
+        _write_listed,
+        _write_managed,
+        _write_forked,
+        _write_library,
+        _write_embedded,
+    ):
         with tempfile.TemporaryDirectory() as temporary:
             trio.run(write, Path(temporary), Path(sys.argv[1]))

@@ -88,9 +88,11 @@ def test_clone_without_a_record_finds_its_original_by_mdns(
 ) -> None:
     with made_peers(tmp_path, address=ADDRESS, ipfs=("/ip4/127.0.0.1/tcp/1",)) as [original]:
         original.environment = {"CLUSTER_MDNSINTERVAL": "10s"}
+        # Release 0.5 is the last one that writes no `last-addresses`.
         original.program = program_of("05b86cb", tmp_path / "release")
         start(original)
         original.stop()
+        assert not (original.folder / "last-addresses").exists()
         with cloned(original) as clone:
             if program == "go":
                 replace(original, "go")
