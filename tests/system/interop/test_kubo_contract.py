@@ -136,6 +136,10 @@ class API:
         """Tell whether ``dag/export`` knows ``local-only``. Kubo before 0.42 ignores the option."""
         return await self._minor_version() >= 42
 
+    async def survives_export_panic(self) -> bool:
+        """Tell whether a panic in ``dag/export`` ends only the command, as it does since Kubo 0.43."""
+        return await self._minor_version() >= 43
+
     async def _minor_version(self) -> int:
         [identity] = await self.ask("id")
         return int(identity["AgentVersion"].split(".")[1])
@@ -898,7 +902,7 @@ async def test_deep_dag_is_fetched_kept_and_walked(pair: tuple[API, API], data: 
     assert car(root, *map(Block._make, reversed(blocks.items()))) == await near.export(root)
 
 
-async def test_export_of_a_long_hash_ends_the_daemon(
+async def test_export_of_a_long_hash_fails_or_ends_an_older_daemon(
     kubo: API, daemons: list[Any], data: bytes
 ) -> None:
     root, blocks = chain(data, 1, long_cid)
@@ -907,6 +911,12 @@ async def test_export_of_a_long_hash_ends_the_daemon(
     assert await kubo.is_complete(cid_text(root))
     if await kubo.has_local_export():
         assert data in await kubo.export(root, is_local=True)
+
+    if await kubo.survives_export_panic():
+        with pytest.raises(IPFSError, match="internal error during CAR export"):
+            await kubo.export(root)
+        assert await kubo.is_complete(cid_text(root))
+        return
 
     with trio.fail_after(20), suppress(IPFSUnavailable):
         await kubo.export(root)

@@ -31,10 +31,11 @@ KNOWN = {
     "git": GIT,
     "signed": [LEAF, block(0x85, b"\xa2" + PAYLOAD + SIGNATURES)],
     "identity": [LEAF, INLINE, EMPTY, block(0x71, b"\x82" + link(INLINE.cid) + link(EMPTY.cid))],
-    "long tag": [LEAF, block(0x71, b"\xd9\x00" + link(LEAF.cid)[1:])],
     "escape": [LEAF, block(0x0129, b'{"/":"\\u0062%b"}' % cid_text(LEAF.cid)[1:].encode())],
     "shared links": chain(60, links=2),
 }
+LONG_TAG = block(0x71, b"\xd9\x00" + link(LEAF.cid)[1:])
+"""The tag of the link has two bytes instead of one. Kubo decodes that only before 0.43."""
 UNKNOWN = {
     "compressed git": [GIT[0], block(0x300078, zlib.compress(GIT[1].data))],
     "signed, in another order": [LEAF, block(0x85, b"\xa2" + SIGNATURES + PAYLOAD)],
@@ -84,6 +85,23 @@ async def test_walk_follows_the_links_that_kubo_follows(kubo, ipfs, name: str) -
 
     assert Fault(lowest, Flaw.MISSING) == await ipfs.find_fault(root, is_recursive=True)
     assert set() == await ipfs.whole_among([root])
+
+
+async def test_walk_follows_a_long_tag_that_newer_kubos_refuse(kubo, ipfs) -> None:
+    """An older Kubo may have pinned the block, so the peer must verify and send it after an upgrade."""
+    root = cid_text(LONG_TAG.cid)
+    await ipfs.put_blocks([LEAF, LONG_TAG])
+    if int(kubo.post("version")["Version"].split(".")[1]) < 43:
+        assert cid_text(LEAF.cid) == kubo.run("refs", "-r", "-u", root)
+    else:
+        assert "integer not minimally encoded" in kubo.post("pin/add", arg=root)["Message"]
+    assert [LEAF.cid] == [cid for cid in links_in_steps(*LONG_TAG) if cid]
+    await check_whole(ipfs, [LEAF, LONG_TAG])
+
+    await ipfs.remove_block(LEAF.cid)
+
+    assert Fault(LEAF.cid, Flaw.MISSING) == await ipfs.find_fault(LONG_TAG.cid, is_recursive=True)
+    assert set() == await ipfs.whole_among([LONG_TAG.cid])
 
 
 async def test_block_that_nobody_can_decode_is_not_taken_for_a_leaf(ipfs) -> None:
