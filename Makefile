@@ -170,9 +170,10 @@ bench: $(VENV)/.bench
 bench-embedding: $(VENV)/.bench
 	@$(BIN)/python -m benchmarks.embedding $(if $(QUICK),--quick) $(ARGS)
 
-# The commands of docs/install.md, from a clone, a wheel and a git URL. Downloads the dependencies.
+# The commands of docs/install.md, from a clone, a wheel and a git URL, and `make run` on Python 3.14.
+# Downloads Pythons, Kubo and the dependencies. FULL=1: each command on each Python.
 install-check: $(VENV)/.dev
-	@$(BIN)/python -m pytest -n 2 --dist worksteal tests/project/packaging/check_install.py $(ARGS)
+	@$(BIN)/python -m pytest -n 2 --dist worksteal $(if $(FULL),,-m "not long") tests/project/packaging/check_install.py $(ARGS)
 
 # The files of packaging/ under real systemd, Compose and Kubernetes; the last line counts the cases. Needs root.
 deploy-check: $(VENV)/.dev

@@ -30,3 +30,28 @@ jobs:
           cache-dependency-path: tests/**/go.sum
       # Root creates the network namespaces of the tests.
       - run: sudo --preserve-env env "PATH=$PATH" PYTHON=python3 .ci/run
+
+  # docs/install.md calls these platforms untested. Change that once this job has passed on them.
+  other-platforms:
+    strategy:
+      fail-fast: false
+      matrix:
+        system: [ubuntu-24.04-arm, macos-15]
+        python: ["3.11", "3.15"]
+    runs-on: ${{ matrix.system }}
+    timeout-minutes: 30
+    env:
+      CC: "false"
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      # The demo also passes without Kubo. The last line shows that the real archive was downloaded and works.
+      - shell: bash
+        run: |
+          make run | tee "$RUNNER_TEMP/demo.log"
+          grep -q "files are equal to the originals" "$RUNNER_TEMP/demo.log"
+      - run: make test

@@ -1,4 +1,4 @@
-# The long tests, the lowest dependencies, the downloaded Kubo, and new seeds for all simulations.
+# The long tests, each Python, the lowest dependencies, the downloaded Kubo, and new seeds for all simulations.
 # A failed seed prints the command that replays it.
 name: Nightly
 
@@ -44,6 +44,36 @@ jobs:
           cache-dependency-path: tests/**/go.sum
       # Root creates the network namespaces of the tests.
       - run: sudo --preserve-env env "PATH=$PATH" PYTHON=python3 .ci/run test-versions ARGS="lowest kubo-managed"
+
+  each-python:
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    env:
+      CC: "false"
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      - run: make test
+
+  install-check:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: make install-check FULL=1
 
   simulate:
     runs-on: ubuntu-24.04

@@ -7,6 +7,14 @@ from node.kubo.program import locked
 from tests.support.paths import PROJECT
 
 CACHE = PROJECT / ".cache" / "conda-forge"
+PYTHONS = {
+    "3.11": "3.11.17",
+    "3.12": "3.12.15",
+    "3.13": "3.13.16",
+    "3.14": "3.14.8",
+    "3.15": "3.15.1",
+}
+"""The release that the checks use for each supported version."""
 
 
 def install(specs, folder):
@@ -25,3 +33,9 @@ def install(specs, folder):
             install_packages(specs, folder)
             marker.write_text(wanted)
     return folder / "bin"
+
+
+def python_of(version):
+    """Return the interpreter of a version in ``PYTHONS``."""
+    release = PYTHONS[version]
+    return install([f"python=={release}"], CACHE / f"python-{release}") / "python"

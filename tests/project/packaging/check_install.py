@@ -1,7 +1,7 @@
-"""The documented install commands work for a user who has only uv: ``make install-check``.
+"""The documented install commands work for a user without a compiler: ``make install-check``.
 
-uv downloads the dependencies, and the peer downloads Kubo. Tests use only loopback, so pytest collects
-this file only if it is named.
+uv and pip download the dependencies, and the peer downloads Kubo. Tests use only loopback, so pytest
+collects this file only if it is named.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import shutil
 import subprocess
 import sys
 import tomllib
+import zipfile
 from collections.abc import Iterator
 from dataclasses import dataclass
 from importlib.metadata import distributions
@@ -22,11 +23,13 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
+from tests.support import stand_ins
+from tests.support.conda_forge import PYTHONS, python_of
 from tests.support.documents import blocks
 from tests.support.paths import PROJECT
 from tests.support.processes.daemons import Daemon, free_ports
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = pytest.mark.timeout(600)
 
 _GUIDE: Final = PROJECT / "docs/install.md"
 _LOCK: Final = "requirements/run.lock"
@@ -39,9 +42,10 @@ _BUILD_ONLY: Final = {
     "trove-classifiers",
 }
 """The packages of the lock that only build the project."""
-_CLONE: Final = "'.[daemon]'"
+_SOURCE_ONLY: Final = ("python-baseconv", "varint")
+"""These have no wheels, and need no compiler."""
 _DOWNLOAD_SETTINGS: Final = re.compile(
-    r"SSL_CERT_\w+|\w+_PROXY|UV_\w*(INDEX|CERTS|TLS)\w*", re.IGNORECASE
+    r"SSL_CERT_\w+|\w+_PROXY|PIP_(CERT|INDEX_URL)|UV_\w*(INDEX|CERTS|TLS)\w*", re.IGNORECASE
 )
 
 
@@ -51,6 +55,8 @@ class User:
 
     home: Path
     environment: dict[str, str]
+    python: str
+    """The version of the first Python on the PATH."""
 
     def run(self, *command: str, folder: Path | None = None) -> str:
         ran = subprocess.run(
@@ -59,29 +65,38 @@ class User:
         assert ran.returncode == 0, ran.stdout + ran.stderr
         return ran.stdout
 
+    def shell(self, script: str, folder: Path | None = None) -> str:
+        return self.run("sh", "-ec", script, folder=folder)
+
+
+def _on_pythons(*in_ci: str) -> pytest.MarkDecorator:
+    """Run a test on each supported Python. Without FULL=1, ``make install-check`` takes only ``in_ci``."""
+    cases = [
+        pytest.param(each, marks=() if each in in_ci else pytest.mark.long) for each in PYTHONS
+    ]
+    return pytest.mark.parametrize("python", cases)
+
 
 @pytest.fixture
-def user(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> User:
+def user(python: str, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> User:
     home, tools = tmp_path / "home", tmp_path / "bin"
     home.mkdir()
     tools.mkdir()
     (tools / "uv").symlink_to(Path(sys.executable).with_name("uv"))
-    (tools / "python3").symlink_to(Path(sys.executable).resolve())
+    (tools / "python3").symlink_to(python_of(python).resolve())
     settings = tomllib.loads((PROJECT / "pyproject.toml").read_text())["tool"]["uv"]
-    cache = tmp_path_factory.getbasetemp() / "uv-cache"
     environment = {
         **{name: value for name, value in os.environ.items() if _DOWNLOAD_SETTINGS.fullmatch(name)},
         "HOME": str(home),
         "PATH": f"{tools}:/usr/bin:/bin",
         "SHELL": "/bin/bash",
         "CC": "false",  # No compiler.
-        "UV_CACHE_DIR": str(cache),
-        "UV_OFFLINE": str(cache.exists()).lower(),  # The first install has downloaded everything.
+        "UV_CACHE_DIR": str(tmp_path_factory.getbasetemp() / "uv-cache"),
         "UV_PYTHON_DOWNLOADS": "never",
         # The result depends on the commit, and not on the releases of the day.
         "UV_EXCLUDE_NEWER": settings["exclude-newer"],
     }
-    return User(home, environment)
+    return User(home, environment, python)
 
 
 @pytest.fixture
@@ -93,7 +108,7 @@ def clone(user: User, tmp_path: Path) -> Path:
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(PROJECT / name, folder / name)
     commit = "git -c user.name=test -c user.email=test@example.org commit -qm test"
-    user.run("sh", "-c", f"git init -q && git add . && {commit}", folder=folder)
+    user.shell(f"git init -q && git add . && {commit}", folder)
     return folder
 
 
@@ -107,47 +122,96 @@ def daemon(user: User) -> Iterator[Daemon]:
         peer.process.wait()
 
 
-def _install(source: str, user: User, clone: Path) -> str:
-    """Run the README's commands with the guide's argument for ``source``, and delete the clone.
+def _commands(heading: str) -> list[str]:
+    """Return the blocks of shell commands below a heading of the guide."""
+    section = _GUIDE.read_text().partition(f"# {heading}\n")[2].partition("\n#")[0]
+    return re.findall(r"(?ms)^```sh\n(.*?)^```", section)
 
-    Returns the path at which a new terminal finds ``raft-node``.
-    """
-    commands = "\n".join(re.findall(r"(?m)^uv tool .*", (PROJECT / "README.md").read_text()))
-    argument = re.search(rf"^\| {source} \| `(.+?)` \|", _GUIDE.read_text(), re.MULTILINE)[1]
-    assert _CLONE in commands
-    assert commands.splitlines()[0] == blocks(_GUIDE, "sh")[0].splitlines()[0]
-    if "WHEEL" in argument:
-        user.run("uv", "build", "--wheel", folder=clone)
-        argument = argument.replace("WHEEL", str(*clone.glob("dist/*.whl")))
-    argument = argument.replace("+URL", f"+{clone.as_uri()}")
-    folder = clone if argument == _CLONE else user.home
-    shutil.copytree(clone / "requirements", user.home / "requirements")
-    user.run("sh", "-ec", commands.replace(_CLONE, argument), folder=folder)
+
+def _git_url(user: User, clone: Path) -> str:
+    """Return the URL of the clone's commit. A later commit is empty, so an install must not use the branch."""
+    commit = user.shell("git rev-parse HEAD", clone).strip()
+    user.shell(
+        "git rm -qr --cached . && git -c user.name=t -c user.email=t@t commit -qm empty", clone
+    )
+    return f"git+{clone.as_uri()}@{commit}"
+
+
+def _prepare(source: str, user: User, clone: Path) -> tuple[str, Path]:
+    """Return the guide's command that installs ``raft-node`` from ``source``, and the folder to run it in."""
+    if source == "clone":
+        [command, _] = _commands("The command `raft-node`")[0].splitlines()
+        assert f"\n{command}\n" in (PROJECT / "README.md").read_text()
+        return command, clone
+    if source == "git":
+        [command] = _commands("From a git URL")
+        for file in (_LOCK, "requirements/stand-ins.txt"):
+            shutil.copy(clone / file, user.home)
+        return command.replace("git+URL@COMMIT", _git_url(user, clone)), user.home
+    build, command = _commands("From a wheel")
+    user.shell(build, clone)
+    copy = (clone / "dist").rename(user.home / "dist")
     shutil.rmtree(clone)
+    with zipfile.ZipFile(*copy.glob("*.whl")) as wheel:
+        [metadata] = [wheel.read(name) for name in wheel.namelist() if name.endswith("/METADATA")]
+    assert not re.search(rb"(?m)^Requires-Dist: .*[@/]", metadata)
+    return command, copy
+
+
+def _install_command(source: str, user: User, clone: Path) -> str:
+    """Install ``raft-node``, and delete its source. Return the path at which a new terminal finds it."""
+    user.shell(*_prepare(source, user, clone))
+    user.shell("uv tool update-shell")
+    for folder in (clone, user.home / "dist"):
+        shutil.rmtree(folder, ignore_errors=True)
     program = user.run("bash", "--login", "-c", "command -v raft-node").splitlines()[-1]
     assert Path(program).is_relative_to(user.home)
-    assert _locked_versions() == _installed_versions(Path(program).resolve().parents[1])
+    assert _expected_versions(user) == _installed_versions(user, Path(program).resolve().parents[1])
     return program
 
 
-def _locked_versions() -> dict[str, str]:
+def _expected_versions(user: User) -> dict[str, str]:
+    """Return the locked version of each package. A stand-in has the version "stand.in"."""
+    system = {"python_version": user.python, "python_full_version": PYTHONS[user.python]}
     lines = re.findall(r"(?m)^(\w.*) \\$", (PROJECT / _LOCK).read_text())
-    return {
+    return {folder.name: "stand.in" for folder in stand_ins.FOLDER.iterdir()} | {
         locked.name: str(locked.specifier).removeprefix("==")
         for locked in map(Requirement, lines)
-        if locked.name not in _BUILD_ONLY and (not locked.marker or locked.marker.evaluate())
+        if locked.name not in _BUILD_ONLY and (not locked.marker or locked.marker.evaluate(system))
     }
 
 
-def _installed_versions(environment: Path) -> dict[str, str]:
-    found = distributions(path=[str(*environment.glob("lib/*/site-packages"))])
-    versions = {canonicalize_name(package.name): package.version for package in found}
+def _installed_versions(user: User, environment: Path) -> dict[str, str]:
+    found = distributions(path=[str(environment / f"lib/python{user.python}/site-packages")])
+    versions = {canonicalize_name(each.name): each.version.rpartition("+")[2] for each in found}
     del versions["raft-over-libp2p"]
     return versions
 
 
+def _check_library(user: User) -> None:
+    """Assert that the user's ``.venv`` opens a host, and has stand-ins only where the lock has a gap."""
+    program = "import libp2p, node; libp2p.new_host(); node.Consensus; print(node.__file__)"
+    found = user.run(".venv/bin/python", "-c", program)
+
+    assert Path(found).is_relative_to(user.home / ".venv")
+    assert "daemon" in user.run(".venv/bin/raft-node", "--help")
+    expected, installed = _expected_versions(user), _installed_versions(user, user.home / ".venv")
+    assert {name for name in expected if expected[name] == "stand.in"} == {
+        name for name in installed if installed[name] == "stand.in"
+    }
+
+
+@_on_pythons("3.14")
+def test_demo_runs_in_a_fresh_clone(user: User, clone: Path) -> None:
+    shown = user.shell("make run ARGS='--files 60'", clone)
+
+    assert "all 60 files are equal to the originals" in shown
+    assert (clone / f".venv/lib/python{user.python}").is_dir()
+
+
+@_on_pythons("3.11", "3.14")
 def test_readme_puts_the_command_on_the_path(user: User, clone: Path) -> None:
-    program = _install("a clone", user, clone)
+    program = _install_command("clone", user, clone)
 
     shown = user.run(program, "--help")
 
@@ -157,11 +221,12 @@ def test_readme_puts_the_command_on_the_path(user: User, clone: Path) -> None:
     assert (PROJECT / "docs/index.md").read_text() == manual.read_text()
 
 
-@pytest.mark.parametrize("source", ["a wheel", "git"])
+@_on_pythons("3.15")
+@pytest.mark.parametrize("source", ["wheel", "git"])
 def test_installed_command_runs_a_peer_without_the_clone(
     source: str, user: User, clone: Path, daemon: Daemon
 ) -> None:
-    program = _install(source, user, clone)
+    program = _install_command(source, user, clone)
     assert shutil.which("ipfs", path=user.environment["PATH"]) is None
     user.run(
         *(program, "init", "--ipfs", "managed", "--pinning-listen", "none"),
@@ -180,13 +245,66 @@ def test_installed_command_runs_a_peer_without_the_clone(
     assert daemon.stop() == 0
 
 
-def test_installed_library_imports_in_the_environment_of_a_program(user: User, clone: Path) -> None:
-    install = blocks(_GUIDE, "sh")[1]
-    user.run("sh", "-ec", f'uv venv; . .venv/bin/activate; cd "$0"; {install}', str(clone))
+@_on_pythons("3.14")
+@pytest.mark.parametrize("source", ["clone", "wheel", "git"])
+def test_library_installs_into_the_environment_of_a_program(
+    source: str, user: User, clone: Path
+) -> None:
+    command, folder = _prepare(source, user, clone)
+    command = re.sub(r"uv tool install --overrides \S*run.lock", "uv pip install", command)
+    assert source != "clone" or [f"{command}\n"] == _commands("The library")
+
+    user.shell(f"uv venv; . .venv/bin/activate; cd {folder}; {command}")
+    shutil.rmtree(clone, ignore_errors=True)
+
+    _check_library(user)
+
+
+@_on_pythons("3.15")
+def test_library_installs_into_a_project_of_uv(user: User, clone: Path) -> None:
+    url, [settings] = _git_url(user, clone), blocks(_GUIDE, "toml")
+    settings = settings.replace("STAND_INS", f"{url}#subdirectory=packaging/stand_ins")
+    project = '[project]\nname = "program"\nversion = "1"\nrequires-python = ">=3.11"\n'
+    (user.home / "pyproject.toml").write_text(project + settings)
+
+    user.run("uv", "add", f"raft-over-libp2p[daemon,kubo] @ {url}")
+
+    _check_library(user)
+
+
+@_on_pythons()
+def test_pip_installs_without_uv(user: User, clone: Path) -> None:
+    [commands] = _commands("Without uv")
+
+    user.shell(f"python3 -m venv .venv; . .venv/bin/activate; cd {clone}; {commands}")
     shutil.rmtree(clone)
 
-    found = user.run(
-        ".venv/bin/python", "-c", "import node; node.ClusterClient; print(node.__file__)"
-    )
+    _check_library(user)
 
-    assert Path(found).is_relative_to(user.home / ".venv")
+
+@pytest.mark.parametrize("python", ["3.11"])
+@pytest.mark.parametrize(
+    "platform", ["x86_64-manylinux_2_28", "aarch64-manylinux_2_28", "aarch64-apple-darwin"]
+)
+def test_each_package_has_a_wheel_or_else_a_stand_in(platform: str, user: User) -> None:
+    def resolve(version: str, *requirements: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(
+            [
+                *("uv", "pip", "install", "--dry-run", "--no-deps", "--target=unused"),
+                *("--only-binary=:all:", *(f"--no-binary={name}" for name in _SOURCE_ONLY)),
+                *(f"--python-platform={platform}", f"--python-version={version}", *requirements),
+            ],
+            cwd=user.home,
+            env=user.environment | {"MACOSX_DEPLOYMENT_TARGET": "13.0"},
+            capture_output=True,
+            text=True,
+        )
+
+    real = re.findall(r"(?m)^(\w.*) ;", stand_ins.REQUIREMENTS.read_text())
+    for version in PYTHONS:
+        for lock in ("run", "test"):
+            locked = resolve(version, "-r", str(PROJECT / f"requirements/{lock}.lock"))
+            assert 0 == locked.returncode, locked.stderr
+        for package in real:
+            if f"+ {Requirement(package).name}==" not in locked.stderr:
+                assert "usable wheels" in " ".join(resolve(version, package).stderr.split())

@@ -19,7 +19,7 @@ from typing import Final
 
 from node.errors import NodeError
 from node.kubo.program import install_program
-from tests.support.conda_forge import CACHE, install
+from tests.support.conda_forge import CACHE, PYTHONS, install, python_of
 from tests.support.paths import PROJECT
 from tests.support.processes.go_build import GoBuildError, build_go_program
 
@@ -63,7 +63,7 @@ def _lowest_bounds() -> int:
         subprocess.check_call([uv, "venv", "--quiet", "--python", sys.executable, folder])
         install_with = [uv, "pip", "install", "--python", python]
         for arguments in (
-            ["--resolution=lowest-direct", "-r", "pyproject.toml", "--all-extras", "--group=test"],
+            ["--resolution=lowest-direct", "-r", "pyproject.toml", "--group=test"],
             ["--no-deps", "--no-build-isolation", "--editable", "."],
         ):
             subprocess.check_call([*install_with, *arguments], cwd=PROJECT, timeout=1800)
@@ -73,9 +73,13 @@ def _lowest_bounds() -> int:
 
 
 def _quick_tests(version: str) -> int:
-    python = _from_conda_forge("python", version, "python")
     # Without an empty ARGS, pytest would get the ARGS of ``make test-versions``.
-    variables = [f"PYTHON={python}", f"VENV=.venv/python-{version}", "ARGS="]
+    variables = [
+        f"PYTHON={python_of(version)}",
+        f"VENV=.venv/python-{version}",
+        "ARGS=",
+        "CC=false",
+    ]
     return subprocess.call(["make", "--no-print-directory", "test", *variables], cwd=PROJECT)
 
 
@@ -86,8 +90,7 @@ def _kubo_tests(get_binary: Callable[[], Path], files: tuple[str, ...] = _ALL_KU
 
 
 _RUNS: Final[dict[str, Callable[[], int]]] = {
-    "python-3.12": partial(_quick_tests, "3.12.15"),
-    "python-3.13": partial(_quick_tests, "3.13.16"),
+    **{f"python-{version}": partial(_quick_tests, version) for version in PYTHONS},
     "lowest": _lowest_bounds,
     "kubo-managed": partial(_kubo_tests, _managed_kubo, _MANAGED_TESTS),
     # The oldest release on conda-forge, under Kubo's former name. It pins, but cannot be healed.
@@ -96,7 +99,7 @@ _RUNS: Final[dict[str, Callable[[], int]]] = {
     ),
     # Without the tag, a hash table in this release refuses to compile with Go 1.26.
     "kubo-0.39": partial(_kubo_tests, partial(_built_kubo, "0.39.0", "-tags=untested_go_version")),
-    "kubo-0.43": partial(_kubo_tests, partial(_built_kubo, "0.43.0")),
+    "kubo-0.42": partial(_kubo_tests, partial(_built_kubo, "0.42.0")),
 }
 
 

@@ -1,4 +1,4 @@
-"""Go and Python peers with ECDSA keys, read through links as Kubernetes mounts them."""
+"""Go and Python peers with ECDSA and secp256k1 keys."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.other_key_types import go_identity
+from tests.support import stand_ins
+from tests.support.other_key_types import go_identity, secp256k1_identity
 from tests.support.processes.cluster import open_cluster
 from tests.system.interop_cluster.manual import replace
 
@@ -32,3 +33,22 @@ def test_go_peer_with_an_ecdsa_key_and_linked_files_is_replaced(
 
         assert (0, True) == (added.returncode, replaced.holds(cid)), added.stderr
         assert files[0].is_symlink()
+
+
+def test_secp256k1_keys_work_between_the_stand_in_go_and_the_installed_coincurve(
+    network: None, tmp_path: Path
+) -> None:
+    keys = tuple(secp256k1_identity() for _ in range(3))
+    with open_cluster(tmp_path, "python python go", leader="python", keys=keys) as cluster:
+        member = cluster.members[0]
+        member.stop()
+        # A fork would already have imported the installed package.
+        member.environment["PYTHONPATH"], member.may_fork = stand_ins.PYTHONPATH, False
+        member.start()
+        cluster.wait_until_ready()  # Each peer has verified the signatures of the others' metrics.
+        cid = member.kubo.add("content")
+        added = member.command("pin", "add", "--wait", cid)
+
+        assert 0 == added.returncode, added.stderr
+        assert [True] * 3 == [each.holds(cid) for each in cluster.members]
+        assert "libsecp256k1" not in Path(f"/proc/{member.process.pid}/maps").read_text()
