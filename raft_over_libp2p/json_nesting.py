@@ -17,9 +17,15 @@ _BRACKET: Final = re.compile(r"[][{}]")
 _STEPS: Final = {"[": 1, "{": 1, "]": -1, "}": -1}
 
 
+def is_too_deep(text: str) -> bool:
+    """Tell whether ``text`` is nested too deeply. It need not be valid JSON."""
+    if text.count("[") + text.count("{") <= _MAX_LEVELS:
+        return False
+    brackets = _BRACKET.findall(_STRING.sub("", text))
+    return max(accumulate(map(_STEPS.__getitem__, brackets), initial=0)) > _MAX_LEVELS
+
+
 def check_nesting(text: str) -> None:
-    """Raise ValueError if ``text`` is nested too deeply. It need not be valid JSON."""
-    if text.count("[") + text.count("{") > _MAX_LEVELS:
-        brackets = _BRACKET.findall(_STRING.sub("", text))
-        if max(accumulate(map(_STEPS.__getitem__, brackets), initial=0)) > _MAX_LEVELS:
-            raise ValueError("the JSON is nested too deeply")
+    """Raise ValueError if ``text`` is nested too deeply."""
+    if is_too_deep(text):
+        raise ValueError("the JSON is nested too deeply")

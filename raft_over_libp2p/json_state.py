@@ -22,7 +22,7 @@ import msgspec
 
 from raft_over_libp2p.errors import LocalProtocolError
 from raft_over_libp2p.json_losses import Losses, records_in
-from raft_over_libp2p.json_nesting import check_nesting
+from raft_over_libp2p.json_nesting import is_too_deep
 from raft_over_libp2p.limits import (
     MAX_ENTRY_DATA_BYTES,
     MAX_JSON_NESTING,
@@ -119,15 +119,17 @@ def _without_unknown_fields(data: bytes, kind: msgspec.inspect.Type) -> Losses:
 
 def _check_nesting(data: bytes) -> None:
     """Raise ValueError for deep nesting. Python's own limit depends on the caller's stack."""
-    with suppress(RecursionError):
-        # Decoding drops the first value of a duplicated key, which may be the deep one.
-        check_nesting(data.decode("latin-1"))
-        level = [msgspec.json.decode(data)]
-        for _ in range(MAX_JSON_NESTING + 1):
-            lists = [v.values() if type(v) is dict else v for v in level if type(v) in {dict, list}]
-            if not lists:
-                return
-            level = list(chain.from_iterable(lists))
+    # Decoding drops the first value of a duplicated key, which may be the deep one.
+    if not is_too_deep(data.decode("latin-1")):
+        with suppress(RecursionError):
+            level = [msgspec.json.decode(data)]
+            for _ in range(MAX_JSON_NESTING + 1):
+                lists = [
+                    v.values() if type(v) is dict else v for v in level if type(v) in {dict, list}
+                ]
+                if not lists:
+                    return
+                level = list(chain.from_iterable(lists))
     raise ValueError(f"the operation is nested more than {MAX_JSON_NESTING} levels deep")
 
 

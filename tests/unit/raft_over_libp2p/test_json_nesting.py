@@ -45,7 +45,7 @@ def test_operation_cannot_hide_its_depth_behind_a_duplicated_key() -> None:
     """A leader on Python 3.14 would commit an entry that a follower on 3.11 cannot decode."""
     data = b'{"1":' + b"[" * 2000 + b"]" * 2000 + b',"1":0}'
 
-    with pytest.raises(ValueError, match="nested"):
+    with pytest.raises(ValueError, match="more than 100 levels"):
         JSONCodec(Anything().apply).decode(data)
 
 
