@@ -6,16 +6,21 @@ objects in a dict, and leaves the loops to built-in functions.
 
 from __future__ import annotations
 
+import builtins
 import math
 from datetime import datetime, time
 from enum import Enum
 from functools import cached_property
 from itertools import chain, compress, repeat
 from operator import is_
+from typing import Final
 
 import msgspec
 
 from raft_over_libp2p.object_graph import Value, field_names, is_mutable
+
+_DICTS: Final = (dict, getattr(builtins, "frozendict", dict))
+"""Python 3.15 has ``frozendict``, which is no subclass of ``dict``."""
 
 
 class SplitObject(ValueError):
@@ -79,10 +84,10 @@ class _Comparison:
             return
         if field_names(cls) is not None:
             self._compare_records(cls, olds, news, where)
-        elif issubclass(cls, (list, tuple, dict)):
+        elif issubclass(cls, (list, tuple, *_DICTS)):
             _check_equal(list(map(len, olds)), list(map(len, news)), where)
             self.compare([*chain.from_iterable(olds)], [*chain.from_iterable(news)], where)
-            if issubclass(cls, dict):
+            if issubclass(cls, _DICTS):
                 olds, news = ([*chain.from_iterable(map(cls.values, d))] for d in (olds, news))
                 self.compare(olds, news, where)
         elif issubclass(cls, (set, frozenset)):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import builtins
 from dataclasses import dataclass
 
 import pytest
@@ -122,3 +123,15 @@ class Timeless(JSONState):
 def test_state_machine_with_a_wrong_interface_is_refused_at_the_start(machine, advice: str) -> None:
     with pytest.raises(LocalProtocolError, match=advice):
         DecodingFSM(machine)
+
+
+FrozenDict = getattr(builtins, "frozendict", dict)  # It is new in Python 3.15.
+
+
+def test_snapshot_checks_the_types_inside_a_frozendict() -> None:
+    class Tags(JSONState):
+        tags: FrozenDict[str, frozenset[int]]
+
+    assert Tags(FrozenDict(a=frozenset([1]))).snapshot()
+    with pytest.raises(ValueError, match="set would become frozenset"):
+        Tags(FrozenDict(a={1})).snapshot()
