@@ -1,9 +1,10 @@
-"""Settings for the whole test suite: log segments, Hypothesis, stages and skipped tests."""
+"""Settings for the whole test suite: log segments, Hypothesis, stages, systems and skipped tests."""
 
 from __future__ import annotations
 
 import gc
 import os
+import sys
 from collections.abc import Iterator
 
 import pytest
@@ -26,6 +27,15 @@ settings.register_profile(
     suppress_health_check=[HealthCheck.too_slow],
 )
 settings.load_profile("project")
+
+if sys.platform == "darwin":
+    # The usual temporary folder of macOS is too long for the Unix sockets that tests put in tmp_path.
+    os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", "/tmp")  # noqa: S108 - pytest checks the owner
+
+    @pytest.fixture(scope="session", autouse=True)
+    def _temporary_files_have_our_group(tmp_path_factory: pytest.TempPathFactory) -> None:
+        """On macOS, a new file gets the group of its folder, and the user is not in the group of /tmp."""
+        os.chown(tmp_path_factory.getbasetemp(), -1, os.getegid())
 
 
 @pytest.hookimpl(wrapper=True)
@@ -52,8 +62,12 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         item.add_marker(pytest.mark.slow)
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Skip tests that need TLC if Java or Maven is missing."""
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Deselect Linux's tests on other systems, and skip tests that need TLC if Java or Maven is missing."""
+    if sys.platform != "linux":
+        left_out = [item for item in items if item.get_closest_marker("linux")]
+        items[:] = [item for item in items if not item.get_closest_marker("linux")]
+        config.hook.pytest_deselected(items=left_out)
     judged = [item for item in items if item.get_closest_marker("tlc") is not None]
     if judged and not is_java_here():
         for item in judged:

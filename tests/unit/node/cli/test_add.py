@@ -160,6 +160,7 @@ def test_add_reads_a_growing_file_to_its_end(
     assert b"12345" == parts_of(daemon.requests[0])["file"][1]
 
 
+@pytest.mark.linux
 @pytest.mark.parametrize("file", [Path("/proc/version"), Path("/sys/devices/system/cpu/online")])
 def test_add_reads_a_virtual_file_whose_size_is_wrong(
     run: Run, daemon: FakeDaemon, file: Path

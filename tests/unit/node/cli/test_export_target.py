@@ -126,7 +126,7 @@ def test_backup_from_a_pipe_is_refused_with_the_next_step(run: Run) -> None:
         assert "write it to a file first" in run("snapshot", "inspect", name).err
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="needs /dev/full")
+@pytest.mark.linux  # Only Linux has /dev/full.
 def test_full_disk_behind_standard_output_is_an_error(run: Run, writer: Writer) -> None:
     with (
         Path("/dev/full").open("w", encoding="utf-8") as full,

@@ -90,7 +90,7 @@ def test_health_graph_writes_json_to_the_file(run: Run, daemon: FakeDaemon, tmp_
     assert (0, "", graph) == (ran.code, ran.out, json.loads(file.read_text()))
 
 
-@pytest.mark.skipif(not Path("/dev/full").exists(), reason="only Linux has /dev/full")
+@pytest.mark.linux  # Only Linux has /dev/full.
 def test_health_graph_fails_on_a_full_disk(run: Run, daemon: FakeDaemon) -> None:
     daemon.answers["GET /health/graph"] = ndjson(daemon.example("graph"))
 

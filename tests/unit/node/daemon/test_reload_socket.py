@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import sys
 from pathlib import Path
 
 import pytest
@@ -13,7 +12,7 @@ from node.daemon import reload_socket
 from node.daemon.reload_socket import request_reload, serve_reloads
 from node.errors import ExitCode, NodeError
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs abstract sockets")
+pytestmark = pytest.mark.linux  # Only Linux has abstract sockets.
 STRANGER = 54321
 
 

@@ -37,7 +37,7 @@ class Systemd:
         self._socket.close()
 
 
-@pytest.fixture(params=["file", "without a file"])
+@pytest.fixture(params=["file", pytest.param("without a file", marks=pytest.mark.linux)])
 def systemd(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Systemd]:
     file = request.param == "file"
     systemd = Systemd(str(tmp_path / "notify") if file else f"@raft-node-test-{os.getpid()}")

@@ -124,6 +124,7 @@ async def test_number_of_pins_is_missing_if_the_pinset_is_inconsistent(tmp_path:
     assert ("ipfscluster_pins" in values, values["ipfscluster_pins_pin_error"]) == (False, 0)
 
 
+@pytest.mark.linux  # prometheus_client reads these metrics from /proc.
 async def test_process_has_the_usual_metrics(tmp_path: Path) -> None:
     values = await _metrics(tmp_path, FakeConsensus())
 

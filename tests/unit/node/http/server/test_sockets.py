@@ -91,7 +91,13 @@ def test_api_listens_for_other_machines_with_a_password_or_explicit_permission(
 
 
 @pytest.mark.parametrize(
-    "address", ["/ip4/127.0.0.2/tcp/0", "/ip6/::1/tcp/0", "/dns4/localhost/tcp/0"]
+    "address",
+    [
+        # The loopback interface of macOS has no IPv4 address except 127.0.0.1.
+        pytest.param("/ip4/127.0.0.2/tcp/0", marks=pytest.mark.linux),
+        "/ip6/::1/tcp/0",
+        "/dns4/localhost/tcp/0",
+    ],
 )
 def test_an_api_without_a_password_listens_on_loopback(tmp_path: Path, address: str) -> None:
     APIServer.bind(api_config(tmp_path, listen_multiaddrs=(address,))).close()
