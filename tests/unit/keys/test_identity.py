@@ -113,16 +113,16 @@ def test_failed_identity_save_leaves_no_file(
 def test_identity_save_syncs_file_and_folder(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    synced: list[str] = []
+    synced: list[int] = []
     real = os.fsync
 
     def note(descriptor: int) -> None:
-        synced.append(str(Path(f"/proc/self/fd/{descriptor}").readlink()))
+        synced.append(os.fstat(descriptor).st_ino)
         real(descriptor)
 
     monkeypatch.setattr(os, "fsync", note)
     Identity.generate().save(tmp_path / "identity.json")
-    assert [str(tmp_path / "identity.json"), str(tmp_path)] == synced
+    assert [(tmp_path / "identity.json").stat().st_ino, tmp_path.stat().st_ino] == synced
 
 
 @pytest.mark.parametrize("mode", [0o604, 0o666, 0o602, 0o601, 0o644])

@@ -6,6 +6,7 @@ import errno
 import io
 import os
 import random
+import sys
 import zipfile
 from pathlib import Path
 
@@ -28,13 +29,15 @@ from tests.support.node.fake_daemon import Answer
 from tests.unit.node.client.content_daemon import CID, ROUTE, serve_file, serve_tree
 
 DATA = random.Random(0).randbytes(300_000)
+# The file system of macOS refuses a name that is not UTF-8.
+ODD_NAME = "odd \n" if sys.platform == "darwin" else "odd \n\udcff"
 TREE = (
     ("empty", b""),
     ("in", None),
     ("in/none", None),
     ("in/" + "n" * 200, DATA),
     ("link", "../" + "t" * 200),
-    ("odd \n\udcff", b"odd"),
+    (ODD_NAME, b"odd"),
 )
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 from collections.abc import Callable
 from pathlib import Path
@@ -168,11 +169,16 @@ def _failing(monkeypatch: pytest.MonkeyPatch, name: str, code: int) -> None:
     def fail(*_: object) -> int:
         raise OSError(code, os.strerror(code))
 
-    monkeypatch.setattr(os, name, fail)
+    if name in {"fdatasync", "fsync"} and hasattr(fcntl, "F_FULLFSYNC"):
+        monkeypatch.setattr(fcntl, "fcntl", fail)  # On macOS, this call replaces both syncs.
+    else:
+        monkeypatch.setattr(os, name, fail)
 
 
 @pytest.mark.parametrize("code", [errno.ENOSPC, errno.EDQUOT, errno.EFBIG])
-@pytest.mark.parametrize("call", ["pwrite", "posix_fallocate"])
+@pytest.mark.parametrize(
+    "call", ["pwrite", pytest.param("posix_fallocate", marks=pytest.mark.linux)]
+)
 def test_no_space_is_disk_full(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, call: str, code: int
 ) -> None:
@@ -253,7 +259,8 @@ def test_space_is_reserved_by_zeros_where_the_file_system_knows_no_other_way(
 ) -> None:
     file = RealFileSystem().open_file(f"{tmp_path}/a", create=True)
     file.pwrite(b"abc", 0)
-    _failing(monkeypatch, "posix_fallocate", errno.EOPNOTSUPP)
+    if hasattr(os, "posix_fallocate"):  # macOS lacks it.
+        _failing(monkeypatch, "posix_fallocate", errno.EOPNOTSUPP)
     file.preallocate(3_000_000)
     assert (3_000_000, b"abc\0") == (file.size(), file.pread(4, 0))
 
