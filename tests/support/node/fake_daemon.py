@@ -8,7 +8,8 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from http.server import BaseHTTPRequestHandler
+from socketserver import ThreadingTCPServer
 from typing import Any, NamedTuple
 from urllib.parse import parse_qsl, urlsplit
 
@@ -117,14 +118,15 @@ def fake_daemon() -> Iterator[FakeDaemon]:
         def log_message(self, *_: object) -> None:
             pass
 
-    class Server(ThreadingHTTPServer):
+    # An HTTPServer would look up the name of its address, which can take many seconds on macOS.
+    class Server(ThreadingTCPServer):
         daemon_threads = True
 
         def handle_error(self, *_: object) -> None:
             pass  # A client may disconnect during an upload.
 
     with Server(("127.0.0.1", 0), Handler) as server:
-        daemon.url = f"http://127.0.0.1:{server.server_port}"
+        daemon.url = f"http://127.0.0.1:{server.server_address[1]}"
         thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
         thread.start()
         try:

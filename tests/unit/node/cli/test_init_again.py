@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 import shlex
-import socket
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -16,6 +15,7 @@ from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.types import Configuration, ServerID
 from tests.support.node.cli_runner import Run
 from tests.support.node.fakes import A
+from tests.support.node.refusing_port import refusing_port
 
 MEMBER = f"/ip4/127.0.0.1/tcp/9196/p2p/{A}"
 FOUNDERS = ",".join(f"/ip4/127.0.0.1/tcp/{port}" for port in (9096, 9196, 9296))
@@ -100,8 +100,7 @@ def test_first_error_of_init_join_has_the_whole_remedy(run: Run, tmp_path: Path)
 
 def test_advice_to_start_the_daemon_names_the_given_folder(run: Run, tmp_path: Path) -> None:
     folder = str(tmp_path / "other")
-    with socket.socket() as closed:
-        closed.bind(("127.0.0.1", 0))
-        run("init", "-c", folder, "--api-listen", f"/ip4/127.0.0.1/tcp/{closed.getsockname()[1]}")
+    with refusing_port() as port:
+        run("init", "-c", folder, "--api-listen", f"/ip4/127.0.0.1/tcp/{port}")
 
         assert f"`raft-node daemon -c {folder}`" in run("id", "-c", folder).err

@@ -30,6 +30,7 @@ from tests.support.node.certificates import self_signed
 from tests.support.node.cli_runner import Run, serving
 from tests.support.node.fake_daemon import Answer, FakeDaemon, ndjson
 from tests.support.node.fakes import CID_V0, CID_V1, A, B, FakeConsensus
+from tests.support.node.refusing_port import refusing_port
 from tests.unit.node.client.connecting import Connect
 
 PIN = json.dumps({"cid": CID_V0}).encode() + b"\n"
@@ -38,9 +39,8 @@ PIN = json.dumps({"cid": CID_V0}).encode() + b"\n"
 @pytest.fixture
 def down() -> Iterator[str]:
     """An address that refuses connections."""
-    with socket.socket() as bound:
-        bound.bind(("127.0.0.1", 0))
-        yield f"127.0.0.1:{bound.getsockname()[1]}"
+    with refusing_port() as port:
+        yield f"127.0.0.1:{port}"
 
 
 def test_client_changes_and_reads_pins_at_the_daemon_that_answers(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import socket
+import sys
 from collections.abc import Iterator
 
 import pytest
@@ -92,16 +93,19 @@ async def test_resolver_that_the_program_installed_in_trio_is_used(names: Names)
 
 
 async def test_name_is_dialled_and_listened_on_at_each_of_its_addresses(names: Names) -> None:
-    resolver, names.addresses["two.test"] = Resolver(), ["127.0.0.2", "127.0.0.3"]
+    # The loopback interface of macOS has no IPv4 address except 127.0.0.1.
+    one, two = ("127.0.0.2", "127.0.0.3") if sys.platform == "linux" else ("::1", "127.0.0.1")
+    resolver, names.addresses["two.test"] = Resolver(), [one, two]
     first, second = await resolver.listen("two.test", 0, backlog=1)
-    host, port = second.socket.getsockname()
+    family, (host, port) = first.socket.family, second.socket.getsockname()
     await first.aclose()
 
     async with second, await resolver.connect("two.test", port) as stream:
-        assert ("127.0.0.3", port) == (host, port) == stream.socket.getpeername()
+        assert (two, port) == (host, port) == stream.socket.getpeername()
         with pytest.raises(OSError, match="in use"):
             await resolver.listen("two.test", port, backlog=1)
-    with socket.create_server(("127.0.0.2", port)):  # The failed call has closed its first socket.
+    # The failed call has closed its first socket.
+    with socket.create_server((one, port), family=family):
         pass
     with pytest.raises(OSError) as refused:
         await resolver.connect("two.test", port)
