@@ -8,7 +8,7 @@ import signal
 import socket
 import struct
 import subprocess
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 import httpx
@@ -21,7 +21,7 @@ from tests.support.paths import PROJECT
 from tests.support.processes.daemons import free_ports, made_peers
 from tests.support.processes.go_build import build_ipfs
 from tests.support.processes.kubo import Kubo
-from tests.support.processes.namespaces import missing_for_namespaces
+from tests.support.processes.namespaces import missing_for_namespaces, open_namespace
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.go, pytest.mark.timeout(240, func_only=True)]
@@ -107,6 +107,36 @@ def test_kubo_without_the_key_gets_no_block(tmp_path, stack, ordinary):
     stranger.settimeout(0)
     with pytest.raises(BlockingIOError):
         stranger.accept()
+
+
+@pytest.mark.root
+def test_public_kubo_listens_on_webtransport_only_if_asked_and_not_after_the_cure(tmp_path, stack):
+    def listeners(*addresses):
+        with peer.settings() as service:
+            service["consensus"]["raft_node"]["ipfs_network"] = "public"
+            service["consensus"]["raft_node"]["ipfs_listen_multiaddress"] = addresses
+        api = peer.folder / "kubo/repo/api"
+        api.unlink(missing_ok=True)
+        peer.start()
+        until(api.exists)
+        found = ipfs(peer, "swarm", "addrs", "listen")
+        peer.stop()
+        assert "/tcp/" in found
+        return found
+
+    if missing := missing_for_namespaces():
+        pytest.skip(missing)
+    [peer] = stack.enter_context(made_peers(tmp_path, ipfs=("managed",)))
+    # A public Kubo dials bootstrap peers, so it gets a network that has only loopback.
+    peer.namespace = stack.enter_context(closing(open_namespace("10.0.0.1")))
+    subprocess.run([*peer.namespace.command, "ip", "link", "delete", "chaos"], check=True)
+    both = ("/ip4/127.0.0.1/tcp/4001", "/ip4/127.0.0.1/udp/4001/quic-v1/webtransport")
+
+    assert "/udp/" not in listeners()
+    assert "/webtransport" in listeners(*both)
+    [cure] = (each for each in blocks(_MANUAL, "sh") if "WebTransport" in each)
+    subprocess.run(["sh", "-ec", cure.replace("~/.raft-node", str(peer.folder))], check=True)
+    assert "/udp/" not in listeners(*both)
 
 
 def test_kubo_is_restarted_and_ends_with_its_peer_at_any_path(tmp_path, stack):
