@@ -35,7 +35,23 @@ x-peer: &peer
     start_period: 2m
 
 x-ipfs: &ipfs
-  image: ipfs/kubo:v0.42.0
+  image: ipfs/kubo:v0.43.1
+  # This is the image's entry point, after a step that makes Kubo sync its blocks. kubernetes/configure-kubo.sh explains the
+  # commands. A mounted script would be unreadable under SELinux, or in a clone that was made with a strict umask.
+  entrypoint:
+    - /sbin/tini
+    - --
+    - sh
+    - -ec
+    - |
+      cat > /container-init.d/sync-blocks.sh <<'END'
+      ipfs repo migrate
+      spec=$$(ipfs config Datastore.Spec)
+      synced=$$(printf %s "$$spec" | sed 's/"sync": false/"sync": true/')
+      [ "$$synced" = "$$spec" ] || ipfs config --json Datastore.Spec "$$synced"
+      END
+      exec start_ipfs "$$@"
+    - sh
   # These are the image's arguments, and --api. A stop during the image's first start can leave the API on 127.0.0.1.
   command: [daemon, --migrate=true, --agent-version-suffix=docker, --api=/ip4/0.0.0.0/tcp/5001]
   restart: always

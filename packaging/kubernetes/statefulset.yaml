@@ -36,7 +36,7 @@ spec:
       # Kubo is a sidecar: it starts before the peer, and stops after it.
       initContainers:
         - name: kubo
-          image: docker.io/ipfs/kubo:v0.42.0
+          image: docker.io/ipfs/kubo:v0.43.1
           restartPolicy: Always
           ports:
             - {name: swarm, containerPort: 4001}

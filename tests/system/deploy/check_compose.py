@@ -8,6 +8,7 @@ import pytest
 from tests.support.paths import PROJECT
 from tests.support.releases import extract_release
 from tests.system.deploy.compose_machine import PEERS, Machine, container_of
+from tests.system.deploy.images import NAMES
 from tests.system.deploy.manual import blocks_of
 
 _COMPOSE_COMMANDS, _RUN_COMMANDS = (
@@ -87,6 +88,7 @@ def test_compose_commands_of_the_manual_give_a_cluster_that_answers_to_its_names
     # This process has no terminal. Docker notices that by itself, and podman-compose needs -T.
     status = machine.run(_STATUS.replace(" exec ", " exec -T ")).stdout
     assert all(peer in status for peer in PEERS)
+    assert machine.sync_settings() == [True] * 3
     machine.add_file()
     machine.check_files()
     rebound = machine.curl("--header 'Host: peer-1.example' http://peer-1:9094/id", check=False)
@@ -113,6 +115,9 @@ def test_compose_cluster_returns_after_a_crash_and_after_a_reboot(machine):
     machine.wait_until(f"podman healthcheck run {container_of('peer-1')} || exit 0; exit 1")
     checks = machine.inspect(container_of("peer-1"))["State"]["Health"]["Log"]
     assert "not ready" in checks[-1]["Output"]
+
+    machine.run(f"podman stop --time 60 {container_of('ipfs-1')}")
+    assert machine.inspect(container_of("ipfs-1"))["State"]["ExitCode"] == 0
 
     machine.reboot()
     machine.wait_until_healthy()
@@ -145,6 +150,8 @@ def test_compose_upgrade_takes_over_the_folders_of_the_released_file(machine):
     released_file = machine.folder / "project/packaging/released.yml"
     shutil.copy(PROJECT / "tests/project/packaging/compose-of-aa3958b.yml", released_file)
     released = f"docker compose -f {released_file}"
+    # The old tag also names the stand-in. Kubo 0.42 has the same start scripts and repository version.
+    machine.run(f"podman tag {NAMES['kubo']} docker.io/ipfs/kubo:v0.42.0")
     machine.run(f"{released} up --detach --no-build")
     # The released image gave the volume this mode.
     machine.run("chmod 00755 $(podman volume inspect --format '{{.Mountpoint}}' raft-node_peers)")
@@ -152,6 +159,7 @@ def test_compose_upgrade_takes_over_the_folders_of_the_released_file(machine):
     assert machine.curl("http://peer-1:9094/id", check=False).returncode != 0
     machine.add_file()
     members = machine.members()
+    assert machine.sync_settings() == [False] * 3
 
     misplaced = machine.run(
         "podman run --rm -v raft-node_peers:/data raft-node_peer-1", check=False
@@ -164,6 +172,7 @@ def test_compose_upgrade_takes_over_the_folders_of_the_released_file(machine):
     machine.run(_MAKE_SECRET)
     machine.compose("up --detach --no-build --remove-orphans")
     machine.wait_until_healthy()
+    assert machine.sync_settings() == [True] * 3
     assert members == machine.members()
     machine.add_file()
     machine.check_files()
@@ -212,9 +221,7 @@ def test_container_commands_of_the_manual_found_a_cluster_of_three_machines(mach
     machine.run(f"{_MAKE_SECRET}; {build}", timeout_s=2400)
     machine.run("podman network create --subnet 10.0.0.0/24 --gateway 10.0.0.254 lan")
     for n in (1, 2, 3):
-        machine.run(
-            f"podman run -d --name host-{n} --network lan --ip 10.0.0.{n} ipfs/kubo:v0.42.0"
-        )
+        machine.run(f"podman run -d --name host-{n} --network lan --ip 10.0.0.{n} {NAMES['kubo']}")
         pid = machine.inspect(f"host-{n}")["State"]["Pid"]
         for command in commands:
             own = command.replace("raft-node:/", f"data-{n}:/").replace(

@@ -189,13 +189,16 @@ class TestOtherUser:
 class TestExistingChart:
     @pytest.fixture(scope="class")
     @classmethod
-    def cluster(cls, node):
+    def cluster(cls, node, source):
+        script = (source / _MANIFESTS / "configure-kubo.sh").read_text()
+        [sync] = [each for each in script.split("\n\n") if "Datastore.Spec" in each]
         password, key = secrets.token_hex(), json.loads(Identity.generate().to_json())
         node.run(f"""
             kubectl create namespace cluster
             kubectl label namespace cluster pod-security.kubernetes.io/enforce=restricted
             kubectl -n cluster create configmap kubo-settings --from-literal \
-              offline.sh={shlex.quote(_OFFLINE_KUBO + "ipfs config Addresses.API /ip4/127.0.0.1/tcp/5001")}
+              offline.sh={shlex.quote(_OFFLINE_KUBO + "ipfs config Addresses.API /ip4/127.0.0.1/tcp/5001")} \
+              --from-literal sync.sh={shlex.quote(sync)}
             kubectl -n cluster create secret generic cluster \
               --from-literal CLUSTER_SECRET={secrets.token_hex()} \
               --from-literal CLUSTER_RESTAPI_BASICAUTHCREDENTIALS=admin:{password} \

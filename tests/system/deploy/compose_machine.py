@@ -8,6 +8,7 @@ import shutil
 from pathlib import Path
 
 from tests.support.waiting import until
+from tests.system.deploy.images import syncs_blocks
 from tests.system.deploy.podman import set_up_podman
 from tests.system.deploy.sandbox import Sandbox
 
@@ -122,15 +123,23 @@ class Machine:
             f"[ $(curl -sSf http://localhost:9094/pins/{cid} | grep -o '\"pinned\"' | wc -l) = 3 ]"
         )
 
+    def _wait_for_kubo(self, number):
+        """Return the command that calls this Kubo, when its daemon responds."""
+        ipfs = f"podman exec {container_of(f'ipfs-{number}')} ipfs --api /ip4/127.0.0.1/tcp/5001"
+        self.wait_until(f"{ipfs} id")
+        return ipfs
+
+    def sync_settings(self):
+        """Return for each running Kubo whether it syncs its blocks."""
+        specs = (self.run(f"{self._wait_for_kubo(n)} config Datastore.Spec") for n in (1, 2, 3))
+        return [syncs_blocks(each.stdout) for each in specs]
+
     def check_files(self):
         """Read each file from each peer by its name, and from the disk of each IPFS daemon."""
         assert self.files
         read = self.folder / "tmp/read"
         for number, peer in enumerate(PEERS, 1):
-            ipfs = (
-                f"podman exec {container_of(f'ipfs-{number}')} ipfs --api /ip4/127.0.0.1/tcp/5001"
-            )
-            self.wait_until(f"{ipfs} id")
+            ipfs = self._wait_for_kubo(number)
             for cid, content in self.files.items():
                 self.curl(f"--output read http://{peer}:9094/ipfs/{cid}")
                 assert content == read.read_bytes()

@@ -5,6 +5,7 @@ layout of Kubo's own image: BusyBox, tini, gosu, and the start scripts from Kubo
 It has telemetry and Kubo's public configuration service switched off.
 """
 
+import json
 import shutil
 import subprocess
 import tempfile
@@ -18,7 +19,7 @@ from tests.system.deploy.sandbox import Sandbox
 
 NAMES = {
     "python": "docker.io/library/python:3.11-slim",
-    "kubo": "docker.io/ipfs/kubo:v0.42.0",
+    "kubo": "docker.io/ipfs/kubo:v0.43.1",
     "pause": "localhost/pause:latest",
     "raft-node": "localhost/raft-node:latest",
 }
@@ -85,6 +86,12 @@ def build_image(source, python_archive, folder):
         )
         sandbox.run(f"podman save --quiet --output raft-node.tar {name}; podman rmi --all --force")
     return folder / "raft-node.tar"
+
+
+def syncs_blocks(spec):
+    """Tell whether flatfs syncs, from the output of ``ipfs config Datastore.Spec``."""
+    [flatfs] = [each for each in json.loads(spec)["mounts"] if each["type"] == "flatfs"]
+    return flatfs["sync"]
 
 
 def _kubo_source():

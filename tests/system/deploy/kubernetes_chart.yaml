@@ -52,7 +52,7 @@ spec:
             readOnlyRootFilesystem: true
           volumeMounts: [{name: cluster-storage, mountPath: /data/ipfs-cluster}]
         - name: kubo
-          image: docker.io/ipfs/kubo:v0.42.0
+          image: docker.io/ipfs/kubo:v0.43.1
           securityContext: *restricted
           volumeMounts:
             - {name: ipfs-storage, mountPath: /data/ipfs}

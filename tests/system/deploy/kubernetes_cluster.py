@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.system.deploy import kubernetes_client
+from tests.system.deploy.images import syncs_blocks
 from tests.system.deploy.kubernetes_node import wait_for
 from tests.system.deploy.manual import blocks_of
 
@@ -101,6 +102,8 @@ class Cluster:
             status = pod["status"]
             containers = status["containerStatuses"] + status.get("initContainerStatuses", [])
             assert [each for each in containers if each["restartCount"]] == []
+        for name in pods:
+            assert syncs_blocks(self.kubectl(f"exec {name} -c kubo -- ipfs config Datastore.Spec"))
         # The limit is below repair_after, so the automatic repair cannot be what restores a copy.
         wait_for(lambda: not self.short_of_copies(), "all copies", timeout_s=240)
         self.sandbox.run(self._client("read"))
