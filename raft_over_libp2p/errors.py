@@ -63,6 +63,11 @@ REJOIN_ADVICE: Final = (
     "(raft-node snapshot restore)."
 )
 """What to do about a damaged folder."""
+READ_ONLY_ADVICE: Final = (
+    "Under systemd, add its folder to ReadWritePaths= of the unit. Otherwise, check the disk and how it "
+    "is mounted."
+)
+"""What to do about a read-only file system. A unit may cause that, and so may errors of the disk."""
 
 
 def still_loading(servers: Collection[str]) -> str:

@@ -8,6 +8,8 @@ import pwd
 from pathlib import Path
 from typing import Final
 
+from raft_over_libp2p.errors import READ_ONLY_ADVICE
+
 _HIDDEN_BY_SYSTEMD: Final = ("/home", "/root", "/run/user")
 
 
@@ -19,10 +21,7 @@ def explain(error: OSError) -> str:
     # A link may lead to another disk, and the remedy applies there.
     target = Path(os.path.realpath(path))
     if error.errno == errno.EROFS:
-        return (
-            f"cannot write to {target}: {error.strerror}. Under systemd, add its folder to "
-            "ReadWritePaths= of the unit. Otherwise, check the disk and how it is mounted."
-        )
+        return f"cannot write to {target}: {error.strerror}. {READ_ONLY_ADVICE}"
     if isinstance(error, PermissionError):
         # The last path that can be inspected is the one that denies the access.
         for each in (target, *target.parents):

@@ -25,6 +25,7 @@ from keys.identity import Identity
 from node.config import load_config
 from node.config.file_status import exists, is_symlink
 from node.config.folder import Folder
+from node.config.folder_access import explain
 from node.config.identity_variables import IDENTITY_VARIABLES, identity_of_environment
 from node.config.schema import COMPONENTS, JSONValue
 from node.config.sections.content import IPFSHTTP, MANAGED
@@ -143,7 +144,8 @@ def create_folder(
             folder.member_file.unlink(missing_ok=True)
         RealFileSystem().sync_directory(str(folder.path))
     except (OSError, StorageError) as error:
-        raise FolderError(f"cannot create a peer in {folder.path}: {error}") from error
+        cause = explain(error) if isinstance(error, OSError) else error
+        raise FolderError(f"cannot create a peer in {folder.path}: {cause}") from error
     if stored and stored != identity:
         unsaved = (*created.unsaved_variables, *sorted(IDENTITY_VARIABLES))
         return replace(created, unsaved_variables=unsaved)

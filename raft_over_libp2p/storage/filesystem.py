@@ -34,6 +34,7 @@ from pathlib import Path
 from typing import Final, Protocol, TypeVar
 
 from raft_over_libp2p.errors import (
+    READ_ONLY_ADVICE,
     DataDirLocked,
     DiskFull,
     DurabilityLost,
@@ -431,5 +432,7 @@ def _storage_errors(
             raise TooManyOpenFiles(f"{message}. Allow more (ulimit -n), or close some.") from error
         if otherwise is DurabilityLost and error.errno not in _MISSING:
             raise DurabilityLost(f"{message}. Check the disk.") from error
+        if error.errno == errno.EROFS:
+            raise StorageError(f"{message}. {READ_ONLY_ADVICE}") from error
         advice = f". {_NO_RIGHT}" if isinstance(error, PermissionError) else ""
         raise StorageError(message + advice) from error

@@ -1,4 +1,4 @@
-"""A managed Kubo on a disk that is read-only, allows no programs, or is full."""
+"""A peer or its managed Kubo on a disk that is read-only, allows no programs, or is full."""
 
 import os
 import subprocess
@@ -7,6 +7,7 @@ import sys
 import pytest
 
 from tests.support.kubo.stand_in import config_of
+from tests.support.processes.daemons import made_peers
 from tests.support.rattler_stand_in import write_stand_in
 
 pytestmark = [
@@ -75,3 +76,18 @@ def test_download_names_the_fault_of_its_disk(tmp_path, disk, failure_after, scr
 
     assert named in said
     assert "Check the network" not in said
+
+
+@pytest.mark.parametrize("command", ["init --force --ipfs none", "daemon"])
+def test_read_only_folder_of_a_peer_is_named_with_the_setting_of_systemd(tmp_path, command):
+    script = 'mount --bind "$0" "$0"; mount -o remount,bind,ro "$0"; exec "$@"'
+    with made_peers(tmp_path) as [daemon]:
+        program = [*daemon.program, "-c", daemon.folder, *command.split()]
+        ran = subprocess.run(
+            ["unshare", "--mount", "sh", "-ec", script, daemon.folder, *program],
+            capture_output=True,
+            text=True,
+        )
+
+    assert 2 == ran.returncode
+    assert "Read-only file system. Under systemd, add its folder to ReadWritePaths=" in ran.stderr
