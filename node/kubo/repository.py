@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from keys.private_file import replace_private_file
+from node.config.file_status import exists, is_symlink
 from node.config.folder import read_limited
 from node.config.folder_access import explain, user_name
 from node.config.settings import KuboConfig
@@ -49,7 +50,7 @@ def set_up(config: KuboConfig, tell: Callable[[str], None]) -> Path:
     check_socket(config)
     folder = config.folder.kubo
     try:
-        if folder.is_symlink():
+        if is_symlink(folder):
             _check_link(folder)
         folder.mkdir(mode=0o700, exist_ok=True)
         folder.chmod(0o700)  # Kubernetes gives a group access at each start of a pod.
@@ -59,7 +60,7 @@ def set_up(config: KuboConfig, tell: Callable[[str], None]) -> Path:
             if not os.path.lexists(config.repository):
                 with _create(program, config) as new:
                     publish(new, config.repository)
-                if config.folder.ipfs_pins.exists():
+                if exists(config.folder.ipfs_pins):
                     logger.warning(
                         "%s did not exist, so this peer fetches its pins from other members into a new "
                         "repository. Content in an earlier repository or IPFS daemon stays there; "
@@ -104,14 +105,14 @@ def renew_config(program: Path, config: KuboConfig) -> str:
     path, staged = repository / "config", repository / ".new-config"
     try:
         # Without the blocks, the likely cause is a disk that is not mounted.
-        if not ((repository / "blocks/SHARDING").exists() and _is_destroyed(path)):
+        if not (exists(repository / "blocks/SHARDING") and _is_destroyed(path)):
             return ""
         _wait_until_unlocked(repository)
         with locked(config.folder.kubo), _create(program, config) as new:
             # The repository may be on another disk, where a rename cannot take the file.
             replace_private_file(staged, (new / "config").read_text())
         state = "missing"
-        if path.exists():
+        if exists(path):
             kept = path.rename(f"{path}.damaged-{zlib.crc32(read_limited(path)):08x}")
             state = f"damaged, and is kept as {kept.name}"
         publish(staged, path)
@@ -146,10 +147,10 @@ def prepare_start(config: KuboConfig) -> None:
         key = repository / "swarm.key"
         # Files are written only if they change, because the disk may be full.
         if config.is_private and not (
-            key.exists() and key.read_bytes() == swarm_key(config).encode()
+            exists(key) and key.read_bytes() == swarm_key(config).encode()
         ):
             replace_private_file(key, swarm_key(config))
-        _edit(repository, lambda each: apply_settings(each, config, was_public=not key.exists()))
+        _edit(repository, lambda each: apply_settings(each, config, was_public=not exists(key)))
         if not config.is_private:
             key.unlink(missing_ok=True)
     except OSError as error:
@@ -159,7 +160,7 @@ def prepare_start(config: KuboConfig) -> None:
 def maintain(config: KuboConfig, released_bytes: int) -> None:
     """Refill the reserve of a running Kubo, and note its limit. Raises ``FolderError``."""
     repository = config.repository
-    if not (repository / "datastore_spec").exists():  # Kubo would still list all its pins.
+    if not exists(repository / "datastore_spec"):  # Kubo would still list all its pins.
         raise FolderError(f"its repository {repository} has disappeared")
     remember_limit(config)
     fill_reserve(repository, released_bytes)
