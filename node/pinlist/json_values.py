@@ -66,8 +66,7 @@ def _take_value(cursor: Cursor) -> object:
     while True:
         ahead = len(cursor.buffer) - cursor.at
         try:
-            value, end = _DECODER.raw_decode(cursor.buffer, cursor.at)
-            check_nesting(cursor.buffer[cursor.at : end])
+            value, end = _decode(cursor.buffer, cursor.at)
         except json.JSONDecodeError as error:
             # No JSON token spans lines, so reading more text cannot fix an error that a newline follows.
             if "\n" not in cursor.buffer[error.pos :]:
@@ -83,6 +82,19 @@ def _take_value(cursor: Cursor) -> object:
         _check_size(cursor, end - cursor.at)
         cursor.move_to(end)
         return value
+
+
+def _decode(text: str, start: int) -> tuple[object, int]:
+    """Return the value at ``start``, and its end. Deep nesting is reported before any other error."""
+    end = len(text)
+    try:
+        value, end = _DECODER.raw_decode(text, start)
+    except json.JSONDecodeError as error:
+        end = error.pos
+        raise
+    finally:
+        check_nesting(text[start:end])
+    return value, end
 
 
 def _check_size(cursor: Cursor, chars: int) -> None:

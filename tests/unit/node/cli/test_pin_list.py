@@ -146,7 +146,7 @@ def test_options_of_pin_add_apply_to_the_whole_list(run: Run, daemon: FakeDaemon
         (b"zzz", "'zzz' is not a CID"),
         (b"\xff\xfe", "it is not UTF-8"),
         (b"x" * (MAX_LINE_CHARS + 1), "it is longer than"),
-        (b'{"a":' * 10_000, "recursion"),
+        (b'{"a":' * 10_000, "nested too deeply"),
     ],
 )
 def test_nothing_is_sent_if_a_line_is_damaged(
