@@ -29,6 +29,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
+from tests.support.processes.pidfds import pidfd_open, pidfd_send_signal
+
 NAMESPACES: Final = ("mnt", "net")
 _PRELOADED: Final = {
     "node": ("node.cli.main", "node.cli.pin", "node.cli.status", "node.daemon.run", "httpcore"),
@@ -71,7 +73,7 @@ class _Server:
         if module and module not in self._loaded:
             self._load(module)
         if process_id := os.fork():
-            replies, pidfd = socket.socket(fileno=fds[0]), os.pidfd_open(process_id)
+            replies, pidfd = socket.socket(fileno=fds[0]), pidfd_open(process_id)
             self._children[pidfd] = process_id, replies
             self._selector.register(pidfd, selectors.EVENT_READ)
             for fd in fds[1:]:
@@ -115,7 +117,7 @@ class _Server:
     def _end(self) -> None:
         # Kill each child, because Linux clears the parent-death signal of one that changes its user.
         for pidfd in list(self._children):
-            signal.pidfd_send_signal(pidfd, signal.SIGKILL)
+            pidfd_send_signal(pidfd, signal.SIGKILL)
             self._reap(pidfd)
         os._exit(0)
 

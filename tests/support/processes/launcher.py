@@ -28,6 +28,7 @@ from typing import IO, Any, Final, TypeAlias
 from tests.support.paths import PROJECT
 from tests.support.processes import fork_server
 from tests.support.processes.namespaces import Namespace
+from tests.support.processes.pidfds import pidfd_send_signal
 
 RAFT_NODE: Final = (sys.executable, "-m", "node")
 PYTHON_PEER: Final = (sys.executable, "-m", "tests.support.processes.python_peer")
@@ -62,7 +63,7 @@ class _Child:
 
     def send_signal(self, number: int) -> None:
         with suppress(ProcessLookupError):  # The process has ended.
-            signal.pidfd_send_signal(self._pidfd, number)
+            pidfd_send_signal(self._pidfd, number)
 
     def terminate(self) -> None:
         self.send_signal(signal.SIGTERM)

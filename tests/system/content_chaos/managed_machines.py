@@ -19,6 +19,7 @@ from tests.support.processes.cluster import ADDRESS, PATIENCE_S, Cluster
 from tests.support.processes.daemons import Daemon, free_ports
 from tests.support.processes.go_build import build_ipfs
 from tests.support.processes.launcher import run
+from tests.support.processes.pidfds import pidfd_open, pidfd_send_signal
 from tests.system.content_chaos.journal import Journal
 from tests.system.content_chaos.machines import RAFT_TIMERS, Failed, Machine, Machines
 from tests.system.content_chaos.plan import Plan
@@ -34,7 +35,7 @@ class _Listener:
             api.connect(str(path))
             credentials = api.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)
         self.pid = struct.unpack("iII", credentials)[0]
-        self._pidfd = os.pidfd_open(self.pid)
+        self._pidfd = pidfd_open(self.pid)
         weakref.finalize(self, os.close, self._pidfd)
 
     def poll(self) -> str | None:
@@ -43,7 +44,7 @@ class _Listener:
 
     def kill(self) -> None:
         with suppress(ProcessLookupError):
-            signal.pidfd_send_signal(self._pidfd, signal.SIGKILL)
+            pidfd_send_signal(self._pidfd, signal.SIGKILL)
         select.select([self._pidfd], [], [], PATIENCE_S)
 
 
