@@ -193,28 +193,14 @@ lock:
 	$(LOCK) --group test --constraint requirements/dev.lock pyproject.toml -o requirements/test.lock
 	$(LOCK) --group bench --constraint requirements/dev.lock -o requirements/bench.lock
 
-# The environment is created again until an installation has succeeded in it, so that the next try may name
-# another Python. It is also created again if it has lost pip, as after an upgrade of the system's Python.
-IS_USABLE := $(shell test -e $(VENV)/.run && $(BIN)/python -c 'import pip' 2>/dev/null && echo yes)
-IS_RECENT := $(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null
+# A failed set-up, an upgrade of the system's Python or a move of the clone leaves an environment that does not
+# import this folder's code. Everything is then installed again.
+IS_USABLE := $(shell $(BIN)/python -I -c 'import importlib.util, os, pip; \
+  print("yes" * os.path.samefile(importlib.util.find_spec("keys").origin, "keys/__init__.py"))' 2>/dev/null)
 $(VENV)/pyvenv.cfg: $(if $(IS_USABLE),,always)
-	@rm -f $(BIN)/python $(BIN)/python3* $(VENV)/.run $(VENV)/.test $(VENV)/.dev $(VENV)/.bench
-	@if $(IS_RECENT) && $(PYTHON) -c 'import ensurepip' 2>/dev/null; then \
-	  $(PYTHON) -m venv $(VENV); \
-	elif command -v uv >/dev/null; then \
-	  wanted=$$($(IS_RECENT) && echo '$(PYTHON)' || echo '>=3.11,<3.16'); \
-	  echo "$(PYTHON) is missing, is older than 3.11, or lacks ensurepip. Creating $(VENV) with uv ..."; \
-	  uv venv --quiet --seed --allow-existing --python "$$wanted" $(VENV); \
-	elif $(IS_RECENT); then \
-	  echo "$(PYTHON) cannot create a virtual environment, because it lacks ensurepip. On Debian and Ubuntu, run" \
-	    "\"sudo apt install $$($(PYTHON) -c 'import sys; print("python%d.%d-venv" % sys.version_info[:2])')\"." \
-	    "Or install uv (https://docs.astral.sh/uv). Then run make again." >&2; \
-	  exit 1; \
-	else \
-	  echo "$(PYTHON) is missing, or is older than 3.11. Name another Python (make PYTHON=python3.14), or install" \
-	    "uv (https://docs.astral.sh/uv), with which make downloads one." >&2; \
-	  exit 1; \
-	fi
+	@$(SHELL) packaging/prepare-venv.sh $(PYTHON) $(VENV)
+	@rm -f $(VENV)/.run $(VENV)/.test $(VENV)/.dev $(VENV)/.bench
+	@touch $@
 
 # Installs the lock file that is the rule's first prerequisite, then the stand-ins and the project.
 define install
@@ -224,6 +210,7 @@ define install
     "If pip tried to compile a package, this system or Python has no wheel for it: see docs/install.md#platforms," \
     "or name another Python (make clean; make PYTHON=python3.14)." >&2; \
   exit 1; }
+@rm -f $(VENV)/.unfinished
 endef
 INSTALL_INPUTS := pyproject.toml $(STAND_INS) $(shell find packaging/stand_ins -name '*.py' -o -name '*.toml')
 

@@ -19,8 +19,8 @@ REACHED_THE_DOWNLOAD = "No matching distribution found"
 
 @pytest.fixture
 def clone(tmp_path):
-    for name in ("requirements", "packaging/stand_ins"):
-        shutil.copytree(PROJECT / name, tmp_path / name)
+    for name in ("requirements", "packaging"):
+        shutil.copytree(PROJECT / name, tmp_path / name, ignore=shutil.ignore_patterns(".env"))
     for name in ("Makefile", "pyproject.toml"):
         shutil.copy(PROJECT / name, tmp_path)
     return tmp_path
@@ -31,7 +31,7 @@ def failed_make(clone, python=PYTHON, **variables):
     tools = clone / "tools"
     if not tools.exists():
         tools.mkdir()
-        for name in ("make", "find", "rm"):
+        for name in ("make", "find", "mkdir", "rm", "touch"):
             (tools / name).symlink_to(shutil.which(name))
     environment = {"PATH": str(tools), "PIP_NO_INDEX": "1", "PIP_CONFIG_FILE": os.devnull}
     ran = subprocess.run(
@@ -69,11 +69,32 @@ def test_environment_that_has_lost_pip_is_repaired(clone):
     assert REACHED_THE_DOWNLOAD in failed_make(clone)
 
 
-def test_try_after_a_failed_download_may_name_another_python(clone):
-    other = clone / "other-python"
-    other.write_text(f'#!/bin/sh\necho "$@" >> calls\nexec {PYTHON} "$@"\n')
-    other.chmod(0o755)
+def test_environment_that_a_user_made_keeps_its_python(clone):
+    venv.create(clone / ".venv", symlinks=True)
+    before = (clone / ".venv/bin/python").lstat().st_ctime_ns
 
+    assert REACHED_THE_DOWNLOAD in failed_make(clone, PYTHON)
+    assert before == (clone / ".venv/bin/python").lstat().st_ctime_ns
+
+
+def test_environment_of_another_clone_is_filled_again(clone):
+    """The environment of these tests imports the project's own folder, as that of a copied clone does."""
+    (clone / "keys").mkdir()
+    (clone / "keys/__init__.py").touch()
+
+    def planned(folder):
+        command = ["make", "--dry-run", "run", f"VENV={sys.prefix}"]
+        return subprocess.check_output(command, cwd=folder, text=True, env={"PATH": os.defpath})
+
+    assert "prepare-venv.sh" in planned(clone)
+    assert "prepare-venv.sh" not in planned(PROJECT)
+
+
+def test_try_after_a_failed_download_may_name_another_python(clone):
     assert "After a failed download or a full disk, run make again" in failed_make(clone)
-    assert REACHED_THE_DOWNLOAD in failed_make(clone, other)
-    assert "-m venv .venv" in (clone / "calls").read_text()
+    own = clone / ".venv/bin/python"
+    before = own.lstat().st_ctime_ns
+
+    # This is the Python on the PATH of a user who has activated the environment.
+    assert REACHED_THE_DOWNLOAD in failed_make(clone, own)
+    assert before != own.lstat().st_ctime_ns
