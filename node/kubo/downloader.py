@@ -16,9 +16,11 @@ import threading
 import time
 from pathlib import Path
 from typing import Final
+from urllib.request import urlopen
 
 _MAX_FILE_BYTES: Final = 200_000_000
 """Without a limit, a wrong server could fill the disk before the file's hash is checked."""
+_READ_BYTES: Final = 65536
 _SILENCE_S: Final = 60.0
 
 
@@ -47,19 +49,19 @@ def _save_file(path: Path, url: str) -> None:
     import httpx
 
     # A proxy's certificate is usually among the system's, and some Pythons on macOS find none of those.
-    certificates = httpx.create_ssl_context()
+    certificates = httpx.create_ssl_context(trust_env=False)
     certificates.load_default_certs()
+    # httpx would fail for common values of NO_PROXY and ALL_PROXY, even if no proxy applies.
     with (
-        httpx.Client(verify=certificates, follow_redirects=True, timeout=_SILENCE_S) as client,
-        client.stream("GET", url, headers={"Accept-Encoding": "identity"}) as answer,
+        urlopen(url, timeout=_SILENCE_S, context=certificates) as answer,  # noqa: S310 - a fixed URL
         path.open("wb") as file,
     ):
-        if not answer.is_success:
-            raise OSError(f"{url} answers {answer.status_code} {answer.reason_phrase}")
-        for piece in answer.iter_raw():
+        while piece := answer.read(_READ_BYTES):
             if file.tell() + len(piece) > _MAX_FILE_BYTES:
                 raise OSError(f"{url} has more than {_MAX_FILE_BYTES} bytes")
             file.write(piece)
+        if answer.length:
+            raise OSError(f"the connection has ended {answer.length} bytes before the end of {url}")
 
 
 def _exit_with(parent: int) -> None:

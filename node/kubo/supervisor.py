@@ -69,6 +69,8 @@ class ManagedKubo:
         self._answered_at = 0.0
         self._released_bytes = 0
         self._download_pauses, self._download_at = iter(_DOWNLOAD_PAUSES), -math.inf
+        self._download_error = ""
+        """Why the last download has failed. ``last_error`` may name a later fault, which may be over."""
 
     async def connect(self) -> trio.SocketStream:
         """Open a connection to Kubo's API. Raises ``IPFSUnavailable`` with the cause."""
@@ -100,7 +102,13 @@ class ManagedKubo:
             raise TaskFailed(error)
 
     async def _start(self) -> KuboProcess:
-        program = await run_in_thread(set_up, self.config, self._allow_download)
+        download_at = self._download_at
+        try:
+            program = await run_in_thread(set_up, self.config, self._allow_download)
+        except NodeError as error:
+            if self._download_at != download_at:
+                self._download_error = str(error)
+            raise
         self._released_bytes += await run_in_thread(release_reserve, self.config.repository)
         if repair := _reportable(await run_in_thread(renew_config, program, self.config)):
             logger.warning("%s", repair)
@@ -111,8 +119,11 @@ class ManagedKubo:
     def _allow_download(self, announcement: str) -> None:
         """Repeat a failed download more rarely than a start, because it may fail at its very end."""
         if time.monotonic() < self._download_at:
-            raise NodeError(self.last_error)
+            raise NodeError(
+                self._download_error or "its program is gone, and will be downloaded again"
+            )
         self._download_at = time.monotonic() + next(self._download_pauses)
+        self._download_error = ""
         logger.warning("%s", announcement)
 
     async def _watch(self, process: KuboProcess) -> str:

@@ -125,10 +125,13 @@ def send_without_end(request):
 @pytest.mark.parametrize(
     ("answer", "cause"),
     [
-        (lambda request: request.send(404), "answers 404 Not Found"),
+        (lambda request: request.send(404), "404: Not Found"),
         (lambda request: request.send(200, b"<html>Log in first</html>"), "wrong SHA-512"),
-        (lambda request: request.send(200, b"cut", Content_Length="9"), "closed connection"),
-        (lambda request: request.send(302, Location="/asset"), "TooManyRedirects"),
+        (
+            lambda request: request.send(200, b"cut", Content_Length="9"),
+            "ended 6 bytes before the end",
+        ),
+        (lambda request: request.send(302, Location="/asset"), "infinite loop"),
         (send_without_end, "has more than 200000000 bytes"),
     ],
 )
@@ -143,13 +146,21 @@ def test_failed_download_names_its_cause_and_can_be_repeated(tmp_path, server, a
     assert PROGRAM == set_up(config, str).read_bytes()
 
 
+def test_variables_that_do_not_apply_do_not_stop_the_download(tmp_path, server, monkeypatch):
+    monkeypatch.setenv("no_proxy", "127.0.0.1,fd00::/8,[::1]")
+    monkeypatch.setenv("all_proxy", "socks://127.0.0.1:1")
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "missing"))
+
+    assert PROGRAM == set_up(config_of(tmp_path / "peer"), str).read_bytes()
+
+
 def test_download_uses_the_proxy_that_the_error_advises(tmp_path, server, monkeypatch):
     monkeypatch.setattr("node.kubo.builds.RELEASES_URL", "https://127.0.0.1:1")
     monkeypatch.setenv("HTTPS_PROXY", f"http://127.0.0.1:{server.server_port}")
     monkeypatch.delenv("no_proxy")
 
     # The server does not know the method CONNECT.
-    with pytest.raises(NodeError, match=r"HTTPS_PROXY.*ProxyError: 501"):
+    with pytest.raises(NodeError, match=r"HTTPS_PROXY.*Tunnel connection failed: 501"):
         set_up(config_of(tmp_path / "peer"), str)
 
 

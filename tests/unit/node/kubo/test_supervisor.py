@@ -123,6 +123,27 @@ async def test_failing_download_becomes_rare_and_keeps_its_error(
     assert 1 == caplog.text.count("will be restarted")
 
 
+async def test_cured_fault_is_not_reported_during_the_wait_for_a_download(
+    tmp_path, monkeypatch, autojump_clock
+):
+    faults = []
+
+    def set_up(_config, tell):
+        if faults:
+            raise NodeError(*faults)
+        tell("installing")
+        raise NodeError("no network")
+
+    monkeypatch.setattr(supervisor, "set_up", set_up)
+    async with ManagedKubo.open(config_of(tmp_path)) as kubo:
+        await trio.sleep(2400)  # The sixth download has failed, and the seventh is far away.
+        faults.append("the disk is read-only")
+        await trio.sleep(70)
+        assert faults.pop() == kubo.last_error
+        await trio.sleep(70)
+        assert "no network" == kubo.last_error
+
+
 @pytest.mark.parametrize("fault", ["silence", "journal"])
 async def test_supervisor_restarts_kubo_once_for_what_its_client_has_seen(
     tmp_path, monkeypatch, autojump_clock, fault
