@@ -112,9 +112,12 @@ def _for_operator(error: Exception) -> NodeError | None:
     """Return ``error`` with the message and the exit code that ``main`` gives it, or None for a bug."""
     from node.config.folder_access import explain
     from node.errors import ExitCode, NodeError
+    from node.manual_pages import describe_missing_package
 
     if isinstance(error, click.ClickException):
         return NodeError(error.format_message(), ExitCode.USAGE)
+    if isinstance(error, ModuleNotFoundError):
+        return NodeError(describe_missing_package(error), ExitCode.USAGE)
     if isinstance(error, OSError):
         is_denied = isinstance(error, PermissionError)
         return NodeError(explain(error), ExitCode.USAGE if is_denied else ExitCode.NOT_DONE)

@@ -105,6 +105,11 @@ def main(arguments: Sequence[str] | None = None) -> NoReturn:
     except NodeError as error:
         _print_error(str(error))
         code = error.exit_code
+    except ModuleNotFoundError as error:
+        from node.manual_pages import describe_missing_package
+
+        _print_error(describe_missing_package(error))
+        code = ExitCode.USAGE
     except BrokenPipeError:
         # The reader of the output ended (`pin ls | head`). Python would report it once more at exit.
         sys.stderr.close()

@@ -21,6 +21,7 @@ from packaging.requirements import Requirement
 from tests.support import stand_ins
 from tests.support.documents import blocks
 from tests.support.paths import PROJECT
+from tests.support.processes.daemons import made_peers
 
 ORDER = 0xFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFEBAAEDCE6AF48A03BBFD25E8CD0364141
 SECRETS = [
@@ -98,6 +99,18 @@ def test_libp2p_needs_only_the_names_that_the_stand_ins_have():
     files = subprocess.check_output([sys.executable, "-c", program], env=environment, text=True)
 
     assert 3 == files.count(str(stand_ins.FOLDER))
+
+
+@pytest.mark.parametrize("flags", [[], ["--log-format", "json"]])
+def test_daemon_without_the_package_or_its_stand_in_names_the_cure(tmp_path, flags):
+    program = "import sys; sys.modules['coincurve'] = None; from node.__main__ import main; main()"
+    with made_peers(tmp_path) as [daemon]:
+        command = [sys.executable, "-c", program, "-c", daemon.folder, "daemon", *flags]
+        ran = subprocess.run(command, capture_output=True, text=True, timeout=50)
+
+    assert 2 == ran.returncode
+    assert "lacks the Python package coincurve. Install raft-node again" in ran.stderr
+    assert "Traceback" not in ran.stderr
 
 
 def requirements_in(text):
