@@ -71,6 +71,12 @@ class JSONCodec(Generic[Op]):
         data = msgspec.json.encode(op)
         if data.count(b"null"):
             _check_finite(op)
+        # ``decode`` misses a deep value whose key occurs twice, as 1 and "1". Python 3.14 could then
+        # commit an entry that 3.11 cannot decode. ``decode`` must go on accepting what old logs hold.
+        if is_too_deep(data.decode("latin-1")):
+            raise LocalProtocolError(
+                f"nothing was proposed: the operation is nested more than {MAX_JSON_NESTING} levels deep"
+            )
         if self._is_exact or len(data) >= MAX_ENTRY_DATA_BYTES:
             return data
         with suppress(ValueError, RecursionError):  # ``decode`` reports these errors.
@@ -119,17 +125,13 @@ def _without_unknown_fields(data: bytes, kind: msgspec.inspect.Type) -> Losses:
 
 def _check_nesting(data: bytes) -> None:
     """Raise ValueError for deep nesting. Python's own limit depends on the caller's stack."""
-    # Decoding drops the first value of a duplicated key, which may be the deep one.
-    if not is_too_deep(data.decode("latin-1")):
-        with suppress(RecursionError):
-            level = [msgspec.json.decode(data)]
-            for _ in range(MAX_JSON_NESTING + 1):
-                lists = [
-                    v.values() if type(v) is dict else v for v in level if type(v) in {dict, list}
-                ]
-                if not lists:
-                    return
-                level = list(chain.from_iterable(lists))
+    with suppress(RecursionError):
+        level = [msgspec.json.decode(data)]
+        for _ in range(MAX_JSON_NESTING + 1):
+            lists = [v.values() if type(v) is dict else v for v in level if type(v) in {dict, list}]
+            if not lists:
+                return
+            level = list(chain.from_iterable(lists))
     raise ValueError(f"the operation is nested more than {MAX_JSON_NESTING} levels deep")
 
 

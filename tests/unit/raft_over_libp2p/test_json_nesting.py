@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from functools import reduce
 from typing import Any
 
 import pytest
 
-from raft_over_libp2p import JSONCodec, JSONState
+from raft_over_libp2p import JSONCodec, JSONState, LocalProtocolError
 from raft_over_libp2p.json_nesting import check_nesting
 
 
@@ -43,10 +44,16 @@ def test_json_above_the_limit_of_nesting_is_refused(text: str) -> None:
 
 def test_operation_cannot_hide_its_depth_behind_a_duplicated_key() -> None:
     """A leader on Python 3.14 would commit an entry that a follower on 3.11 cannot decode."""
-    data = b'{"1":' + b"[" * 2000 + b"]" * 2000 + b',"1":0}'
+    op = {1: reduce(lambda inner, _: [inner], range(600), 0), "1": 0}
 
-    with pytest.raises(ValueError, match="more than 100 levels"):
-        JSONCodec(Anything().apply).decode(data)
+    with pytest.raises(LocalProtocolError, match="more than 100 levels"):
+        JSONCodec(Anything().apply).encode(op)
+
+
+def test_entry_of_an_earlier_release_with_a_hidden_depth_is_still_applied() -> None:
+    data = b'{"1":' + b"[" * 600 + b"]" * 600 + b',"1":0}'
+
+    assert {"1": 0} == JSONCodec(Anything().apply).decode(data)
 
 
 def test_no_snapshot_is_taken_that_python_3_11_could_not_decode() -> None:
