@@ -16,7 +16,7 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     # Three times the time in docs/internals/testing.md. Downloads and an empty cache of Go add to that time.
-    timeout-minutes: 60
+    timeout-minutes: 75
     steps:
       - uses: actions/checkout@v5
         with:
