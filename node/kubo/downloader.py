@@ -48,10 +48,11 @@ async def _install_packages(folder: Path, specs: list[str]) -> None:
 def _save_file(path: Path, url: str) -> None:
     import httpx
 
-    # A proxy's certificate is usually among the system's, and some Pythons on macOS find none of those.
+    # Trust httpx's certificates and the system's. Some Pythons on macOS cannot find the system's, and a
+    # company's proxy usually has its certificate only there.
     certificates = httpx.create_ssl_context(trust_env=False)
     certificates.load_default_certs()
-    # httpx would fail for common values of NO_PROXY and ALL_PROXY, even if no proxy applies.
+    # urllib downloads the file, because httpx fails for common values of NO_PROXY and ALL_PROXY.
     with (
         urlopen(url, timeout=_SILENCE_S, context=certificates) as answer,  # noqa: S310 - a fixed URL
         path.open("wb") as file,

@@ -129,8 +129,7 @@ def _why_unusable(program: Path) -> str:
 
 
 def _is_on_noexec_disk(program: Path) -> bool:
+    noexec = getattr(os, "ST_NOEXEC", 0)  # Python on macOS lacks this flag.
     with suppress(OSError):
-        return bool(
-            os.statvfs(program).f_flag & getattr(os, "ST_NOEXEC", 0)
-        )  # macOS lacks the flag.
+        return bool(os.statvfs(program).f_flag & noexec)
     return False

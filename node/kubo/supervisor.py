@@ -106,7 +106,7 @@ class ManagedKubo:
         try:
             program = await run_in_thread(set_up, self.config, self._allow_download)
         except NodeError as error:
-            if self._download_at != download_at:
+            if self._download_at != download_at:  # This call has begun a download.
                 self._download_error = str(error)
             raise
         self._released_bytes += await run_in_thread(release_reserve, self.config.repository)
