@@ -144,6 +144,17 @@ async def test_cured_fault_is_not_reported_during_the_wait_for_a_download(
         assert "no network" == kubo.last_error
 
 
+async def test_program_that_disappears_soon_after_its_download_is_reported(
+    tmp_path, monkeypatch, autojump_clock
+):
+    monkeypatch.setattr(supervisor, "set_up", lambda _config, tell: tell("installing"))
+    monkeypatch.setattr(supervisor.KuboProcess, "start", AsyncMock(side_effect=OSError("ended")))
+
+    async with ManagedKubo.open(config_of(tmp_path)) as kubo:
+        await trio.sleep(30)
+        assert "its program is gone, and will be downloaded again" == kubo.last_error
+
+
 @pytest.mark.parametrize("fault", ["silence", "journal"])
 async def test_supervisor_restarts_kubo_once_for_what_its_client_has_seen(
     tmp_path, monkeypatch, autojump_clock, fault
