@@ -26,6 +26,6 @@ def is_too_deep(text: str) -> bool:
 
 
 def check_nesting(text: str) -> None:
-    """Raise ValueError if ``text`` is nested too deeply."""
+    """Raise ValueError if the JSON ``text`` nests arrays and objects more than ``_MAX_LEVELS`` deep."""
     if is_too_deep(text):
         raise ValueError("the JSON is nested too deeply")

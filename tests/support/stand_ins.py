@@ -7,4 +7,4 @@ from tests.support.paths import PROJECT
 FOLDER = PROJECT / "packaging/stand_ins"
 REQUIREMENTS = PROJECT / "requirements/stand-ins.txt"
 PYTHONPATH = os.pathsep.join(map(str, sorted(FOLDER.iterdir())))
-"""With this, any Python imports the stand-ins, and not the real packages."""
+"""With this value of PYTHONPATH, any Python imports the stand-ins, and not the real packages."""

@@ -43,7 +43,7 @@ _BUILD_ONLY: Final = {
 }
 """The packages of the lock that only build the project."""
 _SOURCE_ONLY: Final = ("python-baseconv", "varint")
-"""These have no wheels, and need no compiler."""
+"""These packages have no wheels. They are pure Python, so they need no compiler."""
 _DOWNLOAD_SETTINGS: Final = re.compile(
     r"SSL_CERT_\w+|\w+_PROXY|PIP_(CERT|INDEX_URL)|UV_\w*(INDEX|CERTS|TLS)\w*", re.IGNORECASE
 )

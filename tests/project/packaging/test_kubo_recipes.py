@@ -1,4 +1,4 @@
-"""The Kubos of the compose file and of the manifests have the tested release, and sync their blocks."""
+"""Compose and Kubernetes run the Kubo version that the tests build, and make it sync its blocks to disk."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""Linux's file descriptors for processes. Some builds of Python, such as conda-forge's, lack these calls."""
+"""Makes Linux's pidfd system calls through ctypes, because conda-forge's Python lacks ``os.pidfd_open``."""
 
 from __future__ import annotations
 

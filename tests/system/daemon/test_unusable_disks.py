@@ -1,4 +1,4 @@
-"""A peer or its managed Kubo on a disk that is read-only, allows no programs, or is full."""
+"""A set-up on a read-only, noexec or full disk fails with an error that names the cause and the cure."""
 
 import os
 import subprocess

@@ -159,7 +159,7 @@ def test_download_uses_the_proxy_that_the_error_advises(tmp_path, server, monkey
     monkeypatch.setenv("HTTPS_PROXY", f"http://127.0.0.1:{server.server_port}")
     monkeypatch.delenv("no_proxy")
 
-    # The server does not know the method CONNECT.
+    # The test's server answers 501 to CONNECT, so that status shows that it was used as the proxy.
     with pytest.raises(NodeError, match=r"HTTPS_PROXY.*Tunnel connection failed: 501"):
         set_up(config_of(tmp_path / "peer"), str)
 
