@@ -13,19 +13,22 @@ from __future__ import annotations
 
 import ssl
 import struct
+from datetime import UTC, datetime, timedelta
 from itertools import count
 from typing import Any, Final, Protocol, cast, runtime_checkable
 
+from cryptography import x509
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 from libp2p.abc import IRawConnection, ISecureConn
 from libp2p.connection_types import ConnectionType
+from libp2p.crypto.keys import KeyPair
 from libp2p.io.exceptions import ConnectionClosedError, DecryptionFailedException
 from libp2p.peer.id import ID
 from libp2p.security.base_session import BaseSession
 from libp2p.security.noise.transport import Transport as NoiseTransport
 from libp2p.security.secure_session import SecureSession
-from libp2p.security.tls.transport import TLSTransport
+from libp2p.security.tls.transport import IdentityConfig, TLSTransport
 from multiaddr import Multiaddr
 
 _READ_BYTES: Final = 256 * 1024
@@ -218,11 +221,31 @@ class NoiseSecurity(NoiseTransport):
 class TLSSecurity(TLSTransport):
     """py-libp2p's TLS handshake, followed by :class:`TLSRecords`."""
 
+    def __init__(self, key_pair: KeyPair) -> None:
+        super().__init__(key_pair, identity_config=IdentityConfig(_certificate_template()))
+
     async def secure_inbound(self, conn: IRawConnection) -> ISecureConn:
         return TLSRecords(_session(await super().secure_inbound(conn)))
 
     async def secure_outbound(self, conn: IRawConnection, peer_id: ID) -> ISecureConn:
         return TLSRecords(_session(await super().secure_outbound(conn, peer_id)))
+
+
+def _certificate_template() -> x509.CertificateBuilder:
+    """Return a template without extensions, so that libp2p's extension becomes the first, as in Go.
+
+    js-libp2p reads only the first extension of a certificate. py-libp2p's template has two others there.
+    """
+    name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "libp2p")])
+    now = datetime.now(UTC)
+    return (
+        x509.CertificateBuilder()
+        .serial_number(x509.random_serial_number())
+        .subject_name(name)
+        .issuer_name(name)
+        .not_valid_before(now - timedelta(hours=1))  # The peer's clock may be behind.
+        .not_valid_after(now + timedelta(days=100 * 365))
+    )
 
 
 def _session(conn: ISecureConn) -> SecureSession:

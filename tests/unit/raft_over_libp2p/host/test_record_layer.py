@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 import trio
+from cryptography import x509
 from libp2p.abc import ISecureConn
 from libp2p.crypto.ed25519 import create_new_key_pair
 from libp2p.crypto.x25519 import create_new_key_pair as create_new_x25519_key_pair
@@ -14,6 +15,7 @@ from libp2p.io.exceptions import ConnectionClosedError, DecryptionFailedExceptio
 from libp2p.network.connection.raw_connection import RawConnection
 from libp2p.peer.id import ID
 from libp2p.security.noise.transport import Transport as StockNoise
+from libp2p.security.tls.certificate import LIBP2P_EXTENSION_OID
 from libp2p.security.tls.transport import TLSTransport as StockTLS
 
 from raft_over_libp2p.host.record_layer import NoiseSecurity, TLSSecurity
@@ -82,6 +84,15 @@ async def test_both_ends_know_who_the_other_is(security: Security) -> None:
     async with secured(security, security) as (out, into, _, _):
         assert out.get_remote_peer() == into.get_local_peer()
         assert into.get_remote_peer() == out.get_local_peer()
+
+
+async def test_tls_certificate_has_the_libp2p_extension_first() -> None:
+    """js-libp2p reads only the first extension, and refuses the connection if that is another one."""
+    async with secured(TLSSecurity, TLSSecurity) as (out, into, _, _):
+        for end in (out, into):
+            presented = x509.load_der_x509_certificate(end._tls.getpeercert(binary_form=True))
+
+            assert LIBP2P_EXTENSION_OID == presented.extensions[0].oid
 
 
 @pytest.mark.parametrize("security", [NoiseSecurity, TLSSecurity])
