@@ -17,6 +17,7 @@ from node.escaping import escape_controls
 from node.manual_pages import page_path
 
 if TYPE_CHECKING:
+    from node.config import NodeConfig
     from node.maintenance.folder_setup import NewPeer
 
 _READERS: Final = "whoever knows a CID, unless that daemon is private (see --ipfs managed)"
@@ -157,12 +158,7 @@ def init_command(
     from node.config import load_config
     from node.config.sections.proxy import PROXY_LISTEN
     from node.config.settings import NON_VOTER
-    from node.maintenance.folder_setup import (
-        NO_SECRET_WARNING,
-        NewPeer,
-        check_unused,
-        create_folder,
-    )
+    from node.maintenance.folder_setup import NewPeer, check_unused, create_folder
 
     _refuse_unsupported(consensus, source)
     force = force or options.force
@@ -203,8 +199,7 @@ def init_command(
     config = load_config(folder)
     if unsaved := [name for name in made.unsaved_variables if name in os.environ]:
         warn(f"not saved in service.json: {', '.join(unsaved)}")
-    if not config.cluster.secret_hex:
-        warn(NO_SECRET_WARNING)
+    _warn_of_secrets(config)
     if was_member and made.members:
         warn(
             "this peer was a member of a cluster, and will found a new one. If the old one still "
@@ -226,6 +221,21 @@ def init_command(
             "next": folder.command("daemon") if options.config else "raft-node daemon",
         }
     )
+
+
+def _warn_of_secrets(config: NodeConfig) -> None:
+    from node.config.overrides import override_warnings
+    from node.maintenance.folder_setup import NO_SECRET_WARNING
+
+    if not config.cluster.secret_hex:
+        warn(NO_SECRET_WARNING)
+    if config.cluster.previous_secret_hex:
+        warn(
+            "CLUSTER_RAFTNODE_PREVIOUSSECRET was saved in service.json, so removing the variable does "
+            "not revoke that secret. Set the variable to an empty value instead"
+        )
+    for warning in override_warnings(config):
+        warn(warning)
 
 
 def _refuse_unsupported(consensus: str | None, source: str | None) -> None:
@@ -275,6 +285,8 @@ def _describe_cluster(members: list[str], peer: NewPeer, founders: tuple[str, ..
 
 
 def _describe_secret(given: str | None, *, is_kept: bool, is_shared: bool) -> str:
+    if given and os.environ.get("CLUSTER_SECRET"):
+        return "as given in CLUSTER_SECRET"
     if given is not None:
         return "as given" if given else "none"
     if is_kept and is_shared:

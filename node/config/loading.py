@@ -135,6 +135,7 @@ def load_config(
             for path, table in tables.items()
             for key, value in table.items()
         },
+        overridden=reader.overridden,
     )
     if api_listening:
         config = replace(config, api=replace(config.api, listen_multiaddrs=api_listening))

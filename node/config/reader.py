@@ -31,7 +31,7 @@ from node.config.unknown_keys import (
     probably_meant,
     protections_in,
 )
-from node.config.values import FALSE_TEXTS, check, from_environment, is_unset
+from node.config.values import FALSE_TEXTS, SECRET_KINDS, check, from_environment, is_unset
 
 NO_ADDRESS: Final = (
     "must contain at least one address such as /ip4/0.0.0.0/tcp/9096, and not only QUIC"
@@ -58,6 +58,8 @@ class SettingsReader:
 
     def __init__(self, service: _Service, environ: Mapping[str, str]) -> None:
         self.findings = Findings([*service.findings.refusals], [*service.findings.ignored])
+        self.overridden: dict[str, str] = {}
+        """See ``NodeConfig.overridden``."""
         self._service = service
         self._path = service.path
         self._variables = {
@@ -107,7 +109,7 @@ class SettingsReader:
         source: Path | str = self._path
         key = name
         try:
-            value = self._in_file(component, setting)
+            value = stored = self._in_file(component, setting)
             variable = component.variable(setting)
             is_used = setting.effect is not Effect.IGNORED and self._service.uses(component)
             if is_used and variable in self._variables:
@@ -124,6 +126,10 @@ class SettingsReader:
             return default
         if setting.effect is Effect.IGNORED and checked != default:
             self.findings.ignored.append(name)
+        # An empty value leaves a secret to its variable, but an empty previous secret may be a revocation.
+        is_meant = setting.kind in SECRET_KINDS and (stored or setting.key == "previous_secret")
+        if is_meant and not _is_same(setting, stored, checked):
+            self.overridden[name] = variable
         return checked
 
     def _in_file(self, component: Component, setting: Setting) -> JSONValue:
@@ -240,6 +246,14 @@ class SettingsReader:
                         variables.remove(variable)
                         problem = f"unknown variable; did you mean {component.variable(setting)}?"
                         self.findings.refuse("environment", variable, problem)
+
+
+def _is_same(setting: Setting, stored: JSONValue, checked: object) -> bool:
+    """Tell whether the file's value ``stored`` means the value ``checked`` that is in use."""
+    try:
+        return check(setting, stored) == checked
+    except ValueError:  # The file may have a placeholder for the variable.
+        return False
 
 
 def _is_tracing_off(table: JSONValue) -> bool:

@@ -264,6 +264,8 @@ class NodeConfig(DeprecatedSettings):
     """Changed settings, unknown keys, addresses and environment variables that this program ignores."""
     values: Mapping[str, object] = field(repr=False)
     """All settings by their names in service.json, such as ``cluster.peername``."""
+    overridden: Mapping[str, str] = field(default_factory=dict)
+    """The secrets and passwords of service.json that a variable replaces, each with the variable's name."""
 
     def changed(self, later: NodeConfig) -> tuple[str, ...]:
         """Return the names of the settings that have another value in ``later``."""

@@ -20,7 +20,7 @@ from pinstate.multiaddr_check import parse_multiaddr
 
 _MAX_PORT: Final = 65535
 _HEX_SECRET: Final = re.compile(r"[0-9a-fA-F]{64}")
-_SECRETS: Final = frozenset(
+SECRET_KINDS: Final = frozenset(
     {Kind.SECRET, Kind.AUTH_SECRET, Kind.PRIVATE_KEY, Kind.CREDENTIALS, Kind.USERS}
 )
 _HEADER_NAME: Final = re.compile(r"[0-9A-Za-z!#$%&'*+.^_`|~-]+")
@@ -131,7 +131,7 @@ _FROM_ENVIRONMENT: Final[dict[Kind, Callable[[str], JSONValue]]] = {
 
 
 def _not_allowed(setting: Setting, value: object, allowed: str | None = None) -> ValueError:
-    shown = "the value (not shown)" if setting.kind in _SECRETS else f"{value!r}"
+    shown = "the value (not shown)" if setting.kind in SECRET_KINDS else f"{value!r}"
     if len(shown) > _MAX_SHOWN_CHARS:
         shown = shown[:_MAX_SHOWN_CHARS] + "..."
     return ValueError(f"{shown} is not allowed; it must be {allowed or setting.kind.value}")

@@ -16,6 +16,7 @@ import trio
 
 from node.config import Folder, NodeConfig
 from node.config.findings import ConfigErrors
+from node.config.overrides import check_secret_change, override_warnings
 from node.config.settings import APIConfig, IPFSConfig
 from node.daemon.late_addresses import without_missing_addresses
 from node.errors import ConfigError, FolderError, IPFSError, NodeError
@@ -51,8 +52,12 @@ def check_files(
     """
     refusals: list[ConfigError] = []
     config = read_config(refusals=refusals)
-    warnings = []
+    warnings = [*override_warnings(config)]
     ignored = [*config.without_effect]
+    try:
+        check_secret_change(config)
+    except ConfigError as error:
+        refusals.append(error)
     try:
         folder.load_identity(environ)
     except ConfigError as error:

@@ -9,6 +9,7 @@ import trio
 from starlette.types import ASGIApp
 
 from node.config import NodeConfig
+from node.config.overrides import check_secret_change, override_warnings
 from node.config.schema import EFFECTS, Effect
 from node.config.settings import APIConfig
 from node.errors import ConfigError, NodeError
@@ -65,6 +66,7 @@ class Reloader:
         return is_done, [text for _, text in report]
 
     def _apply(self, config: NodeConfig) -> list[tuple[Level, str]]:
+        check_secret_change(config)
         self._check_same_apis(config)
         prepared = [
             (api.server.prepare(api.config_in(config)), api.build(config))
@@ -102,6 +104,8 @@ class Reloader:
             if latest.is_enabled and api.config_in(self._current).users and not latest.users:
                 yield "warning", f"{latest.section} needs no password any more"
         if warning := config.password_warning():
+            yield "warning", warning
+        for warning in override_warnings(config):
             yield "warning", warning
         if waiting := _having(Effect.RESTART, self._at_start.changed(config)):
             yield "warning", f"restart the daemon to change {', '.join(waiting)}"

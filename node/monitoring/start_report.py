@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TypeAlias
 
 from node.config import NodeConfig
+from node.config.overrides import override_warnings
 from node.consensus import Consensus
 from node.monitoring.events import Events
 from node.swarm.addresses import SwarmAddresses
@@ -58,6 +59,7 @@ def report_start(
 def _warnings(config: NodeConfig) -> Iterator[str]:
     if config.without_effect:
         yield f"no effect on this peer: {', '.join(config.without_effect)}"
+    yield from override_warnings(config)
     api, pinning = config.api, config.pinning_service
     if api.is_open and api.is_enabled and not api.users:
         yield "the HTTP API has no password: whoever can connect to it may change the cluster"

@@ -187,7 +187,7 @@ RAFT_NODE: Final = Component(
             Kind.SECRET,
             "",
             "A second secret with which peers can connect, while `cluster.secret` is being "
-            "changed.",
+            "changed. An empty variable revokes it, even if `service.json` has one.",
         ),
         period(
             "scrub_interval",

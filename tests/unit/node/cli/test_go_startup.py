@@ -247,9 +247,22 @@ def test_custom_secret_asks_if_the_variable_is_empty(
     monkeypatch.setenv("CLUSTER_SECRET", "")
     monkeypatch.setattr("click.prompt", lambda *_, **__: "ab" * 32)
 
-    assert 0 == run("init", "-s").code
+    ran = run("init", "-s")
 
-    assert "ab" * 32 == load_config(folder, {}).cluster.secret_hex
+    assert (0, "ab" * 32) == (ran.code, load_config(folder, {}).cluster.secret_hex)
+    assert "CLUSTER_SECRET overrides a different cluster.secret" in ran.err
+
+
+def test_init_names_the_variables_whose_secrets_it_saves(
+    run: Run, folder: Folder, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    set_all(monkeypatch, CLUSTER_SECRET="ab" * 32, CLUSTER_RAFTNODE_PREVIOUSSECRET="cd" * 32)
+
+    ran = run("init", "--custom-secret")
+
+    assert "cd" * 32 == load_config(folder, {}).cluster.previous_secret_hex
+    assert "as given in CLUSTER_SECRET" in ran.out
+    assert "removing the variable does not revoke that secret" in ran.err
 
 
 @pytest.mark.parametrize("command", ["daemon", "init -f"])
