@@ -8,7 +8,7 @@ STAND_INS := requirements/stand-ins.txt
 # Many containers set this. The tests start hundreds of processes, and each would compile the project again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run test test-half-1 test-half-2 test-all test-alone test-simulated test-rest test-long test-versions docs reference check lint format types imports simulate simulate-server simulate-founders simulate-content mutants model crash-images go-peers interop interop-cluster chaos chaos-content fuzz bench bench-embedding install-check deploy-check picture lock clean always
+.PHONY: run test test-half-1 test-half-2 test-all test-alone test-simulated test-rest test-long test-versions docs reference check lint format types imports simulate simulate-server simulate-founders simulate-content mutants model crash-images go-peers interop interop-cluster other-libp2p chaos chaos-content fuzz bench bench-embedding install-check deploy-check picture lock clean always
 
 run: $(VENV)/.run
 	@$(BIN)/python examples/demo $(ARGS)
@@ -143,6 +143,10 @@ interop: $(VENV)/.dev
 # Needs root and go.
 interop-cluster: $(VENV)/.dev
 	@$(BIN)/python -m tests.system.interop_cluster -n 3 --dist loadfile -m "not (alone or long)" $(ARGS)
+
+# Our host against go-libp2p and js-libp2p. It runs every night. Needs go, and downloads Node and npm packages.
+other-libp2p: $(VENV)/.dev
+	@$(BIN)/python -m pytest tests/system/other_libp2p/check_peers.py $(ARGS)
 
 # Clusters of real peers under faults, judged by porcupine. Needs root, network namespaces and go.
 MINUTES ?= 10

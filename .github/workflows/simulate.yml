@@ -1,5 +1,5 @@
-# The long tests, each Python, the lowest dependencies, the downloaded Kubo, and new seeds for all simulations.
-# A failed seed prints the command that replays it.
+# The long tests, each Python, the lowest dependencies, the downloaded Kubo, other implementations of libp2p, and
+# new seeds for all simulations. A failed seed prints the command that replays it.
 name: Nightly
 
 on:
@@ -74,6 +74,22 @@ jobs:
         with:
           python-version: "3.11"
       - run: make install-check FULL=1
+
+  other-libp2p:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: tests/system/other_libp2p/go/go.mod
+          cache-dependency-path: tests/system/other_libp2p/go/go.sum
+      - run: make other-libp2p
 
   simulate:
     runs-on: ubuntu-24.04
