@@ -39,7 +39,7 @@ class Pin(Struct, frozen=True, kw_only=True, gc=False):
     """Empty for Go's undefined CID, which the state never holds."""
     type: int = 0
     allocations: tuple[bytes, ...] | None = None
-    """Multihashes of the peers that hold the content. Empty if all peers do."""
+    """Multihashes of the peers that hold the content. Empty if all peers do: use :meth:`is_allocated_to`."""
     max_depth: int = 0
     reference: bytes | None = None
     timestamp: int | None = None
@@ -112,6 +112,23 @@ class Pin(Struct, frozen=True, kw_only=True, gc=False):
     def is_everywhere(self) -> bool:
         """Whether all peers hold the content."""
         return self.replication_factor_min < 0
+
+    def is_allocated_to(self, peer: object) -> bool:
+        """Tell whether ``peer`` must hold the content, also if all peers do (Go's ``!IsRemotePin``).
+
+        ``peer`` has one of the forms of an allocation in :meth:`of`. Nobody holds a pin of the type
+        ``META``, because the content of a sharded file is in the pins of its shards.
+
+        Raises:
+            TypeError, ValueError: ``peer`` is no peer ID.
+
+        """
+        known = getattr(
+            peer, "multihash", None
+        )  # A ``PeerID`` needs no slow detour through its text.
+        multihash = known if isinstance(known, bytes) else _multihash_of(peer)
+        is_named = self.is_everywhere or multihash in (self.allocations or ())
+        return is_named and self.type != PinType.META
 
     @property
     def cid_text(self) -> str:

@@ -152,6 +152,10 @@ class PinState:
         """
         return _state_of(HashTrieMap(read_records(chunks)))
 
+    def __iter__(self) -> Iterator[Pin]:
+        """Yield the pins, as :meth:`list` does."""
+        return self.list()
+
     def __contains__(self, cid: object) -> bool:
         key = _key_of(cid)
         return key is not None and self._value(key) is not None

@@ -7,11 +7,10 @@ from contextlib import contextmanager
 
 from keys.peer_id import PeerID
 from node.ipfs.daemon import IPFSDaemon
-from node.pinset.holders import is_holder
 from node.work.notice import Notice
 from pinstate import pin_pb2
 from pinstate.log_op import LogOp
-from pinstate.pin import Pin, PinType
+from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.changes import Change, Changes
 
@@ -58,9 +57,7 @@ class Share:
 
     def contains(self, pin: Pin) -> bool:
         """Tell whether this peer must store ``pin``."""
-        if pin.type == PinType.META or not self._ipfs.is_configured:
-            return False
-        return is_holder(self._own, pin)
+        return self._ipfs.is_configured and pin.is_allocated_to(self._own)
 
     def wanted(self, cid: bytes) -> Pin | None:
         """Return the pin of ``cid`` if this peer must store it."""

@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from keys import Identity
 from pinstate import MalformedPin, Pin, PinMode, PinType, UnstorablePin, pin_from_json, pin_to_json
 from pinstate import pin_pb2 as pb
 from pinstate.cid import InvalidCid, raw_sha256_cid
@@ -340,6 +341,23 @@ def test_allocation_may_be_any_kind_of_bytes() -> None:
     pin = Pin.of(multihash, allocations=[bytearray(multihash), memoryview(multihash)])
 
     assert (multihash, multihash) == pin.allocations
+
+
+@pytest.mark.parametrize("form", [lambda peer: peer, str, lambda peer: peer.multihash])
+def test_pin_tells_whether_a_peer_must_hold_it(form) -> None:
+    holder, other = (Identity(bytes([number]) * 32).peer_id for number in (1, 2))
+    everywhere = Pin.of(b"\x12\x20" + bytes(32))
+    on_one = everywhere.replace(replication_factor_min=1, allocations=(holder.multihash,))
+    pins = everywhere, on_one, everywhere.replace(type=PinType.META), Pin(cid=everywhere.cid)
+
+    assert [True, True, False, False] == [pin.is_allocated_to(form(holder)) for pin in pins]
+    assert [True, False, False, False] == [pin.is_allocated_to(form(other)) for pin in pins]
+
+
+@pytest.mark.parametrize(("peer", "error"), [(None, TypeError), ("node-1", ValueError)])
+def test_pin_for_all_peers_refuses_what_is_no_peer(peer, error) -> None:
+    with pytest.raises(error, match="peer ID"):
+        Pin.of(b"\x12\x20" + bytes(32)).is_allocated_to(peer)
 
 
 @pytest.mark.parametrize(

@@ -92,6 +92,13 @@ def test_list_of_pins_is_in_order_of_cids(found: list[Pin]) -> None:
     assert sorted({pin.cid for pin in found}) == listed
 
 
+def test_iteration_yields_the_pins_of_the_list() -> None:
+    state = PinState([B, A])
+
+    assert (2, list(state.list())) == (len(list(state)), list(state))
+    assert state == PinState(state)
+
+
 @pytest.mark.slow
 @given(op_lists, st.integers(0, 8))
 def test_state_does_not_depend_on_batch_size(found: list[LogOp], cut: int) -> None:
