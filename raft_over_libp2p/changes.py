@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Generic, Protocol, Self, TypeVar
 
 import trio
 
@@ -28,8 +28,22 @@ class Change(Generic[StateT, OpT]):
     """What a state machine returned for each of ``ops``. Empty for an ``OpLog``."""
 
 
+class Replay(Protocol):
+    """Tells whether a server has got its state back after a restart or a join (``raft.replay``)."""
+
+    @property
+    def is_over(self) -> bool: ...
+
+    async def wait(self) -> None:
+        """Return when the replay is over. Raises ``ProposalRefused`` if the server shuts down before."""
+
+
 class Changes(Generic[StateT, OpT]):
     """An async iterator over changes of the state. The first one is the current state.
+
+    After a restart or a join, the first change waits until the server has replayed its old log, or is in
+    sync. That may need a leader. A founder of a new cluster needs none: it yields its empty state after
+    at most three heartbeat timeouts.
 
     A subscriber never delays Raft. Operations of several batches are joined until the subscriber
     asks for them. After more than 4096 of them or 16 MiB, and after a snapshot or a rollback, it gets
@@ -38,8 +52,13 @@ class Changes(Generic[StateT, OpT]):
     """
 
     def __init__(
-        self, view: Callable[[], StateT], state_changed: Callable[[], Awaitable[None]]
+        self,
+        view: Callable[[], StateT],
+        state_changed: Callable[[], Awaitable[None]],
+        replay: Replay | None = None,
     ) -> None:
+        self._replay = replay
+        """None once the first change was taken."""
         self._view = view
         self._state_changed = state_changed
         self._ops: list[OpT] | None = None
@@ -65,10 +84,19 @@ class Changes(Generic[StateT, OpT]):
             self._ops += ops
             self._results += results
 
+    def including_replay(self) -> Self:
+        """Let the first change come at once. Its state may then lack most of what the server had.
+
+        :meta private:
+        """
+        self._replay = None
+        return self
+
     def take(self) -> Change[StateT, OpT] | None:
-        """Return the change since the last one without waiting, or None if there was no change."""
-        if self._ops == []:
+        """Return the change since the last one without waiting, or None if there is none yet."""
+        if self._ops == [] or (self._replay is not None and not self._replay.is_over):
             return None
+        self._replay = None
         ops = None if self._ops is None else tuple(self._ops)
         change = Change(self._view(), ops, tuple(self._results))
         self._ops, self._results, self._size_bytes = [], [], 0
@@ -79,6 +107,11 @@ class Changes(Generic[StateT, OpT]):
 
     async def __anext__(self) -> Change[StateT, OpT]:
         await trio.lowlevel.checkpoint()
+        if self._replay is not None:
+            try:
+                await self._replay.wait()
+            except ProposalRefused:  # the server is shut down
+                raise StopAsyncIteration from None
         while (change := self.take()) is None:
             try:
                 await self._state_changed()

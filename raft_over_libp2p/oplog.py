@@ -315,8 +315,10 @@ class OpLog(Generic[StateT, OpT]):
     async def subscribe(self) -> AsyncIterator[StateT]:
         """Yield the latest state after each change, or after several (``Subscribe``).
 
-        Raises ``ProposalRefused`` when the server shuts down.
+        The first state waits as that of :meth:`changes`. Raises ``ProposalRefused`` when the server shuts
+        down.
         """
+        await self.raft.replay.wait()
         seen: StateT | None = None
         while True:
             if self._fsm.state is not seen and self._fsm.has_state:
@@ -327,7 +329,9 @@ class OpLog(Generic[StateT, OpT]):
 
     def changes(self) -> Changes[StateT, OpT]:
         """Return an async iterator over the operations that this server applies; see :class:`Changes`."""
-        changes: Changes[StateT, OpT] = Changes(lambda: self._fsm.state, self.raft.changed)
+        changes: Changes[StateT, OpT] = Changes(
+            lambda: self._fsm.state, self.raft.changed, self.raft.replay
+        )
         self._fsm.subscriptions.add(changes)
         return changes
 

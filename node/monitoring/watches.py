@@ -4,7 +4,7 @@ Invariants:
 
 1. A watch gets each pin and unpin that this peer applies after the watch began, in the order of the log.
    ``EventsMissed`` stands in for changes that the watch cannot deliver. It also stands in for the log
-   entries that a peer replays after a crash, because a program may have handled those before the crash.
+   entries that a peer replays after a restart or a join. Those are old: a pin that they remove may exist.
 2. The last ``LeaderChanged`` and ``MembersChanged`` of a watch are what this peer knows. They wait up to
    ``NAME_WAIT_S`` for the name of a new leader or member.
 3. A watch that is not read delays nothing, and takes limited memory. Without a watch, no work is done.
@@ -133,7 +133,7 @@ class Watches:
         self.tasks = self._checks, self._search
         self._is_overrun = False
         self._is_replaying = False
-        """True until the watches have passed the log entries that this peer replays after a restart."""
+        """True until the watches have passed the entries that this peer replays after a restart or a join."""
 
     @property
     def is_member(self) -> bool:
@@ -153,7 +153,7 @@ class Watches:
             raise ProposalRefused(f"this peer has {MAX_WATCHES} open watches; close one")
         self._report_raft()
         if self._changes is None:
-            self._changes = self._consensus.changes()
+            self._changes = self._consensus.changes().including_replay()
             self._changes.take()  # The first change is the current pinset.
             self._is_wanted.set()
             self._search.wake()
@@ -214,7 +214,8 @@ class Watches:
                         while unnamed := self._unnamed_newcomers():
                             await self._directory.learn_names(unnamed)
                     self._report_raft()
-                if self._is_replaying:  # The last old entries may change no pin.
+                # The last old entries may change no pin, and a founder may learn late that it lacks some.
+                if self._is_replaying or not self._consensus.raft.replay.is_over:
                     self._report_applied()
                 await self._consensus.raft.changed()
 
@@ -257,22 +258,20 @@ class Watches:
         """Report now what this peer has applied since the last report."""
         if self._changes is not None and (change := self._changes.take()):
             self._report_change(change)
-        self._is_replaying = self._has_old_entries_to_apply()
+        self._is_replaying = not self._consensus.raft.replay.is_over
 
     def _report_change(self, change: Change[PinState, LogOp]) -> None:
         if self._is_replaying:
-            self._is_replaying = self._has_old_entries_to_apply()
-            self._publish([EventsMissed("this peer has applied its log again after a restart")])
+            self._is_replaying = not self._consensus.raft.replay.is_over
+            self._publish(
+                [EventsMissed("this peer has applied old entries after a restart or a join")]
+            )
         elif change.ops is None:
             self._publish(
                 [EventsMissed("this peer has applied a snapshot, or many changes at once")]
             )
         else:
             self._publish(self._events_of(change.ops))
-
-    def _has_old_entries_to_apply(self) -> bool:
-        # The first entry is a configuration, which a founder writes before it starts.
-        return max(1, self._consensus.raft.applied_index) < self._consensus.history().opened_index
 
     def _events_of(self, ops: Iterable[LogOp]) -> Iterator[Event]:
         for op in ops:

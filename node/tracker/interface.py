@@ -28,6 +28,9 @@ class PinTracker(Protocol):
     The pinset is the source of truth. The tracker compares it with what is stored when it starts,
     stores what is missing, and removes what was removed from the pinset meanwhile. It never removes
     content that the cluster did not add.
+
+    Take the pinset for that comparison from ``Consensus.changes``, or await ``Consensus.ready`` first.
+    :meth:`run` starts before the log is replayed, when ``Consensus.state`` may lack most pins.
     """
 
     async def run(self) -> None:

@@ -173,7 +173,8 @@ class IPFSTracker:
             StorageError: the record cannot be read.
 
         """
-        changes = self._consensus.changes()
+        # Statuses use the pinset from the start. Nothing is unpinned before the first sync.
+        changes = self._consensus.changes().including_replay()
         try:
             async with self._opened as stack:
                 stack.enter_context(self._share.following(changes))

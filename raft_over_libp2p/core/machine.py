@@ -804,6 +804,11 @@ class Machine:
         return self._state.is_replaying
 
     @property
+    def catch_up_to(self) -> LogPosition | None:
+        """See ``HardState.catch_up_to``."""
+        return self._state.hard_state.catch_up_to
+
+    @property
     def next_call(self) -> CallID:
         """The ID of the next outbound call."""
         return self._state.next_call

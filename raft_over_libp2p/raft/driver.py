@@ -72,6 +72,7 @@ from raft_over_libp2p.errors import (
     RaftError,
     StorageError,
 )
+from raft_over_libp2p.gate.admission import FIRST_ENTRY, log_end
 from raft_over_libp2p.gate.gate import Gate
 from raft_over_libp2p.gate.standing import Standing
 from raft_over_libp2p.raft.conditions import Judge, unapplied_commands
@@ -94,6 +95,7 @@ from raft_over_libp2p.storage.recovery import load_initial_state
 from raft_over_libp2p.transport.interface import Transport
 from raft_over_libp2p.types import (
     NO_INDEX,
+    NO_TERM,
     CallID,
     Configuration,
     Index,
@@ -184,12 +186,16 @@ class Driver:
     """Why this server can have no leader: a founder is missing, or it does not trust the leader."""
     is_served = False
     """Whether ``Raft.serve`` runs it: members need peer IDs, and :meth:`stop` hands over."""
+    is_listed_as_founder = False
+    """Whether ``Raft.serve`` founds a cluster with this server, once all founders have answered."""
     failure = ""
     """What :meth:`run` raised."""
     synced_with: LeaderChanged | None = None
     """The contact with a leader during which ``Raft.wait_for_sync`` last returned."""
     go_leader: LeaderChanged | None = None
     """The last contact with a leader that turned out to have no read index."""
+    applied_term = NO_TERM
+    """The term of the entry at ``applied_index``. It may be ``NO_TERM`` until an entry is applied."""
     judge: Judge | None = None
     """Checks the conditions of operations. Without it, this leader refuses such operations."""
     _contradicted: Ready | None = None
@@ -281,7 +287,12 @@ class Driver:
         else:
             initial = replace(initial, applied_index=self._persistent.applied_index)
         self.applied_index = initial.applied_index
-        self._start_core(initial, trio.current_time())
+        self.started_at = trio.current_time()
+        self._start_core(initial, self.started_at)
+        self.opened_end = log_end(self.core_status())
+        """The end of the log with which this server started."""
+        if self.applied_index == self.opened_end.index:
+            self.applied_term = self.opened_end.term
         self.standing.load()
         self.may_start = trio.Event()
         """Unset while ``raft.founding.ListFounding`` holds this server back."""
@@ -314,6 +325,7 @@ class Driver:
         """Write the first configuration to the blank folder. The driver must not run yet."""
         bootstrap_cluster(self.folder, configuration)
         self._start_core(load_initial_state(self.folder, _CODEC), trio.current_time())
+        self.opened_end = FIRST_ENTRY
         self.standing.load(is_founder=True)
 
     # -- what Raft asks for
@@ -579,7 +591,7 @@ class Driver:
             return False
 
     def _reach(self, index: Index, term: Term) -> None:
-        self.applied_index = index
+        self.applied_index, self.applied_term = index, term
         if self._persistent is not None:
             self._persistent.reached(index, term)
 

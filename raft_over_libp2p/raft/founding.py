@@ -72,6 +72,7 @@ class Founding:
         self._founders = driver.latest_configuration if driver.members else founders
         self._digest = hashlib.sha256(encode_configuration(self._founders)).digest()
         self._ask = ask
+        driver.is_listed_as_founder = self._founders.has(driver.folder.server_id)
 
     def report(self) -> FounderReport:
         """Return how far this server is."""

@@ -45,6 +45,7 @@ from raft_over_libp2p.raft.driver import Driver, run_driver
 from raft_over_libp2p.raft.metrics import RaftMetrics
 from raft_over_libp2p.raft.observers import Observed, Observer
 from raft_over_libp2p.raft.pending import Proposal
+from raft_over_libp2p.raft.replay import Replay
 from raft_over_libp2p.raft.request_ids import AppliedOnce, RequestID, RequestOutcome, RequestState
 from raft_over_libp2p.raft.state_machine import (
     FSM,
@@ -580,6 +581,14 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
         driver = self._driver
         return driver.is_loading or driver.snapshots.holds_any or driver.core.is_replaying
 
+    @property
+    def replay(self) -> Replay:
+        """Tells whether the state is back to what this server had before its start, or what it joined.
+
+        :meta private:
+        """
+        return Replay(self._driver)
+
     # -- members
 
     async def check_new_member(self, server_id: str, *, timeout_s: float = CALL_TIMEOUT_S) -> None:
@@ -807,10 +816,10 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
         """Subscribe to the operations that this server applies from now on.
 
         Each change has the operations, their results, and what ``view`` returns after them. ``view``
-        reads your state machine. See :class:`Changes` for snapshots and slow subscribers.
+        reads your state machine. See :class:`Changes` for restarts, snapshots and slow subscribers.
         """
         self.check_caller()
-        changes: Changes[T, Op] = Changes(view, self.changed)
+        changes: Changes[T, Op] = Changes(view, self.changed, self.replay)
         self._driver.subscriptions.add(changes)
         return changes
 

@@ -56,7 +56,7 @@ class Versions:
 
     async def run(self) -> None:
         """Follow the pinset until cancelled, or until ``consensus`` shuts down."""
-        self._changes = self._consensus.changes()
+        self._changes = self._consensus.changes().including_replay()
         async for change in self._changes:
             self._follow(change)
             await gather_after(change.ops)

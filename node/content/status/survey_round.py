@@ -118,7 +118,7 @@ class SurveyRound:
         if not self._plan.lists_usual:
             await self._each(range(len(self._members)), self._ask)
             return pinset_of(self._consensus)
-        changes = self._consensus.changes()
+        changes = self._consensus.changes().including_replay()
         changes.take()  # The first change is the current pinset.
         self._question = Question(
             is_fresh=self._plan.is_fresh,

@@ -364,6 +364,14 @@ FAULTS = (
         *_LOST,
         world=_BURSTS | {"size": 5},
     ),
+    _fault(
+        "a subscriber starts before the log is replayed",
+        "raft.replay:Replay.wait",
+        "while not self.is_over:",
+        "driver.synced_with = driver.leader_changed\n    while False:",
+        "a restart removes nothing",
+        world=_world("crash"),
+    ),
 )
 
 

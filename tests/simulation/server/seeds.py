@@ -170,6 +170,8 @@ async def _unmet_check(cluster: Cluster) -> str:
             and await clients.read(process)
         ):
             return "progress"
+        if not process.has_first_change:
+            return "subscribers get a state"
         statuses.append(process.raft.status())
     ids = {status.cluster_id for status in statuses}
     if len(ids) > 1 or "" in ids:

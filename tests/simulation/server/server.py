@@ -38,6 +38,7 @@ class Process:
         self.started_at = trio.current_time()
         self.ended_at = math.inf
         self.has_crashed = False
+        self.has_first_change = False
         self.scope = trio.CancelScope()
         self._journal = server.cluster.journal
         self._leave = trio.Event()
@@ -46,6 +47,23 @@ class Process:
     def _on_state(self, values: tuple[int, ...]) -> None:
         if not self.has_crashed and values != self.server.recovered_values:
             self.history.applied(self.server.id, values)
+            shown = self.server.shown_writes
+            shown[self.history] = max(shown.get(self.history, 0), len(values))
+
+    async def _check_first_change(self) -> None:
+        """Check that a subscriber gets no state that lacks writes of this server's earlier processes."""
+        server = self.server
+        before = server.shown_writes.get(self.history, 0)
+        # A founder without files that reaches no other founder cannot know that its cluster exists.
+        may_look_new = server.id in server.founders and self.raft.last_index <= 1
+        change = await anext(self.raft.changes(lambda: len(self.ledger.values)), None)
+        self.has_first_change = True
+        if change and not (self.has_crashed or (may_look_new and not change.state)):
+            self._journal.check(
+                change.state >= before,
+                "a restart removes nothing",
+                f"{server.id} showed {change.state} writes first, and had applied {before}",
+            )
 
     async def run(self) -> None:
         server = self.server
@@ -56,7 +74,10 @@ class Process:
                     self.host, FOLDER, self.ledger, founders=server.founders, config=server.config
                 ) as self.raft:
                     self.raft.judge_conditions_by(self.ledger.has_length)
-                    await self._leave.wait()
+                    async with trio.open_nursery() as nursery:
+                        nursery.start_soon(self._check_first_change)
+                        await self._leave.wait()
+                        nursery.cancel_scope.cancel()
         except* Exception as errors:  # noqa: BLE001 - the checks judge every error
             if not self.has_crashed:
                 for error in errors.exceptions:
@@ -121,6 +142,8 @@ class Server:
         """Whether it lost a folder, and has acknowledged no write of its cluster since."""
         self.is_whole = server_id in founders
         """Whether the cluster can count on its vote: it is a founder, or has caught up."""
+        self.shown_writes: dict[History, int] = {}
+        """The most writes of each cluster that any process of this server has applied."""
         self.recovered_values: tuple[int, ...] | None = None
         """The state that a recovery gave it. The cluster may continue with that of another survivor."""
         self._configuration = PlacedConfiguration(0, Configuration())

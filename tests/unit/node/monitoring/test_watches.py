@@ -51,6 +51,10 @@ class World:
         self._changed.set()
         self._changed = trio.Event()
 
+    @property
+    def replay(self) -> SimpleNamespace:
+        return SimpleNamespace(is_over=self.applied_index >= self.consensus.history().opened_index)
+
     def leader(self) -> str | None:
         return self._leader
 

@@ -6,6 +6,7 @@ import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 from unittest.mock import Mock, patch
 
@@ -102,6 +103,26 @@ def test_asyncio_subscription_loses_no_change_after_a_timeout(tmp_path: Path) ->
             assert Change({"n": 1}, (Add("n"),), (1,)) == await anext(changes)
 
     asyncio.run(main())
+
+
+@pytest.mark.slow
+def test_subscriptions_of_both_forms_start_from_the_state_before_a_restart(tmp_path: Path) -> None:
+    late_leader = replace(QUICK, heartbeat_timeout_s=0.2)
+
+    def restarted(kind, counters: Counters):
+        return kind.serve(
+            open_host(tmp_path / "key"), tmp_path / "raft", counters, config=late_leader
+        )
+
+    async def first_in_asyncio() -> Change:
+        async with restarted(AsyncioRaft, counters := Counters()) as raft:
+            return await anext(raft.changes(lambda: dict(counters.counts)))
+
+    with serve(BlockingRaft, tmp_path) as raft:
+        raft.propose(Add("n"))
+    with restarted(BlockingRaft, counters := Counters()) as raft:
+        assert Change({"n": 1}, None) == next(raft.changes(lambda: dict(counters.counts)))
+    assert Change({"n": 1}, None) == asyncio.run(first_in_asyncio())
 
 
 def test_cancelling_an_asyncio_call_cancels_it_in_the_servers_thread(tmp_path: Path) -> None:

@@ -1,0 +1,174 @@
+"""A follower of the pinset never starts from a state that lacks the pins of before a restart or a join."""
+
+from __future__ import annotations
+
+from contextlib import aclosing
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from node import PinAdded, PinRemoved
+from node.monitoring.watches import Watches
+from pinstate import PinState
+from raft_over_libp2p import Change, NoState, ProposalRefused, RaftConfig
+from tests.support.node.world import PEERS, a_world, pin
+
+PINS = [pin(str(number)) for number in range(3)]
+ONE_BY_ONE = {"raft": RaftConfig(max_append_entries=1, max_inflight_appends=1)}
+
+
+@pytest.fixture
+def crashing(monkeypatch) -> None:
+    async def no_snapshot(*_: object) -> None:
+        """Stop as after a crash."""
+
+    monkeypatch.setattr("node.consensus.Consensus._prepare_shutdown", no_snapshot)
+
+
+class SilentMembers:
+    """Stands in for ``ClusterStatus``."""
+
+    def find(self, _cid: bytes) -> None:
+        return None
+
+    async def status(self, _cid: bytes) -> None:
+        await trio.sleep_forever()
+
+    async def status_all(self, *_: object, **__: object):
+        yield await trio.sleep_forever()
+
+
+async def commit_pins(world) -> None:
+    async with world.peer(PEERS[0]) as peer, world.peer(PEERS[1]):
+        for each in PINS:
+            await peer.log_pin(each)
+
+
+@pytest.mark.parametrize("has_database", [False, pytest.param(True, marks=pytest.mark.slow)])
+async def test_first_change_after_a_crash_waits_for_the_old_pins(
+    autojump_clock, crashing, tmp_path, has_database
+) -> None:
+    async with a_world() as world:
+        await commit_pins(world)
+        async with world.peer(PEERS[0], database=tmp_path if has_database else None) as peer:
+            changes = peer.changes()
+            with trio.move_on_after(10) as waiting:
+                await anext(changes)
+            assert (True, None) == (waiting.cancelled_caught, changes.take())
+            with pytest.raises(NoState):  # A local read does not wait.
+                peer.state()
+            async with world.peer(PEERS[1]):
+                assert Change(PinState(PINS), None) == await anext(changes)
+
+
+async def test_subscription_to_states_waits_for_the_pins_after_the_snapshot(
+    autojump_clock, crashing
+) -> None:
+    async with a_world() as world:
+        async with world.peer(PEERS[0], []) as peer:
+            await peer.log_pin(PINS[0])
+            await peer.raft.snapshot()
+            await peer.log_pin(PINS[1])
+        async with world.peer(PEERS[0]) as peer, aclosing(peer._oplog.subscribe()) as states:
+            assert 1 == len(peer.state())
+            assert PinState(PINS[:2]) == await anext(states)
+
+
+async def test_shutdown_ends_the_wait_without_a_change(autojump_clock, crashing) -> None:
+    async with a_world() as world:
+        await commit_pins(world)
+        async with world.peer(PEERS[0]) as peer, trio.open_nursery() as nursery:
+            changes, states = peer.changes(), peer._oplog.subscribe()
+            nursery.start_soon(peer.shutdown)
+
+            assert [] == [change async for change in changes]
+            with pytest.raises(ProposalRefused):
+                await anext(states)
+
+
+async def test_peer_that_stopped_with_a_snapshot_needs_no_leader(autojump_clock) -> None:
+    async with a_world() as world:
+        async with world.peer(PEERS[0], []) as peer:
+            await peer.log_pin(PINS[0])
+        async with world.peer(PEERS[0]) as peer:
+            assert Change(PinState(PINS[:1]), None) == peer.changes().take()
+
+
+@pytest.mark.parametrize(("founders", "most_s"), [([], 0), (PEERS, 3)])
+async def test_new_cluster_yields_its_empty_state_without_a_leader(
+    autojump_clock, founders, most_s
+) -> None:
+    async with a_world() as world, world.peer(PEERS[0], founders) as peer:
+        assert Change(PinState(), None) == peer.changes().take()
+        assert Change(PinState(), None) == await anext(peer.changes())
+        assert (most_s, None) == (trio.current_time(), peer.raft.leader())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_go", [False, True])
+@pytest.mark.parametrize("by_snapshot", [False, True])
+async def test_joining_peer_starts_from_the_pins_of_its_cluster(
+    autojump_clock, is_go, by_snapshot
+) -> None:
+    config = RaftConfig(max_append_entries=1, max_inflight_appends=1, trailing_logs=0)
+    async with (
+        a_world() as world,
+        world.peer(PEERS[0], [], raft=config) as leader,
+        world.peer(PEERS[1], None) as new,
+        trio.open_nursery() as nursery,
+    ):
+        if is_go:
+            world.network.speak_only_go(leader.raft.server_id)
+        for each in PINS:
+            await leader.log_pin(each)
+            if by_snapshot and each is PINS[0]:
+                await leader.raft.snapshot()
+        nursery.start_soon(leader.raft.add_nonvoter, str(new.peer_id))
+
+        assert Change(PinState(PINS), None) == await anext(new.changes())
+
+
+@pytest.mark.slow
+async def test_watch_of_a_joining_peer_reports_no_old_removal(autojump_clock) -> None:
+    async with (
+        a_world() as world,
+        world.peer(PEERS[0], [], **ONE_BY_ONE) as leader,
+        world.peer(PEERS[1], None) as new,
+        trio.open_nursery() as nursery,
+    ):
+        for write in (leader.log_pin, leader.log_unpin, leader.log_pin):
+            await write(PINS[0])
+        watches = Watches(new, SilentMembers(), SimpleNamespace(with_names=str, unnamed=list))
+        nursery.start_soon(watches.run)
+        watch = watches.open()
+        await leader.add_peer(new.peer_id)
+        await new.ready()
+        await leader.log_pin(PINS[1])
+
+        async for event in watch:
+            if isinstance(event, PinAdded | PinRemoved):
+                break
+
+        assert PinAdded(PINS[1]) == event
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_go", [False, True])
+async def test_founder_that_lost_all_its_files_does_not_take_the_cluster_for_new(
+    autojump_clock, is_go
+) -> None:
+    async with (
+        a_world() as world,
+        world.peer(PEERS[0], **ONE_BY_ONE) as peer,
+        world.peer(PEERS[1], **ONE_BY_ONE),
+    ):
+        async with world.peer(PEERS[2]):
+            for each in PINS:
+                await peer.log_pin(each)
+        world.wipe(PEERS[2])
+        for other in PEERS[:2] if is_go else ():
+            world.network.speak_only_go(str(other))
+        async with world.peer(PEERS[2]) as wiped:
+            assert Change(PinState(PINS), None) == await anext(wiped.changes())
