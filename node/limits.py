@@ -66,8 +66,6 @@ GRAPH_CALL_S: Final = 15.0
 """For a member to tell its connections. It asks all members, each for at most 5 s."""
 IPFS_PROBE_S: Final = 1.0
 """For the IPFS daemon to answer while the status of this peer is read."""
-APPLIED_S: Final = 2.0
-"""For this peer to apply a pin that the leader committed, before a request is answered anyway."""
 MAX_LISTED_PINS: Final = 1000
 """Results of one request to the pinning service; the standard's limit."""
 MAX_LISTED_CIDS: Final = 10

@@ -34,6 +34,8 @@ from node.consensus.interface import pinset_of
 from node.consensus.loading import NOT_LOADED
 from node.consensus.member_addresses import keep_learning_addresses
 from node.consensus.membership import ClusterMembership
+from node.consensus.outcomes import raises_node_errors
+from node.consensus.own_writes import until_applied
 from node.consensus.readiness import Readiness
 from node.consensus.rollback import roll_back
 from node.consensus.unstored_pins import UnstoredPins
@@ -97,7 +99,8 @@ class Consensus:
     """One peer of a cluster that agrees on a pinset. Create it with :meth:`open`.
 
     An operation that returns was done. ``NoLeader``, ``NotLeader`` and ``ProposalRefused`` mean
-    that it was definitely not done, and ``OutcomeUnknown`` that it may be done.
+    that it was definitely not done. They come from ``raft_over_libp2p``, and ``node.NotDone`` does not
+    catch them. ``OutcomeUnknown`` means that it may be done; that class of either package catches it.
 
     A peer may be given as a ``PeerID``, a libp2p ``ID``, a ``Multiaddr`` that ends in the ID, or as the
     text of these. An argument of another kind raises ``TypeError`` or ``ValueError``, and changes nothing.
@@ -267,6 +270,7 @@ class Consensus:
         self._write_groups: WriteGroups
         self._unstored_pins = UnstoredPins()
         self._tasks: trio.Nursery
+        self._open_folder = ExitStack()
         self._at_stop = ExitStack()
         self._stop = trio.Event()
         self._stopped = trio.Event()
@@ -285,9 +289,15 @@ class Consensus:
         snapshots = self._config.raft_max_snapshots
         server_id = ServerID(str(self.peer_id))
         try:
-            with DataFolder.open(
-                data_folder, server_id, fs=fs, snapshots_retained=snapshots, member_file=member_file
-            ) as folder:
+            with self._open_folder:
+                folder = DataFolder.open(
+                    data_folder,
+                    server_id,
+                    fs=fs,
+                    snapshots_retained=snapshots,
+                    member_file=member_file,
+                )
+                self._open_folder.enter_context(folder)
                 self._cluster_store = folder.cluster or self._cluster_store
                 covered = [info.meta.index for info in folder.snapshots.list()]
                 self._opened_index = max([folder.log.last_index(), *covered])
@@ -394,6 +404,7 @@ class Consensus:
 
     # -- the pinset
 
+    @raises_node_errors
     async def log_pin(
         self, pin: Pin, *, timeout_s: float | None = None, forwarded_by: PeerID | None = None
     ) -> None:
@@ -422,6 +433,7 @@ class Consensus:
         if forwarded_by is None:
             self._unstored_pins.check(pin, raft.configuration().ids)
 
+    @raises_node_errors
     async def log_unpin(
         self, pin: Pin, *, timeout_s: float | None = None, forwarded_by: PeerID | None = None
     ) -> None:
@@ -431,6 +443,7 @@ class Consensus:
         """
         await self._commit(LogOp.unpin(checked_pin(pin)), timeout_s, forwarded_by)
 
+    @raises_node_errors
     async def log_if_unchanged(
         self, changes: Sequence[tuple[Pin | None, Pin | None]], *, timeout_s: float | None = None
     ) -> list[bool]:
@@ -438,7 +451,7 @@ class Consensus:
 
         The leader decides, so this peer need not be in sync. Under a Go leader, or one of an earlier
         release, this peer gets in sync and compares by itself; a concurrent write may be overwritten
-        then. On return :meth:`state` shows the changes, unless this peer lags or its disk is full.
+        then. On return :meth:`state` shows the changes, unless the time is over or the disk is full.
 
         Args:
             changes: pairs of the expected pin (None: absent) and the new pin (None: remove it). Pins are
@@ -460,9 +473,18 @@ class Consensus:
                 timeout_s, math.inf if oplog.raft.is_leader else self._config.network_timeout_s
             )
             if await conditional.try_at_once(oplog, writes[0], first_s):
+                await until_applied(oplog, deadline, writes[0].op)
                 return [True]
             return [await self._write_groups.log(writes[0], deadline - trio.current_time())]
         return await conditional.log_if_unchanged(oplog, self._forwarder, writes, timeout_s)
+
+    async def until_applied(self, op: LogOp, deadline: float) -> None:
+        """Wait until this peer has applied the committed ``op``; see ``node.consensus.own_writes``.
+
+        :meta private:
+        """
+        if self._oplog is not None:
+            await until_applied(self._oplog, deadline, op)
 
     async def serve_log_if_unchanged(self, argument: bytes, *, timeout_s: float) -> bytes:
         """Serve the RPC with which a follower forwards :meth:`log_if_unchanged`.
@@ -516,9 +538,9 @@ class Consensus:
     def changes(self) -> Changes[PinState, LogOp]:
         """Subscribe to the operations that this peer applies.
 
-        The iterator yields the current pinset first, and then each change until
-        this peer shuts down. Operations on members are among them. See
-        :class:`~raft_over_libp2p.Changes`.
+        The iterator yields the current pinset first, and then each change until this peer shuts down.
+        Operations on members are among them. After a restart or a join, the first item waits until this
+        peer has its pinset back, which may need a leader. See :class:`~raft_over_libp2p.Changes`.
         """
         return self._running_oplog().changes()
 
@@ -541,10 +563,12 @@ class Consensus:
         await oplog.raft.read_index(timeout_s=deadline - trio.current_time())
         return oplog.log_head()
 
+    @raises_node_errors
     async def open_snapshot(self, *, timeout_s: float) -> SnapshotReader:
         """Open a verified snapshot of this peer's pinset (``Raft.open_snapshot``)."""
         return await self._running_oplog().raft.open_snapshot(timeout_s=timeout_s)
 
+    @raises_node_errors
     async def rollback(self, state: PinState, *, timeout_s: float | None = None) -> None:
         """Change the pinset to ``state``. Only the leader can do this.
 
@@ -564,6 +588,7 @@ class Consensus:
 
     # -- members
 
+    @raises_node_errors
     async def log_add_peer(
         self,
         multiaddr: PeerLike,
@@ -588,6 +613,7 @@ class Consensus:
             peer_multiaddr(multiaddr), timeout_s=timeout_s, forwarded_by=forwarded_by
         )
 
+    @raises_node_errors
     async def add_non_voter(
         self,
         multiaddr: PeerLike,
@@ -600,18 +626,21 @@ class Consensus:
             peer_multiaddr(multiaddr), timeout_s=timeout_s, forwarded_by=forwarded_by
         )
 
+    @raises_node_errors
     async def promote_peer(
         self, peer: PeerLike, *, timeout_s: float | None = None, forwarded_by: PeerID | None = None
     ) -> None:
         """Make a member a voter once it has caught up. Errors are those of :meth:`log_add_peer`."""
         await self._voters.promote(PeerID.of(peer), timeout_s=timeout_s, forwarded_by=forwarded_by)
 
+    @raises_node_errors
     async def demote_peer(
         self, peer: PeerLike, *, timeout_s: float | None = None, forwarded_by: PeerID | None = None
     ) -> None:
         """Make a running Python member a non-voter. Errors are those of :meth:`log_add_peer`."""
         await self._voters.demote(PeerID.of(peer), timeout_s=timeout_s, forwarded_by=forwarded_by)
 
+    @raises_node_errors
     async def log_rm_peer(
         self,
         peer: PeerLike,
@@ -647,6 +676,7 @@ class Consensus:
         """Add ``peer``, whose address the leader knows (IPFS Cluster's ``AddPeer``)."""
         await self.log_add_peer(peer, timeout_s=timeout_s, forwarded_by=forwarded_by)
 
+    @raises_node_errors
     async def rm_peer(
         self,
         peer: PeerLike,
@@ -659,6 +689,7 @@ class Consensus:
             PeerID.of(peer), deletes_address=False, timeout_s=timeout_s, forwarded_by=forwarded_by
         )
 
+    @raises_node_errors
     async def transfer_leadership(
         self, target: PeerLike | None = None, *, timeout_s: float | None = None
     ) -> PeerID:
@@ -729,6 +760,13 @@ class Consensus:
             f"this peer was not in sync within {timeout_s} s: it is {role}, and applied "
             f"{core.applied_index} of {core.last_index} entries"
         )
+
+    def take_folder_lock(self) -> ExitStack:
+        """Keep the data folder locked after a shutdown, until the caller closes the result.
+
+        :meta private:
+        """
+        return self._open_folder.pop_all()
 
     async def shutdown(self) -> None:
         """Stop this peer: close the transport and fail all waiting calls. It may be called again.

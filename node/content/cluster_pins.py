@@ -30,6 +30,7 @@ from node.pinset.stored_state import look_up
 from node.tracker.ownership.adoption import CannotAdopt
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.ownership.temporary_pins import TemporaryPins
+from pinstate.log_op import LogOp
 from pinstate.pin import Pin, PinMode, PinType
 from pinstate.state import PinState
 from raft_over_libp2p.errors import (
@@ -41,7 +42,6 @@ from raft_over_libp2p.errors import (
     ReadIndexUnsupported,
 )
 
-_FIND_EVERY_S: Final = 0.01
 _AFTER_KEEPING_S: Final = 1.0
 """The end of a request's timeout, which is left for its answer or its next write."""
 _PARTS: Final[dict[int, str]] = {PinType.SHARD: "shard", PinType.CLUSTER_DAG: "Cluster DAG"}
@@ -84,6 +84,7 @@ class ClusterPins:
     """The pins of the cluster, as any member can change and read them.
 
     Operations that change the pinset raise the errors of ``Consensus.log_pin``, too, and ``FollowerMode``.
+    They return when this peer shows the change, or else at their timeout, or at once if its disk is full.
     A program's own tracker has no ``temporary_pins``.
     """
 
@@ -313,6 +314,7 @@ class ClusterPins:
             await self._log_unsynced(pin, None, deadline)
         else:
             await self._consensus.log_unpin(pin, timeout_s=deadline - trio.current_time())
+        await self._consensus.until_applied(LogOp.unpin(pin), deadline)
         return pin
 
     async def _unpin_rootless(self, part: Pin, deadline: float) -> None:
@@ -377,12 +379,11 @@ class ClusterPins:
         if needs_stored and (self.find(cid) or (not is_checked and raft.may_apply_soon(cid))):
             await self._sync(deadline)
         if is_checked:
-            stored, pin = await self._log_decided(cid, decide, deadline)
+            _, pin = await self._log_decided(cid, decide, deadline)
         else:
-            stored, pin = decide()
+            _, pin = decide()
             await self._consensus.log_pin(pin, timeout_s=deadline - trio.current_time())
-        if stored and _storage_options(stored) != _storage_options(pin):
-            await wait_for_change(self.find, cid, stored)
+            await self._consensus.until_applied(LogOp.pin(pin), deadline)
         if has_surplus(pin):
             with suppress(RaftError), trio.move_on_after(limits.QUICK_MOVE_S):
                 return next(iter(await self._moves.finish([pin])), pin)
@@ -474,22 +475,6 @@ class ClusterPins:
             return await self._consensus.wait_for_sync()
         self._consensus.leader()
         raise ProposalRefused("this peer is not in sync with the leader yet; repeat the request")
-
-
-async def wait_for_change(find: Callable[[bytes], Pin | None], cid: bytes, old: Pin | None) -> None:
-    """Wait until ``find(cid)`` no longer returns ``old``, for at most ``APPLIED_S``.
-
-    A follower applies a write shortly after the leader has acknowledged it. Until then, the follower
-    would answer a status request for the old pin.
-    """
-    with trio.move_on_after(limits.APPLIED_S):
-        while find(cid) == old:  # noqa: ASYNC110 - nothing tells when
-            await trio.sleep(_FIND_EVERY_S)
-
-
-def _storage_options(pin: Pin) -> object:
-    """Return the options that say how ``pin`` must be stored, and by which members."""
-    return pin.mode, pin.replication_factor_min, tuple(pin.allocations or ())
 
 
 def _check_repin(stored: Pin | None, pin: Pin) -> None:

@@ -6,7 +6,7 @@ Each part stops after the parts that use it, so a request never reaches a stoppe
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 
 import trio
@@ -98,6 +98,9 @@ async def run_peer(
     dial_s = config.consensus.dial_timeout_s
     async with _replacing_unproven_log(peer), AsyncExitStack() as stack:
         start = stack.enter_async_context
+        # The folder is unlocked last. A new process that got it while this one still answered under
+        # the peer's ID would take itself for a clone.
+        folder_lock = stack.enter_context(ExitStack())
         end_start = await start(explaining_slow_start(servers[REST_API]))
         kubo = await start(ManagedKubo.open(config.ipfs.managed)) if config.ipfs.managed else None
         swarm = await start(
@@ -131,6 +134,7 @@ async def run_peer(
                 database=config.data_folder / "pinset",
             )
         )
+        folder_lock.push(consensus.take_folder_lock())
         if store is None:
             ipfs = await start(IPFSDaemon.open(config.ipfs, kubo))
         else:

@@ -24,7 +24,7 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 from node.config.settings import APIConfig
-from node.content.cluster_pins import NotPinned, wait_for_change
+from node.content.cluster_pins import NotPinned
 from node.content.placement.copy_rules import FAILED, FETCHING
 from node.content.placement.replaced_pins import predecessor_of, successor_of
 from node.content.status.pinning_service_status import outcome_of
@@ -41,7 +41,6 @@ from node.tracker.interface import TrackerStatus
 from pinstate.cid import cid_text
 from pinstate.pin import Pin
 from pinstate.pin_json import pin_to_json, time_text
-from pinstate.state import PinState
 
 _ALLOCATED: Final = FETCHING | TrackerStatus.PINNED | TrackerStatus.SHARDED | FAILED
 """What peers say about pins that are allocated to them."""
@@ -81,19 +80,17 @@ class _Handlers:
 
     async def _add(self, request: Request) -> Response:
         pin = await self._read_pin(request)
-        before = self._pins.find(pin.cid)
-        return await self._accepted(await self._pins.pin(pin, timeout_s=self._timeout_s), before)
+        return await self._accepted(await self._pins.pin(pin, timeout_s=self._timeout_s))
 
     async def _replace(self, request: Request) -> Response:
         old = cid_of(request.path_params["request_id"])
         pin = await self._read_pin(request)
         self._check_not_replaced(old, but_by=pin.cid)  # A client may repeat its request.
-        before = self._pins.find(pin.cid)
         if pin.cid == old:
             pin = await self._pins.pin(pin, timeout_s=self._timeout_s)
         else:
             pin = await self._pins.replace(old, pin, timeout_s=self._timeout_s)
-        return await self._accepted(pin, before)
+        return await self._accepted(pin)
 
     def _check_not_replaced(self, cid: bytes, *, but_by: bytes | None = None) -> None:
         """Treat a replaced pin as deleted. It must stay in the pinset until its successor is stored."""
@@ -108,13 +105,7 @@ class _Handlers:
         given = {names[name]: value for name, value in fields.items() if name in names}
         return pin_of_json(given, options)
 
-    async def _accepted(self, pin: Pin, before: Pin | None) -> Response:
-        """Answer when this peer has applied ``pin``, which replaces ``before``.
-
-        Clients ask for the pin at once, and only the applied pin has its time ``created``.
-        """
-        if before != PinState([pin]).get(pin.cid):  # The pinset stores fewer details.
-            await wait_for_change(self._pins.find, pin.cid, before)
+    async def _accepted(self, pin: Pin) -> Response:
         hit = await self._status.index.get(pin.cid)
         created_ms = hit.created_ms if hit else (pin.timestamp or 0) // NANOSECONDS_PER_MS
         info = await self._status.status(pin.cid)

@@ -7,6 +7,7 @@ pin on the daemon stays. All paths of a command are resolved before the first ch
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Final
 
 import trio
@@ -15,7 +16,7 @@ from starlette.types import ASGIApp
 
 from node.consensus.interface import pinset_of
 from node.consensus.loading import until_loaded
-from node.content.cluster_pins import NotPinned, wait_for_change
+from node.content.cluster_pins import NotPinned
 from node.content.placement.replaced_pins import successor_of
 from node.http.backend import Backend
 from node.http.body import read_body
@@ -27,6 +28,7 @@ from node.http.proxy.listing import Listing, type_of
 from node.http.proxy.replies import streamed
 from pinstate.cid import cid_text, cid_texts
 from pinstate.pin import Pin
+from raft_over_libp2p.errors import ProposalRefused
 
 _NOT_PINNED: Final = "not pinned or pinned indirectly"
 """Kubo's error message. Client programs match on this exact text."""
@@ -53,8 +55,7 @@ class PinCommands:
         async def pin(cid: bytes) -> None:
             await self._pins.pin(options.replace(cid=cid), timeout_s=timeout_s)
 
-        last = await _change_each(cids, pin, "pinned")
-        await wait_for_change(self._pins.find, last, None)
+        await _change_each(cids, pin, "pinned")
         return json_response({"Pins": cid_texts(cids)})
 
     async def remove(self, command: Command, request: Request) -> ASGIApp:
@@ -62,7 +63,6 @@ class PinCommands:
         is_recursive = command.flag("recursive", "r", default=True)
         timeout_s = command.timeout_s(self._timeout_s)
         cids = await self._required_cids(command, request)
-        removed: dict[bytes, Pin] = {}
 
         async def unpin(cid: bytes) -> None:
             if not is_recursive:
@@ -70,12 +70,11 @@ class PinCommands:
                 if pin and type_of(pin) != "direct":
                     raise APIError(500, f"{cid_text(cid)} is pinned recursively")
             try:
-                removed[cid] = await self._pins.unpin(cid, timeout_s=timeout_s)
+                await self._pins.unpin(cid, timeout_s=timeout_s)
             except NotPinned:
                 raise APIError(500, _NOT_PINNED) from None
 
-        last = await _change_each(cids, unpin, "unpinned")
-        await wait_for_change(self._pins.find, last, removed[last])
+        await _change_each(cids, unpin, "unpinned")
         return json_response({"Pins": cid_texts(cids)})
 
     async def update(self, command: Command, _request: Request) -> ASGIApp:
@@ -101,10 +100,9 @@ class PinCommands:
             pin = options.replace(cid=new, expire_at=options.expire_at or _last_expiry(models))
             change = self._pins.replace if is_unpinned else self._pins.update
             await change(old, pin, timeout_s=timeout_s)
-            await wait_for_change(self._pins.find, new, None)
-            with trio.move_on_after(REPLACED_PIN_S):
-                while is_unpinned and (stored := self._pins.find(old)):
-                    await wait_for_change(self._pins.find, old, stored)
+            with trio.move_on_after(REPLACED_PIN_S), suppress(ProposalRefused):  # This peer stops.
+                while is_unpinned and self._pins.find(old):
+                    await self._backend.consensus.raft.changed()
         return json_response({"Pins": cid_texts([old, new])})
 
     async def ls(self, command: Command, _request: Request) -> ASGIApp:
@@ -141,8 +139,8 @@ def _last_expiry(pins: Sequence[Pin]) -> int | None:
 
 async def _change_each(
     cids: Sequence[bytes], change: Callable[[bytes], Awaitable[None]], done: str
-) -> bytes:
-    """Change the pins in order, and return the last CID. An error reports how many pins were changed."""
+) -> None:
+    """Change the pins in order. An error reports how many pins were changed."""
     unique = [*dict.fromkeys(cids)]
     for count, cid in enumerate(unique):
         try:
@@ -156,4 +154,3 @@ async def _change_each(
                 f"{cid_text(cid)}: {failure.message}; the first {count} of {len(unique)} CIDs were {done}",
                 outcome="unknown",
             ) from error
-    return unique[-1]

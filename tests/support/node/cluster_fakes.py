@@ -107,6 +107,7 @@ class Consensus(FakeConsensus):
             applied_index=self.applied,
             read_index=self._read_index,
             may_apply_soon=lambda cid: cid in (self.unseen or ()),
+            changed=partial(trio.sleep, 0.01),
             is_in_sync=self.is_in_sync,
             send_commit_promptly=lambda _peer: False,
             has_partial_state=False,

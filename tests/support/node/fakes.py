@@ -135,6 +135,9 @@ class FakeConsensus:
     async def log_unpin(self, pin: Pin, *, timeout_s: float | None = None) -> None:
         self._log(LogOp.unpin(pin), timeout_s)
 
+    async def until_applied(self, op: LogOp, deadline: float) -> None:
+        """This fake applies each write at once."""
+
     async def log_add_peer(self, multiaddr: str, *, timeout_s: float | None = None) -> None:
         self._change(("log_add_peer", multiaddr), timeout_s)
 

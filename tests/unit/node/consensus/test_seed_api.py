@@ -33,6 +33,8 @@ BEYOND_THE_SEED = {
     "check_removal",
     "set_relay_report",
     "database",
+    "until_applied",
+    "take_folder_lock",
 }
 """Of ``Consensus``: what the seed had nothing like."""
 

@@ -19,6 +19,7 @@ from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import raw_sha256_cid
+from pinstate.log_op import LogOp
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
 from pinstate.state import PinState
 from raft_over_libp2p.errors import ProposalRefused
@@ -146,24 +147,24 @@ async def test_pin_that_becomes_recursive_at_once_is_another_version(autojump_cl
 # -- old copies of the pinset
 
 
-async def test_pin_with_other_holders_is_answered_when_this_peer_has_applied_it(
-    autojump_clock, nursery
-) -> None:
-    member = _member(_pin(1, OWN))
-    apply = member.consensus.log_pin
+@pytest.mark.parametrize("known", [[], [_pin(1, OWN)]])
+async def test_write_is_answered_when_this_peer_has_applied_it(autojump_clock, known) -> None:
+    member = _member(*known)
 
-    async def apply_later(pin: Pin) -> None:
-        await trio.sleep(0.3)
-        await apply(pin)
+    async def commit_on_the_leader(pin: Pin, *, timeout_s: float) -> None:
+        """This peer does not apply the write yet."""
 
-    async def commit(pin: Pin, *, timeout_s: float) -> None:
-        nursery.start_soon(apply_later, pin)
+    async def apply(op: LogOp, deadline: float) -> None:
+        assert trio.current_time() + 5 == deadline
+        member.consensus.pins = member.consensus.pins.apply([op])
 
-    member.consensus.log_pin = commit
+    member.consensus.log_pin = member.consensus.log_unpin = commit_on_the_leader
+    member.consensus.until_applied = apply
 
     await member.pins().pin(_pin(-1), timeout_s=5)
-
     assert member.pins().find(CID).is_everywhere
+    await member.pins().unpin(CID, timeout_s=5)
+    assert member.pins().find(CID) is None
 
 
 @pytest.mark.parametrize("leader_is_go", [False, True])

@@ -7,7 +7,7 @@ import os
 import signal
 import time
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 
 import pytest
@@ -140,6 +140,9 @@ class _DiskFails(FakeConsensus):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(fail)
                 yield cls()
+
+    def take_folder_lock(self) -> ExitStack:
+        return ExitStack()
 
     def set_relay_report(self, report: object) -> None:
         pass

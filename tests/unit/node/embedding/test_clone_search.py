@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from contextlib import asynccontextmanager
 from pathlib import Path
 from unittest.mock import patch
 
@@ -13,6 +14,7 @@ from node import ClusterPeer
 from node.config import Folder
 from node.errors import FolderError
 from node.swarm.own_addresses import LAST_ADDRESSES
+from raft_over_libp2p.host import open_swarm
 from raft_over_libp2p.host.endpoint import without_peer_id
 from tests.support.node.embedded_peers import cid, local
 from tests.support.processes.daemons import free_ports
@@ -120,6 +122,26 @@ async def test_folder_is_locked_while_a_silent_old_address_is_dialled(tmp_path, 
         with pytest.raises(FolderError, match="is running on this folder"):
             await start(moved)
     await stream.aclose()
+
+
+async def test_folder_stays_locked_until_the_ending_peer_answers_no_more(tmp_path, address) -> None:
+    """A new process searches for its original as soon as it gets the lock."""
+    folder, was_locked = tmp_path / "peer", []
+
+    @asynccontextmanager
+    async def swarm_that_checks_the_lock(*args: object, **named: object):
+        async with open_swarm(*args, **named) as swarm:
+            yield swarm
+            with pytest.raises(FolderError, match="is running on this folder"):
+                await start(folder)
+            was_locked.append(True)
+
+    with patch("node.embedding.running_peer.open_swarm", swarm_that_checks_the_lock):
+        async with ClusterPeer.open(folder, **local(listen=address)) as peer:
+            await peer.pin(cid("kept"))
+
+    assert ([True], []) == (was_locked, list(folder.glob("clone-of-*")))
+    await start(folder)
 
 
 async def test_malformed_announcements_do_not_stop_a_moved_peer(tmp_path, address) -> None:

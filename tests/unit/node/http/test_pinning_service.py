@@ -205,26 +205,6 @@ async def test_status_is_that_of_all_allocated_peers(
     assert ("node-PIN_ERROR: no space" in str(answer["info"])) == ("PIN_ERROR" in at_peers)
 
 
-async def test_new_pin_is_answered_when_this_peer_has_applied_it(
-    tmp_path: Path, autojump_clock: object
-) -> None:
-    """Kubo asks for the pin at once, and a follower would not know it yet."""
-
-    class Follower(FakeClusterPins):
-        polls = 5
-
-        def find(self, cid: bytes) -> Pin | None:
-            self.polls -= 1
-            return None if self.polls > 0 else super().find(cid)
-
-    async with _client(tmp_path, Follower(FakeConsensus())) as client:
-        added = await client.post("/pins", json={"cid": CID_V0, "name": "n"})
-        found = await client.get(f"/pins/{CID_V0}")
-
-    assert (202, 200) == (added.status_code, found.status_code)
-    assert added.json() == found.json()
-
-
 async def test_replaced_pin_is_hidden_while_it_stays_in_the_pinset(tmp_path: Path) -> None:
     pins = FakeClusterPins(FakeConsensus(PinState([Pin.of(parse_cid(CID_V0), name="n")])))
 
