@@ -268,6 +268,10 @@ class Dialler:
         return await self._try_all(peer, resolved, attempt, failures)
 
     async def _dial(self, peer: ID, address: Multiaddr) -> None:
+        gate = self._swarm.connection_gate
+        # The gate looks up host names, so it is asked only if the program has given it rules.
+        if (gate.allow_list or gate.deny_list) and not await gate.is_allowed(address):
+            raise DialFailed("the host's connection gate refuses this address")
         self._swarm.unblock_peer(peer)
         await self._swarm.dial_addr(address, peer)
 

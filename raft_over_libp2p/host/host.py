@@ -7,19 +7,22 @@ import os
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import cast
 
 import libp2p.network.connection.swarm_connection as swarm_connection_module
 import trio
 from libp2p import new_swarm
-from libp2p.abc import IHost
+from libp2p.abc import IHost, INetStream
 from libp2p.crypto.x25519 import create_new_key_pair as create_new_x25519_key_pair
 from libp2p.custom_types import StreamHandlerFn, TProtocol
 from libp2p.host.basic_host import BasicHost
 from libp2p.identity.identify_push.identify_push import push_identify_to_peers
 from libp2p.network.config import ConnectionConfig, RetryConfig
+from libp2p.network.exceptions import SwarmDialAllFailedError
 from libp2p.network.swarm import Swarm
 from libp2p.peer.id import ID
+from libp2p.peer.peerinfo import PeerInfo
 from libp2p.peer.peerstore import PeerStoreError
 from libp2p.security.noise.transport import PROTOCOL_ID as NOISE_PROTOCOL
 from libp2p.security.tls.transport import PROTOCOL_ID as TLS_PROTOCOL
@@ -37,11 +40,12 @@ from raft_over_libp2p.host.dialing import DIALLING, AddressBook, Dialler
 from raft_over_libp2p.host.endpoint import is_same_port, why_cannot_listen
 from raft_over_libp2p.host.errors import DialFailed, ListenFailed
 from raft_over_libp2p.host.key_pair import key_pair_of
+from raft_over_libp2p.host.program_streams import ProgramStreams, mark_as_programs
 from raft_over_libp2p.host.record_layer import NoiseSecurity, TLSSecurity
 from raft_over_libp2p.host.relay import Relay
 from raft_over_libp2p.host.tcp import TCPTransport
 from raft_over_libp2p.host.yamux import BareHandler, BareProtocols, YamuxMuxer, YamuxStream
-from raft_over_libp2p.transport.host_checks import StreamGuard
+from raft_over_libp2p.transport.host_checks import BUILT_IN, StreamGuard
 from raft_over_libp2p.transport.streams import PeerUnreachable
 from raft_over_libp2p.types import ServerID
 
@@ -49,10 +53,10 @@ _log = logging.getLogger(__name__)
 
 
 class AnnouncingHost(BasicHost):
-    """A host that sends its peers an identify push when it starts to serve a protocol.
+    """A host that sends its peers an identify push when it starts or stops to serve a protocol.
 
     py-libp2p pushes new listen addresses only. A Go peer that connected earlier would not learn
-    of the protocol as long as the connection lasts.
+    of the change as long as the connection lasts.
     """
 
     def __init__(
@@ -76,10 +80,10 @@ class AnnouncingHost(BasicHost):
         self.relay = Relay(network)
         self.circuits = Circuits(network, transport, self.dialler, dial_timeout_s)
         self._bare = BareProtocols()
+        self._program_streams = ProgramStreams(self._bare.is_member)
         # py-libp2p ignores a muxer class registered for yamux (upstream fault 12), so replace its negotiator.
         network.upgrader.muxer_multistream = YamuxMuxer(self._bare)
-        self._changed: trio.Event | None = None
-        self._is_announced = True
+        self._changed = trio.Event()
         super().__init__(
             network, addrs_factory=self._announced, disable_identify_address_discovery=True
         )
@@ -97,39 +101,66 @@ class AnnouncingHost(BasicHost):
         except DialFailed as error:
             raise PeerUnreachable(str(error)) from error
 
+    async def connect(self, peer_info: PeerInfo) -> None:
+        """Connect with the dialler of this package, in which a failed dial blocks no later one.
+
+        Raises:
+            SwarmException: no address answered within ``CONNECT_S``.
+
+        """
+        peer, addresses = peer_info.peer_id, peer_info.addrs
+        self.peerstore.add_addrs(peer, addresses, limits.CONNECT_ADDRESSES_KEPT_S)
+        await self._connect(peer, addresses)
+
+    async def _connect(self, peer: ID, addresses: Sequence[Multiaddr] = ()) -> None:
+        try:
+            await self.dialler.connect(peer, addresses, timeout_s=limits.CONNECT_S)
+        except DialFailed as error:
+            raise SwarmDialAllFailedError(f"unable to connect to {peer}: {error}", peer) from error
+
+    async def new_stream(self, peer_id: ID, protocol_ids: Sequence[TProtocol]) -> INetStream:
+        if not self.dialler.is_connected(peer_id):
+            await self._connect(peer_id)
+        stream = await super().new_stream(peer_id, protocol_ids)
+        if not str(stream.get_protocol()).startswith(BUILT_IN):
+            mark_as_programs(stream)
+        return stream
+
     async def announce_changes(self) -> None:
         """Push each change to the connected peers, until cancelled."""
         while True:
-            self._changed = trio.Event()
-            if self._is_announced:
-                await self._changed.wait()
+            await self._changed.wait()
             # One push announces all handlers that are registered together.
             await trio.lowlevel.checkpoint()
-            self._is_announced = True
+            self._changed = trio.Event()
             with trio.move_on_after(limits.IDENTIFY_PUSH_S), suppress(DialFailed), DIALLING:
                 await push_identify_to_peers(self)
+            await trio.sleep(limits.IDENTIFY_PUSH_PAUSE_S)
 
     def set_stream_handler(self, protocol_id: TProtocol, stream_handler: StreamHandlerFn) -> None:
-        is_new = protocol_id not in self.multiselect.handlers
+        """Serve a protocol of the program. The open streams are limited, and not their rate."""
         self._bare.remove(protocol_id)
+        self._add_handler(protocol_id, partial(self._program_streams.serve, stream_handler))
+
+    def _add_handler(self, protocol_id: TProtocol, stream_handler: StreamHandlerFn) -> None:
+        if protocol_id not in self.multiselect.handlers:
+            self._changed.set()
         super().set_stream_handler(protocol_id, stream_handler)
-        if is_new:
-            self._is_announced = False
-            if self._changed is not None:
-                self._changed.set()
 
     def set_members(self, members: Collection[str]) -> None:
         """Allow ``members`` (peer IDs) to open streams at a higher rate than other peers."""
         self._bare.members = frozenset(members)
 
     def set_bare_stream_handler(self, protocol_id: TProtocol, stream_handler: BareHandler) -> None:
-        """Serve ``protocol_id`` with ``stream_handler``, without py-libp2p's stream wrapper."""
+        """Serve a protocol of this package within the rates, and without py-libp2p's stream wrapper."""
         # Identify lists this handler, and streams whose proposal comes late use it. The handler
         # uses only methods that both kinds of stream have.
-        self.set_stream_handler(protocol_id, cast("StreamHandlerFn", stream_handler))
+        self._add_handler(protocol_id, cast("StreamHandlerFn", stream_handler))
         self._bare.set(protocol_id, stream_handler)
 
     def remove_stream_handler(self, protocol_id: TProtocol) -> None:
+        if protocol_id in self.multiselect.handlers:
+            self._changed.set()
         self._bare.remove(protocol_id)
         super().remove_stream_handler(protocol_id)
 

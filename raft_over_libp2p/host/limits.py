@@ -17,6 +17,12 @@ DIAL_STAGGER_S: Final = 0.1
 """If an address has not answered after this time, the next one is dialled in parallel."""
 IDENTIFY_PUSH_S: Final = 5.0
 """For one identify push to all peers, so that a stuck peer does not delay the next push."""
+IDENTIFY_PUSH_PAUSE_S: Final = 0.1
+"""Between two identify pushes, so that they stay below the peers' ``LIBP2P_STREAMS_PER_S``."""
+CONNECT_S: Final = 15.0
+"""Timeout for a dial by the host's ``connect`` or ``new_stream``, as for one address in go-libp2p."""
+CONNECT_ADDRESSES_KEPT_S: Final = 120
+"""How long the peerstore keeps the addresses that ``connect`` was given, as in py-libp2p."""
 
 MAX_LOOKUPS: Final = 256
 """Host names that one resolver looks up at the same time. Each has a thread."""
@@ -82,7 +88,15 @@ NON_MEMBER_STREAMS_BURST: Final = 256
 LIBP2P_STREAMS_PER_S: Final = 20
 """Streams served by py-libp2p (identify, ping, pubsub), at about 80 scheduler steps each."""
 LIBP2P_STREAMS_BURST: Final = ACCEPT_BACKLOG
-"""Calls of a stock py-libp2p peer also arrive this way."""
+"""A stream of a program's protocol counts against all these rates only until it reaches its handler."""
+MAX_PROGRAM_STREAMS_PER_PEER: Final = 256
+"""Open streams from one peer to the handlers that the program has registered. Further ones are reset."""
+MAX_PROGRAM_STREAMS: Final = 512
+"""The same for all members together. All other peers together may have as many."""
+MAX_LARGE_PROGRAM_WINDOWS: Final = 32
+"""How many of these streams may have a window of ``LARGE_WINDOW_BYTES``."""
+REFUSAL_WARNING_EVERY_S: Final = 60.0
+"""Between two warnings that such a stream was refused."""
 KEEPALIVE_EVERY_S: Final = 5.0
 """A peer that sent nothing for this time is pinged, and is dead if it sends nothing for this time
 again. A dead peer is detected after 10 to 15 s (go-yamux: 30 to 40 s)."""
@@ -90,7 +104,7 @@ FIRST_BYTES_S: Final = 0.2
 """For the protocol proposal of a new stream to arrive. After that, py-libp2p serves the stream."""
 HALF_CLOSED_S: Final = 60.0
 """For the peer to close its side of a stream after this side was closed, or to send more data. Then the
-stream is reset."""
+stream is reset. A program's stream is reset only if the program has not read or waited for so long."""
 GOODBYE_S: Final = 0.2
 """For queued bytes to leave when a connection is closed."""
 

@@ -6,7 +6,8 @@ It replaces py-libp2p's muxer. The differences, with the numbers of docs/interna
   cancelled only when the connection ends. In py-libp2p the caller's task writes, and cancelling
   it can leave half an encrypted record on the wire (2).
 * A keepalive ping detects a dead peer and ends the connection (8).
-* A lost connection resets its streams; it does not look like their normal end (9).
+* A lost connection resets its streams; it does not look like their normal end (9). A stream that
+  the peer had finished can still be read to its end.
 * Opening the 257th stream does not block forever (10).
 * A stream survives when its reader pauses for more than 5 s (11).
 * Raft's messages go before other data (``send_queue``).
@@ -23,13 +24,16 @@ import logging
 import math
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection
-from typing import Final, Self, TypeAlias
+from contextlib import suppress
+from typing import Final, Self, TypeAlias, cast
 
 import trio
 from libp2p.abc import IMuxedConn, IMuxedStream, ISecureConn
 from libp2p.connection_types import ConnectionType
 from libp2p.custom_types import TProtocol
 from libp2p.exceptions import BaseLibp2pError
+from libp2p.network.stream.net_stream import NetStream
+from libp2p.network.swarm import Swarm
 from libp2p.peer.id import ID
 from libp2p.stream_muxer.exceptions import (
     MuxedConnUnavailable,
@@ -58,7 +62,7 @@ from raft_over_libp2p.host.yamux_frames import (
     WINDOW_UPDATE,
     header,
 )
-from raft_over_libp2p.transport.negotiation import preamble
+from raft_over_libp2p.transport.negotiation import MULTISTREAM_HEADER, preamble
 from raft_over_libp2p.transport.priority import Priority
 from raft_over_libp2p.transport.stream_rate import StreamRate
 
@@ -84,6 +88,10 @@ class YamuxStream(IMuxedStream):
         self.protocol = ""
         """The ID of the stream's protocol, if the code that uses the stream has set it."""
         self.priority = Priority.NORMAL
+        self.is_programs = False
+        """Whether the embedding program uses the stream, so that its timing is not known here."""
+        self.may_enlarge_window: Callable[[], bool] | None = None
+        """If set, the window grows only when this returns True."""
         self.window_bytes = limits.INITIAL_WINDOW_BYTES
         """The most bytes that the peer may have sent and this side has not read."""
         self._is_circuit = False
@@ -109,6 +117,8 @@ class YamuxStream(IMuxedStream):
         self._prepended = b""
         self._write_closed_at: float | None = None
         self._reset_reason = ""
+        self._has_lost_input = False
+        self._closed = trio.lowlevel.ParkingLot()
 
     @property
     def is_closed(self) -> bool:
@@ -117,6 +127,16 @@ class YamuxStream(IMuxedStream):
             self._is_read_closed and self._write_closed_at is not None
         )
 
+    @property
+    def is_closing(self) -> bool:
+        """Whether the stream is reset, or at least one side has closed it."""
+        return bool(self._reset_reason) or self._is_read_closed or self._write_closed_at is not None
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether the peer has closed its side, and its data can be read to the end."""
+        return self._is_read_closed and not self._has_lost_input
+
     # -- for the user of the stream
 
     async def read(self, n: int | None = None) -> bytes:
@@ -124,13 +144,15 @@ class YamuxStream(IMuxedStream):
 
         Raises:
             MuxedStreamEOF: the peer closed its side, and all its data was read.
-            MuxedStreamReset: the stream was reset or its connection was lost.
+            MuxedStreamReset: the stream was reset, or its connection was lost before the peer's end.
 
         """
         if n == 0:
             return b""
+        if self.is_programs:
+            self._restart_half_closed_time()
         while not self._chunks:
-            if self._reset_reason:
+            if self._has_lost_input:
                 raise MuxedStreamReset(self._reset_reason)
             if self._is_read_closed:
                 raise MuxedStreamEOF("the peer closed its side of the stream")
@@ -257,7 +279,9 @@ class YamuxStream(IMuxedStream):
             self._write_closed_at = trio.current_time()
             self._has_window.unpark_all()
             self._sends.withdraw(self.stream_id)
-            self._conn.send_fin(self.stream_id, is_last=self._is_read_closed)
+            # In a program's protocol, the peer may wait for the end of the stream.
+            is_last = self._is_read_closed and not self.is_programs
+            self._conn.send_fin(self.stream_id, is_last=is_last)
             self._remove_if_closed()
 
     close_write = close
@@ -272,6 +296,11 @@ class YamuxStream(IMuxedStream):
         if not self.is_closed:
             self._conn.send_reset(self.stream_id)
         self.mark_reset("the stream was reset by this side")
+
+    async def wait_closed(self) -> None:
+        """Return when the stream is reset, or both sides have closed it."""
+        while not self.is_closed:
+            await self._closed.park()
 
     def set_deadline(self, ttl: int) -> None:
         """Not supported: limit a read or write with ``trio.move_on_after``."""
@@ -300,9 +329,8 @@ class YamuxStream(IMuxedStream):
             else:
                 self._chunks.append(data)
                 self._has_data.unpark()
-            if self._write_closed_at is not None:
-                # A long answer may take longer than a peer has to close its side.
-                self._write_closed_at = trio.current_time()
+            # A long answer may take longer than a peer has to close its side.
+            self._restart_half_closed_time()
         return True
 
     def receive_fin(self) -> None:
@@ -324,19 +352,30 @@ class YamuxStream(IMuxedStream):
 
     def is_half_closed_too_long(self, now: float) -> bool:
         """Tell whether the peer should have closed its side by ``now``."""
+        if self.is_programs and self._has_data:  # The program still waits for an answer.
+            self._restart_half_closed_time()
         closed_at = self._write_closed_at
         return closed_at is not None and now - closed_at > limits.HALF_CLOSED_S
 
-    def mark_reset(self, reason: str) -> None:
-        """Fail all reads and writes from now on with ``reason``."""
-        if not self._reset_reason:
-            self._reset_reason = reason
+    def mark_reset(self, reason: str, *, keeps_finished: bool = False) -> None:
+        """Fail all reads and writes from now on with ``reason``.
+
+        With ``keeps_finished``, a stream that the peer has finished can still be read, as in go-yamux.
+        """
+        if not (keeps_finished and self.is_finished):
+            self._has_lost_input = True
             self._chunks.clear()
             self._buffered_bytes = 0
+        if not self._reset_reason:
+            self._reset_reason = reason
             self._has_data.unpark_all()
             self._has_window.unpark_all()
             self._sends.withdraw(self.stream_id)
-            self._conn.remove(self)
+            self._remove_if_closed()
+
+    def _restart_half_closed_time(self) -> None:
+        if self._write_closed_at is not None:
+            self._write_closed_at = trio.current_time()
 
     def _pass(self, consume: Callable[[bytes], bool], data: bytes) -> None:
         try:
@@ -367,8 +406,14 @@ class YamuxStream(IMuxedStream):
         self._buffered_bytes -= size_bytes
         self._read_bytes += size_bytes
         if self._read_bytes >= self.window_bytes // 2 and not self._is_read_closed:
-            wanted_bytes = self._circuit_window() if self._is_circuit else limits.LARGE_WINDOW_BYTES
-            self._conn.update_window(self, wanted_bytes)
+            self._conn.update_window(self, self._wanted_window())
+
+    def _wanted_window(self) -> int:
+        if self._is_circuit:
+            return self._circuit_window()
+        if self.may_enlarge_window is None or self.may_enlarge_window():
+            return limits.LARGE_WINDOW_BYTES
+        return limits.INITIAL_WINDOW_BYTES
 
     def _circuit_window(self) -> int:
         """Return the window that suits the speed of this circuit.
@@ -388,13 +433,15 @@ class YamuxStream(IMuxedStream):
 
     def _check_writable(self) -> None:
         if self._reset_reason:
-            raise MuxedStreamReset(self._reset_reason)
+            # After a reset error, py-libp2p's wrapper would refuse to read the data that is left.
+            raise (MuxedStreamClosed if self._chunks else MuxedStreamReset)(self._reset_reason)
         if self._write_closed_at is not None:
             raise MuxedStreamClosed("this side of the stream is closed")
 
     def _remove_if_closed(self) -> None:
-        if self._is_read_closed and self._write_closed_at is not None:
+        if self.is_closed:
             self._conn.remove(self)
+            self._closed.unpark_all()
 
 
 BareHandler: TypeAlias = Callable[[YamuxStream], Awaitable[None]]
@@ -412,6 +459,7 @@ class BareProtocols:
         self._handlers: dict[bytes, BareHandler] = {}
         self.members: frozenset[str] = frozenset()
         """Peers that may open streams at a higher rate; while it is empty, every peer may."""
+        self._turns = trio.StrictFIFOLock()
 
     def set(self, protocol: str, handler: BareHandler) -> None:
         """Serve ``protocol`` with ``handler``."""
@@ -419,11 +467,23 @@ class BareProtocols:
 
     def remove(self, protocol: str) -> None:
         """Leave ``protocol`` to py-libp2p."""
-        self._handlers.pop(preamble(protocol), None)
+        with suppress(
+            ValueError
+        ):  # A program's protocol may have an ID that is too long for this class.
+            self._handlers.pop(preamble(protocol), None)
 
     def is_member(self, peer: str) -> bool:
         """Tell whether ``peer`` may open streams at the rate of a member."""
         return peer in self.members or not self.members
+
+    async def take_turn(self) -> None:
+        """Wait until a connection may pass its next stream to py-libp2p.
+
+        The host passes one stream in each round of the scheduler. A program's streams have no rate, so a
+        flood on many connections would otherwise make each round long, and delay every step of Raft.
+        """
+        async with self._turns:
+            pass
 
     async def negotiate(self, stream: YamuxStream) -> BareHandler | None:
         """Return the handler of ``stream``, or None, with no data lost, if py-libp2p serves it."""
@@ -431,7 +491,9 @@ class BareProtocols:
         try:
             with trio.move_on_after(limits.FIRST_BYTES_S):
                 while self._is_incomplete(data):
-                    data += await stream.read()
+                    data += (piece := await stream.read())
+                    if piece == MULTISTREAM_HEADER:
+                        break  # py-libp2p proposes a protocol only after the answer to its header.
         except MuxedStreamError:
             pass  # The next reader gets the data that came before the end, and then the end.
         for proposal, handler in self._handlers.items():
@@ -468,6 +530,8 @@ class YamuxConnection(IMuxedConn):
         self.event_started = trio.Event()
         self.event_closed = trio.Event()
         self.on_close: Callable[[], Awaitable[None]] | None = None
+        self.swarm: Swarm | None = None
+        """py-libp2p sets this when it adds the connection to a swarm."""
         self.close_reason = ""
         self._is_initiator = conn.is_initiator
         self._next_stream_id = 1 if conn.is_initiator else 2
@@ -542,6 +606,15 @@ class YamuxConnection(IMuxedConn):
                     await self._drained.park()
         self._end("closed by this side")
         await self._close_socket()
+        await self._release_finished_streams()
+
+    async def _release_finished_streams(self) -> None:
+        """Take the streams that the peer has finished from py-libp2p, which resets all others next."""
+        for connection in self.swarm.get_connections(self.peer_id) if self.swarm else ():
+            if connection.muxed_conn is self:
+                for stream in cast("tuple[NetStream, ...]", connection.get_streams()):
+                    if cast("YamuxStream", stream.muxed_stream).is_finished:
+                        await stream.remove()
 
     async def open_stream(self) -> YamuxStream:
         if self.is_closed:
@@ -555,9 +628,12 @@ class YamuxConnection(IMuxedConn):
 
     async def accept_stream(self) -> YamuxStream:
         try:
-            return await self._accepted.receive()
+            stream = await self._accepted.receive()
         except trio.EndOfChannel:
             raise MuxedConnUnavailable(f"the connection is closed: {self.close_reason}") from None
+        if self._bare_protocols is not None and not self.is_closed:
+            await self._bare_protocols.take_turn()
+        return stream
 
     async def shows_life(self, within_s: float) -> bool:
         """Ping the peer; return whether any data arrived within ``within_s``."""
@@ -629,6 +705,11 @@ class YamuxConnection(IMuxedConn):
     def send_reset(self, stream_id: int) -> None:
         """Tell the peer that the stream is reset."""
         self._send_window_update(stream_id, 0, RST)
+
+    def refund_stream(self) -> None:
+        """Stop counting one stream against the rates. py-libp2p must have accepted that stream."""
+        self._rate().refund()
+        self._libp2p_rate.refund()
 
     def remove(self, stream: YamuxStream) -> None:
         """Remove a stream that both sides closed, or that was reset."""
@@ -769,14 +850,14 @@ class YamuxConnection(IMuxedConn):
     @staticmethod
     def _apply_flags(stream: YamuxStream, flags: int) -> None:
         if flags & RST:
-            stream.mark_reset("the peer reset the stream")
+            stream.mark_reset("the peer reset the stream", keeps_finished=stream.is_programs)
         elif flags & FIN:
             stream.receive_fin()
 
     def _accept(self, stream_id: int) -> YamuxStream | None:
         if self._is_own(stream_id) or stream_id == 0:
             raise ProtocolViolation(f"the peer opened stream {stream_id}, an ID of this side")
-        if len(self._streams) >= limits.MAX_STREAMS or not self._is_within_rate():
+        if len(self._streams) >= limits.MAX_STREAMS or not self._rate().allows(trio.current_time()):
             self.send_reset(stream_id)
             return None
         stream = self._add_stream(stream_id)
@@ -787,11 +868,10 @@ class YamuxConnection(IMuxedConn):
             self._nursery.start_soon(self._serve, stream, self._bare_protocols)
         return None if stream.is_closed else stream
 
-    def _is_within_rate(self) -> bool:
+    def _rate(self) -> StreamRate:
         protocols = self._bare_protocols
         is_member = protocols is None or protocols.is_member(str(self.peer_id))
-        rate = self._member_rate if is_member else self._non_member_rate
-        return rate.allows(trio.current_time())
+        return self._member_rate if is_member else self._non_member_rate
 
     async def _serve(self, stream: YamuxStream, protocols: BareProtocols) -> None:
         """Serve ``stream`` if it is of one of ``protocols``; otherwise leave it to py-libp2p."""
@@ -836,7 +916,7 @@ class YamuxConnection(IMuxedConn):
         self.sends.clear()
         self._to_accept.close()
         for stream in list(self._streams.values()):
-            stream.mark_reset(f"connection lost: {reason}")
+            stream.mark_reset(f"connection lost: {reason}", keeps_finished=True)
         self._drained.unpark_all()
 
     async def _close_socket(self) -> None:

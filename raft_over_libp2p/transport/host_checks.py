@@ -16,12 +16,16 @@ from libp2p.transport.websocket.transport import WebsocketTransport
 
 from raft_over_libp2p.errors import LocalProtocolError
 from raft_over_libp2p.transport.boundary import Boundary, describe
+from raft_over_libp2p.transport.stream_rate import StreamRate
 
 CLOSE_TIMEOUT_S: Final = 1.0
 """Timeout to reset a stream or to close a connection."""
 NO_MPLEX: Final = "py-libp2p's mplex cannot write to a stream while a read waits"
-_BUILT_IN: Final = ("/ipfs/id/", "/ipfs/ping/")
+BUILT_IN: Final = ("/ipfs/id/", "/ipfs/ping/")
 """The protocols that py-libp2p serves by itself."""
+_WARNINGS_PER_S: Final = 1
+_WARNINGS_BURST: Final = 64
+"""Warnings about failed streams. A peer can make a handler fail as often as it can open a stream."""
 
 _log = logging.getLogger(__name__)
 
@@ -38,15 +42,17 @@ class StreamGuard:
         """Without ``guards_program``, the errors of the program's own handlers pass."""
         self._handler = handler
         self._guards_program = guards_program
+        self._warnings = StreamRate(per_s=_WARNINGS_PER_S, burst=_WARNINGS_BURST)
 
     async def __call__(self, stream: INetStream) -> None:
         try:
             await self._handler(stream)
         except Exception as error:
             protocol = stream.get_protocol()
-            if protocol and not protocol.startswith(_BUILT_IN) and not self._guards_program:
+            if protocol and not protocol.startswith(BUILT_IN) and not self._guards_program:
                 raise
-            _log.warning("a stream of %s failed: %r", stream.muxed_conn.peer_id, error)
+            level = logging.WARNING if self._warnings.allows(trio.current_time()) else logging.DEBUG
+            _log.log(level, "a stream of %s failed: %r", stream.muxed_conn.peer_id, error)
             await stream.reset()
 
 

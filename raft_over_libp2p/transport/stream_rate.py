@@ -23,6 +23,10 @@ class StreamRate:
         self._left -= 1
         return True
 
+    def refund(self) -> None:
+        """Return a token that :meth:`allows` has taken."""
+        self._left = min(self._burst, self._left + 1)
+
     def is_full(self, now: float) -> bool:
         """Tell whether the bucket is full, so that it can be discarded."""
         return self._left + (now - self._at) * self._per_s >= self._burst

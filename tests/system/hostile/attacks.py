@@ -5,17 +5,20 @@ from __future__ import annotations
 import contextlib
 import socket
 import tempfile
-from collections.abc import Awaitable, Callable
-from dataclasses import replace
+from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import trio
-from libp2p.abc import IMuxedStream
+from libp2p.abc import IMuxedStream, INetStream
+from libp2p.custom_types import TProtocol
 from libp2p.kad_dht.pb.kademlia_pb2 import Message as DHTMessage
+from libp2p.network.stream.exceptions import StreamError
 from libp2p.stream_muxer.exceptions import MuxedConnUnavailable, MuxedStreamError, MuxedStreamReset
 from multiaddr import Multiaddr
 from zeroconf import DNSOutgoing, DNSPointer, DNSText
 
+from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.peers.discovery import MemberFinder
 from node.rpc.limits import MAX_CONCURRENT_STREAMS_SERVED, MAX_RPC_MESSAGE_BYTES
@@ -28,7 +31,8 @@ from node.swarm.mdns import SERVICE, discover, encode_txt
 from pinstate.cid import raw_sha256_cid
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.messages import ErrorResponse, Request, Response
-from raft_over_libp2p.host.host import PeerSwarm
+from raft_over_libp2p.host import limits as host_limits
+from raft_over_libp2p.host.host import PeerSwarm, open_swarm
 from raft_over_libp2p.transport.negotiation import preamble
 from raft_over_libp2p.types import Index, ServerID, Term
 from raft_over_libp2p.wire.protocols import FORWARD, OLD_FORWARD, READ_INDEX, protocol_of
@@ -42,6 +46,7 @@ from tests.system.hostile.messages import (
 )
 
 DHT = preamble(LAN_PROTOCOL)
+_PROGRAMS = TProtocol("/program/1.0.0")
 _OLD_TERM = Term(1)
 _LAST_TERM = Term(2**64 - 1)
 _GUST = 10
@@ -218,6 +223,75 @@ async def flood(
             await trio.sleep(0.001)
         if number % _GUST == 0:
             await trio.sleep(0.02)
+
+
+@dataclass
+class _Program:
+    """A program on a victim's host. It answers the request ``?``, and never answers another one."""
+
+    answered: int = 0
+    waiting: int = 0
+    ended: trio.Event = field(default_factory=trio.Event)
+
+    async def serve(self, stream: INetStream) -> None:
+        with contextlib.suppress(StreamError):
+            if await stream.read(1) == b"?":
+                await stream.write(b"!")
+                self.answered += 1
+            else:
+                self.waiting += 1
+                await self.ended.wait()
+        await stream.reset()
+
+
+@contextlib.asynccontextmanager
+async def _program_under_attack(
+    world: World, strangers: int
+) -> AsyncIterator[tuple[_Program, list[PeerSwarm]]]:
+    """Run a program on the leader. Yield it with the hosts of connected strangers."""
+    program, leader = _Program(), world.leader.swarm
+    leader.host.set_stream_handler(_PROGRAMS, program.serve)
+    async with contextlib.AsyncExitStack() as stack:
+        stack.callback(program.ended.set)
+        swarms = []
+        for _ in range(strangers):
+            swarms.append(
+                await stack.enter_async_context(open_swarm(Identity.generate(), world.secret))
+            )
+            await swarms[-1].connect(leader.peer_id, leader.listen_addrs, timeout_s=20)
+        yield program, swarms
+
+
+async def a_flood_of_calls_to_a_program(world: World) -> None:
+    """A member and many strangers call a program's protocol without a pause. No rate slows them down."""
+    leader = world.leader
+
+    async def call_on(swarm: PeerSwarm) -> None:
+        while program.answered < 4000:
+            await answer(swarm, leader, preamble(_PROGRAMS) + b"?")
+
+    async with _program_under_attack(world, 16) as (program, strangers):
+        with trio.fail_after(40):
+            async with trio.open_nursery() as nursery:
+                for swarm in [world.followers[0].swarm, *strangers] * 64:
+                    nursery.start_soon(call_on, swarm)
+                    await trio.lowlevel.checkpoint()
+
+
+async def streams_of_a_program_held_open(world: World) -> None:
+    """A member and strangers open more streams than they may have, with data that nobody reads."""
+    leader, member = world.leader, world.followers[0]
+    begun = preamble(_PROGRAMS) + bytes(32 * 1024)
+    per_peer = host_limits.MAX_PROGRAM_STREAMS_PER_PEER
+    async with _program_under_attack(world, 3) as (program, strangers):
+        async with trio.open_nursery() as nursery:
+            for swarm in (member.swarm, *strangers):
+                nursery.start_soon(flood, swarm, leader, (begun,), 2 * per_peer)
+        await trio.sleep(1)
+
+        assert per_peer + host_limits.MAX_PROGRAM_STREAMS == program.waiting
+        await answer(world.followers[1].swarm, leader, preamble(_PROGRAMS) + b"?")
+        assert 1 == program.answered
 
 
 async def half_frames_held_open(world: World) -> None:
@@ -402,6 +476,7 @@ ATTACKS: dict[str, tuple[Callable[[World], Awaitable[None]], ...]] = {
         own_protocols_abused,
     ),
     "floods": (a_flood_of_streams, a_flood_by_a_member, a_flood_of_calls),
+    "program": (a_flood_of_calls_to_a_program, streams_of_a_program_held_open),
     "streaming": (streaming_calls_that_never_end,),
     "discovery": (a_flood_of_dht_questions, forged_announcements),
 }

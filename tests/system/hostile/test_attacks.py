@@ -11,10 +11,12 @@ from tests.simulation.core.rule_faults import STRANGER_LEADS
 from tests.support.node.socket_world import hostile_world
 from tests.system.hostile.attacks import ATTACKS, leadership_claimed_by_nonmembers
 
+_FLOODS = ("floods", "program")
+
 
 @pytest.mark.parametrize(
     "kind",
-    [pytest.param(kind, marks=pytest.mark.alone if kind == "floods" else ()) for kind in ATTACKS],
+    [pytest.param(kind, marks=pytest.mark.alone if kind in _FLOODS else ()) for kind in ATTACKS],
 )
 async def test_a_cluster_endures(kind: str, caplog: pytest.LogCaptureFixture) -> None:
     # py-libp2p logs several lines for each reset stream.

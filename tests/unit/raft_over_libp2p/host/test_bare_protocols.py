@@ -11,6 +11,7 @@ from libp2p.abc import IMuxedStream
 from libp2p.custom_types import TProtocol
 from libp2p.stream_muxer.exceptions import MuxedStreamError, MuxedStreamReset
 
+from raft_over_libp2p.host import limits
 from raft_over_libp2p.host.host import AnnouncingHost, PeerSwarm
 from raft_over_libp2p.host.yamux import YamuxStream
 from raft_over_libp2p.transport.negotiation import MULTISTREAM_HEADER, preamble
@@ -70,7 +71,7 @@ async def read_all(stream: IMuxedStream) -> bytes:
     [
         [AGREED + b"ping"],
         [AGREED, b"ping"],
-        [AGREED[:20], AGREED[20:] + b"ping"],
+        [AGREED[:21], AGREED[21:] + b"ping"],
         [bytes([byte]) for byte in AGREED + b"ping"],
     ],
     ids=["at once", "request later", "name later", "byte by byte"],
@@ -95,6 +96,21 @@ async def test_late_proposal_of_a_bare_protocol_is_served_by_py_libp2p() -> None
 
         assert await read_all(stream) == AGREED[20:] + b"PING"
         assert service.kinds == ["NetStream"]
+
+
+async def test_header_without_a_proposal_is_answered_without_a_wait(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A py-libp2p peer proposes its protocol only after this answer."""
+    monkeypatch.setattr(limits, "FIRST_BYTES_S", 3600)
+    async with served() as (one, two, _):
+        stream = await open_muxed(one, two)
+        await stream.write(MULTISTREAM_HEADER)
+        with trio.fail_after(5):
+            assert await stream.read(20) == MULTISTREAM_HEADER
+        await stream.write(AGREED[20:] + b"ping")
+
+        assert await read_all(stream) == AGREED[20:] + b"PING"
 
 
 async def test_bare_protocol_proposed_second_is_served_by_py_libp2p() -> None:

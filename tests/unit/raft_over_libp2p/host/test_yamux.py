@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 
 import pytest
@@ -359,6 +359,26 @@ async def test_streams_above_the_rate_limit_are_reset_at_once(
         with pytest.raises(MuxedStreamReset, match="peer reset"):
             await streams[-1].read()
         assert len(pair.two._streams) == 3
+
+
+async def test_connections_of_a_host_pass_on_one_stream_in_each_scheduler_round() -> None:
+    async def accept(connection: YamuxConnection) -> None:
+        accepted.append(await connection.accept_stream())
+
+    protocols, accepted, rounds = BareProtocols(), [], 0
+    async with AsyncExitStack() as stack:
+        pairs = [await stack.enter_async_context(muxed_pair(protocols)) for _ in range(12)]
+        for pair in pairs:
+            await pair.one.open_stream()
+        await wait_all_tasks_blocked()
+        async with trio.open_nursery() as nursery:
+            for pair in pairs:
+                nursery.start_soon(accept, pair.two)
+            while len(accepted) < len(pairs):
+                rounds += 1
+                await trio.lowlevel.checkpoint()
+
+    assert rounds >= len(pairs)
 
 
 async def test_a_reader_that_pauses_long_keeps_its_stream(autojump_clock: MockClock) -> None:

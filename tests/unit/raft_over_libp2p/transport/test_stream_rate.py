@@ -25,3 +25,12 @@ def test_stream_rate_of_an_idle_peer_can_be_discarded() -> None:
     rate.allows(5.0)
 
     assert (False, True) == (rate.is_full(5.05), rate.is_full(5.2))
+
+
+def test_refund_returns_one_token_and_never_exceeds_the_burst() -> None:
+    rate = StreamRate(per_s=1, burst=2)
+    assert rate.allows(0)
+    rate.refund()
+    rate.refund()
+
+    assert [True, True, False] == [rate.allows(0) for _ in range(3)]
