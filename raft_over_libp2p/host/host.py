@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterable, Itera
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import cast
+from typing import Final, cast
 
 import libp2p.network.connection.swarm_connection as swarm_connection_module
 import trio
@@ -29,6 +29,7 @@ from libp2p.security.tls.transport import PROTOCOL_ID as TLS_PROTOCOL
 from multiaddr import Multiaddr
 
 from keys.cluster_secret import ClusterSecret
+from keys.errors import InvalidClusterSecret
 from keys.identity import Identity
 from keys.peer_id import PeerID
 from raft_over_libp2p.deprecation import warn_deprecated
@@ -48,6 +49,8 @@ from raft_over_libp2p.host.yamux import BareHandler, BareProtocols, YamuxMuxer, 
 from raft_over_libp2p.transport.host_checks import BUILT_IN, StreamGuard
 from raft_over_libp2p.transport.streams import PeerUnreachable
 from raft_over_libp2p.types import ServerID
+
+_ADDRESS_HINT: Final = "write an address as /ip4/0.0.0.0/tcp/9000"
 
 _log = logging.getLogger(__name__)
 
@@ -234,7 +237,7 @@ class PeerSwarm:
         own = self.addresses(self.peer_id)[:1]
         return [Multiaddr(f"{address}/p2p/{self.peer_id}/p2p-circuit") for address in own]
 
-    async def listen(self, multiaddrs: Sequence[Multiaddr]) -> None:
+    async def listen(self, multiaddrs: Sequence[Multiaddr | str]) -> None:
         """Listen on ``multiaddrs`` in addition to the present addresses.
 
         Register stream handlers first. A Go peer asks for the protocols once, when it has
@@ -248,7 +251,7 @@ class PeerSwarm:
         """
         opened: list[Multiaddr] = []
         try:
-            for address in multiaddrs:
+            for address in _listen_addresses_of(multiaddrs):
                 if any(is_same_port(str(address), earlier) for earlier in self._swarm.listeners):
                     _log.warning("not listening on %s: an earlier address has its port", address)
                     continue
@@ -259,12 +262,16 @@ class PeerSwarm:
                 await self._swarm.listeners.pop(str(address)).close()
             raise
 
-    def advertise(self, addresses: Iterable[Multiaddr]) -> None:
+    def advertise(self, addresses: Iterable[Multiaddr | str]) -> None:
         """Tell other peers that this one has ``addresses``; do this before they connect.
 
         Otherwise they learn the addresses that it listens on. They cannot dial 0.0.0.0.
+
+        Raises:
+            ValueError: an address is malformed.
+
         """
-        self.host.advertised = tuple(addresses)
+        self.host.advertised = tuple(_multiaddrs_of(addresses))
 
     def addresses(self, peer: PeerID) -> Sequence[Multiaddr]:
         """Return the known addresses of ``peer``, which may be this peer, without its ID."""
@@ -362,15 +369,8 @@ async def open_host(
         ListenFailed: an address is in use, or does not belong to this machine.
 
     """
-    if not isinstance(identity, Identity):
-        identity = Identity.load_or_create(identity)
-    if isinstance(secret, str):
-        secret = ClusterSecret.from_hex(secret)
-    try:
-        addresses = [Multiaddr(address) for address in listen]
-    except ValueError as error:
-        raise ListenFailed(f"{error}; write an address as /ip4/0.0.0.0/tcp/9000") from error
-    async with open_swarm(identity, secret, addresses) as swarm:
+    secret = _secret_of(secret)  # A traceback may show local variables, so none keeps the text.
+    async with open_swarm(identity, secret, listen) as swarm:
         yield swarm.host
 
 
@@ -387,16 +387,19 @@ def libp2p_off_stderr() -> Iterator[None]:
 
 @asynccontextmanager
 async def open_swarm(
-    identity: Identity,
-    secret: ClusterSecret | None = None,
-    listen_multiaddrs: Sequence[Multiaddr] = (),
+    identity: Identity | str | os.PathLike[str],
+    secret: ClusterSecret | str | None = None,
+    listen_multiaddrs: Sequence[Multiaddr | str] = (),
     *,
-    previous_secret: ClusterSecret | None = None,
+    previous_secret: ClusterSecret | str | None = None,
     max_connections: int = limits.MAX_CONNECTIONS,
     dial_timeout_s: float = limits.CIRCUIT_DIAL_S,
-    announce_multiaddrs: Sequence[Multiaddr] | None = None,
+    announce_multiaddrs: Sequence[Multiaddr | str] | None = None,
 ) -> AsyncIterator[PeerSwarm]:
     """Run a host with ``identity`` in the private network of ``secret`` until the block ends.
+
+    As for :func:`open_host`, ``identity`` may be a key file, which is created if it is missing. Each secret
+    may be 64 hex digits, and each address a text.
 
     Peers that still have only the ``previous_secret`` are in the same network.
 
@@ -406,9 +409,16 @@ async def open_swarm(
     ``announce_multiaddrs`` is deprecated: use :meth:`PeerSwarm.advertise`.
 
     Raises:
-        ListenFailed: the host cannot listen on one of ``listen_multiaddrs``.
+        InvalidIdentity, InvalidClusterSecret: the key or a secret is malformed.
+        OSError: the key file cannot be read or created.
+        ListenFailed: one of ``listen_multiaddrs`` is malformed, or the host cannot listen on it.
 
     """
+    secret, previous_secret = _secret_of(secret), _secret_of(previous_secret, "previous_secret")
+    listen_multiaddrs = _listen_addresses_of(listen_multiaddrs)
+    advertised = None if announce_multiaddrs is None else _multiaddrs_of(announce_multiaddrs)
+    # This comes last, so that a wrong argument creates no key file.
+    identity = _identity_of(identity)
     _give_libp2p_its_own_logger()
     transport = TCPTransport(
         None if secret is None else secret.reveal(),
@@ -419,7 +429,7 @@ async def open_swarm(
         swarm,
         transport,
         is_private=secret is not None,
-        advertised=announce_multiaddrs,
+        advertised=advertised,
         dial_timeout_s=dial_timeout_s,
     )
     if announce_multiaddrs is not None:
@@ -446,6 +456,56 @@ async def open_swarm(
     if failure is not None:
         # Raised outside the nursery, so the caller gets the error itself and not a group.
         raise failure
+
+
+def _identity_of(given: object) -> Identity:
+    """Return the identity that ``given`` is, or that the file ``given`` has. A missing file is created."""
+    if isinstance(given, Identity):
+        return given
+    if isinstance(given, str | os.PathLike):
+        return Identity.load_or_create(given)
+    raise TypeError(
+        f"identity must be a keys.Identity or the path of its file, not {type(given).__name__}"
+    )
+
+
+def _secret_of(given: object, argument: str = "secret") -> ClusterSecret | None:
+    """Return the secret that ``given`` is, or has as hex digits. No error shows ``given``."""
+    if given is None or isinstance(given, ClusterSecret):
+        return given
+    if not isinstance(given, str):
+        raise TypeError(
+            f"{argument} must be a keys.ClusterSecret or 64 hex digits, not {type(given).__name__}"
+        )
+    try:
+        return ClusterSecret.from_hex(given)
+    except InvalidClusterSecret as error:
+        raise InvalidClusterSecret(f"{argument}: {error}") from None
+
+
+def _multiaddrs_of(given: Iterable[Multiaddr | str]) -> list[Multiaddr]:
+    """Return the addresses in ``given``, which may also be one address.
+
+    Raises:
+        ValueError: an address is malformed.
+
+    """
+    # Both types can be iterated, which would yield characters or protocols.
+    addresses = [given] if isinstance(given, str | Multiaddr) else given
+    try:
+        return [Multiaddr(address) for address in addresses]
+    except ValueError as error:
+        raise ValueError(f"{error}; {_ADDRESS_HINT}") from error
+    except TypeError as error:
+        raise TypeError(f"{given!r} is no list of addresses; {_ADDRESS_HINT}") from error
+
+
+def _listen_addresses_of(given: Iterable[Multiaddr | str]) -> list[Multiaddr]:
+    """Like :func:`_multiaddrs_of`, but raise ``ListenFailed`` for a malformed address."""
+    try:
+        return _multiaddrs_of(given)
+    except ValueError as error:
+        raise ListenFailed(str(error)) from error
 
 
 def _new_swarm(identity: Identity, transport: TCPTransport, max_connections: int) -> Swarm:
