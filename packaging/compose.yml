@@ -9,6 +9,8 @@ name: raft-node
 
 x-environment: &environment
   CLUSTER_SECRET: ${CLUSTER_SECRET:?write CLUSTER_SECRET with 64 hexadecimal digits into packaging/.env, see docs/guide/deploy.md}
+  # Compose passes this on from .env. It has a value only while the secret is being changed.
+  CLUSTER_RAFTNODE_PREVIOUSSECRET:
   # The same as `init --founders`.
   CLUSTER_RAFTNODE_FOUNDERS: /dns4/peer-1/tcp/9096,/dns4/peer-2/tcp/9096,/dns4/peer-3/tcp/9096
   # Folders from the volume `peers` have these two settings, which the founders replace.

@@ -89,6 +89,7 @@ if [ ! -e "$folder/service.json" ]; then
         refuse "this volume has the peers of an earlier compose file. Start them with packaging/compose.yml," \
             "or name one in RAFT_NODE_PATH"
     fi
-    step raft-node init --consensus "${IPFS_CLUSTER_CONSENSUS:-raft}"
+    # `init` would save the previous secret, which would then stay valid after the variable's removal.
+    step env -u CLUSTER_RAFTNODE_PREVIOUSSECRET raft-node init --consensus "${IPFS_CLUSTER_CONSENSUS:-raft}"
 fi
 become_raft_node "$@"

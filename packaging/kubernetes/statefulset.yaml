@@ -76,6 +76,10 @@ spec:
             - name: CLUSTER_SECRET
               valueFrom:
                 secretKeyRef: {name: raft-node, key: cluster-secret}
+            # This has a value only while the secret is being changed.
+            - name: CLUSTER_RAFTNODE_PREVIOUSSECRET
+              valueFrom:
+                secretKeyRef: {name: raft-node, key: previous-secret, optional: true}
             - name: CLUSTER_RAFTNODE_APIUSERS
               valueFrom:
                 secretKeyRef: {name: raft-node, key: api-users}

@@ -61,6 +61,7 @@ def test_the_build_context_has_all_that_the_image_copies() -> None:
 @pytest.mark.parametrize("name", _PEERS)
 def test_a_new_peer_is_a_founder_and_founds_no_cluster_alone(tmp_path: Path, name: str) -> None:
     environ = _TODAY[name]["environment"] | {"CLUSTER_SECRET": _SECRET}
+    assert environ.pop("CLUSTER_RAFTNODE_PREVIOUSSECRET") is None  # Only .env sets it.
 
     made = create_folder(Folder(tmp_path), NewPeer(environ=environ))
 
@@ -97,7 +98,9 @@ class _Machine:
         given = {"IPFS_CLUSTER_PATH": "/data/ipfs-cluster"} | service.get("environment", {})
         if "CLUSTER_SECRET" in given:
             given["CLUSTER_SECRET"] = _SECRET
-        local = {name: self._local(value, service) for name, value in given.items()}
+        local = {
+            name: self._local(value, service) for name, value in given.items() if value is not None
+        }
         return local | {"PATH": f"{self._root}/bin:{os.defpath}", "HOME": str(self._root)}
 
     def run_to_end(self, service: dict[str, Any]) -> None:

@@ -73,6 +73,17 @@ def _files(folder: Path) -> dict[str, bytes]:
     return {str(f.relative_to(folder)): f.read_bytes() for f in folder.rglob("*") if f.is_file()}
 
 
+def test_only_the_daemon_gets_the_previous_secret_so_that_init_cannot_save_it(
+    tmp_path: Path,
+) -> None:
+    container = _container(tmp_path)
+    container.install("raft-node", 'echo "$1 ${CLUSTER_RAFTNODE_PREVIOUSSECRET-unset}"')
+
+    done = container.run("env", "CLUSTER_RAFTNODE_PREVIOUSSECRET=old")
+
+    assert "init unset\ndaemon old\n" == done.stdout
+
+
 # -- a stop
 
 

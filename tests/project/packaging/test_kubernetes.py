@@ -85,6 +85,12 @@ def test_pod_has_no_default_secret_and_refuses_an_empty_one() -> None:
         assert {"name", "key"} == VARIABLES[name]["secretKeyRef"].keys()
 
 
+def test_pod_gets_the_previous_secret_and_starts_without_one() -> None:
+    source = VARIABLES["CLUSTER_RAFTNODE_PREVIOUSSECRET"]["secretKeyRef"]
+
+    assert {"name": "raft-node", "key": "previous-secret", "optional": True} == source
+
+
 def test_api_of_kubo_listens_only_inside_the_pod() -> None:
     [generated] = KUSTOMIZATION["configMapGenerator"]
     [volume] = [each for each in POD["volumes"] if each["configMap"]["name"] == generated["name"]]

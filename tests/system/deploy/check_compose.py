@@ -1,20 +1,25 @@
 """The image and the compose file under podman, with the commands of docs/guide/deploy.md."""
 
 import json
+import re
 import shutil
+from pathlib import Path
 
 import pytest
 
 from tests.support.paths import PROJECT
 from tests.support.releases import extract_release
+from tests.system.deploy import secret_probe
 from tests.system.deploy.compose_machine import PEERS, Machine, container_of
 from tests.system.deploy.images import NAMES
 from tests.system.deploy.manual import blocks_of
 
+*_START_BLOCKS, _ADD_SECRET, _REVOKE_SECRET = blocks_of("Docker")
 _COMPOSE_COMMANDS, _RUN_COMMANDS = (
-    block.replace("\\\n", "").splitlines() for block in blocks_of("Docker")
+    block.replace("\\\n", "").splitlines() for block in _START_BLOCKS
 )
 _MAKE_SECRET, _UP, _STATUS, _DOWN = _COMPOSE_COMMANDS
+_PREVIOUS = "CLUSTER_RAFTNODE_PREVIOUSSECRET"
 
 _RELEASED_IMAGE = """
 FROM localhost/raft-node
@@ -71,6 +76,10 @@ def test_compose_file_is_valid_for_docker_and_needs_a_secret(machine):
     services = json.loads(done.stdout)["services"]
     assert {secret} == {services[peer]["environment"]["CLUSTER_SECRET"] for peer in PEERS}
 
+    machine.run(f"echo {_PREVIOUS}={secret} >> packaging/.env")
+    services = json.loads(machine.run(config).stdout)["services"]
+    assert {secret} == {services[peer]["environment"][_PREVIOUS] for peer in PEERS}
+
     (machine.folder / "Context").write_text("FROM python:3.11-slim\nCOPY . /context\n")
     machine.run("git init --quiet; git check-ignore packaging/.env; cp packaging/.env node")
     machine.run("podman build --tag context --file ../Context .")
@@ -121,6 +130,32 @@ def test_compose_cluster_returns_after_a_crash_and_after_a_reboot(machine):
 
     machine.reboot()
     machine.wait_until_healthy()
+    assert members == machine.members()
+    machine.add_file()
+    machine.check_files()
+
+
+def test_compose_commands_of_the_manual_revoke_the_old_secret(machine):
+    def secret():
+        return machine.run('. packaging/.env; echo "$CLUSTER_SECRET"').stdout.strip()
+
+    def answers_to(secret):
+        probe = f"podman exec -i {container_of('peer-1')} /opt/raft-node/bin/python - {secret}"
+        source = Path(secret_probe.__file__).read_text()
+        return machine.run(f"{probe} {' '.join(addresses)}", stdin=source).stdout.split()
+
+    _start_cluster(machine)
+    old, members = secret(), machine.members()
+    peers = map(json.loads, machine.run("curl -sSf localhost:9094/peers").stdout.splitlines())
+    addresses = [f"/dns4/{peer['peername']}/tcp/9096/p2p/{peer['id']}" for peer in peers]
+
+    machine.run(f"export CLUSTER_SECRET={old}\n{_ADD_SECRET}", timeout_s=1200)
+    assert ["accepted"] * 3 == answers_to(old) == answers_to(secret())
+    function = re.search(r"(?ms)^recreate_peers\(\).*?^}$", _ADD_SECRET)[0]
+    machine.run(f"{function}\n{_REVOKE_SECRET}", timeout_s=1200)
+
+    assert (["refused"] * 3, ["accepted"] * 3) == (answers_to(old), answers_to(secret()))
+    assert "600\n" == machine.run("stat -c %a packaging/.env").stdout
     assert members == machine.members()
     machine.add_file()
     machine.check_files()

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from keys.identity import Identity
+from tests.system.deploy import secret_probe
 from tests.system.deploy.kubernetes_cluster import Cluster, commands_of_manual
 from tests.system.deploy.kubernetes_node import start_node, wait_for
 from tests.system.deploy.sandbox import Sandbox
@@ -54,7 +55,7 @@ def _applied(node, source, user=None):
         _edit(folder / "statefulset.yaml", r"(runAsUser|fsGroup): \d+", rf"\1: {user}")
     try:
         node.run(commands_of_manual("create secret"))
-        users = node.run(commands_of_manual("get secret")).stdout
+        users = node.run(commands_of_manual(".data.api-users")).stdout
         yield Cluster(node, "raft-node", "raft-node", users.split(":")[2])
     finally:
         node.run("kubectl delete namespace raft-node")
@@ -127,7 +128,7 @@ class TestManifests:
             assert "disruption budget" in evict("raft-node-2").stderr
 
     def test_rolling_restart(self, cluster):
-        _replace_all_pods(cluster, lambda: cluster.follow_manual("rollout restart"))
+        _replace_all_pods(cluster, lambda: cluster.follow_manual("restart statefulset/"))
 
     def test_deletion_of_all_pods(self, cluster):
         _replace_all_pods(cluster, lambda: cluster.kubectl("delete pods --all"))
@@ -135,6 +136,31 @@ class TestManifests:
 
     def test_loss_of_the_first_volume(self, cluster):
         self._lose_volume(cluster, "raft-node-0")
+
+    def test_change_of_the_secret(self, cluster):
+        def secret():
+            value = "-o jsonpath={.data.cluster-secret}"
+            return cluster.kubectl(f"get secret raft-node {value} | base64 -d")
+
+        def answers_to(secret):
+            probe = (
+                f"kubectl -n raft-node exec -i raft-node-0 -- /opt/raft-node/bin/python - {secret}"
+            )
+            pods = cluster.pods()  # After a restart, DNS has a pod's old address for 30 s.
+            for name, peer in cluster.members().items():
+                probe += f" /ip4/{pods[name]['status']['podIP']}/tcp/9096/p2p/{peer}"
+            source = Path(secret_probe.__file__).read_text()
+            return set(cluster.sandbox.run(probe, stdin=source).stdout.split())
+
+        old, add = secret(), commands_of_manual("set_secrets()")
+        function = re.search(r"(?ms)^set_secrets\(\).*?^}$", add)[0]
+        revoke = f"{function}\n" + commands_of_manual("set_secrets '")
+
+        _replace_all_pods(cluster, lambda: cluster.sandbox.run(add, timeout_s=1200))
+        assert {"accepted"} == answers_to(old) == answers_to(secret())
+        _replace_all_pods(cluster, lambda: cluster.sandbox.run(revoke, timeout_s=1200))
+
+        assert ({"refused"}, {"accepted"}) == (answers_to(old), answers_to(secret()))
 
     def test_scaling_from_three_to_five(self, cluster):
         with cluster.under_writes(pods_afterwards=5):
@@ -221,5 +247,5 @@ class TestExistingChart:
 
     def test_rolling_restart(self, cluster):
         self._apply(cluster.sandbox, commands_of_manual("ipfs-cluster-service"))
-        restart = commands_of_manual("rollout restart").replace("raft-node", "cluster")
+        restart = commands_of_manual("restart statefulset/").replace("raft-node", "cluster")
         _replace_all_pods(cluster, lambda: cluster.sandbox.run(restart))
