@@ -451,7 +451,7 @@ class Consensus:
 
         The leader decides, so this peer need not be in sync. Under a Go leader, or one of an earlier
         release, this peer gets in sync and compares by itself; a concurrent write may be overwritten
-        then. On return :meth:`state` shows the changes, unless the time is over or the disk is full.
+        then. On return :meth:`state` shows the changes, unless this peer lags or its disk is full.
 
         Args:
             changes: pairs of the expected pin (None: absent) and the new pin (None: remove it). Pins are
@@ -473,7 +473,6 @@ class Consensus:
                 timeout_s, math.inf if oplog.raft.is_leader else self._config.network_timeout_s
             )
             if await conditional.try_at_once(oplog, writes[0], first_s):
-                await until_applied(oplog, deadline, writes[0].op)
                 return [True]
             return [await self._write_groups.log(writes[0], deadline - trio.current_time())]
         return await conditional.log_if_unchanged(oplog, self._forwarder, writes, timeout_s)
@@ -484,7 +483,7 @@ class Consensus:
         :meta private:
         """
         if self._oplog is not None:
-            await until_applied(self._oplog, deadline, op)
+            await until_applied(self._oplog, op, deadline)
 
     async def serve_log_if_unchanged(self, argument: bytes, *, timeout_s: float) -> bytes:
         """Serve the RPC with which a follower forwards :meth:`log_if_unchanged`.

@@ -26,6 +26,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import compress
@@ -37,7 +38,6 @@ import trio
 from keys.peer_id import PeerID
 from node.consensus.arguments import checked_pin
 from node.consensus.forwarding import Forwarder, RemoteCall, call_to_commit
-from node.consensus.own_writes import until_applied
 from node.pinset.stored_state import look_up, look_up_here
 from node.rpc.codecs import Codec
 from node.rpc.limits import MAX_CONCURRENT_CALLS_OUT, MAX_RPC_MESSAGE_BYTES
@@ -67,6 +67,8 @@ MAX_GO_CHANGES: Final = MAX_CONCURRENT_CALLS_OUT // 2
 Each change takes one RPC slot, and the other slots stay free for other requests."""
 MAX_REQUEST_BYTES: Final = MAX_RPC_MESSAGE_BYTES - 8 * 1024
 """Log entries in one request. The rest of the message is for its header and the digests."""
+OWN_STATE_S: Final = 2.0
+"""For a follower to apply the changes after the leader has responded."""
 
 _MAX_SEARCHED_BYTES: Final = 16 * 1024 * 1024
 """The size of the unapplied entries times the number of CIDs that the leader searches in them.
@@ -110,7 +112,7 @@ async def try_at_once(oplog: _PinLog, write: Write, timeout_s: float) -> bool:
         return False
     try:
         await raft.propose_if(
-            write.entry, write.expected_digest, timeout_s=timeout_s, apply_s=timeout_s
+            write.entry, write.expected_digest, timeout_s=timeout_s, apply_s=OWN_STATE_S
         )
     except (NotLeader, ProposalRefused):
         return False
@@ -168,8 +170,9 @@ async def log_if_unchanged(
             if any(done):
                 raise _partly_done(error) from error
             raise
-    if done and not raft.is_leader:
-        await until_applied(oplog, deadline)
+    if done and not raft.is_leader and not raft.is_disk_full:
+        with suppress(NoLeader, ProposalRefused):  # The outcome is known all the same.
+            await raft.wait_for_sync(timeout_s=min(OWN_STATE_S, deadline - trio.current_time()))
     return done
 
 

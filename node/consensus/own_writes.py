@@ -23,10 +23,8 @@ def _shows(state: PinState, op: LogOp) -> bool:
     return state.encoded(pin.cid) == (encode_pin(pin) if op.type == LogOpType.PIN else None)
 
 
-async def until_applied(
-    oplog: OpLog[PinState, LogOp], deadline: float, op: LogOp | None = None
-) -> None:
-    """Wait until this peer is in sync with the leader, or shows the committed ``op``.
+async def until_applied(oplog: OpLog[PinState, LogOp], op: LogOp, deadline: float) -> None:
+    """Wait until this peer shows the committed ``op``, or has got in sync with the leader.
 
     A later write may hide ``op``, and only the sync ends the wait then. The wait also ends at ``deadline``,
     at a shutdown, and if the disk is full. It raises no error, because the caller's write is done.
@@ -34,13 +32,13 @@ async def until_applied(
     raft = oplog.raft
 
     async def sync() -> None:
-        await trio.sleep(0 if op is None else _USUAL_LAG_S)
+        await trio.sleep(_USUAL_LAG_S)
         with suppress(NoLeader, ProposalRefused):
             await raft.wait_for_sync(timeout_s=deadline - trio.current_time())
         nursery.cancel_scope.cancel()
 
     def is_over() -> bool:
-        return raft.is_disk_full or (op is not None and _shows(oplog.local_state, op))
+        return raft.is_disk_full or _shows(oplog.local_state, op)
 
     if is_over():
         return

@@ -147,7 +147,7 @@ class ClusterPins:
                 raise
             allocate = partial(allocate, stocked=found.union(stocked))
             new = await self._commit(pin, allocate, deadline, amend, listed)
-        await self.keep(new, deadline)
+        await self.finish_write(new, deadline)
         return new
 
     async def _stocked(self, cid: bytes, named: set[bytes], deadline: float) -> set[bytes]:
@@ -183,7 +183,7 @@ class ClusterPins:
             raise PinConflict(str(error)) from error
         if reason:
             raise OutcomeUnknown(f"the pin was added, but the copy may not be adopted: {reason}")
-        await self.keep(new, deadline)
+        await self.finish_write(new, deadline)
         return new
 
     def _allocate_here(self, pin: Pin, stored: Pin | None) -> tuple[bytes, ...]:
@@ -191,11 +191,17 @@ class ClusterPins:
             pin = pin.replace(user_allocations=(self._consensus.peer_id.multihash,))
         return self._moves.allocate(pin, stored)
 
-    async def keep(self, pin: Pin, deadline: float) -> None:
-        """Keep the content of a committed ``pin`` on this peer's IPFS daemon until the holders have it.
+    async def finish_write(self, pin: Pin, deadline: float) -> None:
+        """Keep the content of a committed ``pin``, and wait until this peer shows the pin.
 
-        The methods that pin do this themselves. ``node.tracker.ownership.temporary_pins`` has the rules.
+        The methods that pin do this themselves. The content comes first, because the wait may take all
+        the time that is left.
         """
+        await self.keep(pin, deadline)
+        await self._consensus.until_applied(LogOp.pin(pin), deadline)
+
+    async def keep(self, pin: Pin, deadline: float) -> None:
+        """Keep the content on this peer's IPFS daemon until the holders have it (``TemporaryPins``)."""
         if self._temporary_pins is not None:
             await self._temporary_pins.keep(pin, deadline - _AFTER_KEEPING_S)
 
@@ -211,8 +217,11 @@ class ClusterPins:
                 allocations = self._moves.allocate(pin, None)
                 date_ns = date_of(pin, None, listed, self._clock())
                 new = unmarked(pin).replace(allocations=allocations, timestamp=date_ns)
-            if new == stored or await self._log_if_unchanged(stored, new, deadline):
+            if new == stored:
                 await self.keep(new, deadline)
+                return new
+            if await self._log_if_unchanged(stored, new, deadline):
+                await self.finish_write(new, deadline)
                 return new
             await self._sync(deadline)
 
@@ -231,7 +240,7 @@ class ClusterPins:
         """
         deadline = self._begin_write(timeout_s)
         new = await self._update(await self._model(old, deadline), old, pin, deadline, amend)
-        await self.keep(new, deadline)
+        await self.finish_write(new, deadline)
         return new
 
     async def _model(self, old: bytes, deadline: float) -> Pin:
@@ -268,10 +277,11 @@ class ClusterPins:
         model = (self.find(pin.cid) or model).replace(
             type=pin.type, mode=pin.mode, max_depth=pin.max_depth, expire_at=None
         )
-        new = await self._update(model, old, pin, deadline)
+        new = written = await self._update(model, old, pin, deadline)
         try:
             while (stored := self.find(old)) and old != new.cid:
-                if await self._log_if_unchanged(stored, marked(stored, new.cid), deadline):
+                if await self._log_if_unchanged(stored, mark := marked(stored, new.cid), deadline):
+                    written = mark
                     break
                 await self._sync(deadline)
         except RaftError as error:
@@ -280,6 +290,7 @@ class ClusterPins:
             ) from error
         finally:
             await self.keep(new, deadline)
+        await self._consensus.until_applied(LogOp.pin(written), deadline)
         return new
 
     async def unpin(self, cid: bytes, *, timeout_s: float, force: bool = False) -> Pin:
@@ -383,7 +394,6 @@ class ClusterPins:
         else:
             _, pin = decide()
             await self._consensus.log_pin(pin, timeout_s=deadline - trio.current_time())
-            await self._consensus.until_applied(LogOp.pin(pin), deadline)
         if has_surplus(pin):
             with suppress(RaftError), trio.move_on_after(limits.QUICK_MOVE_S):
                 return next(iter(await self._moves.finish([pin])), pin)

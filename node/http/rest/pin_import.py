@@ -113,7 +113,7 @@ class PinImport:
         deadline = trio.current_time() + timeout_s
         if not all(await self._consensus.log_if_unchanged([(old, new)], timeout_s=timeout_s)):
             raise APIError(409, "the pin was written or removed meanwhile, and stays as it is now")
-        await self._pins.keep(new, deadline)
+        await self._pins.finish_write(new, deadline)
 
 
 def _as_listed(fields: JSONObject) -> Pin:

@@ -42,7 +42,7 @@ class GoTracker:
 
     async def run(self) -> None:
         async with trio.open_nursery() as nursery:
-            changes = self._consensus.changes()
+            changes = self._consensus.changes().including_replay()  # Go tracks old entries, too.
             while True:
                 with trio.move_on_after(_RETRY_S):
                     change = await anext(changes)

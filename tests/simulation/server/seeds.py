@@ -173,6 +173,10 @@ async def _unmet_check(cluster: Cluster) -> str:
         if not process.has_first_change:
             return "subscribers get a state"
         statuses.append(process.raft.status())
+    # The operator may have begun to retire a server during the calls above.
+    members = [set(server.configuration().configuration.ids) for server in cluster.servers]
+    if cluster.planned_voters or any(each != set(cluster.ids) for each in members):
+        return "progress"
     ids = {status.cluster_id for status in statuses}
     if len(ids) > 1 or "" in ids:
         return "one cluster ID"

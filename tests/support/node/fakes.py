@@ -367,7 +367,7 @@ class FakeClusterPins:
         await self.consensus.log_pin(pin, timeout_s=timeout_s)
         return pin
 
-    async def keep(self, pin: Pin, deadline: float) -> None:
+    async def finish_write(self, pin: Pin, deadline: float) -> None:
         pass
 
     async def ensure(self, pin: Pin, *, timeout_s: float, **_: object) -> Pin:

@@ -9,10 +9,11 @@ import trio
 
 import node
 import raft_over_libp2p
-from pinstate import LogOp, PinState
+from node.consensus.interface import pinset_of
+from pinstate import LogOp
 from tests.support.node.world import pin, three_peers
 
-A, B = pin("a"), pin("b")
+A = pin("a")
 
 
 def lag(peer, for_s: float) -> None:
@@ -21,28 +22,21 @@ def lag(peer, for_s: float) -> None:
     peer.raft._driver._has_room = lambda: trio.current_time() >= until
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("pins", [[A], [A, B]], ids=["one", "several"])
-@pytest.mark.parametrize("lag_s", [3, 15])
-async def test_conditional_write_returns_when_this_peer_shows_it(
-    autojump_clock, pins, lag_s
+@pytest.mark.parametrize(
+    ("lag_s", "waits_s", "is_shown"), [(0.1, 0.1, True), (3, 3, True), (math.inf, 4, False)]
+)
+async def test_wait_ends_when_this_peer_shows_the_write_or_at_the_deadline(
+    autojump_clock, lag_s, waits_s, is_shown
 ) -> None:
     async with three_peers() as world:
-        follower = world.followers[0]
-        lag(follower, lag_s)
-
-        assert all(await follower.log_if_unchanged([(None, p) for p in pins], timeout_s=20))
-        assert PinState(pins) == follower.state()
-
-
-@pytest.mark.parametrize("pins", [[A], [A, B]], ids=["one", "several"])
-async def test_committed_write_is_done_at_its_deadline(autojump_clock, pins) -> None:
-    async with three_peers() as world:
         follower, began = world.followers[0], trio.current_time()
-        lag(follower, math.inf)
+        lag(follower, lag_s)
+        await world.leader.log_pin(A)
 
-        assert all(await follower.log_if_unchanged([(None, p) for p in pins], timeout_s=1))
-        assert pytest.approx(1) == trio.current_time() - began
+        await follower.until_applied(LogOp.pin(A), began + 4)
+
+        assert pytest.approx(waits_s, abs=0.06) == trio.current_time() - began
+        assert is_shown == (A in pinset_of(follower))
 
 
 async def test_wait_ends_when_the_disk_becomes_full(autojump_clock) -> None:
@@ -51,7 +45,9 @@ async def test_wait_ends_when_the_disk_becomes_full(autojump_clock) -> None:
         disk = world.disks[follower.peer_id]
         disk.full_writes = range(disk.writes, disk.writes + 10**6)
 
-        assert all(await follower.log_if_unchanged([(None, A), (None, B)], timeout_s=20))
+        await world.leader.log_pin(A)
+        await follower.until_applied(LogOp.pin(A), began + 20)
+
         assert (True, True) == (follower.raft.is_disk_full, trio.current_time() - began < 1)
 
 

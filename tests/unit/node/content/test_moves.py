@@ -148,21 +148,22 @@ async def test_pin_that_becomes_recursive_at_once_is_another_version(autojump_cl
 
 
 @pytest.mark.parametrize("known", [[], [_pin(1, OWN)]])
-async def test_write_is_answered_when_this_peer_has_applied_it(autojump_clock, known) -> None:
+@pytest.mark.parametrize("new", [_pin(-1), _pin(1, OWN).replace(name="new")])
+async def test_write_is_answered_when_this_peer_has_applied_it(autojump_clock, known, new) -> None:
     member = _member(*known)
 
-    async def commit_on_the_leader(pin: Pin, *, timeout_s: float) -> None:
-        """This peer does not apply the write yet."""
+    async def commit_on_the_leader(_change: object, *, timeout_s: float) -> list[bool]:
+        return [True]  # This peer does not apply the write yet.
 
     async def apply(op: LogOp, deadline: float) -> None:
         assert trio.current_time() + 5 == deadline
         member.consensus.pins = member.consensus.pins.apply([op])
 
     member.consensus.log_pin = member.consensus.log_unpin = commit_on_the_leader
+    member.consensus.log_if_unchanged = commit_on_the_leader
     member.consensus.until_applied = apply
 
-    await member.pins().pin(_pin(-1), timeout_s=5)
-    assert member.pins().find(CID).is_everywhere
+    assert PinState([await member.pins().pin(new, timeout_s=5)]) == member.consensus.pins
     await member.pins().unpin(CID, timeout_s=5)
     assert member.pins().find(CID) is None
 
