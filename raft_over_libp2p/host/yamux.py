@@ -467,9 +467,8 @@ class BareProtocols:
 
     def remove(self, protocol: str) -> None:
         """Leave ``protocol`` to py-libp2p."""
-        with suppress(
-            ValueError
-        ):  # A program's protocol may have an ID that is too long for this class.
+        # The ID of a program's protocol may be too long for ``preamble``.
+        with suppress(ValueError):
             self._handlers.pop(preamble(protocol), None)
 
     def is_member(self, peer: str) -> bool:

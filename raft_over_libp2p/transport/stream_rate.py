@@ -25,7 +25,7 @@ class StreamRate:
 
     def refund(self) -> None:
         """Return a token that :meth:`allows` has taken."""
-        self._left = min(self._burst, self._left + 1)
+        self._left += 1  # The next call of ``allows`` cuts this to the burst.
 
     def is_full(self, now: float) -> bool:
         """Tell whether the bucket is full, so that it can be discarded."""

@@ -19,6 +19,7 @@ from libp2p.stream_muxer.exceptions import MuxedStreamReset
 from keys.identity import Identity
 from raft_over_libp2p.host import PeerSwarm, limits, open_swarm
 from raft_over_libp2p.transport.negotiation import MULTISTREAM_HEADER, preamble
+from raft_over_libp2p.transport.streams import HostAdapter, RaftStream, StreamBroken
 from tests.support.raft.connections import ECHO, LOOPBACK, echo, echoed
 from tests.support.waiting import eventually
 
@@ -187,10 +188,14 @@ async def test_only_streams_of_the_program_are_exempt_from_a_rate(
             return True
         return False
 
+    async def read_once(stream: RaftStream) -> None:
+        with suppress(StreamBroken):
+            await stream.read()
+
     monkeypatch.setattr(limits, f"{rate}_BURST", BURST)
     monkeypatch.setattr(limits, f"{rate}_PER_S", 1e-9)
     async with serving() as server:
-        server.swarm.host.set_bare_stream_handler(OURS, server.hold)
+        HostAdapter(server.swarm.host).serve(read_once, OURS)
         if rate == "NON_MEMBER_STREAMS":
             server.swarm.host.set_members([str(server.swarm.peer_id)])
         caller = await server.caller()
