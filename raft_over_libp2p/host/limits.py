@@ -93,6 +93,12 @@ MAX_PROGRAM_STREAMS_PER_PEER: Final = 256
 """Open streams from one peer to the handlers that the program has registered. Further ones are reset."""
 MAX_PROGRAM_STREAMS: Final = 512
 """The same for all members together. All other peers together may have as many."""
+FIRST_PROGRAM_STREAMS: Final = 8
+"""Streams of each peer that may exceed ``MAX_PROGRAM_STREAMS``, so that two busy peers lock nobody out."""
+MAX_PROGRAM_STREAMS_WITH_FIRST: Final = (
+    MAX_PROGRAM_STREAMS + MAX_CONNECTIONS * FIRST_PROGRAM_STREAMS
+)
+"""The limit for those streams. They need one, because a handler may outlast its peer's connection."""
 MAX_LARGE_PROGRAM_WINDOWS: Final = 32
 """How many of these streams may have a window of ``LARGE_WINDOW_BYTES``."""
 REFUSAL_WARNING_EVERY_S: Final = 60.0

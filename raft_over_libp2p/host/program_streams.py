@@ -13,7 +13,8 @@ Invariants:
 3. Only a *leftover* loses its place, and only if a new stream finds none. A leftover is a stream whose
    handler has returned, and which one side has closed. So a program that forgets a ``close`` goes on working.
 4. One peer's places cover only a part of ``MAX_STREAMS``, so that Raft can open streams on its connection.
-5. Members and other peers have separate places, so that strangers take none from the members.
+5. Members and other peers have separate places, so that strangers take none from the members. Further
+   places are only for the first streams of each peer, so that a few busy peers do not lock the others out.
 6. The unread data of all admitted streams fits into one initial window for each place, plus
    ``MAX_LARGE_PROGRAM_WINDOWS`` large windows.
 7. A flood on any number of connections starts one stream in each round of the scheduler
@@ -94,7 +95,9 @@ class ProgramStreams:
         if len(of_peer) >= limits.MAX_PROGRAM_STREAMS_PER_PEER:
             return of_peer
         of_kind = [stream for stream, place in places if place.is_member == new.is_member]
-        return of_kind if len(of_kind) >= limits.MAX_PROGRAM_STREAMS else []
+        is_first = len(of_peer) < limits.FIRST_PROGRAM_STREAMS
+        most = limits.MAX_PROGRAM_STREAMS_WITH_FIRST if is_first else limits.MAX_PROGRAM_STREAMS
+        return of_kind if len(of_kind) >= most else []
 
     def _is_leftover(self, stream: YamuxStream) -> bool:
         return self._places[stream].has_handler_returned and stream.is_closing

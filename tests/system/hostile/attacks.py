@@ -283,15 +283,18 @@ async def streams_of_a_program_held_open(world: World) -> None:
     leader, member = world.leader, world.followers[0]
     begun = preamble(_PROGRAMS) + bytes(32 * 1024)
     per_peer = host_limits.MAX_PROGRAM_STREAMS_PER_PEER
-    async with _program_under_attack(world, 3) as (program, strangers):
+    async with _program_under_attack(world, 4) as (program, (bystander, *strangers)):
         async with trio.open_nursery() as nursery:
             for swarm in (member.swarm, *strangers):
                 nursery.start_soon(flood, swarm, leader, (begun,), 2 * per_peer)
         await trio.sleep(1)
 
-        assert per_peer + host_limits.MAX_PROGRAM_STREAMS == program.waiting
-        await answer(world.followers[1].swarm, leader, preamble(_PROGRAMS) + b"?")
-        assert 1 == program.answered
+        # A stranger that starts late still gets its first streams.
+        beyond = program.waiting - per_peer - host_limits.MAX_PROGRAM_STREAMS
+        assert 0 <= beyond <= host_limits.FIRST_PROGRAM_STREAMS
+        for swarm in (world.followers[1].swarm, bystander):
+            await answer(swarm, leader, preamble(_PROGRAMS) + b"?")
+        assert 2 == program.answered
 
 
 async def half_frames_held_open(world: World) -> None:

@@ -77,6 +77,8 @@ def _small_limits(monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixt
     caplog.set_level(logging.WARNING)
     monkeypatch.setattr(limits, "MAX_PROGRAM_STREAMS_PER_PEER", 3)
     monkeypatch.setattr(limits, "MAX_PROGRAM_STREAMS", 4)
+    monkeypatch.setattr(limits, "FIRST_PROGRAM_STREAMS", 1)
+    monkeypatch.setattr(limits, "MAX_PROGRAM_STREAMS_WITH_FIRST", 6)
 
 
 async def test_streams_of_one_peer_are_limited_with_one_warning(
@@ -103,6 +105,13 @@ async def test_other_peers_take_no_streams_from_the_members() -> None:
         server.swarm.host.set_members([str(each.peer_id) for each in callers[2:]])
 
         assert [3, 1, 3, 1] == [await server.admitted(each, 3) for each in callers]
+
+
+async def test_busy_peers_leave_first_streams_to_a_limited_number_of_others() -> None:
+    async with serving() as server:
+        callers = [await server.caller() for _ in range(5)]
+
+        assert [3, 1, 1, 1, 0] == [await server.admitted(each, 3) for each in callers]
 
 
 async def test_reset_stream_keeps_its_place_until_its_handler_returns() -> None:
