@@ -9,8 +9,6 @@ The Go daemon listens for peers and clients only on loopback. But at each start,
 network for a UPnP router, and no setting prevents that. A network namespace or a firewall does.
 """
 
-# ruff: noqa: S101, S603 - a test asserts, and this one runs a program from the PATH
-
 import json
 import os
 import shutil

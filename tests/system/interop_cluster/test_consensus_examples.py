@@ -8,6 +8,7 @@ import shutil
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack
+from functools import partial
 from itertools import combinations
 from pathlib import Path
 
@@ -159,9 +160,9 @@ def test_small_cluster_loses_nothing_when_one_peer_and_then_all_are_killed(
         second.do(f"unpin {cid}")
 
     # The peer applies the missed unpins while its Kubo is down, and dies before it can carry them out.
-    # changes() does not report them again, so only the tracker's record remembers the content.
+    # changes() does not report them again, so only the names of Kubo's pins reveal the content.
     victim.start()
-    victim.wait_for(f"{dropped} failed")
+    assert dropped not in victim.holders()
     victim.kill()
     victim.start()
     victim.wait_for(f"{late} failed")
@@ -172,9 +173,7 @@ def test_small_cluster_loses_nothing_when_one_peer_and_then_all_are_killed(
     assert [{"kept", "late"}, *2 * [{"kept", "late", "pair"}]] == sorted(expected.values(), key=len)
     expected[victim] |= {"own", "own direct"}
     for peer in peers:
-        for cid in (own, own_direct, dropped):
-            peer.wait_for(f"released {cid}")
-        assert expected[peer] == files.kept_by(peer.kubo)
+        until(partial(files.kept_by, peer.kubo), expected[peer].__eq__)
 
     # A peer without a majority cannot replay its log. The command's timeout gives it time to do harm.
     for peer in peers:
