@@ -5,8 +5,10 @@ Each function raises ``TypeError`` or ``ValueError``, so call it before anything
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable
 from collections.abc import Set as AbstractSet
+from pathlib import Path
 from typing import TypeVar
 
 from multiaddr import Multiaddr
@@ -14,6 +16,7 @@ from multiaddr import Multiaddr
 from keys.peer_id import PeerID, PeerLike
 from pinstate.multiaddr_check import parse_multiaddr
 from pinstate.pin import Pin, check_field_types
+from raft_over_libp2p.storage.cluster_store import MemberFile
 
 _T = TypeVar("_T")
 
@@ -49,3 +52,12 @@ def checked_pin(pin: Pin) -> Pin:
         raise TypeError(f"a Pin is expected, not {type(pin).__name__}; create it with Pin.of(cid)")
     check_field_types(pin)
     return pin
+
+
+def default_member_file(data_folder: Path) -> MemberFile:
+    """Return the member file beside ``data_folder``. Its advice names the calls of ``Consensus``."""
+    return MemberFile(
+        f"{os.path.abspath(data_folder)}.member",  # noqa: PTH100 - as DataFolder, which follows no links
+        advice="To continue, call log_rm_peer for this peer on a member, open this peer with "
+        "cluster_peers=None, and call log_add_peer on a member.",
+    )

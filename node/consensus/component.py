@@ -26,7 +26,13 @@ import trio
 
 from keys.peer_id import PeerID, PeerLike
 from node.consensus import conditional
-from node.consensus.arguments import checked, checked_pin, founder_multiaddrs, peer_multiaddr
+from node.consensus.arguments import (
+    checked,
+    checked_pin,
+    default_member_file,
+    founder_multiaddrs,
+    peer_multiaddr,
+)
 from node.consensus.bare_member import BareMember
 from node.consensus.forwarding import Forwarder, call_to_commit
 from node.consensus.history import History, history_of
@@ -104,6 +110,7 @@ class Consensus:
 
     A peer may be given as a ``PeerID``, a libp2p ``ID``, a ``Multiaddr`` that ends in the ID, or as the
     text of these. An argument of another kind raises ``TypeError`` or ``ValueError``, and changes nothing.
+    The attribute ``peer_id`` is this peer's own ``PeerID``.
     """
 
     @classmethod
@@ -219,9 +226,11 @@ class Consensus:
                 if consensus._database is not None:
                     stack.push_async_callback(consensus._database.close)
                 nursery = await stack.enter_async_context(trio.open_nursery())
-                await nursery.start(
-                    consensus._run, transport, founders, data_folder, fs, member_file
-                )
+                file = member_file or default_member_file(data_folder)
+                await nursery.start(consensus._run, transport, founders, data_folder, fs, file)
+                # A daemon brings its own member file, and reports a loss among its events.
+                if member_file is None and (status := consensus.status()).has_lost_state:
+                    logger.warning("%s", status.obstacle)
                 try:
                     yield consensus
                 finally:
@@ -283,7 +292,7 @@ class Consensus:
         founders: Sequence[str] | None,
         data_folder: Path,
         fs: FileSystem | None,
-        member_file: MemberFile | None,
+        member_file: MemberFile,
         task_status: trio.TaskStatus[None],
     ) -> None:
         snapshots = self._config.raft_max_snapshots
@@ -364,7 +373,7 @@ class Consensus:
         return PeerID.parse(leader)
 
     def peers(self) -> list[PeerID]:
-        """Return the members of the latest configuration, sorted."""
+        """Return the members of the latest configuration, sorted, also those without a vote."""
         configuration = self._running_oplog().raft.configuration()
         if configuration is not self._peers[0]:
             self._peers = configuration, sorted(map(PeerID.parse, configuration.ids))
@@ -425,7 +434,7 @@ class Consensus:
         Raises:
             NoLeader: there is no leader, or it does not answer; the pin was not applied.
             ProposalRefused, ValueError: the pin was not applied.
-            OutcomeUnknown: the pin may be applied; check :meth:`state`.
+            OutcomeUnknown: the pin may be applied, now or later. It is safe to repeat the call.
 
         """
         raft = self._running_oplog().raft

@@ -190,7 +190,7 @@ def _warnings(peer: StoredPeer, *, has_store: bool) -> Iterator[str]:
     if peer.previous_secret:
         yield (
             "peers with the previous cluster secret can connect, too. Remove "
-            "consensus.raft_node.previous_secret when all peers have the new one"
+            "consensus.raft_node.previous_secret, or empty its variable, when all peers have the new one"
         )
     folder = peer.config.folder
     if has_entries(folder.ipfs_pins if has_store else folder.store_pins):

@@ -11,7 +11,8 @@ import trio
 from node import PinAdded, PinRemoved
 from node.monitoring.watches import Watches
 from pinstate import PinState
-from raft_over_libp2p import Change, NoState, ProposalRefused, RaftConfig
+from raft_over_libp2p import Change, NoState, ProposalRefused, RaftConfig, StateLost
+from raft_over_libp2p.storage.filesystem import read_file, replace_file
 from tests.support.node.world import PEERS, a_world, pin
 
 PINS = [pin(str(number)) for number in range(3)]
@@ -127,6 +128,28 @@ async def test_joining_peer_starts_from_the_pins_of_its_cluster(
         nursery.start_soon(leader.raft.add_nonvoter, str(new.peer_id))
 
         assert Change(PinState(PINS), None) == await anext(new.changes())
+
+
+@pytest.mark.slow
+async def test_member_that_lost_its_folder_returns_by_the_advice_that_it_gives(
+    autojump_clock, caplog
+) -> None:
+    async with a_world() as world, world.peer(PEERS[0]) as peer, world.peer(PEERS[1]):
+        async with world.peer(PEERS[2]) as third:
+            await third.log_pin(PINS[0])
+            await trio.sleep(2)
+        kept = read_file(world.disks[PEERS[2]], "/peer/raft.member", 4096)
+        world.wipe(PEERS[2])
+        replace_file(world.disks[PEERS[2]], "/peer/raft.member", kept)
+        with pytest.raises(StateLost, match="call log_rm_peer"):
+            async with world.peer(PEERS[2]):
+                pass
+
+        await peer.log_rm_peer(PEERS[2])
+        async with world.peer(PEERS[2], None) as third:
+            assert "has lost its Raft state" in caplog.text
+            await peer.log_add_peer(PEERS[2])
+            assert Change(PinState(PINS[:1]), None) == await anext(third.changes())
 
 
 @pytest.mark.slow
