@@ -123,9 +123,8 @@ class Pin(Struct, frozen=True, kw_only=True, gc=False):
             TypeError, ValueError: ``peer`` is no peer ID.
 
         """
-        known = getattr(
-            peer, "multihash", None
-        )  # A ``PeerID`` needs no slow detour through its text.
+        # A ``PeerID`` needs no slow detour through its text.
+        known = getattr(peer, "multihash", None)
         multihash = known if isinstance(known, bytes) else _multihash_of(peer)
         is_named = self.is_everywhere or multihash in (self.allocations or ())
         return is_named and self.type != PinType.META
