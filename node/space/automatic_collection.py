@@ -57,6 +57,7 @@ from node.work.backoff import Backoff
 from node.work.task import TaskFailed
 from node.work.worker import Worker
 from pinstate.cid import cid_text
+from raft_over_libp2p.gate.identity import was_always_alone
 
 # Operators select these lines with `--loglevel content:info`. The name of this module would hide them.
 logger = logging.getLogger("node.content.upkeep.automatic_collection")
@@ -238,8 +239,14 @@ class AutomaticCollection:
     def _risky_start_at(self) -> float:
         """Return the time of this task's start, if that may have hidden a move or an upload through Go."""
         others = set(self._consensus.peers()) - {self._consensus.peer_id}
-        is_risky = any(self._may_have_moved or not self._directory.keeps_uploads(p) for p in others)
+        has_go_member = not all(map(self._directory.keeps_uploads, others))
+        is_risky = has_go_member or (self._may_have_moved and bool(others or self._had_others()))
         return self._started_at if is_risky else -math.inf
+
+    def _had_others(self) -> bool:
+        """Tell whether this sole member may have had other members just before its start."""
+        is_new_log = not self._consensus.history().opened_index
+        return is_new_log or not was_always_alone(self._consensus.status().core)
 
     # -- whether to collect
 

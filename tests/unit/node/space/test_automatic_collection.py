@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -14,9 +15,10 @@ from node.ipfs.awaited_pins import MAX_UPLOADS
 from node.ipfs.pin_gate import Leavings
 from node.peers.directory import Directory
 from node.rpc.peer_description import IPFSDescription, PeerDescription
-from node.space.automatic_collection import QUIET_S
+from node.space.automatic_collection import QUIET_S, AutomaticCollection
 from node.tracker.interface import TrackerStatus
 from pinstate.cid import raw_sha256_cid
+from raft_over_libp2p import Configuration
 from tests.support.node.cluster_fakes import OTHER, OWN, THIRD, Member
 from tests.support.node.collection_rig import FILE, FILE_BLOCKS, Cluster, collecting
 
@@ -197,3 +199,32 @@ async def test_automatic_collection_sees_a_pin_that_was_added_while_it_waited(
             cluster.after(4, cluster.own.tracker.report, BLOCK, TrackerStatus.PINNED)
 
         assert not await attempt(cluster)
+
+
+# -- the wait after a start
+
+
+@pytest.mark.parametrize(
+    ("opened_index", "configuration_index", "waits"),
+    [(9, 1, False), (0, 1, True), (9, 7, True)],
+    ids=["always alone", "founded again", "others were removed"],
+)
+def test_sole_member_waits_after_its_start_if_it_may_have_moved_a_copy(
+    opened_index, configuration_index, waits
+) -> None:
+    core = SimpleNamespace(
+        server_id=str(OTHER),
+        configuration=Configuration.of_voters(str(OTHER)),
+        configuration_index=configuration_index,
+    )
+    collection = AutomaticCollection.__new__(AutomaticCollection)
+    collection._consensus = SimpleNamespace(
+        peer_id=OTHER,
+        peers=lambda: [OTHER],
+        history=lambda: SimpleNamespace(opened_index=opened_index),
+        status=lambda: SimpleNamespace(core=core),
+    )
+    collection._directory = Directory(None, None, None, None, peername="", version="2")
+    collection._may_have_moved, collection._started_at = True, 5
+
+    assert waits == (collection._risky_start_at() == 5)
