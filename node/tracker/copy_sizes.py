@@ -6,7 +6,7 @@ other copy is read once in the background. Invariants:
 1. A size comes from all blocks of the copy, and never from the sizes that its root states.
 2. Background reads rest during pins and uploads. The copies that a member asks for come first.
 3. A copy that cannot be read stays without a size. It is read again only on request, after a start, or when
-   it is stored again. So this task comes to rest.
+   it is stored again or healed. So this task comes to rest.
 4. Memory is bounded. If too many new copies wait, a search of the record finds them later.
 5. Only pinned content gets a size. The record also lists pins that were never made.
 """
@@ -31,6 +31,7 @@ from node.ipfs.walk import Leaves
 from node.pinset.stored_state import look_up
 from node.tracker.daemon_state import DaemonState
 from node.tracker.integrity.crash_guard import CrashGuard
+from node.tracker.integrity.verifier import Result
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.ownership.size_record import COPY_TABLES, Size, SizeTotals
 from node.tracker.pinning.operation_queue import Operations
@@ -100,6 +101,11 @@ class CopySizes:
     def _note_found(self, cids: Sequence[bytes]) -> None:
         """Queue ``cids`` for measuring. The IPFS daemon had these pins before this peer recorded them."""
         for cid in cids:
+            self._add(cid)
+
+    def note_verification(self, cid: bytes, result: Result) -> None:
+        """Queue a healed copy for measuring. The verification of a direct pin tells no size."""
+        if result.has_healed:
             self._add(cid)
 
     def note_size(self, cid: bytes, size_bytes: int) -> None:

@@ -114,6 +114,7 @@ class IPFSTracker:
         )
         self.sizes = CopySizes(ipfs, owned, share, operations, verifier.guard, daemon)
         ipfs.sized.listen(self.sizes.note_size)
+        verifier.finished.listen(self.sizes.note_verification)
         share.changed.listen(self._follow)
         daemon.stopped.listen(owned.made.clear)
         ipfs.gate.planned = self._planned

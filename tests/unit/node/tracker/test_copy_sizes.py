@@ -253,6 +253,18 @@ async def test_damaged_copy_has_no_size_and_is_not_read_again_until_it_is_verifi
 
 
 @pytest.mark.slow
+async def test_direct_copy_gets_its_size_when_it_is_healed(autojump_clock, tmp_path) -> None:
+    kubo, direct = Kubo(0), PIN.replace(mode=PinMode.DIRECT, max_depth=0)
+    async with holder(tmp_path, daemon_of(kubo), daemon_of(Kubo(1)), pins=[direct]) as peer:
+        kubo.damage(ROOT, "empty")
+        await trio.sleep(60)
+        assert 0 == peer.tracker.sizes.totals.pinned_bytes
+        await peer.verify()
+        await trio.sleep(60)
+        assert len(BLOCKS[ROOT]) == peer.tracker.sizes.totals.pinned_bytes
+
+
+@pytest.mark.slow
 async def test_copies_that_overflow_the_memory_or_meet_an_outage_get_their_sizes(
     autojump_clock, tmp_path, monkeypatch
 ) -> None:
