@@ -85,6 +85,7 @@ class ClusterPins:
 
     Operations that change the pinset raise the errors of ``Consensus.log_pin``, too, and ``FollowerMode``.
     They return when this peer shows the change, or else at their timeout, or at once if its disk is full.
+    ``waits=False`` leaves that wait to the caller, which can then wait once for a series of writes.
     A program's own tracker has no ``temporary_pins``.
     """
 
@@ -116,6 +117,7 @@ class ClusterPins:
         amend: Amend | None = None,
         stocked: Collection[bytes] = (),
         listed: Pin | None = None,
+        waits: bool = True,
     ) -> Pin:
         """Choose the peers that hold ``pin``, commit it, and return it as it was committed.
 
@@ -147,7 +149,7 @@ class ClusterPins:
                 raise
             allocate = partial(allocate, stocked=found.union(stocked))
             new = await self._commit(pin, allocate, deadline, amend, listed)
-        await self.finish_write(new, deadline)
+        await (self.finish_write if waits else self.keep)(new, deadline)
         return new
 
     async def _stocked(self, cid: bytes, named: set[bytes], deadline: float) -> set[bytes]:
@@ -293,7 +295,9 @@ class ClusterPins:
         await self._consensus.until_applied(LogOp.pin(written), deadline)
         return new
 
-    async def unpin(self, cid: bytes, *, timeout_s: float, force: bool = False) -> Pin:
+    async def unpin(
+        self, cid: bytes, *, timeout_s: float, force: bool = False, waits: bool = True
+    ) -> Pin:
         """Remove the pin of ``cid`` from the pinset, with all parts if it is sharded, and return it.
 
         ``force`` also removes a part that has no root, and a root whose parts cannot be read. The parts
@@ -325,7 +329,8 @@ class ClusterPins:
             await self._log_unsynced(pin, None, deadline)
         else:
             await self._consensus.log_unpin(pin, timeout_s=deadline - trio.current_time())
-        await self._consensus.until_applied(LogOp.unpin(pin), deadline)
+        if waits:
+            await self._consensus.until_applied(LogOp.unpin(pin), deadline)
         return pin
 
     async def _unpin_rootless(self, part: Pin, deadline: float) -> None:

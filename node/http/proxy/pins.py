@@ -27,6 +27,7 @@ from node.http.proxy.limits import MAX_ARGUMENTS_BYTES, REPLACED_PIN_S
 from node.http.proxy.listing import Listing, type_of
 from node.http.proxy.replies import streamed
 from pinstate.cid import cid_text, cid_texts
+from pinstate.log_op import LogOp
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import ProposalRefused
 
@@ -52,10 +53,11 @@ class PinCommands:
         options = await self._backend.pin_options(named.query, timeout_s)
         cids = await self._required_cids(command, request)
 
-        async def pin(cid: bytes) -> None:
-            await self._pins.pin(options.replace(cid=cid), timeout_s=timeout_s)
+        async def pin(cid: bytes) -> LogOp:
+            wanted = options.replace(cid=cid)
+            return LogOp.pin(await self._pins.pin(wanted, timeout_s=timeout_s, waits=False))
 
-        await _change_each(cids, pin, "pinned")
+        await self._until_shown(await _change_each(cids, pin, "pinned"), timeout_s)
         return json_response({"Pins": cid_texts(cids)})
 
     async def remove(self, command: Command, request: Request) -> ASGIApp:
@@ -64,18 +66,24 @@ class PinCommands:
         timeout_s = command.timeout_s(self._timeout_s)
         cids = await self._required_cids(command, request)
 
-        async def unpin(cid: bytes) -> None:
+        async def unpin(cid: bytes) -> LogOp:
             if not is_recursive:
                 pin = (await self._pins.latest_state(timeout_s=timeout_s)).get(cid)
                 if pin and type_of(pin) != "direct":
                     raise APIError(500, f"{cid_text(cid)} is pinned recursively")
             try:
-                await self._pins.unpin(cid, timeout_s=timeout_s)
+                return LogOp.unpin(await self._pins.unpin(cid, timeout_s=timeout_s, waits=False))
             except NotPinned:
                 raise APIError(500, _NOT_PINNED) from None
 
-        await _change_each(cids, unpin, "unpinned")
+        await self._until_shown(await _change_each(cids, unpin, "unpinned"), timeout_s)
         return json_response({"Pins": cid_texts(cids)})
+
+    async def _until_shown(self, ops: Sequence[LogOp], timeout_s: float) -> None:
+        """Wait until this peer shows ``ops``. A wait after each commit would add up this peer's lag."""
+        deadline = trio.current_time() + timeout_s
+        for op in ops:
+            await self._backend.consensus.until_applied(op, deadline)
 
     async def update(self, command: Command, _request: Request) -> ASGIApp:
         """Pin the second path with the options of the first.
@@ -138,13 +146,13 @@ def _last_expiry(pins: Sequence[Pin]) -> int | None:
 
 
 async def _change_each(
-    cids: Sequence[bytes], change: Callable[[bytes], Awaitable[None]], done: str
-) -> None:
-    """Change the pins in order. An error reports how many pins were changed."""
-    unique = [*dict.fromkeys(cids)]
+    cids: Sequence[bytes], change: Callable[[bytes], Awaitable[LogOp]], done: str
+) -> list[LogOp]:
+    """Change the pins in order, and return the operations. An error reports how many pins were changed."""
+    unique, ops = [*dict.fromkeys(cids)], []
     for count, cid in enumerate(unique):
         try:
-            await change(cid)
+            ops.append(await change(cid))
         except EXPECTED_ERRORS as error:
             if not count:
                 raise
@@ -154,3 +162,4 @@ async def _change_each(
                 f"{cid_text(cid)}: {failure.message}; the first {count} of {len(unique)} CIDs were {done}",
                 outcome="unknown",
             ) from error
+    return ops

@@ -132,6 +132,22 @@ async def test_every_argument_is_unpinned(rig: Rig) -> None:
     assert ([{"Pins": [A, B, A]}], {}) == (lines_of(answer), pinset(rig))
 
 
+@pytest.mark.parametrize("command", ["pin/add", "pin/rm"])
+async def test_command_waits_until_each_change_is_shown_but_only_after_the_last_commit(
+    rig: Rig, command: str
+) -> None:
+    with_pins(rig)
+    consensus, waits = rig.member.consensus, []
+
+    async def until_applied(op, deadline) -> None:
+        waits.append((op.subject.cid_text, consensus.pins))
+
+    with patch.object(consensus, "until_applied", until_applied):
+        await rig.ask(f"{command}?arg={A}&arg={B}")
+
+    assert [(A, consensus.pins), (B, consensus.pins)] == waits
+
+
 async def test_error_after_a_change_says_what_was_done(rig: Rig) -> None:
     with_pins(rig)
 
