@@ -53,7 +53,8 @@ class PeerConnected:
     """The connection to ``peer`` was restored, so the leader retries without waiting.
 
     The peer may have restarted, so the leader sends the commit index again. The transport repeats
-    this event after it withheld the commit index from the peer (``transport.interface``).
+    this event after it withheld the commit index from the peer (``transport.interface``), and when the
+    peer may have restarted without losing the connection.
     """
 
     peer: ServerID

@@ -104,6 +104,9 @@ class OutboundPeer:
         self._changed = trio.Event()
         self._was_connected = False
         self._is_pinging = False
+        self.may_have_restarted = False
+        """Whether the stream that told the peer the commit index has ended without a failed call. If a
+        server restarts on a host that keeps running, the connection stays, and this is the only sign."""
 
     async def run(self) -> None:
         """Send calls until cancelled, and keep a connection while the peer is a member."""
@@ -215,8 +218,13 @@ class OutboundPeer:
         if is_connected and not self._was_connected and self.is_member:
             self.last_error = ""
             self.last_data_at = trio.current_time()
-            self.deliver(PeerConnected(self.peer))
+            self.report_connected()
         self._was_connected = is_connected and self.is_member
+
+    def report_connected(self) -> None:
+        """Make a leader retry now, and send the commit index again."""
+        self.may_have_restarted = False
+        self.deliver(PeerConnected(self.peer))
 
     async def _keep_connected(self) -> None:
         wait_s = self.timing.redial_min_s
@@ -357,6 +365,7 @@ class _LaneStream:
                     reason = str(error)
                     self._refuse(error)
                 is_hung_up = reason is None and not reader.buffered_bytes
+                self._owner.may_have_restarted |= self._lane is Lane.APPENDS and not self._waiting
                 # From now on, new calls are for the next stream.
                 self._is_writing = False
                 self._direct = None
@@ -452,10 +461,10 @@ class _LaneStream:
             if self._lane is Lane.HEARTBEATS:
                 self._owner.round_trips_s.append(now - (call.deadline - self._timeout_s))
             self._owner.deliver(ResponseReceived(call.call, decoded.response))
-            if call.is_commit_withheld:
-                # The core assumes that the peer knows the commit index. This event makes it
-                # send the index again.
-                self._owner.deliver(PeerConnected(self._owner.peer))
+            is_back = self._lane is Lane.HEARTBEATS and self._owner.may_have_restarted
+            if call.is_commit_withheld or is_back:
+                # Otherwise the core assumes that the peer knows the commit index.
+                self._owner.report_connected()
         self._watchdog.move(self._deadline())
         return reader.failure is None and not reader.buffered_bytes
 

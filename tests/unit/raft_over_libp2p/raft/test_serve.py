@@ -59,6 +59,21 @@ async def test_new_cluster_names_its_missing_founder_and_starts_with_it(tmp_path
             assert [1, 2, 3] == [await raft.propose(Add("n"), timeout_s=30) for raft in (a, b, c)]
 
 
+async def test_follower_that_restarts_on_a_running_host_replays_its_log_under_an_idle_leader(
+    tmp_path: Path,
+) -> None:
+    """The connection stays and no heartbeat fails, so only the end of a stream shows the restart."""
+    async with hosts(tmp_path, 2, founders=1) as all_, all_.serve(0) as leader:
+        await leader.propose(Add("n"), timeout_s=30)
+        async with all_.serve(1) as follower:
+            await leader.join(follower.server_id, [all_.addresses[1]], timeout_s=30)
+        for _ in range(5):
+            async with all_.serve(1) as follower:
+                with trio.fail_after(30):
+                    await anext(follower.changes(lambda: None))
+                assert leader.applied_index == follower.applied_index
+
+
 async def test_founder_that_lost_its_folder_is_refused_and_can_join_as_the_error_says(
     tmp_path: Path,
 ) -> None:
