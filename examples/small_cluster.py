@@ -8,7 +8,6 @@ A peer reads ``pin CID COPIES``, ``unpin CID`` and ``list`` until its standard i
 
 The members are fixed, and nothing replaces a dead holder. A former holder keeps its copy until the
 unpin, because it cannot see the new copies. Pins are recursive, never expire, and are not verified.
-Keep the file ``raft.member``: a peer that has lost it and its log may take its cluster for empty.
 """
 
 import hashlib
@@ -44,7 +43,7 @@ class Tracker:
         self.slots = trio.CapacityLimiter(16)  # A CID that nobody has blocks one slot at a time.
 
     async def follow(self, consensus: Consensus) -> None:
-        # After a restart, state() may lack pins. The first item of changes() waits until it has them.
+        await consensus.ready()  # A lost or restored folder lacks pins that only the cluster knows.
         async for change in consensus.changes():
             self.state = change.state
             if change.ops is None:
@@ -79,9 +78,8 @@ class Tracker:
         if pin is None and names == [self.name]:
             await self.call("pin/rm", arg=cid)
         elif pin and pin.is_allocated_to(self.peer):
-            if (
-                not names
-            ):  # pin/add replaces a direct pin. With its old name, it stays the operator's.
+            if not names:
+                # pin/add replaces a direct pin. With its old name, it stays the operator's.
                 [name] = (await self.names(arg=cid, type="direct")).values() or [self.name]
                 await self.call("pin/add", arg=cid, name=name)
             log.info("holds %s", cid)
@@ -129,9 +127,8 @@ async def run(folder: Path, kubo_url: str) -> None:
     ):
         tasks.start_soon(Tracker(consensus.peer_id, kubo, tasks).follow, consensus)
         log.info("runs as %s", consensus.peer_id)
-        stdin = io.FileIO(
-            0, closefd=False
-        )  # A thread in sys.stdin would make Python abort at exit.
+        # A thread in sys.stdin would make Python abort at exit.
+        stdin = io.FileIO(0, closefd=False)
         while line := await trio.to_thread.run_sync(stdin.readline, abandon_on_cancel=True):
             try:
                 await execute(consensus, line.decode().split())

@@ -49,8 +49,15 @@ class Peer:
             self._log.open("w") as log,
         ):
             process = launch([*_SMALL_CLUSTER, "run", self.folder, url], out, log, stdin=stdin)
+        self._process = process
         self._running.callback(process.wait, PATIENCE_S)
         self._running.callback(process.kill)
+
+    def stop(self) -> None:
+        """End the input of the process, which then writes a snapshot and exits."""
+        self._commands.close()
+        assert 0 == self._process.wait(PATIENCE_S)
+        self.kill()
 
     def kill(self) -> None:
         """End the process with SIGKILL if it runs."""
@@ -187,6 +194,35 @@ def test_small_cluster_loses_nothing_when_one_peer_and_then_all_are_killed(
     assert shares == wait_for_copies(peers)
     for peer in peers:
         assert expected[peer] == files.kept_by(peer.kubo)
+
+
+def test_small_cluster_keeps_its_content_when_a_folder_is_outdated_or_lost(
+    peers: list[Peer],
+) -> None:
+    peer, files = peers[0], Files()
+    folder, backup = peer.folder / "raft", peer.folder / "backup"
+    peer.do(f"pin {(old := files.add(peer.kubo, 'old'))} 3")
+    peer.wait_for(f"holds {old}")
+    # A leader's log may grow after its last snapshot, and then waits for a leader. A follower's does not.
+    peer.stop()
+    peers[1].do("list")
+    peer.start()
+    peer.do("list")
+    peer.stop()
+    shutil.copytree(folder, backup)
+    peer.start()
+    peer.do(f"pin {(new := files.add(peer.kubo, 'new'))} 3")
+    peer.wait_for(f"holds {new}")
+    for each in peers:
+        each.kill()
+
+    for damage in (partial(backup.rename, folder), (peer.folder / "raft.member").unlink):
+        shutil.rmtree(folder)
+        damage()
+        peer.start()
+        assert peer.ask("list")[-1].startswith("not done")
+        assert {"old", "new"} == files.kept_by(peer.kubo)
+        peer.kill()
 
 
 def test_copy_of_the_test_with_go_passes_in_an_empty_folder(network: None, tmp_path: Path) -> None:
