@@ -40,7 +40,7 @@ class Tracker:
         self.peer, self.kubo, self.tasks = peer, kubo, tasks
         self.name, self.state = f"small-cluster {peer}", PinState()
         self.busy: set[str] = set()
-        self.slots = trio.CapacityLimiter(16)  # A CID that nobody has blocks one slot at a time.
+        self.slots = trio.CapacityLimiter(16)  # An unavailable CID occupies only one slot.
 
     async def follow(self, consensus: Consensus) -> None:
         await consensus.ready()  # A lost or restored folder lacks pins that only the cluster knows.
@@ -79,7 +79,7 @@ class Tracker:
             await self.call("pin/rm", arg=cid)
         elif pin and pin.is_allocated_to(self.peer):
             if not names:
-                # pin/add replaces a direct pin. With its old name, it stays the operator's.
+                # pin/add replaces a direct pin. Keep that pin's name, so that we never remove it.
                 [name] = (await self.names(arg=cid, type="direct")).values() or [self.name]
                 await self.call("pin/add", arg=cid, name=name)
             log.info("holds %s", cid)
@@ -127,7 +127,7 @@ async def run(folder: Path, kubo_url: str) -> None:
     ):
         tasks.start_soon(Tracker(consensus.peer_id, kubo, tasks).follow, consensus)
         log.info("runs as %s", consensus.peer_id)
-        # A thread in sys.stdin would make Python abort at exit.
+        # Python aborts at exit if a thread is blocked in reading sys.stdin.
         stdin = io.FileIO(0, closefd=False)
         while line := await trio.to_thread.run_sync(stdin.readline, abandon_on_cancel=True):
             try:
@@ -141,7 +141,7 @@ async def run(folder: Path, kubo_url: str) -> None:
 
 
 def init(parent: Path, addresses: list[str]) -> None:
-    """Create a folder for each address, which you can move to the machine with that address."""
+    """Create one folder for each peer. Move each folder to the machine that has its address."""
     keys = {address: Identity.generate() for address in addresses}
     founders = [f"{address}/p2p/{key.peer_id}" for address, key in keys.items()]
     shared = {"secret": ClusterSecret.generate().reveal_hex(), "founders": founders}

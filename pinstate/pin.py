@@ -123,7 +123,7 @@ class Pin(Struct, frozen=True, kw_only=True, gc=False):
             TypeError, ValueError: ``peer`` is no peer ID.
 
         """
-        # A ``PeerID`` needs no slow detour through its text.
+        # Use a ``PeerID``'s bytes directly, because parsing its text is slow.
         known = getattr(peer, "multihash", None)
         multihash = known if isinstance(known, bytes) else _multihash_of(peer)
         is_named = self.is_everywhere or multihash in (self.allocations or ())

@@ -126,7 +126,7 @@ class SettingsReader:
             return default
         if setting.effect is Effect.IGNORED and checked != default:
             self.findings.ignored.append(name)
-        # An empty value leaves a secret to its variable, but an empty previous secret may be a revocation.
+        # An empty secret in the file is no conflict. An empty previous secret is one: it may revoke.
         is_meant = setting.kind in SECRET_KINDS and (stored or setting.key == "previous_secret")
         if is_meant and not _is_same(setting, stored, checked):
             self.overridden[name] = variable

@@ -373,7 +373,7 @@ class Consensus:
         return PeerID.parse(leader)
 
     def peers(self) -> list[PeerID]:
-        """Return the members of the latest configuration, sorted, also those without a vote."""
+        """Return the voters and non-voters of the latest configuration, sorted."""
         configuration = self._running_oplog().raft.configuration()
         if configuration is not self._peers[0]:
             self._peers = configuration, sorted(map(PeerID.parse, configuration.ids))

@@ -214,7 +214,7 @@ class Watches:
                         while unnamed := self._unnamed_newcomers():
                             await self._directory.learn_names(unnamed)
                     self._report_raft()
-                # The last old entries may change no pin, and a founder may learn late that it lacks some.
+                # A replay can begin or end without a change of the pinset, so check it here, too.
                 if self._is_replaying or not self._consensus.raft.replay.is_over:
                     self._report_applied()
                 await self._consensus.raft.changed()

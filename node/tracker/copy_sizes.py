@@ -104,7 +104,7 @@ class CopySizes:
             self._add(cid)
 
     def note_verification(self, cid: bytes, result: Result) -> None:
-        """Queue a healed copy for measuring. The verification of a direct pin tells no size."""
+        """Measure a copy after it was healed, because verifying a direct pin does not compute its size."""
         if result.has_healed:
             self._add(cid)
 

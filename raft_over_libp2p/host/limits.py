@@ -92,17 +92,17 @@ LIBP2P_STREAMS_BURST: Final = ACCEPT_BACKLOG
 MAX_PROGRAM_STREAMS_PER_PEER: Final = 256
 """Open streams from one peer to the handlers that the program has registered. Further ones are reset."""
 MAX_PROGRAM_STREAMS: Final = 512
-"""The same for all members together. All other peers together may have as many."""
+"""Open streams from all members to the program's handlers. Non-members have a separate, equal limit."""
 FIRST_PROGRAM_STREAMS: Final = 8
 """Streams of each peer that may exceed ``MAX_PROGRAM_STREAMS``, so that two busy peers lock nobody out."""
 MAX_PROGRAM_STREAMS_WITH_FIRST: Final = (
     MAX_PROGRAM_STREAMS + MAX_CONNECTIONS * FIRST_PROGRAM_STREAMS
 )
-"""The limit for those streams. They need one, because a handler may outlast its peer's connection."""
+"""The total including ``FIRST_PROGRAM_STREAMS``. Handlers may outlast connections, so these give no bound."""
 MAX_LARGE_PROGRAM_WINDOWS: Final = 32
-"""How many of these streams may have a window of ``LARGE_WINDOW_BYTES``."""
+"""How many streams to the program's handlers may have a window of ``LARGE_WINDOW_BYTES``."""
 REFUSAL_WARNING_EVERY_S: Final = 60.0
-"""Between two warnings that such a stream was refused."""
+"""Between two warnings that a stream to a program's handler was refused."""
 KEEPALIVE_EVERY_S: Final = 5.0
 """A peer that sent nothing for this time is pinged, and is dead if it sends nothing for this time
 again. A dead peer is detected after 10 to 15 s (go-yamux: 30 to 40 s)."""

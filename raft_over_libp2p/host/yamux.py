@@ -89,7 +89,7 @@ class YamuxStream(IMuxedStream):
         """The ID of the stream's protocol, if the code that uses the stream has set it."""
         self.priority = Priority.NORMAL
         self.is_programs = False
-        """Whether the embedding program uses the stream, so that its timing is not known here."""
+        """Whether the stream has a protocol of the embedding program, whose answers may take any time."""
         self.may_enlarge_window: Callable[[], bool] | None = None
         """If set, the window grows only when this returns True."""
         self.window_bytes = limits.INITIAL_WINDOW_BYTES

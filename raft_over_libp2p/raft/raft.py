@@ -583,7 +583,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
 
     @property
     def replay(self) -> Replay:
-        """Tells whether the state is back to what this server had before its start, or what it joined.
+        """Tells whether this server has caught up after a restart or a join.
 
         :meta private:
         """

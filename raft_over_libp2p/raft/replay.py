@@ -12,9 +12,9 @@ Invariants
 - The replay ends under any leader that commits an entry. Positions compare by term first, so a leader's
   first entry also passes stored entries that were never committed.
 
-There is one exception. A founder that has lost all its files looks like a founder of a new cluster, and a
-new cluster must show its empty state before it has a leader. So such a founder counts as new until a peer
-shows that it is not.
+The second invariant does not hold for a founder (a server of the initial configuration) that has lost all
+its files. Such a server cannot tell that its cluster exists, and a new cluster must yield its empty state
+without a leader. So the server yields an empty state, unless a peer reveals the existing cluster in time.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from raft_over_libp2p.storage.cluster_store import NO_FLOOR
 from raft_over_libp2p.types import LogPosition
 
 _FOUNDER_TIMEOUTS: Final = 3
-"""Heartbeat timeouts for which a founder listens for an older cluster. It campaigns within two of them."""
+"""Heartbeat timeouts that a founder waits for a sign of an existing cluster. It campaigns within two."""
 
 
 class Replay:
