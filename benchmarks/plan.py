@@ -100,6 +100,8 @@ class Part:
     """The names of the steps that can be selected."""
     is_optional: bool = False
     """Whether the part runs only if the command line names it."""
+    has_goals: bool = True
+    """Whether the table has columns for goals and verdicts. False needs ``beside``."""
 
 
 class LeftOut(Exception):

@@ -29,9 +29,11 @@ def number(value: float) -> str:
     return f"{value:#.3g}" if abs(value) >= 0.1 else f"{value:.{3 if abs(value) >= 0.01 else 5}f}"
 
 
-def text_tables(results: Results, beside: str = "", baseline: str = "") -> str:
-    """Format ``results`` for a terminal. ``beside`` and ``baseline`` are those of ``Part``."""
-    return "\n\n".join(map(_text, result_tables(results, beside, baseline)))
+def text_tables(
+    results: Results, beside: str = "", baseline: str = "", *, has_goals: bool = True
+) -> str:
+    """Format ``results`` for a terminal. The other arguments are the fields of ``Part``."""
+    return "\n\n".join(map(_text, result_tables(results, beside, baseline, has_goals=has_goals)))
 
 
 def split_table(table: Table, titles: re.Pattern[str]) -> tuple[Table, Table, Table]:
@@ -98,7 +100,9 @@ def markdown(table: Table) -> str:
     return "\n".join(f"| {' | '.join(line)} |" for line in [header, rule, *lines])
 
 
-def result_tables(results: Results, beside: str, baseline: str) -> list[Table]:
+def result_tables(
+    results: Results, beside: str, baseline: str, *, has_goals: bool = True
+) -> list[Table]:
     """Return the table of the results. With ``beside``, the details of steps may follow."""
     if not beside:
         return [Table("<<>>><<", [_BY_SERIES, *_cells(results)])]
@@ -110,7 +114,13 @@ def result_tables(results: Results, beside: str, baseline: str) -> list[Table]:
     ]
     titles = ("Measurement", *others, OURS, "Ratio", "Goal", "Met")
     details = [_details(results)] if any(metric.is_detail for metric in results.values) else []
-    return [Table(f"<{'>' * len(others)}>><<", [titles, *lines]), *details]
+    table = Table(f"<{'>' * len(others)}>><<", [titles, *lines])
+    return [table if has_goals else _without_goals(table), *details]
+
+
+def _without_goals(table: Table) -> Table:
+    end = table.lines[0].index("Goal")
+    return Table(table.alignment[:end], [line[:end] for line in table.lines])
 
 
 def _range(row: Row) -> str:

@@ -47,7 +47,8 @@ def run(parts: Sequence[Part], argv: Sequence[str] | None = None, project: Path 
         if plan.reuse_go and part.beside == GoDaemons.name:
             _add_earlier_figures(part, plan, results)
         took_s = time.monotonic() - began
-        print(text_tables(results, part.beside, part.baseline), *results.notes, sep="\n")
+        tables = text_tables(results, part.beside, part.baseline, has_goals=part.has_goals)
+        print(tables, *results.notes, sep="\n")
         print(f"(rounds: {results.rounds()}; {took_s:.0f} s)", flush=True)
         has_chart = not part.beside and _draw_chart(part, plan, results)
         if arguments.updates_docs and (part.beside or has_chart):
@@ -105,7 +106,8 @@ def _draw_chart(part: Part, plan: Plan, results: Results) -> bool:
 def _update_docs(
     part: Part, plan: Plan, results: Results, about: dict[str, str], project: Path
 ) -> None:
-    tables, load = result_tables(results, part.beside, part.baseline), ""
+    tables = result_tables(results, part.beside, part.baseline, has_goals=part.has_goals)
+    load = ""
     if not part.beside:
         chart = f"bench-{part.name}.svg"
         shutil.copyfile(plan.output / chart, project / RESULTS_PAGE.parent / "images" / chart)
