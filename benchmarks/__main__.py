@@ -9,6 +9,7 @@ from benchmarks.parts import (
     backlog,
     catch_up,
     commands,
+    default_cluster,
     failover,
     far,
     http,
@@ -26,8 +27,8 @@ from benchmarks.parts import (
 from benchmarks.runner import run
 
 _MODULES = (
-    *(until_held, backlog, far, many, background, commands, large_pinset, verify, read, relay),
-    *(rebalance, raft, log_pin, http, failover, catch_up, wide),
+    *(until_held, default_cluster, backlog, far, many, background, commands, large_pinset),
+    *(verify, read, relay, rebalance, raft, log_pin, http, failover, catch_up, wide),
 )
 _OPTIONAL = (until_held.TENFOLD, backlog.TENFOLD, large_pinset.TENFOLD)
 PARTS = [*(module.PART for module in _MODULES), *_OPTIONAL]

@@ -25,6 +25,7 @@ from node.config.sections.content import MANAGED
 from tests.support.processes.daemons import Daemon, made_peers
 from tests.support.processes.go_build import build_ipfs
 from tests.support.processes.kubo import Kubo
+from tests.support.processes.slow_disk import slow_disk
 
 CALLS: Final = "calls to Kubo"
 RAFT_NODE: Final = str(Path(sys.executable).with_name("raft-node"))
@@ -64,6 +65,8 @@ def content_cluster(
     pin_timeout_s: float = 120,
     has_stand_ins: bool = False,
     are_managed: bool = False,
+    kubos_sync: bool = False,
+    slow_sync_s: float = 0,
     address: str = "127.0.0.1",
 ) -> Iterator[ContentCluster]:
     """Yield a cluster of the contender ``name`` when it is ready for a load.
@@ -79,13 +82,15 @@ def content_cluster(
         pin_timeout_s: the setting ``pin_timeout``.
         has_stand_ins: whether each Kubo is a stand-in that makes each pin at once.
         are_managed: whether each peer runs its own Kubo, as after ``init --ipfs managed``.
+        kubos_sync: whether ordinary Kubo daemons sync each block.
+        slow_sync_s: if set, each member has a disk of its own, on which a sync takes this long.
         address: where peers and Kubo daemons listen for each other. The APIs stay on loopback.
 
     """
     if sys.platform != "linux":
         raise LeftOut("measuring the daemons needs Linux")
     with ExitStack() as stack:
-        folder = stack.enter_context(scratch_folder())
+        folder = stack.enter_context(_folder_of_members(members, slow_sync_s))
         held = PreparedPinset.cached(held_pins, CACHE) if held_pins else None
         kubos: list[Kubo] = []
         if are_managed:
@@ -98,7 +103,14 @@ def content_cluster(
             ipfs = tuple(map(stack.enter_context, stand_ins))
         else:
             kubos = stack.enter_context(
-                running_kubos(folder, members, are_apart=are_apart, address=address, holding=held)
+                running_kubos(
+                    folder,
+                    members,
+                    are_apart=are_apart,
+                    address=address,
+                    holding=held,
+                    sync_blocks=kubos_sync,
+                )
             )
             ipfs = tuple(kubo.api_multiaddr for kubo in kubos)
         daemons = stack.enter_context(made_peers(folder, members, address=address, ipfs=ipfs))
@@ -131,6 +143,18 @@ def content_cluster(
         for holder in holders if are_managed else ():
             cluster.wait_until(leader, lambda _, kubo=holder: kubo.connections() == members - 1)
         yield started
+
+
+@contextmanager
+def _folder_of_members(members: int, slow_sync_s: float) -> Iterator[Path]:
+    """Yield a folder for ``made_peers`` and ``running_kubos``. With slow disks, it has links to them."""
+    with scratch_folder() as folder, ExitStack() as disks:
+        for number in range(members) if slow_sync_s else ():
+            disk = disks.enter_context(slow_disk(folder / f"disk-{number}", slow_sync_s))
+            for name in (f"node-{number + 1}", f"kubo-{number}"):
+                (disk / name).mkdir(mode=0o700)
+                (folder / name).symlink_to(disk / name)
+        yield folder
 
 
 def _shorten_intervals(service: dict[str, Any]) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import selectors
@@ -40,10 +41,12 @@ def running_kubos(
     are_apart: bool = False,
     address: str = "127.0.0.1",
     holding: PreparedPinset | None = None,
+    sync_blocks: bool = False,
 ) -> Iterator[list[Kubo]]:
     """Yield daemons that are connected to each other at ``address``, or else listen for no other.
 
-    Each has the pins of ``holding``. As usual, they have no swarm key.
+    Each has the pins of ``holding``. As usual, they have no swarm key. With ``sync_blocks``, they
+    sync each block that they write.
     """
     with ExitStack() as stack:
         kubos: list[Kubo] = []
@@ -52,6 +55,8 @@ def running_kubos(
             kubo = Kubo(build_ipfs(), path, address=address, has_swarm_key=False)
             if holding:
                 fill_repository(path, holding)
+            if sync_blocks:
+                _sync_blocks(path)
             if are_apart:
                 kubo.run("config", "--json", "Addresses.Swarm", "[]")
             stack.enter_context(kubo)
@@ -59,6 +64,15 @@ def running_kubos(
                 kubo.connect(other)
             kubos.append(kubo)
         yield kubos
+
+
+def _sync_blocks(repository: Path) -> None:
+    file = repository / "config"
+    config = json.loads(file.read_text())
+    stores = (mount.get("child", mount) for mount in config["Datastore"]["Spec"]["mounts"])
+    [blocks] = (store for store in stores if store["type"] == "flatfs")
+    blocks["sync"] = True
+    file.write_text(json.dumps(config))
 
 
 def fill_repository(path: Path, pinset: PreparedPinset) -> None:

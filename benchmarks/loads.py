@@ -24,8 +24,13 @@ from benchmarks.validity import InvalidRun
 from tests.support.processes.daemons import Daemon
 from tests.support.processes.go_build import build_ipfs
 
+_FOLDER: Final = "site"
+_LARGE_FILE: Final = "file"
 _CLIENTS: Final = 32
 _FILE_BYTES: Final = 4000
+_FILES_PER_SUBFOLDER: Final = 100
+_FILES_PER_CHANGE: Final = 100
+"""A second version changes one of so many files."""
 _PIN_BYTES: Final = 200
 _CHUNK_BYTES: Final = 256 * 1024
 _LIVE_PER_DEAD: Final = 4
@@ -40,6 +45,11 @@ _Tree: TypeAlias = Mapping[str, bytes | None]
 
 T = TypeVar("T")
 U = TypeVar("U")
+
+
+class _Upload(NamedTuple):
+    root: str
+    tree: _Tree
 
 
 class Prepared(NamedTuple):
@@ -69,9 +79,19 @@ class Loads:
     """Prepares and measures loads on one cluster. Requests go to the leader, unless stated."""
 
     def __init__(
-        self, cluster: ContentCluster, plan: Plan, results: Results, series: str = ""
+        self,
+        cluster: ContentCluster,
+        plan: Plan,
+        results: Results,
+        series: str = "",
+        *,
+        waits_for_statuses: bool = False,
     ) -> None:
-        """``series`` replaces the name of the contender in ``results``."""
+        """``series`` replaces the name of the contender in ``results``.
+
+        With ``waits_for_statuses``, content is held only when the peers report it as pinned.
+        A Kubo may list a pin before its peer has made the blocks durable.
+        """
         self._cluster = cluster
         self._plan = plan
         self._results = results
@@ -83,6 +103,9 @@ class Loads:
         self._limit_s = _LIMIT_S * max(1, plan.content_percent / 100)
         self._removable: list[str] = []
         """The pins of earlier loads. A later load takes these first, which shortens its preparation."""
+        self._uploaded: dict[str, _Upload] = {}
+        """The latest folder and the latest large file that were uploaded for all members, by their names."""
+        self._waits_for_statuses = waits_for_statuses
 
     def measure(self, load: Load, stuck_after_s: float = 0) -> float | None:
         """Run ``load``, and return its time. None if it failed, or made no pin in ``stuck_after_s``."""
@@ -232,7 +255,11 @@ class Loads:
 
     def folder(self, count: int) -> Prepared:
         """Upload one folder, which has ``count`` files in its subfolders."""
-        return self._upload([folder_of(count, 100)])
+        return self._upload([folder_of(count, _FILES_PER_SUBFOLDER)])
+
+    def second_version(self, count: int) -> Prepared:
+        """Upload a folder that all members hold again, with new content in 1 % of its files."""
+        return self._upload([next_version(self._held_folder(count).tree)])
 
     def folder_apart(self, count: int) -> Prepared:
         """Upload a folder, and check that no Kubo could fetch it from another."""
@@ -251,12 +278,33 @@ class Loads:
 
     def get(self, tree: _Tree) -> Prepared:
         """Save content at the member that does not hold it. A user of Go asks that member's Kubo."""
-        root, kubo = self._upload_for_two(tree), self._cluster.kubos[-1]
-        target = kubo.folder.with_name(root)
+        return self._get(self._upload_for_two(tree), tree)
+
+    def get_held_folder(self, count: int) -> Prepared:
+        """Save a folder at a member that holds it, and that did not get the upload."""
+        return self._get(*self._held_folder(count))
+
+    def get_held_file(self, size_mb: int) -> Prepared:
+        """Save a large file at a member that holds it, and that did not get the upload."""
+        return self._get(*self._held(_LARGE_FILE, partial(self.large_upload, size_mb)))
+
+    def _held_folder(self, count: int) -> _Upload:
+        return self._held(_FOLDER, partial(self.folder, count))
+
+    def _held(self, name: str, upload: Callable[[], Prepared]) -> _Upload:
+        """Return what an earlier load has uploaded as ``name``. Without one, run ``upload`` first."""
+        if name not in self._uploaded:
+            upload().run()
+        return self._uploaded[name]
+
+    def _get(self, root: str, tree: _Tree) -> Prepared:
+        """Save ``root`` at the last member, on that member's disk."""
+        peer = self._cluster.peers[-1]
+        target = peer.folder.resolve().with_name(root)
         if self._is_ours:
-            program = [RAFT_NODE, "--host", self._cluster.peers[-1].url]
+            program = [RAFT_NODE, "--host", peer.url]
         else:
-            program = [str(build_ipfs()), "--api", kubo.api_multiaddr]
+            program = [str(build_ipfs()), "--api", self._cluster.kubos[-1].api_multiaddr]
 
         def check() -> None:
             saved = {
@@ -321,13 +369,18 @@ class Loads:
                     roots.append(cids[top])
                 if file is not None:
                     files[cids[top] + slash + rest] = file
+            for name in cids.keys() & {_FOLDER, _LARGE_FILE}:  # These are uploaded alone.
+                self._uploaded[name] = _Upload(cids[name], trees[0])
             return roots
 
         return self._until_held(upload, files, self._holders)
 
+    def _copies(self, cid: str) -> int:
+        return call(self._port, f"GET /pins/{cid}").count(b'"status":"pinned"')
+
     def _wait_for_copies(self, cid: str, copies: int) -> None:
         give_up_at = perf_counter() + self._limit_s
-        while call(self._port, f"GET /pins/{cid}").count(b'"status":"pinned"') < copies:
+        while self._copies(cid) < copies:
             if perf_counter() > give_up_at:
                 raise InvalidRun(f"{cid} lacks its {copies} copies after {self._limit_s:g} s")
             time.sleep(_STATUS_PAUSE_S)
@@ -350,7 +403,20 @@ class Loads:
         """Call ``send``, and wait for the pins that it returns."""
         began = perf_counter()
         cids = list(send())
-        return wait_for_pins(holders, cids, pinned=pinned, began=began, limit_s=self._limit_s)
+        took_s = wait_for_pins(holders, cids, pinned=pinned, began=began, limit_s=self._limit_s)
+        if pinned and self._waits_for_statuses:
+            return self._wait_for_statuses(cids, len(holders)) - began
+        return took_s
+
+    def _wait_for_statuses(self, cids: Sequence[str], copies: int) -> float:
+        """Return when the last copy was reported. The answers that only confirm this add no time."""
+        self._wait_for_copies(cids[-1], copies)
+        reported_at = perf_counter()
+        for cid in reversed(cids[:-1]):
+            if self._copies(cid) < copies:
+                self._wait_for_copies(cid, copies)
+                reported_at = perf_counter()
+        return reported_at
 
     def _pin_on_followers(self, cids: Iterable[str]) -> Iterable[str]:
         return self._change("POST", cids, f"?{_allocation(self._cluster.peers[1:])}")
@@ -393,15 +459,21 @@ class Loads:
 
 
 def file_of(size_mb: int) -> _Tree:
-    return {"file": os.urandom(size_mb * 10**6)}
+    return {_LARGE_FILE: os.urandom(size_mb * 10**6)}
 
 
 def folder_of(files: int, per_subfolder: int, size_bytes: int = _FILE_BYTES) -> _Tree:
-    entries: dict[str, bytes | None] = {"site": None}
+    entries: dict[str, bytes | None] = {_FOLDER: None}
     for number in range(files):
-        subfolder = f"site/{number // per_subfolder}"
+        subfolder = f"{_FOLDER}/{number // per_subfolder}"
         entries |= {subfolder: None, f"{subfolder}/{number}": os.urandom(size_bytes)}
     return entries
+
+
+def next_version(tree: _Tree) -> _Tree:
+    """Return ``tree`` with new content in 1 % of its files. The changes are spread evenly."""
+    files = [(path, file) for path, file in tree.items() if file is not None]
+    return {**tree, **{path: os.urandom(len(file)) for path, file in files[::_FILES_PER_CHANGE]}}
 
 
 def _files(root: str, tree: _Tree) -> dict[str, bytes]:
