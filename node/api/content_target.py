@@ -43,7 +43,7 @@ _CREATE_FILE: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL
 _SYNC_STEP_BYTES: Final = 32 * 1024 * 1024
 """A large file is synced in steps, so that one long fsync does not stall a peer on the same disk."""
 _SINGLE_SYNCS: Final = 100
-"""Entries after this number share one sync of the file system. An fsync takes milliseconds."""
+"""A tree with more entries gets one sync of the file system. An fsync of each takes milliseconds."""
 
 
 class Target:
@@ -100,7 +100,9 @@ class Target:
         """Write the next bytes of the answer."""
         with self._step():
             data = b"".join(pieces)
-            for item in self._tar.feed(data) if self._tar else [data]:
+            items = self._tar.feed(data) if self._tar else [data]
+            self._writer.announce(sum(isinstance(item, TarEntry) for item in items))
+            for item in items:
                 if isinstance(item, bytes):
                     self._writer.write(item)
                 else:
@@ -285,10 +287,13 @@ class TreeWriter:
         self._entries = 0
         self._sync_file_system = getattr(ctypes.CDLL(None, use_errno=True), "syncfs", None)
 
+    def announce(self, entries: int) -> None:
+        """Count entries before they are added. Single syncs end as soon as the tree is known to be large."""
+        self._entries += entries
+
     def add(self, entry: TarEntry) -> None:
         """Create the next entry in the order of a ``TarReader``."""
         self._leave(len(entry.names))
-        self._entries += 1
         parent, name = (
             (self._folders[-1], entry.names[-1]) if entry.names else (self._parent, self._root)
         )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import errno
 import io
 import os
@@ -9,6 +10,7 @@ import random
 import sys
 import zipfile
 from pathlib import Path
+from types import SimpleNamespace
 
 import anyio
 import httpx
@@ -277,6 +279,35 @@ def test_failed_sync_keeps_the_old_target(daemon, tmp_path, monkeypatch) -> None
     with ClusterClient(daemon.url) as client, pytest.raises(NotDone, match="No space"):
         client.download(CID, tmp_path / "out", force=True)
     assert {"out": b"old"} == tree_of(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("files", "first_bytes", "has_syncfs", "expected"),
+    [
+        pytest.param(99, 1, True, ["fsync"] * 100, id="small tree"),
+        pytest.param(100, 1, True, ["syncfs"], id="large tree"),
+        pytest.param(100, 3_000_000, True, ["syncfs"], id="large tree in several writes"),
+        pytest.param(100, 1, False, ["fsync"] * 101, id="large tree without syncfs"),
+    ],
+)
+def test_tree_is_synced_by_entry_or_at_once_before_it_gets_its_name(
+    daemon, tmp_path, monkeypatch, files, first_bytes, has_syncfs, expected
+) -> None:
+    syncs = []
+
+    def note(call: str) -> None:
+        if not (tmp_path / "out").exists():
+            syncs.append(call)
+
+    libc = SimpleNamespace(syncfs=(lambda _descriptor: note("syncfs")) if has_syncfs else None)
+    tree = {"first": bytes(first_bytes)} | {str(number): b"data" for number in range(1, files)}
+    serve_tree(daemon, *tree.items())
+    monkeypatch.setattr(os, "fsync", lambda _descriptor: note("fsync"))
+    monkeypatch.setattr(ctypes, "CDLL", lambda *_, **__: libc)
+    with ClusterClient(daemon.url) as client:
+        client.download(CID, tmp_path / "out")
+    assert expected == syncs
+    assert tree == tree_of(tmp_path / "out")
 
 
 @pytest.mark.parametrize("force", [False, True])
