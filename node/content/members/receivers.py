@@ -23,6 +23,7 @@ from node.content.members.go_services import in_time
 from node.errors import IPFSError
 from node.ipfs.block_list import BlockList
 from node.ipfs.daemon import IPFSDaemon
+from node.rpc.asking import call_each
 from node.rpc.client import RpcClient
 from node.rpc.codecs import EMPTY, message
 from node.rpc.limits import SERVED_S
@@ -59,6 +60,13 @@ POSSIBLE_ROOM: Final = RemoteMethod(
     message("possible room", PossibleRoom),
     caches_missing=True,
 )
+
+
+async def absent_at(client: RpcClient, peer: PeerID, cids: Sequence[bytes]) -> set[bytes]:
+    """Return those of a few hundred ``cids`` whose blocks another member lacks. Raises ``CALL_FAILED``."""
+    ask = partial(ABSENT_BLOCKS.call, client, peer, timeout_s=SERVED_S)
+    answers = await call_each(ask, [BlockCids(list(page)) for page in batched(cids, _ASKED_BLOCKS)])
+    return {cid for answer in answers for cid in answer.cids}
 
 
 @dataclass(eq=False, repr=False)
@@ -98,11 +106,11 @@ class Receivers:
         return room.size_bytes
 
     async def _absent_among(self, peer: PeerID, cids: Sequence[bytes]) -> set[bytes]:
-        call = partial(ABSENT_BLOCKS.call, self._client, peer, timeout_s=SERVED_S)
+        if peer != self._consensus.peer_id:
+            return await absent_at(self._client, peer, cids)
         absent = set[bytes]()
         for page in batched(cids, _ASKED_BLOCKS):
-            asked, is_own = BlockCids(list(page)), peer == self._consensus.peer_id
-            absent.update((await (self._own_absent(asked) if is_own else call(asked))).cids)
+            absent.update((await self._own_absent(BlockCids(list(page)))).cids)
         return absent
 
     def _may_read(self) -> bool:

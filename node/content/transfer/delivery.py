@@ -3,6 +3,8 @@
 Blocks travel over the cluster's connections (``IPFSConnector.BlockStream``), so the IPFS daemons need
 not reach each other. Only content with many large blocks is left to a connected daemon, which fetches it
 faster. Bitswap is slower for small blocks.
+Unless the content is tiny, a holder first tells which blocks it lacks, and gets only those. It does not
+hash the others. If it loses one before its pin, ``confirmation`` has all blocks sent again.
 A holder with a store of its own may take no blocks, and fetches the content after the commit.
 Large content is offered first. A managed Kubo refuses what does not fit, and gets pushed what barely fits.
 The refusal of a holder with a damaged copy does not count, because a full member still heals.
@@ -28,6 +30,7 @@ from node.blocks.block_stream import BLOCK_S, Parcel, send_parcels
 from node.blocks.fan_out import Batches, FanOut
 from node.blocks.upload_content import AlteredBlock, Block, UploadContent
 from node.content.members.member_trackers import MemberTrackers
+from node.content.members.receivers import absent_at
 from node.content.placement.copy_rules import distinct, needed_everywhere
 from node.errors import NO_CAUSE, Cause, CausedError, IPFSError
 from node.ipfs.daemon import IPFSDaemon
@@ -272,7 +275,8 @@ class Delivery:
                 await self.probe(holder)
             elif not holder.has_blocks:
                 with suppress(_TakesNoBlocks) if is_pinned else nullcontext():
-                    await self._send_blocks(holder, read.batches(holder.peer))
+                    batches = read.batches(holder.peer)
+                    await self._send_blocks(holder, batches, asks_first=not self.content.is_tiny)
         except GaveUp as error:
             holder.may_fetch = False
             if not (is_pinned and Cause.NO_ROOM in error.causes and await self._heals(holder)):
@@ -307,12 +311,16 @@ class Delivery:
             holder.offered_at = None
         return info.status is TrackerStatus.PINNED or info.has_cause(Cause.DAMAGED)
 
-    async def _send_blocks(self, holder: Recipient, batches: Batches) -> None:
+    async def _send_blocks(
+        self, holder: Recipient, batches: Batches, *, asks_first: bool = False
+    ) -> None:
         began = holder.active_at = trio.current_time()
         places, failures = trio.Semaphore(BATCHES_AT_ONCE), list[Exception]()
 
         async def send(batch: list[Block]) -> None:
             try:
+                if asks_first:
+                    batch = await self._lacking(holder, batch)
                 # A Go holder uses the hash function of a stream's first block for all of its blocks.
                 for _, alike in groupby(sorted(batch, key=_HASH), key=_HASH):
                     await self._send_batch(holder, list(alike))
@@ -342,6 +350,14 @@ class Delivery:
             raise failures[0]
         holder.has_blocks = True
         holder.transfer_s = max(holder.transfer_s, trio.current_time() - began)
+
+    async def _lacking(self, holder: Recipient, batch: list[Block]) -> list[Block]:
+        """Return the blocks of ``batch`` that ``holder`` may lack. Go does not tell, and gets them all."""
+        with suppress(*CALL_FAILED):
+            absent = await absent_at(self._client, holder.peer, [block.cid for block in batch])
+            holder.patience_s, holder.active_at = BLOCK_S, trio.current_time()
+            return [block for block in batch if block.cid in absent]
+        return batch
 
     async def _send_batch(self, holder: Recipient, batch: list[Block]) -> None:
         def note_progress() -> None:
