@@ -7,7 +7,7 @@ pin that waits for an imported block would not notice that block.
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, nullcontext
 from typing import Final, NamedTuple
 
 from keys.peer_id import PeerID
@@ -84,13 +84,15 @@ async def store_blocks(
 ) -> None:
     """Store the blocks of content that is added at another peer.
 
-    With ``go_sender``, an automatic collection waits for the pin of these blocks.
+    With ``go_sender``, an automatic collection waits for the pin of these blocks. They are also synced
+    before the answer, because Go keeps no copy, and reports success before any holder has pinned them.
     """
     # Go's importer sends the root as one of its last two blocks. A CAR usually has it first or last.
     possible_roots: list[bytes] = []
     garbage_bytes = 0.0
+    durably = ipfs.durably() if go_sender else nullcontext()
     with ipfs.activity.putting():
-        async with aclosing(_batches_of_blocks(arguments)) as batches:
+        async with durably, aclosing(_batches_of_blocks(arguments)) as batches:
             # The gate expects garbage after each stream that passes it. One that is refused here leaves none.
             if (blocks := await anext(batches, None)) and go_sender:
                 garbage_bytes = await admit_go_upload(ipfs, blocks)

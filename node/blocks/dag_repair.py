@@ -4,8 +4,10 @@ Invariants:
 
 1. Only the links of a block with the right hash are followed.
 2. A block is put only after a read of it has failed. Kubo skips the put of a key that it has cached, and
-   only the read of a missing block corrects that cache. So the put of an unreadable block may do nothing.
-3. Nothing is removed here. The good data of an altered block is handed to ``on_altered``.
+   only the read of a missing block corrects that cache. So the put of an unreadable block may do nothing,
+   unless Kubo is managed.
+3. Only an unreadable file is removed here, and only with its good data at hand. The good data of an altered
+   block is handed to ``on_altered``.
 4. The list of the blocks is on disk, so the memory does not grow with the DAG.
 5. A walk makes one call at a time, until blocks have come fast. It then splits each page among several calls.
 """
@@ -128,14 +130,17 @@ class DagRepair:
         return flaws
 
     async def _store(self, blocks: Sequence[Block], flaws: dict[bytes, Flaw]) -> None:
-        if new := [block for block in blocks if flaws[block.cid] is not Flaw.ALTERED]:
+        if new := [block for block in blocks if flaws[block.cid] is Flaw.MISSING]:
             self._ipfs.headroom.check_write(is_spared=self.heals)
             await self._ipfs.put_blocks(new)
-        self.stored_count += sum(flaws[block.cid] is Flaw.MISSING for block in blocks)
+        self.stored_count += len(new)
         for block in blocks:
             if (flaw := flaws.pop(block.cid)) is Flaw.ALTERED:
                 self.altered_count += 1
                 self.on_altered(block)
+            elif flaw is Flaw.UNREADABLE:
+                self._ipfs.headroom.check_write(is_spared=self.heals)
+                await self._ipfs.replace_unreadable(*block)
             # The daemon lists the links of an unknown codec only from an intact copy of its own. The next
             # verification finds the faults below such a block.
             with nullcontext() if flaw is Flaw.MISSING else suppress(IPFSError):

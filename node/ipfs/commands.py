@@ -8,7 +8,7 @@ from collections.abc import (
     Callable,
     Iterator,
 )
-from contextlib import contextmanager
+from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from typing import Any, Final, NoReturn, TypeVar
 
@@ -109,6 +109,7 @@ class Commands:
         self.activity = Activity()
         self.kubo = kubo
         """The supervisor of the daemon, if this peer runs it."""
+        self.durability = kubo.durability if kubo else None
         self.health = kubo.health if kubo else Health()
         self.disk = Disk(self.health)
         self.headroom = Headroom(is_enforced=bool(config.managed) and not self.is_store)
@@ -125,6 +126,10 @@ class Commands:
     def run_mark(self) -> tuple[int, bool]:
         """A value that changes when the daemon stops or restarts. Reading it sends no request."""
         return self._http.apart.hang_ups, self._http.apart.is_connected
+
+    def durably(self) -> AbstractAsyncContextManager[None]:
+        """After the body, wait until a managed Kubo's blocks are durable. Any other daemon syncs itself."""
+        return self.durability.covering() if self.durability else nullcontext()
 
     async def _ask(
         self,

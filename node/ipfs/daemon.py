@@ -26,7 +26,7 @@ from node import limits
 from node.config.peer_multiaddr import with_one_peer_id
 from node.config.settings import IPFSConfig
 from node.errors import Cause, IPFSError, IPFSUnavailable
-from node.ipfs.blocks import RemovedBlock, RepoStat
+from node.ipfs.blocks import RemovedBlock, RepoStat, codec_and_multihash
 from node.ipfs.commands import checked, http_client, ignore, short_question
 from node.ipfs.dag_pb import DAG_PB, Kind, Link, Node, UnixFS, encode_node
 from node.ipfs.disk import DISK_IS_FULL
@@ -35,6 +35,7 @@ from node.ipfs.integrity import Flaw, IntegrityCommands
 from node.ipfs.pin_gate import PinGate
 from node.ipfs.recent import RecentAnswers
 from node.ipfs.room_requests import RoomRequests
+from node.kubo.block_files import remove_block_file
 from node.kubo.health import Health
 from node.kubo.supervisor import ManagedKubo
 from node.rpc.causes import causes_in, ipfs_error
@@ -43,6 +44,7 @@ from pinstate import base32
 from pinstate.cid import cid_text, cid_texts, parse_cid
 from pinstate.origins import origin_text
 from pinstate.pin import PinMode
+from raft_over_libp2p.threads import run_in_thread
 
 __all__ = [
     "PRIVATE_NETWORK",
@@ -185,7 +187,7 @@ class IPFSDaemon(IntegrityCommands):
                     await self._add_pin(cid, query | {"progress": "true"}, progress)
                 self._pin_counts[mode] += 1
 
-        async with self.connecting(origins):
+        async with self.durably(), self.connecting(origins):
             with self.gate.pinning([cid]):
                 while not await self.gate.attempt(attempt):
                     # The cancelled call or the operator may have made the pin. Another ``pin/add``
@@ -267,8 +269,9 @@ class IPFSDaemon(IntegrityCommands):
             await self._ask("pin/add", query, lambda answer: named.update(answer.get("Pins") or ()))
 
         try:
-            with self.gate.pinning(cids):
-                await self.gate.attempt(attempt)
+            async with self.durably():
+                with self.gate.pinning(cids):
+                    await self.gate.attempt(attempt)
         except IPFSError as error:
             # The error names the first missing root, so the roots before it were pinned. A later call pins
             # and counts the missing one.
@@ -458,6 +461,23 @@ class IPFSDaemon(IntegrityCommands):
                     await self.remove_block(cid)
             return
         raise IPFSError(f"the IPFS daemon has not removed the block in {timeout_s:g} s")
+
+    async def replace_unreadable(self, cid: bytes, data: bytes) -> None:
+        """Put the good ``data`` of a block whose file cannot be read.
+
+        Kubo skips the put of a block that it believes to have. So the file of a managed Kubo is deleted
+        first, and a failed read then corrects Kubo's cache of keys.
+        """
+        if managed := self._config.managed:
+            async with self.removal_lock:
+                if await self.read_checked(cid) is Flaw.UNREADABLE:
+                    multihash = codec_and_multihash(cid)[1]
+                    try:
+                        await run_in_thread(remove_block_file, managed.repository, multihash)
+                    except OSError as error:
+                        raise IPFSError(f"cannot delete an unreadable block: {error}") from error
+                    await self.read_checked(cid)
+        await self.put_blocks([(cid, data)])
 
     async def _pass_pin_lock(self) -> None:
         """Send a command that waits for Kubo's pin lock, and then fails without any effect."""

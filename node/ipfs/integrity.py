@@ -44,12 +44,14 @@ class IntegrityCommands(WalkCommands):
     async def find_fault(self, root: bytes, *, is_recursive: bool) -> Fault | None:
         """Read all blocks that a pin of ``root`` covers, and return the first faulty one.
 
+        The blocks of a managed Kubo are durable afterwards. A read alone may come from the kernel's cache.
+
         Raises:
             IPFSError: a block cannot be read for another reason than damage.
 
         """
         size_bytes = 0
-        async with aclosing(self.walk(root, Leaves.CHECK)) as visits:
+        async with self.durably(), aclosing(self.walk(root, Leaves.CHECK)) as visits:
             async for cid, found in visits:
                 if isinstance(found, Flaw):
                     return Fault(cid, found)
@@ -61,7 +63,8 @@ class IntegrityCommands(WalkCommands):
 
     async def whole_among(self, roots: Sequence[bytes]) -> set[bytes]:
         """Return those of ``roots`` that are small and whole. Use :meth:`find_fault` for the others."""
-        sizes = await self.sizes_of_small(roots)
+        async with self.durably():
+            sizes = await self.sizes_of_small(roots)
         for root, size_bytes in sizes.items():
             self.sized.send(root, size_bytes)
         return set(sizes)

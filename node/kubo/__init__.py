@@ -10,9 +10,11 @@ Its files are in the folder ``kubo`` of the peer. Invariants:
 6. Each early exit doubles the pause before the next start, up to a limit.
 7. Only a configuration that is missing, empty, zeroed or cut off is made anew. The damaged file is kept, and
    blocks and pins stay. ``storage_limit`` chooses the limit.
+8. Kubo syncs each block, unless the peer does that for it. ``durability`` has those invariants.
 
 ``program`` finds Kubo, or installs one of the ``builds`` with the script ``downloader``. ``repository``
 prepares its files. ``process`` runs it once, below the script ``guard``. ``supervisor`` restarts it,
 and ``reserve`` keeps disk space for that.
-``health`` tells the supervisor what the peer's commands have shown.
+``health`` tells the supervisor what the peer's commands have shown. ``durability`` syncs the
+``block_files``, and has ``torn_blocks`` removed after a power failure.
 """

@@ -69,13 +69,14 @@ def run_command(
 def publish(new: Path, target: Path) -> None:
     """Sync the file or the tree ``new``, and then rename it to ``target`` durably."""
     for path in (*new.rglob("*"), new):
-        _sync(path)
+        sync_path(path)
     new.rename(target)
-    _sync(target.parent)
-    _sync(target.parent.parent)  # The parent may be new, too.
+    sync_path(target.parent)
+    sync_path(target.parent.parent)  # The parent may be new, too.
 
 
-def _sync(path: Path) -> None:
+def sync_path(path: Path) -> None:
+    """Make the file or the folder ``path`` durable. Raises ``OSError``."""
     descriptor = os.open(path, os.O_RDONLY)
     try:
         os.fsync(descriptor)

@@ -12,6 +12,7 @@ import time
 import zlib
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,6 +22,7 @@ from node.config.folder import read_limited
 from node.config.folder_access import explain, user_name
 from node.config.settings import KuboConfig
 from node.errors import FolderError
+from node.kubo.block_files import MARK_NAME
 from node.kubo.commands import POLL_S, attempts, kubo_environment, publish, run_command
 from node.kubo.process import check_socket
 from node.kubo.program import find_program, install_program, locked
@@ -137,6 +139,12 @@ def _is_destroyed(path: Path) -> bool:
     return not has_end and text.count(b"{") > text.count(b"}")
 
 
+def may_have_torn_blocks(repository: Path) -> bool:
+    """Wait until no Kubo uses ``repository``, and tell whether the last one has left unsynced blocks."""
+    _wait_until_unlocked(repository)
+    return exists(repository / MARK_NAME)
+
+
 def prepare_start(config: KuboConfig) -> None:
     """Apply the peer's settings, and remove what a killed Kubo has left. Raises ``FolderError``."""
     repository = config.repository
@@ -150,7 +158,12 @@ def prepare_start(config: KuboConfig) -> None:
             exists(key) and key.read_bytes() == swarm_key(config).encode()
         ):
             replace_private_file(key, swarm_key(config))
-        _edit(repository, lambda each: apply_settings(each, config, was_public=not exists(key)))
+        # Without the mark, the next start would not look for torn files. So Kubo must then sync.
+        peer_syncs, was_public = exists(repository / MARK_NAME), not exists(key)
+        change = partial(
+            apply_settings, config=config, was_public=was_public, peer_syncs=peer_syncs
+        )
+        _edit(repository, change)
         if not config.is_private:
             key.unlink(missing_ok=True)
     except OSError as error:

@@ -33,11 +33,18 @@ _NETWORK: Final[Mapping[str, tuple[object, object]]] = {
 """The value of each key in a private and in the public network. None stands for Kubo's default."""
 
 
-def apply_settings(document: dict[str, Any], config: KuboConfig, *, was_public: bool) -> None:
-    """Change Kubo's configuration ``document``. A public Kubo keeps its operator's network settings."""
+def apply_settings(
+    document: dict[str, Any], config: KuboConfig, *, was_public: bool, peer_syncs: bool = False
+) -> None:
+    """Change Kubo's configuration ``document``. A public Kubo keeps its operator's network settings.
+
+    With ``peer_syncs``, this peer syncs the folder ``blocks`` in Kubo's place.
+    """
     values: dict[str, object] = {
         "Addresses.API": [],  # A flag names the socket, because the folder may move.
         "Addresses.Swarm": list(config.listen_multiaddrs),
+        # With WriteThrough, Kubo would replace a durable block file by one that is not synced yet.
+        "Datastore.WriteThrough": False if peer_syncs else None,
         # Kubo still writes the buffered blocks of a CAR file after the disk's floor has ended the upload.
         "Import.BatchMaxSize": 4 * MIB,
         "Plugins.Plugins.telemetry.Disabled": True,
@@ -50,7 +57,7 @@ def apply_settings(document: dict[str, Any], config: KuboConfig, *, was_public: 
         _set(document, name, value)
     for mount in document["Datastore"]["Spec"].get("mounts", ()):
         if (store := mount.get("child", mount))["type"] == "flatfs":
-            store["sync"] = True
+            store["sync"] = not (peer_syncs and store.get("path") == "blocks")
 
 
 def swarm_key(config: KuboConfig) -> str:

@@ -13,9 +13,17 @@ import trio
 
 from node.config.settings import KuboConfig
 from node.errors import IPFSUnavailable, NodeError
+from node.kubo.durability import Durability, open_block_files
 from node.kubo.health import Health
 from node.kubo.process import KuboProcess, check_socket, connect
-from node.kubo.repository import check_user, maintain, prepare_start, renew_config, set_up
+from node.kubo.repository import (
+    check_user,
+    maintain,
+    may_have_torn_blocks,
+    prepare_start,
+    renew_config,
+    set_up,
+)
 from node.kubo.reserve import has_room_for_start, release_reserve
 from node.work.backoff import Backoff
 from node.work.task import TaskFailed
@@ -31,6 +39,8 @@ SILENCE_S: Final = 600.0
 """A Kubo that has not answered for this time is restarted. Its start may count blocks for five minutes."""
 FIRST_START_S: Final = 30.0
 """The peer waits this long for Kubo's first start, and then starts without it."""
+SHORT_SEARCH_S: Final = 1.0
+"""If the search for torn block files takes longer, the peer starts without Kubo, so that it can vote."""
 _CHECK_S: Final = 2.0
 _DOWNLOAD_PAUSES: Final = Backoff(60.0, 6 * 3600.0)
 _MAX_ERROR_CHARS: Final = 600
@@ -49,7 +59,8 @@ class ManagedKubo:
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(kubo.task.run)
-                with trio.move_on_after(FIRST_START_S):
+                nursery.start_soon(kubo.durability.run)
+                with kubo._first_start:
                     await kubo._has_tried.wait()
                 yield kubo
                 nursery.cancel_scope.cancel()
@@ -64,7 +75,10 @@ class ManagedKubo:
         """Why Kubo has last ended, failed to start, or needed a repair."""
         self.last_error_at: float | None = None
         self.health = Health()
+        self.durability = Durability()
         self._process: KuboProcess | None = None
+        self._first_start = trio.move_on_at(trio.current_time() + FIRST_START_S)
+        self._is_searching = False
         self._has_tried = trio.Event()
         self._answered_at = 0.0
         self._released_bytes = 0
@@ -76,6 +90,8 @@ class ManagedKubo:
         """Open a connection to Kubo's API. Raises ``IPFSUnavailable`` with the cause."""
         if not self.is_ready:
             state = f"is down: {self.last_error}" if self.last_error else "is still starting"
+            if self._is_searching:
+                state = "starts when this peer has looked for torn block files"
             raise IPFSUnavailable(f"the managed Kubo {state}")
         try:
             return await connect(self.config.socket)
@@ -113,8 +129,19 @@ class ManagedKubo:
         if repair := _reportable(await run_in_thread(renew_config, program, self.config)):
             logger.warning("%s", repair)
             self.last_error, self.last_error_at = repair, trio.current_time()
+        await self._open_blocks()
         await run_in_thread(prepare_start, self.config)
         return await KuboProcess.start(program, self.config)
+
+    async def _open_blocks(self) -> None:
+        repository, deadline = self.config.repository, self._first_start.deadline
+        self._is_searching = await run_in_thread(may_have_torn_blocks, repository)
+        if self._is_searching:
+            self._first_start.deadline = min(deadline, trio.current_time() + SHORT_SEARCH_S)
+        try:
+            self.durability.begin(await run_in_thread(open_block_files, repository))
+        finally:
+            self._is_searching, self._first_start.deadline = False, deadline
 
     def _allow_download(self, announcement: str) -> None:
         """Repeat a failed download more rarely than a start, because it may fail at its very end."""
@@ -139,8 +166,9 @@ class ManagedKubo:
                 self._answered_at = now
             if now - self._answered_at >= SILENCE_S:
                 return f"it did not answer for {SILENCE_S:g} s"
-            if self.health.needs_restart and await run_in_thread(has_room_for_start, repository):
-                return "it refused all pins after its disk was full"
+            needs_restart = self.durability.error or self.health.needs_restart
+            if needs_restart and await run_in_thread(has_room_for_start, repository):
+                return self.durability.error or "it refused all pins after its disk was full"
             with trio.move_on_after(_CHECK_S):
                 if end := await process.read():
                     return end
@@ -150,6 +178,7 @@ class ManagedKubo:
         process, self._process, self.is_ready = self._process, None, False
         if process is not None:
             await process.stop()
+        await self.durability.end()
 
 
 def _reportable(text: str) -> str:

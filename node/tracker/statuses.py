@@ -180,6 +180,7 @@ class Statuses:
         if operation := after or before:
             pin = self._share.state.get(cid)
         is_held = bool(asked.is_current(after) and pin and covers(mode, pin))
+        is_held = is_held and self._owned_pins.histories.unsynced.may_count(cid)
         return self.info(cid, pin, operation, is_held=is_held, outage=outage)
 
     async def _concerns_one_cid(self, error: IPFSError) -> bool:

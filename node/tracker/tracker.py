@@ -76,7 +76,9 @@ class IPFSTracker:
         self._share = share = Share(consensus.peer_id, ipfs)
         self._operations = operations = Operations(scratch, daemon.report_loss)
         self.damage = DamageMarks(clock, config.scrub_interval_s)
-        histories = PinsetHistories(consensus, ipfs, share.catch_up, share.review, clock)
+        histories = PinsetHistories(
+            consensus, ipfs, self.damage, scratch, share.catch_up, share.review, clock
+        )
         self.absences = Absences(consensus, histories, share, daemon, clock)
         self.owned_pins = owned = OwnedPins(
             histories, self.damage, ipfs, share.catch_up, self.absences.review_kept, scratch

@@ -4,6 +4,8 @@ Invariants:
 
 1. A mark has its effect before it is written. If the write fails, the mark stays in memory.
 2. A mark with an error means that the copy is damaged. A mark without one means that it is *suspect*.
+3. A mark that only waits for a sync is an ordinary suspect mark on the disk. So after a restart, only a
+   verification removes it.
 """
 
 from __future__ import annotations
@@ -64,6 +66,8 @@ class DamageMarks:
         """Of all marks. The table is not read while there are none."""
         self._unsaved: dict[bytes, Mark | None] = {}
         """Changes that the table may lack. None removes a mark."""
+        self._until_synced: dict[bytes, None] = {}
+        """The suspect marks that a finished pin removes. A mark that drops out needs a verification."""
         self.unchecked: dict[bytes, str] = {}
         """Why the verification of a suspect copy has failed."""
         self.unread: set[bytes] = set()
@@ -160,13 +164,33 @@ class DamageMarks:
 
     async def suspect(self, cids: Sequence[bytes]) -> None:
         """Record that a page of copies count only after a verification. Raises if that is not written."""
-        known = self.among(cids)
-        for cid in dict.fromkeys(cids):
-            if cid not in known:
-                if self.is_full:
-                    raise StorageError("the record of pins cannot be written")
-                self._set(cid, None, Mark(self._clock(), ""))
+        for cid in cids:
+            self._until_synced.pop(cid, None)
+        self._add_suspects(cids)
         await self._save(cids)
+
+    async def suspect_until_synced(self, cids: Sequence[bytes], *, is_durable: bool) -> None:
+        """Do as :meth:`suspect`, but let :meth:`note_synced` remove those marks that are new."""
+        self._until_synced |= dict.fromkeys(self._add_suspects(cids))
+        while len(self._until_synced) > _MAX_UNSAVED_MARKS:
+            del self._until_synced[next(iter(self._until_synced))]
+        await self._save(cids, is_durable=is_durable)
+
+    def _add_suspects(self, cids: Sequence[bytes]) -> list[bytes]:
+        known = self.among(cids)
+        new = [cid for cid in dict.fromkeys(cids) if cid not in known]
+        for cid in new:
+            if self.is_full:
+                raise StorageError("the record of pins cannot be written")
+            self._set(cid, None, Mark(self._clock(), ""))
+        return new
+
+    async def note_synced(self, cids: Sequence[bytes]) -> None:
+        """Remove the marks of :meth:`suspect_until_synced`, because the pins are durable, or are gone."""
+        synced = self.among([cid for cid in cids if cid in self._until_synced])
+        for cid, mark in synced.items():
+            self._set(cid, mark, None)
+        await self._try_to_save(*synced)
 
     async def give_up(self, cid: bytes) -> None:
         """Make a damaged copy a suspect one. Its blocks may still be there when it is pinned again."""
@@ -204,17 +228,18 @@ class DamageMarks:
         self._count += bool(new) - bool(old)
         self.damaged_count += bool(new and new.error) - bool(old and old.error)
         self._unsaved[cid] = new
+        self._until_synced.pop(cid, None)
         self.unchecked.pop(cid, None)
         self.unread.discard(cid)
 
-    async def _try_to_save(self, cid: bytes) -> None:
+    async def _try_to_save(self, *cids: bytes) -> None:
         try:
             with trio.CancelScope(shield=True):
-                await self._save([cid])
+                await self._save(cids)
         except StorageError as error:
-            logger.debug("the mark of %s stays in memory: %s", cid_text(cid), error)
+            logger.debug("the mark of %s stays in memory: %s", cid_text(cids[0]), error)
 
-    async def _save(self, cids: Sequence[bytes]) -> None:
+    async def _save(self, cids: Sequence[bytes], *, is_durable: bool = True) -> None:
         """Write the changes of a page of CIDs in one transaction."""
         if not (changes := {cid: self._unsaved[cid] for cid in cids if cid in self._unsaved}):
             return
@@ -226,7 +251,7 @@ class DamageMarks:
             writes.append((f"REPLACE INTO damaged VALUES {values}", [*chain(*rows)]))  # noqa: S608
         if cleared := [cid for cid, mark in changes.items() if not mark]:
             writes.append(for_each("DELETE FROM damaged WHERE cid IN ({cids})", (), cleared))
-        await self._record.write_all(writes, is_durable=bool(rows))
+        await self._record.write_all(writes, is_durable=is_durable and bool(rows))
         for cid, mark in changes.items():
             if self._unsaved.get(cid, ()) is mark:
                 del self._unsaved[cid]

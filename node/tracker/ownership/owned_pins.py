@@ -14,6 +14,7 @@ Invariants:
    proof, because the operator may have pinned it since.
 7. A pin that the daemon has lost is marked as suspect before it is made again. The daemon checks no hash
    of the blocks that are left. A recorded pin counts as lost, unless this run has yet to make it.
+8. On a managed Kubo, a pin is suspect until its blocks are synced (``unsynced_pins``).
 """
 
 from __future__ import annotations
@@ -75,6 +76,7 @@ class OwnedPins:
 
     def __post_init__(self) -> None:
         self._holds, self._borrowed = self.histories.holds, self.histories.borrowed
+        self._unsynced = self.histories.unsynced
         self.gate = self._ipfs.gate
         self.changed: Notice[bytes] = Notice()
         """Sent with a CID whose pin on the daemon was made or removed."""
@@ -157,10 +159,11 @@ class OwnedPins:
                 self._unmade.discard(pin.cid)
                 if is_upload:
                     self.made.pop(pin.cid, None)
-                    await self._record.set_upload(pin.cid, is_upload=True)
+                    # The upload may have brought back blocks that this copy had lost.
+                    async with self._ipfs.durably():
+                        await self._record.set_upload(pin.cid, is_upload=True)
                 else:
-                    await self.histories.join(pin)
-                    await self._borrowed.add([pin.cid])
+                    await self._take_held([pin])
                 return
             if held is None:
                 await self._note_absent([pin.cid])
@@ -170,6 +173,7 @@ class OwnedPins:
                 update = update if old and old.name in {self.histories.pin_name, None} else None
             if update and not self._ipfs.is_store:
                 await self.damage.suspect([pin.cid])  # An update reads only the blocks that differ.
+            await self._unsynced.mark([pin.cid])
             name = await self._claim(pin.cid, self.histories.mode_of(pin), held)
             await self._ipfs.pin(
                 pin.cid,
@@ -181,8 +185,17 @@ class OwnedPins:
                 is_offline=is_offline,
             )
             self._note_made(pin.cid, held)
+            await self.damage.note_synced([pin.cid])
             if held:
+                await self._unsynced.mark_unknown([pin.cid])
                 await self._borrowed.add([pin.cid])
+
+    async def _take_held(self, pins: Sequence[Pin]) -> None:
+        """Record that the daemon's existing pins serve ``pins``, which are in the pinset."""
+        cids = [pin.cid for pin in pins]
+        await self._unsynced.mark_unknown(cids)
+        await self.histories.join(*pins)
+        await self._borrowed.add(cids)
 
     async def pin_again(self, cid: bytes) -> None:
         """Have a store fetch content once more, if it still has it. An IPFS daemon must not pin twice."""
@@ -266,18 +279,20 @@ class OwnedPins:
             held = await self._pinned_among(free)
             if not is_upload:  # The pin of an upload is not in the pinset yet.
                 recursive = [cid for cid, mode in held.items() if mode is PinMode.RECURSIVE]
-                await self.histories.join(*(wanted[cid] for cid in recursive))
-                await self._borrowed.add(recursive)
+                await self._take_held([wanted[cid] for cid in recursive])
                 for cid in recursive:
                     self._unmade.discard(cid)
                     stored(cid)
             await self._note_absent(new := due(cid for cid in free if cid not in held))
+            await self._unsynced.mark(new := due(new))
             if new := due(new):
                 await self._record.add(new, PinMode.RECURSIVE, is_named=True, is_upload=is_upload)
             if new := due(new):
-                for cid in await self._ipfs.pin_present(new, name=self.histories.pin_name):
+                made = await self._ipfs.pin_present(new, name=self.histories.pin_name)
+                for cid in made:
                     self._note_made(cid)
                     stored(cid)
+                await self.damage.note_synced(made)
 
     async def _pinned_among(self, cids: Sequence[bytes]) -> dict[bytes, PinMode]:
         """Ask the daemon which of ``cids`` it has pinned. One call usually confirms all recorded ones."""
@@ -370,6 +385,7 @@ class OwnedPins:
             self._unmade.discard(cid)
             self.changed.send(cid)
             await self.damage.give_up(cid)
+        await self.damage.note_synced(cids)
         await self._record.remove(*cids)
 
     async def has_ever_unpinned(self) -> bool:
@@ -445,6 +461,7 @@ class OwnedPins:
         if pin is None or not fits(held, pin):
             return False
         try:
+            await self._unsynced.mark_unknown([cid])
             await self._record.adopt(cid, held.mode, held.name, is_upload=self.is_uploading(cid))
         finally:
             self._review(cid)

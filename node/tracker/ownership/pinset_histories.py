@@ -23,8 +23,10 @@ from node.ipfs.daemon import IPFSDaemon
 from node.pinlist.owner_mark import NAME_PREFIX, OWNER_MARK
 from node.pinset.stored_state import look_up
 from node.tracker.ownership.borrowed_pins import BorrowedPins
+from node.tracker.ownership.damage_marks import DamageMarks
 from node.tracker.ownership.pin_record import Entry, PinRecord
 from node.tracker.ownership.size_record import SizeRecord
+from node.tracker.ownership.unsynced_pins import UnsyncedPins
 from node.work.notice import Notice
 from pinstate.pin import Pin, PinMode
 from pinstate.state import PinState
@@ -52,6 +54,8 @@ class PinsetHistories:
 
     _consensus: Consensus
     _ipfs: IPFSDaemon
+    _damage: DamageMarks
+    _scratch: Path
     _pinset: Callable[[], PinState]
     _review: Callable[[bytes], None]
     """Called with a CID whose pin may not be needed any more."""
@@ -66,6 +70,7 @@ class PinsetHistories:
             lambda: self.record, self._pinset, self._consensus.peer_id, self._review
         )
         self.sizes = SizeRecord(lambda: self.record)
+        self.unsynced = UnsyncedPins(self._ipfs, self._damage, lambda: self.record, self._scratch)
         self.found: Notice[Sequence[bytes]] = Notice()
         """Sent with pins of the daemon that the record may have lacked until now."""
         self._open_record: PinRecord | None = None
@@ -88,6 +93,7 @@ class PinsetHistories:
                 yield
             finally:
                 self._open_record = None
+                await self.unsynced.aclose()
 
     @property
     def record(self) -> PinRecord:
@@ -147,6 +153,7 @@ class PinsetHistories:
         return name == self.pin_name or bool(OWNER_MARK.fullmatch(name or "") and self._ipfs.kubo)
 
     async def _add_found(self, cids: Sequence[bytes]) -> None:
+        await self.unsynced.mark_unknown(cids)
         await self.record.add_found(cids)
         self.found.send(cids)
 

@@ -262,6 +262,7 @@ class DaemonComparisons:
         pace = Pace(self._consensus.raft)
         await self._list_daemon(comparison, pace)
         async for page, modes, last in reading(state, _side_by_side(state, comparison.listed)):
+            await self._mark_unknown(page, modes)
             held = partial(comparison.maybe_held, modes)
             if comparison.repairs:
                 # The sizes go before the missing pins are queued, because a queued pin counts as held.
@@ -280,6 +281,13 @@ class DaemonComparisons:
             self._histories.end_sorting(first)
             if comparison.missing:
                 logger.info("the IPFS daemon lacks %d pins; pinning them", comparison.missing)
+
+    async def _mark_unknown(self, page: _Page, modes: Mapping[bytes, int]) -> None:
+        """Have this peer's pins in ``page`` verified if the daemon lists them, and the record does not."""
+        unsynced = self._histories.unsynced
+        if unknown := set(unsynced.unknown_among([cid for cid, _ in page if cid in modes])):
+            ours = self._share.of_page([row for row in page if row[0] in unknown])
+            await unsynced.mark_unknown(list(ours))
 
     async def _list_daemon(self, comparison: Comparison, pace: Pace) -> None:
         searches = comparison.repairs and self._histories.must_search

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from functools import cached_property
 
@@ -45,6 +46,9 @@ class FakeContent:
     @cached_property
     def gate(self) -> PinGate:
         return PinGate(trio.lowlevel.checkpoint, upload_wait_s=1)
+
+    def durably(self) -> nullcontext[None]:
+        return nullcontext()
 
     def services(self) -> ContentServices:
         return ContentServices(self, self, self, self)  # type: ignore[arg-type]

@@ -1,0 +1,146 @@
+"""Makes the blocks of the managed Kubo durable, many in one sync. Kubo would sync twice for each block.
+
+A power failure can lose or tear each block that no finished sync covers. Invariants:
+
+1. Kubo leaves its syncs to the peer only while the mark ``block_files.MARK_NAME`` is on the disk. The mark
+   is removed only after Kubo has ended, and all its blocks are synced.
+2. If a start finds the mark, ``torn_blocks`` runs before Kubo does.
+3. Kubo then replaces no block file, because ``WriteThrough`` is off. So a durable block stays durable.
+4. A pin or a verification ends only after :meth:`Durability.covering`, when each block that it has read is
+   durable. Kubo records a pin before that, so ``node.tracker.ownership.unsynced_pins`` guards the gap.
+5. A sync after a failed one can succeed although data is lost. So a failure ends all syncs of this run of
+   Kubo, and leaves the mark.
+6. New blocks are synced without a request, too. One large flush at the end of an upload would delay the
+   syncs of Raft's log.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from node.config.folder_access import explain
+from node.errors import IPFSUnavailable
+from node.kubo.block_files import MARK_NAME, BlockFiles, has_trusted_syncfs
+from node.kubo.torn_blocks import remove_torn_blocks
+from raft_over_libp2p.threads import run_in_thread
+
+logger = logging.getLogger(__name__)
+
+_REST_S: Final = 0.5
+"""The pause between two syncs while blocks keep arriving, unless a pin or a verification waits."""
+
+
+def open_block_files(repository: Path) -> BlockFiles | None:
+    """Prepare the blocks for a start of Kubo. Return None if Kubo must sync them itself.
+
+    This blocks, and raises ``OSError``. No Kubo may use the repository meanwhile.
+    """
+    mark = repository / MARK_NAME
+    if may_be_torn := mark.exists():
+        remove_torn_blocks(repository)
+    if has_trusted_syncfs(repository / "blocks"):
+        try:
+            return BlockFiles(repository)
+        except OSError as error:
+            logger.warning(
+                "uploads are slow, because Kubo syncs each block: this peer cannot watch %s: %s. "
+                "Check that disk, and fs.inotify.max_user_watches and max_user_instances",
+                repository,
+                explain(error),
+            )
+    if may_be_torn:
+        os.sync()
+    mark.unlink(missing_ok=True)
+    return None
+
+
+class Durability:
+    """The syncs of one managed Kubo. Its supervisor runs :meth:`run`, and tells when Kubo starts and ends."""
+
+    def __init__(self) -> None:
+        self.error = ""
+        """Why a sync has failed. Kubo must then be started again."""
+        self._files: BlockFiles | None = None
+        """None while Kubo does not run, while it syncs its blocks itself, and after a failure."""
+        self._recoveries = 0
+        """How often Kubo was started after a failure. Each such start may have removed blocks."""
+        self._lock = trio.Lock()
+        self._running: trio.Event | None = None
+        self._next = trio.Event()
+        """Each event is set at the end of its sync."""
+        self._pause = trio.CancelScope()
+
+    def begin(self, files: BlockFiles | None) -> None:
+        """Take over the result of :func:`open_block_files`, before Kubo starts."""
+        self._recoveries += bool(self.error)
+        self._files, self.error = files, ""
+        self._pause.cancel()
+
+    async def end(self) -> None:
+        """Sync the last blocks of a Kubo that has ended, even if the caller is cancelled."""
+        with trio.CancelScope(shield=True):
+            await self._sync_once(is_last=True)
+
+    @asynccontextmanager
+    async def covering(self) -> AsyncIterator[None]:
+        """After the body, wait until the blocks that it has read or written are durable.
+
+        Raises:
+            IPFSUnavailable: a sync has failed, so they may be lost.
+
+        """
+        recoveries = self._recoveries
+        yield
+        if self._files and self._files.has_new:
+            self._pause.cancel()
+            await self._next.wait()
+        elif self._running is not None:
+            await self._running.wait()
+        if self.error or recoveries != self._recoveries:
+            raise IPFSUnavailable(f"the managed Kubo is restarted: {self.error or 'a sync failed'}")
+
+    async def run(self) -> None:
+        """Sync new blocks until cancelled.
+
+        The first block after a quiet time is synced at once. The sync of a small upload then overlaps with
+        Kubo's own syncs for the pin.
+        """
+        while True:
+            await trio.lowlevel.checkpoint_if_cancelled()
+            if not self._next.statistics().tasks_waiting:
+                with trio.CancelScope() as self._pause:
+                    if self._files is None:
+                        await trio.sleep_forever()
+                    else:
+                        await trio.sleep(_REST_S if self._files.has_new else 0)
+                        await self._files.wait_for_new()
+            with trio.CancelScope(
+                shield=True
+            ):  # A waiting pin would take a cancelled sync for done.
+                await self._sync_once(is_last=False)
+
+    async def _sync_once(self, *, is_last: bool) -> None:
+        async with self._lock:
+            files = self._files
+            ended = self._running = self._next
+            self._next = trio.Event()
+            try:
+                if files and files.has_new:
+                    await run_in_thread(files.sync)
+            except OSError as error:
+                self.error = f"its blocks cannot be synced: {explain(error)}"
+            finally:
+                self._running = None
+                ended.set()
+            if files and (is_last or self.error):
+                self._files = None
+                self._pause.cancel()  # The task must not wait for a closed descriptor.
+                await run_in_thread(partial(files.close, is_synced=not self.error))

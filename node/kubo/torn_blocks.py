@@ -1,0 +1,78 @@
+"""Removes the block files that a power failure or a failed sync has left empty or incomplete.
+
+Kubo checks no hash, and skips the write of a block whose file exists. So it would pin a torn file, even if
+a user uploaded the good data again. These functions block, and run only while no Kubo does.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import sys
+import time
+from base64 import b32decode
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from node import multihash
+from node.kubo.block_files import MARK_NAME, shard_folders
+
+logger = logging.getLogger(__name__)
+
+_MARGIN_S: Final = 60.0
+"""Files that are this much older than the last sync are hashed, too. It covers small steps of the clock."""
+_MAX_BLOCK_BYTES: Final = 256 * 1024 * 1024
+"""A larger file is not read. IPFS daemons cannot exchange a block of over 4 MiB."""
+
+
+def remove_torn_blocks(repository: Path) -> None:
+    """Remove wrongly empty files of any age, and new ones with a wrong hash. Raises ``OSError``."""
+    since_s, count = _unsynced_since_s(repository), 0
+    logger.info("the managed Kubo's blocks may not have been synced; looking for torn files")
+    for shard in shard_folders(repository / "blocks"):
+        with suppress(RuntimeError):  # This is no thread of trio.
+            trio.from_thread.check_cancelled()
+        with os.scandir(shard) as entries:
+            torn = [Path(entry.path) for entry in entries if _is_torn(entry, since_s)]
+        for path in torn:
+            path.unlink()
+        count += len(torn)
+    if count:
+        logger.warning(
+            "removed %d block files that a power failure or a disk error had torn", count
+        )
+
+
+def _unsynced_since_s(repository: Path) -> float:
+    """Return the time before which each block file was synced.
+
+    If the clock has stepped back after the last sync, unsynced files seem older than that sync. The time of
+    Kubo's last write, or the present time, then shows the step.
+    """
+    times_s = [(repository / MARK_NAME).stat().st_mtime, time.time()]
+    with suppress(FileNotFoundError):  # Each block passes through this folder.
+        times_s.append((repository / "blocks/.temp").stat().st_mtime)
+    return min(times_s) - _MARGIN_S
+
+
+def _is_torn(entry: os.DirEntry[str], since_s: float) -> bool:
+    """Tell whether the file certainly lacks the hash in its name. A file that cannot be checked stays."""
+    key, _, suffix = entry.name.partition(".")
+    with suppress(ValueError, OSError):
+        status = entry.stat()
+        is_new = max(status.st_mtime, status.st_ctime) >= since_s
+        if suffix == "data" and (is_new or not status.st_size):
+            expected = b32decode(key + "=" * (-len(key) % 8))
+            if multihash.can_check(expected) and status.st_size <= _MAX_BLOCK_BYTES:
+                return not multihash.matches(expected, _read_from_disk(Path(entry.path)))
+    return False
+
+
+def _read_from_disk(path: Path) -> bytes:
+    with path.open("rb") as file:
+        if sys.platform == "linux":  # After a failed write, the cache has data that the disk lacks.
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        return file.read()

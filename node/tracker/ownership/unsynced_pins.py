@@ -1,0 +1,75 @@
+"""Keeps a pin on the managed Kubo from counting until its blocks are durable, also after a power failure.
+
+Kubo syncs its record of a pin before this peer syncs the blocks (``node.kubo.durability``). So Kubo can list
+a pin whose blocks are lost. Invariants:
+
+1. A pin gets a suspect mark before it is recorded or made. Only the sync after that pin, or a verification,
+   removes the mark. A call that fails or is cancelled leaves it, and so does a kill.
+2. The mark of a new CID needs no sync of its own. A power failure undoes the record only from its end, so it
+   cannot undo the mark and keep the entry. If the record has known the CID before, the mark is synced.
+3. A pin that the record lacks does not count. A power failure may have undone its entry, or the operator may
+   have made it. It gets a synced mark before it is recorded, and counts after a verification.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from node.ipfs.daemon import IPFSDaemon
+from node.tracker.ownership.damage_marks import DamageMarks
+from node.tracker.ownership.pin_record import PinRecord
+from node.tracker.scratch import CidTable
+from raft_over_libp2p.errors import StorageError
+
+
+class UnsyncedPins:
+    """Does nothing for other daemons than a managed Kubo. The coroutines raise ``StorageError``."""
+
+    def __init__(
+        self, ipfs: IPFSDaemon, damage: DamageMarks, record: Callable[[], PinRecord], scratch: Path
+    ) -> None:
+        self._ipfs = ipfs
+        self._damage = damage
+        self._record = record
+        self._found = CidTable(scratch, on_loss=lambda _error: None)
+        """The pins that got their mark by invariant 3. Some get no entry, such as the operator's pin at a
+        holder that is leaving. Losing this table only adds verifications."""
+
+    async def mark(self, cids: Sequence[bytes]) -> None:
+        """Call this with a page of CIDs before they are recorded and pinned."""
+        if self._is_needed and cids:
+            record = self._record()
+            was_known = record.copies_among(cids) or self._found.among(cids)
+            was_removed = record.read_among("SELECT cid FROM forgotten", cids)
+            await self._damage.suspect_until_synced(cids, is_durable=bool(was_known or was_removed))
+
+    def unknown_among(self, cids: Sequence[bytes]) -> list[bytes]:
+        """Return those of a page of the daemon's pins that need :meth:`mark_unknown`."""
+        if not (self._is_needed and cids):
+            return []
+        known = self._record().copies_among(cids)
+        unrecorded = [cid for cid in cids if cid not in known]
+        found = self._found.among(unrecorded)
+        return [cid for cid in unrecorded if cid not in found]
+
+    async def mark_unknown(self, cids: Sequence[bytes]) -> None:
+        """Call this with a page of the daemon's pins before they count or are recorded."""
+        if unknown := self.unknown_among(cids):
+            await self._damage.suspect(unknown)
+            self._found.add(unknown)
+
+    def may_count(self, cid: bytes) -> bool:
+        """Tell whether the daemon's pin of ``cid`` counts unless it has a mark."""
+        with suppress(StorageError):
+            return not self.unknown_among([cid])
+        return True  # A status reports by itself that the record is not open, or cannot be read.
+
+    @property
+    def _is_needed(self) -> bool:
+        return self._ipfs.durability is not None and not self._ipfs.is_store
+
+    async def aclose(self) -> None:
+        """Forget the found pins, also if the caller is cancelled."""
+        await self._found.aclose()
