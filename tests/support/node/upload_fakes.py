@@ -11,6 +11,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node.blocks.admission import OFFER, Acceptance
+from node.content.members.receivers import ABSENT_BLOCKS, BlockCids
 from node.content.members.status_service import Settled, reply_with
 from node.content.members.verify_service import verify
 from node.content.parts import ContentParts
@@ -30,10 +31,11 @@ from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.pin_status import encode_pin_info
 from node.rpc.statuses import STATUSES_REPLY, STATUSES_REQUEST
 from node.rpc.verify import VERIFY_REPLY, VERIFY_REQUEST
-from node.rpc.wire import ErrorType, ObjectReader, ServiceID, decode_bytes
+from node.rpc.wire import ErrorType, ObjectReader, ServiceID, decode_bytes, decode_object, read_map
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.verification import Finding, Verification
 from pinstate.cid import cid_text, raw_sha256_cid
+from pinstate.go_msgpack import read_bytes
 from pinstate.pin import Pin
 from tests.support.node.cluster_fakes import OTHER, OWN, THIRD, Consensus, Member, MetricStore
 from tests.support.node.fakes import FakeIPFS
@@ -75,6 +77,8 @@ class Holder:
     offer_errors: list[str] = field(default_factory=list)
     """Its answers to the first offers."""
     stream_error: str = ""
+    received: int = 0
+    """The number of blocks that were sent to it."""
 
     def has_made(self, _cid: bytes) -> bool:
         return not self.had_pin
@@ -91,6 +95,11 @@ class Holder:
         if self.offer_errors:
             raise RemoteError(self.offer_errors.pop(0), ErrorType(0))
         return OFFER.reply.encode(Acceptance(wants_push=self.wants_push))
+
+    def absent_among(self, argument: bytes) -> bytes:
+        held = {read_bytes(read_map(decode_object(block))["c"]) for block in self.blocks}
+        absent = [cid for cid in ABSENT_BLOCKS.argument.decode(argument).cids if cid not in held]
+        return ABSENT_BLOCKS.reply.encode(BlockCids(absent))
 
     async def reach(self, timeout_s: float) -> None:
         await trio.sleep(timeout_s if self.is_hanging else 0)
@@ -212,14 +221,14 @@ class Cluster(FakeIPFS):
         holder, now = self.holders[peer], trio.current_time()
         await holder.reach(timeout_s)
         holder.calls.append(method)
-        is_private = method in {PIN_TRACKER_STATUSES, PIN_TRACKER_VERIFY, OFFER}
+        is_private = method in {PIN_TRACKER_STATUSES, PIN_TRACKER_VERIFY, OFFER, ABSENT_BLOCKS}
         with self.missing.recording(peer, method):
             if is_private and holder.is_go:
                 raise RemoteError(f"rpc: can't find method {method.method}", ErrorType.SERVER)
         if method == PIN_TRACKER_VERIFY:
             return VERIFY_REPLY.encode(await verify(holder, VERIFY_REQUEST.decode(argument)))
-        if method == OFFER:
-            return await holder.answer_offer()
+        if method in {OFFER, ABSENT_BLOCKS}:
+            return await holder.answer_offer() if method == OFFER else holder.absent_among(argument)
         if method == REPO_STAT:
             return encode_repo_stat(
                 RepoStat(size_bytes=int(1000 * now / holder.fetch_s), max_bytes=1)
@@ -271,6 +280,7 @@ class Cluster(FakeIPFS):
                     await trio.sleep(holder.block_s)
                     batch.append(block)
         holder.blocks.update(batch)
+        holder.received += len(batch)
         self.largest_batch = max(self.largest_batch, len(batch))
         yield pieces  # It is exhausted, and the method has no replies.
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from contextlib import aclosing, nullcontext
+from contextlib import aclosing, asynccontextmanager, nullcontext
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -88,3 +89,17 @@ async def test_upload_of_go_waits_at_a_full_member_for_the_collection(
 
     assert len(UPLOAD) * collects == len(UPLOAD.keys() & kubo.blocks.keys())
     assert (5 if collects else PUSH_WAIT_S) == pytest.approx(trio.current_time(), abs=1)
+
+
+async def test_go_member_gets_its_answer_only_when_the_blocks_are_durable(autojump_clock) -> None:
+    @asynccontextmanager
+    async def covering():
+        yield
+        synced.update(kubo.blocks)
+
+    ipfs, synced = daemon_of(kubo := Kubo(0, {})), {}
+    ipfs.durability = SimpleNamespace(covering=covering)
+
+    await upload(ipfs, OTHER)
+
+    assert UPLOAD == synced

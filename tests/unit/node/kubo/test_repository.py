@@ -11,6 +11,7 @@ import pytest
 
 from node.config import Folder, load_config
 from node.errors import ConfigError, FolderError
+from node.kubo.block_files import MARK_NAME
 from node.kubo.repository import _is_destroyed, prepare_start, renew_config, set_up
 from node.kubo.reserve import fill_reserve, has_room_for_start, release_reserve
 from node.kubo.settings import swarm_key
@@ -355,3 +356,22 @@ def test_reserve_survives_restarts_and_leaves_raft_its_room(tmp_path, monkeypatc
         return reserved_bytes() >> 20
 
     assert [0, 2, 16, 14, 14, 14, 14, 16] == list(map(restart, [18, 50, 64, 16, 16, 16, 20, 64]))
+
+
+def test_kubo_leaves_its_syncs_to_the_peer_only_beside_the_mark(config):
+    def settings():
+        prepare_start(config)
+        store = document(config)["Datastore"]
+        return store.get("WriteThrough"), [
+            m.get("child", m)["sync"] for m in store["Spec"]["mounts"]
+        ]
+
+    blocks = {"type": "flatfs", "path": "blocks", "sync": True}
+    earlier = document(config)
+    earlier["Datastore"]["Spec"]["mounts"] = [blocks, {"child": blocks}, blocks | {"path": "other"}]
+    (config.repository / "config").write_text(json.dumps(earlier))
+
+    (config.repository / MARK_NAME).touch()
+    assert (False, [False, False, True]) == settings()
+    (config.repository / MARK_NAME).unlink()
+    assert (None, [True, True, True]) == settings()

@@ -12,12 +12,14 @@ import trio
 
 from node.errors import IPFSUnavailable, NodeError
 from node.ipfs.daemon import IPFSDaemon
-from node.kubo import supervisor
-from node.kubo.supervisor import FIRST_START_S, SILENCE_S, STABLE_S, ManagedKubo
+from node.kubo import durability, supervisor
+from node.kubo.block_files import MARK_NAME
+from node.kubo.supervisor import FIRST_START_S, SHORT_SEARCH_S, SILENCE_S, STABLE_S, ManagedKubo
 from tests.support.kubo.client import CONFIG
 from tests.support.kubo.stand_in import config_of
 from tests.support.long_cases import first_in_ci
 from tests.support.waiting import eventually
+from tests.unit.node.kubo.flatfs import write_block
 
 FAULTS = ("exit", "exit", "exit", "crash", "crash", "never ready", "hang", "full disk")
 
@@ -173,3 +175,42 @@ async def test_supervisor_restarts_kubo_once_for_what_its_client_has_seen(
         await trio.sleep(30)
 
     assert (2, fault == "journal") == (start.call_count, ipfs.disk.wants_probe)
+
+
+@pytest.mark.parametrize(("search_s", "opens_at"), [(0.5, 5.5), (600, SHORT_SEARCH_S)])
+async def test_long_search_for_torn_files_delays_kubo_but_not_the_peer(
+    tmp_path, monkeypatch, autojump_clock, search_s, opens_at
+):
+    async def call(work, *arguments):
+        await trio.sleep(search_s if work is supervisor.open_block_files else 0)
+        return work(*arguments)
+
+    runs = []
+    start = AsyncMock(side_effect=lambda *_: runs.append(Run("none", slow_start)) or runs[-1])
+    slow_start = SimpleNamespace(choice=lambda _: 5)
+    monkeypatch.setattr(supervisor, "run_in_thread", call)
+    monkeypatch.setattr(supervisor.KuboProcess, "start", start)
+    torn = write_block((config := config_of(tmp_path)).repository, b"data", stored=b"")
+    (config.repository / MARK_NAME).touch()
+    monkeypatch.setattr(durability, "has_trusted_syncfs", lambda _: False)
+    monkeypatch.setattr("os.sync", lambda: None)
+
+    async with ManagedKubo.open(config) as kubo:
+        assert opens_at == trio.current_time()
+        if not runs:
+            with pytest.raises(IPFSUnavailable, match="has looked for torn block files"):
+                await kubo.connect()
+        await trio.sleep(1000)
+
+    assert ([search_s], False) == ([run.started_at for run in runs], torn.exists())
+
+
+async def test_kubo_is_restarted_after_a_failed_sync(tmp_path, monkeypatch, autojump_clock):
+    start = AsyncMock(side_effect=lambda *_: Run("none", SimpleNamespace(choice=min)))
+    monkeypatch.setattr(supervisor.KuboProcess, "start", start)
+    monkeypatch.setattr(supervisor, "has_room_for_start", lambda _: True)
+    async with ManagedKubo.open(config_of(tmp_path)) as kubo:
+        kubo.durability.error = "its blocks cannot be synced"
+        await trio.sleep(30)
+
+    assert (2, "its blocks cannot be synced") == (start.call_count, kubo.last_error)

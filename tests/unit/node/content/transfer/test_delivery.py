@@ -1,4 +1,4 @@
-"""What an upload makes of the answers to its offers."""
+"""What an upload makes of the answers to its offers, and to its questions about blocks."""
 
 from __future__ import annotations
 
@@ -7,9 +7,12 @@ import trio
 
 from node.blocks import upload_content
 from node.blocks.admission import OFFER
+from node.blocks.upload_content import TINY_BLOCKS
+from node.content.members.receivers import ABSENT_BLOCKS
 from node.content.transfer.delivery import TooFewCopies
 from node.ipfs.headroom import NO_ROOM
 from node.ipfs.pin_gate import COLLECTING
+from node.ipfs.repo_info import encode_block
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import OutcomeUnknown
@@ -110,3 +113,31 @@ async def test_holder_that_has_lost_its_room_since_the_commit_gets_no_blocks(
         await store(cluster, holder)
 
     assert set() == holder.blocks
+
+
+@pytest.mark.parametrize(("is_go", "count"), [(False, 1), (True, 3)])
+async def test_holder_gets_only_the_blocks_that_it_lacks_if_it_tells(
+    cluster, autojump_clock, is_go, count
+) -> None:
+    await store(cluster, holder := Holder(is_go=is_go, blocks=blocks_of(b"0", b"2")))
+
+    assert (count, {OTHER}) == (holder.received, cluster.copies())
+
+
+async def test_holder_that_loses_its_blocks_after_its_answer_gets_them_all(
+    cluster, autojump_clock
+) -> None:
+    await store(cluster, holder := Holder(blocks=blocks_of(b"0", b"1", b"2"), collections=1))
+
+    assert (3, {OTHER}) == (holder.received, cluster.copies())
+
+
+@pytest.mark.parametrize(("count", "asks"), [(TINY_BLOCKS, False), (TINY_BLOCKS + 1, True)])
+async def test_only_tiny_content_is_sent_without_a_question(autojump_clock, count, asks) -> None:
+    await store(Cluster(block_count=count), holder := Holder(), 3, 3)
+
+    assert asks == (ABSENT_BLOCKS in holder.calls)
+
+
+def blocks_of(*contents: bytes) -> set[bytes]:
+    return {encode_block(raw_sha256_cid(data), data) for data in contents}

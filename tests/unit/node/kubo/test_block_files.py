@@ -1,0 +1,180 @@
+"""Which syncs make Kubo's new block files durable, and who syncs them."""
+
+import errno
+import os
+import time
+from types import SimpleNamespace
+
+import pytest
+
+from node.kubo import block_files, durability
+from node.kubo.block_files import MARK_NAME, MAX_SINGLE_FILES, BlockFiles, has_trusted_syncfs
+from node.kubo.durability import open_block_files
+from tests.unit.node.kubo.flatfs import write_block
+
+pytestmark = pytest.mark.linux
+
+
+@pytest.fixture
+def synced(monkeypatch):
+    """The paths that were synced one by one, and the word "all" for each ``syncfs``."""
+    paths, sync_path = [], block_files.sync_path
+    monkeypatch.setattr(
+        block_files, "sync_path", lambda path: (sync_path(path), paths.append(path))
+    )
+    return paths
+
+
+@pytest.fixture
+def files(tmp_path, synced):
+    write_block(tmp_path, b"old")
+    files = BlockFiles(tmp_path)
+    files._libc.syncfs = lambda _: synced.append("all") or 0
+    assert [tmp_path / MARK_NAME, tmp_path] == synced
+    files.sync()
+    assert "all" == synced[-1]  # An ``ipfs`` command may have written the old block.
+    synced.clear()
+    yield files
+    files.close(is_synced=False)
+
+
+def test_few_blocks_are_synced_with_their_folders_and_nothing_else(tmp_path, files, synced):
+    assert not files.has_new
+    first, second = write_block(tmp_path, b"first"), write_block(tmp_path, b"second")
+    assert files.has_new
+
+    files.sync()
+
+    assert {first, first.parent, second, second.parent, tmp_path / "blocks"} == set(synced)
+    assert not files.has_new
+
+
+@pytest.mark.parametrize("data", [b"old", b"new"], ids=["old folder", "new folder"])
+def test_block_that_comes_again_is_synced_again(tmp_path, files, synced, data):
+    write_block(tmp_path, data).unlink()
+    files.sync()
+    synced.clear()
+
+    path = write_block(tmp_path, data)
+    files.sync()
+
+    assert {path, path.parent} == set(synced)
+
+
+def test_many_blocks_share_one_sync(tmp_path, files, synced):
+    for number in range(MAX_SINGLE_FILES + 1):
+        write_block(tmp_path, b"%d" % number)
+
+    files.sync()
+
+    assert (["all"], False) == (synced, files.has_new)
+
+
+def test_lost_events_sync_everything_and_miss_no_new_folder(tmp_path, files, synced):
+    with open("/proc/sys/fs/inotify/max_queued_events") as limit:  # noqa: PTH123
+        count = int(limit.read())
+    path = write_block(tmp_path, b"old")
+    names = [path, path.with_suffix(".other")]
+    for number in range(count + count % 2):
+        names[number % 2].rename(names[1 - number % 2])
+    write_block(tmp_path, b"unreported")
+    files.sync()
+    assert ["all"] == synced
+
+    path = write_block(tmp_path, b"unreported")
+    files.sync()
+
+    assert path in synced
+
+
+@pytest.mark.parametrize("count", [1, MAX_SINGLE_FILES + 1])
+def test_failed_sync_raises_and_covers_nothing(tmp_path, files, monkeypatch, count):
+    def fail(_):
+        raise OSError(errno.EIO, "Input/output error")
+
+    os.utime(mark := tmp_path / MARK_NAME, (1000, 1000))
+    monkeypatch.setattr(block_files, "sync_path", fail)
+    files._libc.syncfs = lambda _: -1
+    for number in range(count):
+        write_block(tmp_path, b"%d" % number)
+
+    with pytest.raises(OSError):
+        files.sync()
+
+    assert 1000 == mark.stat().st_mtime
+
+
+def test_mark_has_the_time_at_which_the_sync_began(tmp_path, files, monkeypatch):
+    now_s = [began_s := int(time.time()) + 100]
+    monkeypatch.setattr(block_files, "time", SimpleNamespace(time=lambda: now_s[-1]))
+    monkeypatch.setattr(block_files, "sync_path", lambda _: now_s.append(began_s + 500))
+    write_block(tmp_path, b"new")
+
+    files.sync()
+
+    assert began_s == (tmp_path / MARK_NAME).stat().st_mtime
+
+
+def test_step_back_of_the_clock_is_on_the_disk_before_the_sync(tmp_path, files, monkeypatch):
+    mark, times_s = tmp_path / MARK_NAME, []
+    monkeypatch.setattr(block_files, "time", SimpleNamespace(time=lambda: 1000))
+    monkeypatch.setattr(
+        block_files, "sync_path", lambda p: times_s.append((p, mark.stat().st_mtime))
+    )
+    write_block(tmp_path, b"new")
+
+    files.sync()
+
+    assert (mark, 1000) == times_s[0]
+
+
+@pytest.mark.parametrize("is_synced", [True, False])
+def test_next_start_searches_unless_the_last_sync_has_ended(tmp_path, monkeypatch, is_synced):
+    monkeypatch.setattr(durability, "has_trusted_syncfs", lambda _: True)
+    torn = write_block(tmp_path, b"data", stored=b"")
+    open_block_files(tmp_path).close(is_synced=is_synced)
+
+    open_block_files(tmp_path).close(is_synced=True)
+
+    assert is_synced == torn.exists()
+
+
+@pytest.mark.parametrize("cause", ["file system", "inotify"])
+def test_kubo_syncs_itself_where_the_peer_cannot(tmp_path, monkeypatch, caplog, cause):
+    def fail(*_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(durability, "has_trusted_syncfs", lambda _: cause == "inotify")
+    monkeypatch.setattr(BlockFiles, "_watch", fail)
+    syncs = []
+    monkeypatch.setattr(os, "sync", lambda: syncs.append(1))
+    torn = write_block(tmp_path, b"data", stored=b"")
+    (tmp_path / MARK_NAME).touch()
+
+    assert open_block_files(tmp_path) is None
+
+    assert (False, False, [1]) == (torn.exists(), (tmp_path / MARK_NAME).exists(), syncs)
+    assert (cause == "inotify") == ("fs.inotify.max_user_watches" in caplog.text)
+
+
+@pytest.mark.parametrize(
+    ("release", "magic", "is_trusted"),
+    [
+        ("5.8.0-1-amd64", 0xEF53, True),
+        ("10.1", 0x9123683E, True),
+        ("5.4.0-216-generic", 0xEF53, False),
+        ("6.1.0", 0x65735546, False),
+        ("6.1.0", 0x6969, False),
+    ],
+    ids=["ext4", "Btrfs", "old Linux", "FUSE", "NFS"],
+)
+def test_syncfs_is_trusted_only_where_it_reports_errors(
+    tmp_path, monkeypatch, release, magic, is_trusted
+):
+    def statfs(_path, result):
+        result[0] = magic
+
+    monkeypatch.setattr(os, "uname", lambda: SimpleNamespace(release=release))
+    monkeypatch.setattr(block_files.ctypes, "CDLL", lambda _: SimpleNamespace(statfs=statfs))
+
+    assert is_trusted == has_trusted_syncfs(tmp_path)

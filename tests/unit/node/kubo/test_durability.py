@@ -1,0 +1,158 @@
+"""A seeded simulation of the syncs of a managed Kubo: no caller returns before its blocks are durable."""
+
+import errno
+import random
+from contextlib import asynccontextmanager, suppress
+
+import pytest
+import trio
+
+from node.errors import IPFSUnavailable
+from node.kubo import durability as module
+from node.kubo.durability import Durability
+
+
+class Files:
+    """Stands for ``BlockFiles``. A sync covers what was written before it began."""
+
+    def __init__(self, sync_s=lambda: 1):
+        self.new, self.durable, self.syncs = set(), set(), []
+        self.sync_s, self.fails, self.was_synced = sync_s, False, None
+        self._written = trio.lowlevel.ParkingLot()
+
+    def write(self, block):
+        self.new.add(block)
+        self._written.unpark_all()
+
+    @property
+    def has_new(self):
+        assert self.was_synced is None, "the files are closed"
+        return bool(self.new)
+
+    async def wait_for_new(self):
+        if not self.has_new:
+            await self._written.park()
+
+    async def sync(self):
+        taken, self.new = self.new, set()
+        self.syncs.append(trio.current_time())
+        await trio.sleep(self.sync_s())
+        if self.fails:
+            self.fails = False  # Linux reports an error once.
+            raise OSError(errno.EIO, "Input/output error")
+        self.durable |= taken
+
+    async def close(self, *, is_synced):
+        assert not self._written, "a task waits for a closed descriptor"
+        self.was_synced = is_synced
+
+
+@pytest.fixture(autouse=True)
+def _without_threads(monkeypatch):
+    async def call(work):
+        await trio.lowlevel.checkpoint_if_cancelled()
+        with trio.CancelScope(shield=True):
+            await work()
+
+    monkeypatch.setattr(module, "run_in_thread", call)
+
+
+@asynccontextmanager
+async def running(files):
+    durability = Durability()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(durability.run)
+        await trio.lowlevel.checkpoint()
+        durability.begin(files)
+        yield durability
+        nursery.cancel_scope.cancel()
+    await durability.end()
+
+
+@pytest.mark.parametrize("seed", range(10))
+async def test_call_that_returns_has_durable_blocks_whatever_fails(autojump_clock, seed):
+    dice, outcomes, ended = random.Random(seed), [], []
+    runs = [Files(lambda: dice.choice([0, 0.01, 3]))]
+
+    async def pin(number):
+        await trio.sleep(dice.random() * 60)
+        if runs[-1] in ended:
+            return
+        with suppress(IPFSUnavailable), trio.move_on_after(dice.choice([0.5, 100, 100])):
+            async with durability.covering():
+                (files := runs[-1]).write(number)
+                await trio.sleep(dice.choice([0, 0, 0.1, 4]))
+            outcomes.append(number in files.durable)
+
+    async def supervise():
+        for _ in range(6):
+            await trio.sleep(dice.random() * 10)
+            runs[-1].fails = dice.random() < 0.5
+            await trio.sleep(2)
+            ended.append(runs[-1])
+            await durability.end()
+            assert runs[-1].was_synced == (not durability.error)
+            runs.append(Files(runs[0].sync_s))
+            durability.begin(runs[-1])
+
+    async with running(runs[0]) as durability:
+        with trio.fail_after(100):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(supervise)
+                for number in range(100):
+                    nursery.start_soon(pin, number)
+
+    assert all(outcomes)
+    assert len(outcomes) > 10
+
+
+async def test_stream_of_blocks_is_synced_without_a_request_and_with_pauses(autojump_clock):
+    async with running(files := Files(lambda: 0.02)):
+        for number in range(1000):
+            await trio.sleep(0.01)
+            files.write(number)
+            assert number < 100 or number - 100 in files.durable
+
+    assert 10 < len(files.syncs) < 25
+
+
+async def test_small_pin_overlaps_with_its_sync_and_an_idle_kubo_costs_none(autojump_clock):
+    async with running(files := Files()) as durability:
+        await trio.sleep(100)
+        async with durability.covering():
+            files.write("block")
+            await trio.sleep(1)
+        async with durability.covering():
+            pass
+        assert 101 == trio.current_time()
+        await trio.sleep(100)
+
+    assert ([100], True) == (files.syncs, files.was_synced)
+
+
+async def test_stop_syncs_the_last_blocks_even_if_it_is_cancelled(autojump_clock):
+    durability = Durability()
+    durability.begin(files := Files())
+    files.write("block")
+
+    with trio.move_on_after(0):
+        await durability.end()
+
+    assert ({"block"}, True) == (files.durable, files.was_synced)
+
+
+async def test_nothing_counts_after_a_failure_until_the_next_start(autojump_clock):
+    async with running(files := Files()) as durability:
+        files.fails = True
+        files.write("lost")
+        await trio.sleep(10)
+        with pytest.raises(IPFSUnavailable, match=r"cannot be synced: .*Input/output error"):
+            async with durability.covering():
+                pass
+        with pytest.raises(IPFSUnavailable, match="restarted"):
+            async with durability.covering():  # It may have read a block that the start removes.
+                durability.begin(Files())
+        async with durability.covering():
+            pass
+
+    assert files.was_synced is False
