@@ -2,10 +2,13 @@
 
 import errno
 import os
+import shutil
 import time
 from types import SimpleNamespace
 
 import pytest
+import trio
+import trio.testing
 
 from node.kubo import block_files, durability
 from node.kubo.block_files import MARK_NAME, MAX_SINGLE_FILES, BlockFiles, has_trusted_syncfs
@@ -178,3 +181,32 @@ def test_syncfs_is_trusted_only_where_it_reports_errors(
     monkeypatch.setattr(block_files.ctypes, "CDLL", lambda _: SimpleNamespace(statfs=statfs))
 
     assert is_trusted == has_trusted_syncfs(tmp_path)
+
+
+def test_kubos_other_files_cause_no_sync(tmp_path, files, synced):
+    shutil.rmtree(tmp_path / "blocks/.temp")  # Kubo makes this folder anew at each start.
+    (tmp_path / "blocks/.temp").mkdir()
+    (tmp_path / "blocks/.temp/unfinished").touch()
+    (tmp_path / "blocks/diskUsage.cache").touch()
+
+    files.sync()
+
+    assert [] == synced
+
+
+async def test_wait_ends_at_a_start_and_at_the_next_block(tmp_path):
+    write_block(tmp_path, b"old")
+    descriptors = os.listdir("/proc/self/fd")  # noqa: PTH208
+    files = BlockFiles(tmp_path)
+    files._libc.syncfs = lambda _: 0
+    assert files.has_new
+    await files.wait_for_new()
+    files.sync()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(files.wait_for_new)
+        await trio.testing.wait_all_tasks_blocked()
+        assert nursery.child_tasks
+        write_block(tmp_path, b"old")
+    files.close(is_synced=True)
+
+    assert set(os.listdir("/proc/self/fd")) <= set(descriptors)  # noqa: PTH208

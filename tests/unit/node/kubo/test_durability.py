@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager, suppress
 
 import pytest
 import trio
+import trio.testing
 
 from node.errors import IPFSUnavailable
 from node.kubo import durability as module
@@ -62,7 +63,7 @@ async def running(files):
     durability = Durability()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(durability.run)
-        await trio.lowlevel.checkpoint()
+        await trio.testing.wait_all_tasks_blocked()
         durability.begin(files)
         yield durability
         nursery.cancel_scope.cancel()
@@ -156,3 +157,16 @@ async def test_nothing_counts_after_a_failure_until_the_next_start(autojump_cloc
             pass
 
     assert files.was_synced is False
+
+
+@pytest.mark.parametrize("asks_at", [0.5, 1.1], ids=["during a sync", "during the pause"])
+async def test_waiting_pin_ends_the_pause_between_two_syncs(autojump_clock, asks_at):
+    async with running(files := Files()) as durability:
+        await trio.testing.wait_all_tasks_blocked()
+        files.write("first")
+        await trio.sleep(0.1)
+        async with durability.covering():
+            files.write("second")
+            await trio.sleep_until(asks_at)
+
+    assert [0, max(1, asks_at)] == files.syncs

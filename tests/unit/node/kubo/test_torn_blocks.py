@@ -5,6 +5,7 @@ import time
 from types import SimpleNamespace
 
 import pytest
+import trio
 
 from node.kubo import torn_blocks
 from node.kubo.block_files import MARK_NAME, remove_block_file
@@ -76,6 +77,31 @@ def test_file_that_cannot_be_checked_stays(tmp_path, monkeypatch):
     search(tmp_path, monkeypatch)
 
     assert all(path.exists() for path in (unknown, unreadable, *strangers))
+
+
+@pytest.mark.linux
+def test_file_is_read_from_the_disk_and_not_from_the_cache(tmp_path, monkeypatch):
+    path = write_block(tmp_path, b"data")
+    monkeypatch.setattr(os, "posix_fadvise", lambda *_: path.write_bytes(b"disk"))
+
+    search(tmp_path, monkeypatch)
+
+    assert not path.exists()
+
+
+async def test_stop_of_the_peer_ends_the_search(tmp_path):
+    def stop_and_search():
+        trio.from_thread.run_sync(stop.cancel)
+        remove_torn_blocks(tmp_path)
+
+    torn = write_block(tmp_path, b"data", stored=b"")
+    (tmp_path / MARK_NAME).touch()
+
+    with trio.CancelScope() as stop:
+        await trio.to_thread.run_sync(stop_and_search)
+
+    assert stop.cancelled_caught
+    assert torn.exists()
 
 
 def test_block_is_removed_by_the_name_that_kubo_gives_it(tmp_path):
