@@ -20,6 +20,7 @@ DETAILS_PAGE: Final = Path("benchmarks/README.md")
 FIRST_PAGE: Final = Path("README.md")
 
 MANUAL_ROWS: Final = {
+    "default-cluster": r".*",
     "until-held": r".*",
     "large-pinset": r"(?!status, errors only).*",  # Its ratio is to another step of Go.
     "commands": r"`pin add` with a folder, .*",
