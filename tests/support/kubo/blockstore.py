@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 import trio
 
 from node.errors import IPFSError
+from node.ipfs.blocks import codec_and_multihash
 from pinstate.cid import cid_text
 from tests.support.kubo.blocks import as_raw, is_intact
 
@@ -22,6 +23,8 @@ DAMAGES: Mapping[str, Callable[[bytes], bytes | None]] = {
 }
 """What a fault leaves of a block. An altered node keeps its links, a garbled one cannot be decoded,
 and a misleading one links to a block that never existed."""
+TEARS = ("missing", "empty", "altered")
+"""What a power failure or a failed sync can leave of an unsynced block."""
 BAD_SECTOR = b"\xffsector"
 FATAL = b"\xfffatal"
 READ_FAULTS = {"bad sector": BAD_SECTOR, "fatal": FATAL}
@@ -74,6 +77,19 @@ class Blockstore:
         """Called after a command wrote a block that the disk lacked."""
         self.write_bytes_per_s = math.inf
         """The speed of the disk, which all commands share."""
+        self.syncs_itself = True
+        """Whether each write is durable at once. Pins always are."""
+        self.has_write_through = True
+        """Without it, Kubo skips the write of each block whose file exists, also after a restart."""
+        self.unsynced: dict[bytes, int] = {}
+        """The files that are not durable, each with the number of its write."""
+        self.unsynced_writes = 0
+        self.on_unsynced: Callable[[], object] = lambda: None
+        """Called after each such write."""
+        self.unwritten: dict[bytes, None] = {}
+        """The unsynced files of a failed sync. They can still be read, but no later sync writes them."""
+        self.lost: set[bytes] = set()
+        """The blocks that were lost or torn for lack of a sync, until a sync covers their next write."""
         self._busy_until = -math.inf
         self._cache: set[bytes] = set()
         """The blocks that Kubo believes it has."""
@@ -91,15 +107,76 @@ class Blockstore:
         """Store ``blocks`` at once, also on a full disk."""
         for cid, block in blocks.items():
             self._keys.setdefault(as_raw(cid), cid)
-            if cid not in self._cache:
+            if cid not in self._cache and (self.has_write_through or cid not in self.blocks):
                 self.blocks[cid] = block
-                self._cache.add(cid)
+                if not self.syncs_itself:
+                    self.unsynced[cid] = self.unsynced_writes = self.unsynced_writes + 1
+                    self.unwritten.pop(cid, None)
+                    self.on_unsynced()
+            self._cache.add(cid)
 
     def damage(self, cid: bytes, kind: str) -> None:
         if (left := READ_FAULTS.get(kind) or DAMAGES[kind](self.blocks[cid])) is None:
             del self.blocks[cid]
         else:
             self.blocks[cid] = left
+
+    def delete_file(self, multihash: bytes) -> None:
+        """Do as ``remove_block_file``, which bypasses the cache."""
+        cids = [cid for cid in self.blocks if codec_and_multihash(cid)[1] == multihash]
+        self.on_removal("unlink", {cid: self.blocks.pop(cid) for cid in cids})
+
+    # -- durability
+
+    def leave_syncs_to_peer(self) -> None:
+        """Take the settings of a managed Kubo."""
+        self.syncs_itself = self.has_write_through = False
+
+    def is_unsafe(self, cid: bytes) -> bool:
+        """Tell whether a power failure can tear the block, or a lack of a sync has left it damaged."""
+        if cid in self.unsynced and cid in self.blocks:
+            return True
+        return cid in self.lost and not self.has_intact(cid)
+
+    def end_sync(self, taken: Mapping[bytes, int], *, has_succeeded: bool) -> None:
+        """End a sync. ``taken`` is a copy of ``unsynced`` from its start."""
+        for cid, write in taken.items():
+            if self.unsynced.get(cid) == write and cid not in self.unwritten:
+                if has_succeeded:
+                    del self.unsynced[cid]
+                    self.lost.discard(cid)
+                else:
+                    self.unwritten[cid] = None
+
+    def lose_unsynced(self, kinds: Mapping[bytes, str]) -> list[bytes]:
+        """Give unsynced files one of ``TEARS``, and return those that were intact.
+
+        A file with an empty text has reached the disk.
+        """
+        lost = [cid for cid, kind in kinds.items() if kind and self.has_intact(cid)]
+        for cid in kinds:
+            del self.unsynced[cid]
+            self.unwritten.pop(cid, None)
+            if self.has_intact(cid):
+                self.lost.discard(cid)
+        for cid in lost:
+            self.damage(cid, kinds[cid])
+        self.lost.update(lost)
+        return lost
+
+    def remove_torn(self) -> list[bytes]:
+        """Do as ``remove_torn_blocks``: remove the torn files, and wrongly empty ones of any age."""
+        torn = [
+            cid
+            for cid, block in self.blocks.items()
+            if (cid in self.lost or not block)
+            and not (self.has_intact(cid) or block in READ_FAULTS.values())
+        ]
+        for cid in torn:
+            del self.blocks[cid]
+        return torn
+
+    # -- commands
 
     def _key(self, cid: bytes) -> bytes:
         """Kubo stores a block under its hash, so a CID with another codec names it, too."""

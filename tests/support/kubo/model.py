@@ -104,6 +104,8 @@ class KuboModel(Blockstore):
         self.connections: dict[trio.CancelScope, None] = {}
         """The waits for an answer, which a restart ends."""
         self._is_up = True
+        self.is_held_back = False
+        """Whether its supervisor has yet to start it. No other start ends that."""
         self.is_frozen = False
         """Whether requests get no answer, instead of a refusal, while the daemon is down."""
         self.on_change: Callable[[bytes, KuboPin | None], None] = lambda _cid, _old: None
@@ -127,7 +129,7 @@ class KuboModel(Blockstore):
     @property
     def is_up(self) -> bool:
         is_starting = self.ends and trio.current_time() < self.ends[-1].at + self.restart_s
-        return self._is_up and not is_starting
+        return self._is_up and not (is_starting or self.is_held_back)
 
     @is_up.setter
     def is_up(self, is_up: bool) -> None:
