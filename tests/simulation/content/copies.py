@@ -13,6 +13,7 @@ import trio
 from pinstate.cid import cid_text
 from pinstate.pin import Pin
 from tests.simulation.content.damage import Damage, blocks_of, has_blocks
+from tests.simulation.content.durable_copies import MOVED
 from tests.simulation.content.journal import Journal
 from tests.simulation.content.pinset import Pinset, Write, describe
 from tests.simulation.content.seams import CURRENT, UNATTENDED_SINCE
@@ -83,6 +84,12 @@ class Copies:
         machine.kubo.blocks.clear()
         machine.kubo.restart()
 
+    def unpin_by_operator(self, machine: Machine, cid: bytes) -> None:
+        del machine.kubo.pins[cid]
+        self._unpinned_at[machine, cid] = trio.current_time()
+        self.operator_pins.discard((machine, cid))
+        self._damage.forget(machine, cid)
+
     def note_adopted(self, machine: Machine, cid: bytes, copy: KuboPin) -> None:
         """Expect that ``copy`` leaves with the cluster's pin."""
         if machine.kubo.pins.get(cid) is copy:
@@ -109,6 +116,7 @@ class Copies:
         if new := machine.kubo.pins.get(cid):
             self._journal.note(machine, "stores", f"{cid_text(cid)} {new.type}")
             machine.pinned_at[cid] = trio.current_time()
+            self._damage.durable.note_pin(machine, cid)
             maker = CURRENT.get()
             if machine.has_store and maker and maker.stopped_at <= machine.lost_record_at:
                 # Only the lost record listed this late pin, so the member must take it for the program's.
@@ -204,6 +212,17 @@ class Copies:
             ),
             "the last readable copy stays",
             f"{deed}, of which only {self.readable(pin, began_at)} were whole since {began_at:.1f}",
+        )
+        durable = [
+            self._damage.durable.among(self.readable(v, began_at), v, began_at) for v in versions
+        ]
+        self._journal.check(
+            any(
+                len(copies) >= max(1, v.replication_factor_min)
+                for v, copies in zip(versions, durable, strict=True)
+            ),
+            MOVED,
+            f"{deed}, of which only {max(durable, key=len, default=[])} were durable",
         )
 
     def _check_pinned_again(self, old: Pin, new: Pin) -> None:

@@ -13,6 +13,7 @@ import trio
 from node.tracker.verification import DAMAGED
 from pinstate.cid import cid_text
 from pinstate.pin import Pin
+from tests.simulation.content.durable_copies import DurableCopies
 from tests.simulation.content.journal import BLOCKS, Journal
 from tests.support.kubo.blocks import is_intact
 from tests.support.kubo.blockstore import BAD_SECTOR, FATAL
@@ -57,6 +58,7 @@ def is_spoiled(machine: Machine, pin: Pin) -> bool:
 class Damage:
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
+        self.durable = DurableCopies(journal)
         self.harmed_at: dict[tuple[Machine, bytes], float] = {}
         """When a fault last changed or removed each block."""
         self.hidden_at: dict[tuple[Machine, bytes], float] = {}
@@ -86,6 +88,7 @@ class Damage:
     def note_loss(self, machine: Machine, lost: Iterable[bytes], *, is_fault: bool) -> None:
         """Take note that intact blocks go now."""
         lost, now = set(lost), trio.current_time()
+        self.durable.note_loss(machine, lost, is_fault=is_fault)
         if is_fault:
             self.harmed_at |= {(machine, cid): now for cid in lost}
         for root, blocks in BLOCKS.items():
@@ -95,6 +98,10 @@ class Damage:
                 cid in lost or machine.kubo.has_intact(cid) for cid in blocks
             ):
                 self._whole_until[machine, root, True] = now
+
+    def note_torn(self, machine: Machine, lost: Iterable[bytes]) -> None:
+        """Take note of blocks that no sync had covered. No verification may have counted them."""
+        self.harmed_at |= {(machine, cid): trio.current_time() for cid in lost}
 
     def was_whole(self, machine: Machine, pin: Pin, since: float) -> bool:
         """Tell whether ``machine`` had all blocks of ``pin`` at one moment after ``since``."""
@@ -115,7 +122,7 @@ class Damage:
 
     def on_removal(self, machine: Machine, command: str, blocks: Mapping[bytes, bytes]) -> None:
         good = [cid for cid, block in blocks.items() if is_intact(cid, block)]
-        is_healing = command in {"repo/verify", "block/rm"}
+        is_healing = command in {"repo/verify", "block/rm", "unlink"}
         self.note_loss(machine, good, is_fault=is_healing)
         if is_healing:
             self._journal.note(machine, "drops a block", " ".join(map(cid_text, blocks)))
@@ -123,7 +130,8 @@ class Damage:
                 # Kubo has no conditional drop, so no member can spare a block that fails after its check.
                 hidden_at = self.hidden_at.get((machine, cid), -math.inf)
                 self._journal.check(
-                    hidden_at > machine.kubo.verified_at > trio.current_time() - _DROP_S,
+                    command != "unlink"
+                    and hidden_at > machine.kubo.verified_at > trio.current_time() - _DROP_S,
                     "healing removes no good block",
                     f"{command} on {machine} removed {cid_text(cid)}",
                 )

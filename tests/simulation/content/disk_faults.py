@@ -12,6 +12,7 @@ from tests.support.kubo.blockstore import DAMAGES
 
 _UNSYNCED_S = 5
 """A power failure empties the blocks that are younger."""
+_LOOK_EVERY_S = 0.05
 
 
 class DiskFaults:
@@ -80,6 +81,34 @@ class DiskFaults:
         for cid, written_at in list(kubo.stored_at.items()):
             if written_at > trio.current_time() - _UNSYNCED_S and self._rng.random() < 0.5:
                 self._damage(machine, cid, "empty")
+
+    def _managed(self, machine: Machine) -> Machine:
+        managed = [each for each in self._cluster.machines if each.is_managed]
+        return machine if machine.is_managed else self._rng.choice(managed)
+
+    async def cut_power_before_sync(self, machine: Machine, lasts_s: float) -> None:
+        """Cut the power of a managed member: at once, after a write, or between a pin and its sync."""
+        machine = self._managed(machine)
+        kubo, moment = machine.kubo, self._rng.choice(["now", "write", "pin", "pin", "pin"])
+
+        def is_due() -> bool:
+            if moment == "pin":
+                return any(not kubo.unsynced.keys().isdisjoint(BLOCKS[cid]) for cid in kubo.pins)
+            return moment == "now" or bool(kubo.unsynced)
+
+        with trio.move_on_after(lasts_s):
+            while not is_due():  # noqa: ASYNC110 - the moment is to vary
+                await trio.sleep(_LOOK_EVERY_S)
+        machine.disk.cut_power(self._rng.choice([1, 1, 10]))
+
+    async def fail_sync(self, machine: Machine, lasts_s: float) -> None:
+        disk = self._managed(machine).disk
+        disk.fails_next_sync = True
+        await trio.sleep(lasts_s)
+        disk.fails_next_sync = False
+
+    async def restart_managed_kubo(self, machine: Machine, _: float) -> None:
+        self._managed(machine).disk.must_restart = True
 
     async def hide_block(self, machine: Machine, lasts_s: float) -> None:
         """Let Kubo fail to open a block for a while."""

@@ -6,8 +6,10 @@ from functools import partial
 
 from tests.simulation.content import (
     collections_watch,
+    durable_copies,
     fault_scripts,
     managed_phase,
+    power_scripts,
     rest,
     room_watch,
     space_checks,
@@ -27,8 +29,8 @@ _NO_VERIFICATION = (
 )
 _EXPORT = (
     "ipfs.integrity:IntegrityCommands.find_fault",
-    "async with aclosing(",
-    'await self._http.read("dag/export", {"arg": cid_texts([root])}, timeout_s=9)\n    async with aclosing(',
+    "size_bytes = 0",
+    'await self._http.read("dag/export", {"arg": cid_texts([root])}, timeout_s=9)\n    size_bytes = 0',
 )
 _NO_SHORTCUT = _fault(
     "no DAG counts as small",
@@ -78,6 +80,28 @@ def _managed(step: str, **fields: object) -> dict[str, object]:
     return _calm(step, is_managed=True, pin_recover_interval_s=720, **fields)
 
 
+def _slow_syncs(*requests: str, **fields: object) -> dict[str, object]:
+    """Return such fields for managed members with slow syncs, and without a scrub."""
+    managed = {"is_managed": True, "sync_s": 5, "scrub_interval_s": 0, "faults_s": 15}
+    return _brief(*requests, **managed | fields)
+
+
+_UNSYNCED = "tracker.ownership.unsynced_pins:UnsyncedPins"
+_BATCH_WITHOUT_SYNC = _fault(
+    "a batch of pins returns before its sync",
+    "ipfs.daemon:IPFSDaemon.pin_present",
+    "async with self.durably():",
+    "if True:",
+    durable_copies.PINNED,
+    durable_copies.UPLOADED,
+    first_seed=4,
+    world=_slow_syncs("pin_many", "list_statuses"),
+)
+_PIN_WITHOUT_SYNC = (
+    "ipfs.daemon:IPFSDaemon.pin",
+    "self.durably(), ",
+    "",
+)
 _HEADROOM = "ipfs.headroom:Headroom"
 _NEEDS = "space.room_needs:RoomNeeds"
 _COLLECTION = "space.automatic_collection:AutomaticCollection"
@@ -723,6 +747,84 @@ FAULTS = (
         first_seed=4,
         world=_managed("churn"),
     ),
+    # No copy of a managed member counts before its blocks are durable.
+    _fault("a pin returns before its sync", *_PIN_WITHOUT_SYNC, durable_copies.PINNED),
+    _BATCH_WITHOUT_SYNC,
+    _fault(
+        "an upload is acknowledged before its sync",
+        *_PIN_WITHOUT_SYNC,
+        durable_copies.UPLOADED,
+        with_=(_BATCH_WITHOUT_SYNC,),
+    ),
+    _fault(
+        "a verification ends before its sync",
+        "ipfs.integrity:IntegrityCommands.find_fault",
+        "self.durably(), ",
+        "",
+        durable_copies.VERIFIED,
+    ),
+    _fault(
+        "a running sync covers later blocks",
+        "kubo.durability:Durability.covering",
+        "self._files.has_new:",
+        "self._files.has_new and self._running is None:",
+        durable_copies.PINNED,
+        durable_copies.UPLOADED,
+        world=_slow_syncs("upload", "pin", "list_statuses"),
+    ),
+    _fault(
+        "a pin gets no mark",
+        f"{_UNSYNCED}.mark",
+        "self._is_needed and cids",
+        "False",
+        durable_copies.PINNED,
+    ),
+    _fault(
+        "the mark of a known CID is not synced",
+        f"{_UNSYNCED}.mark",
+        "bool(was_known or was_removed)",
+        "False",
+        durable_copies.PINNED,
+    ),
+    _fault(
+        "an unrecorded pin counts",
+        f"{_UNSYNCED}.unknown_among",
+        "not (self._is_needed and cids)",
+        "True",
+        durable_copies.PINNED,
+    ),
+    _fault(
+        "no search for torn files",
+        "support.kubo.blockstore:Blockstore.remove_torn",
+        "cid in self.lost or not block",
+        "False",
+        durable_copies.PINNED,
+        package="tests",  # The real search needs real files.
+    ),
+    _fault(
+        "a sync after a failed one counts",
+        "kubo.durability:Durability._sync_once",
+        'self.error = f"its blocks cannot be synced: {explain(error)}"',
+        "pass",
+        durable_copies.PINNED,
+    ),
+    _fault(
+        "a copy that waits for its sync ends a move",
+        "content.members.holders:Holders._is_copy",
+        "return is_pinned and",
+        "return info.status is TrackerStatus.PINNING or is_pinned and",
+        durable_copies.MOVED,
+        with_=(_fault("a move needs no verification", *_NO_VERIFICATION),),
+    ),
+    _fault(
+        "healing deletes the file of a readable block",
+        "blocks.dag_repair:DagRepair._follow",
+        "if self.is_recursive:",
+        "from node.ipfs import daemon\n"
+        "    daemon.remove_block_file(None, codec_and_multihash(block.cid)[1])\n"
+        "    if self.is_recursive:",
+        "healing removes no good block",
+    ),
 )
 _SCENARIOS = {
     "a failed batch counts as pinned": fault_scripts.pins_of_a_failed_batch_are_made_alone,
@@ -730,6 +832,24 @@ _SCENARIOS = {
         fault_scripts.lost_pins_with_altered_blocks_are_healed,
         way="recover all",
         is_operators=False,
+    ),
+    "a pin returns before its sync": power_scripts.fetched_copy_counts_after_its_sync,
+    "an upload is acknowledged before its sync": power_scripts.local_upload_waits_for_its_sync,
+    "a verification ends before its sync": partial(
+        power_scripts.healed_copy_counts_after_its_sync, kind="missing"
+    ),
+    "a pin gets no mark": partial(power_scripts.copy_that_was_torn_after_its_pin_heals, undone=0),
+    "the mark of a known CID is not synced": power_scripts.copy_that_was_pinned_again_and_torn_heals,
+    "an unrecorded pin counts": partial(
+        power_scripts.copy_that_was_torn_after_its_pin_heals, undone=99
+    ),
+    "no search for torn files": power_scripts.torn_garbage_does_not_enter_a_pin,
+    "a sync after a failed one counts": power_scripts.copy_of_a_failed_sync_heals,
+    "a copy that waits for its sync ends a move": (
+        power_scripts.move_waits_for_the_sync_of_the_new_holder
+    ),
+    "healing deletes the file of a readable block": partial(
+        power_scripts.healed_copy_counts_after_its_sync, kind="bad sector"
     ),
 }
 """The scripts for the faults that need events which the nemesis does not cause."""

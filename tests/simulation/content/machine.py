@@ -9,6 +9,7 @@ import tempfile
 import traceback
 from collections import defaultdict
 from collections.abc import Sequence
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path, PurePosixPath
 from types import SimpleNamespace
@@ -26,6 +27,7 @@ from node.http.pinning_service import build_pinning_service
 from node.http.rest.app import build_app
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.store import StoreConnector
+from node.kubo.durability import Durability
 from node.member import Member
 from node.monitoring.events import Events
 from node.tracker.ownership.pin_record import recorded_index
@@ -36,6 +38,7 @@ from tests.simulation.content.asgi import Reply, send_request
 from tests.simulation.content.go_tracker import GoTracker
 from tests.simulation.content.journal import IDENTITIES, LEAF_BYTES
 from tests.simulation.content.kubo_store import KuboStore
+from tests.simulation.content.managed_disk import ManagedDisk
 from tests.simulation.content.network import Host
 from tests.simulation.content.seams import CURRENT, REQUEST, SCALED_MIB
 from tests.support.kubo.client import KuboClient, StreamingClient
@@ -88,8 +91,17 @@ class Process:
         self._apps: dict[str, ASGIApp] = {}
 
     async def run(self) -> None:
-        machine = self.machine
+        disk = self.machine.disk
         CURRENT.set(self)
+        try:
+            async with disk.supervising(self) if disk else nullcontext() as durability:
+                await self._run_member(durability)
+        finally:
+            if not self.has_crashed:
+                self.machine.process = None
+
+    async def _run_member(self, durability: Durability | None) -> None:
+        machine = self.machine
         folder = self._config.folder
         database = folder.path / "pinset"
         record = folder.store_pins if machine.has_store else folder.ipfs_pins
@@ -110,7 +122,7 @@ class Process:
             ) as consensus:
                 self.fsm = consensus._oplog._fsm
                 with self._serving:
-                    await self._serve(consensus)
+                    await self._serve(consensus, durability)
         except Exception as error:  # noqa: BLE001 - every other error is a violation
             if isinstance(error, LogForked) and machine.is_witness:
                 machine.down_until = machine.down_until if self.has_crashed else math.inf
@@ -120,12 +132,11 @@ class Process:
                 )
         finally:
             self._host.unplug()
-            if not self.has_crashed:
-                machine.process = None
 
-    async def _serve(self, consensus: Consensus) -> None:
+    async def _serve(self, consensus: Consensus, durability: Durability | None) -> None:
         machine, config, host = self.machine, self._config, self._host
         ipfs = IPFSDaemon(self._kubo, config.ipfs)
+        ipfs.durability = durability
         tracker = GoTracker(consensus, ipfs, machine) if machine.is_go else None
         relay, circuits = SimpleNamespace(is_enabled=False, pairs=set), SimpleNamespace(relays=dict)
         swarm = SimpleNamespace(host=host, dial=None, relay=relay, circuits=circuits)
@@ -209,6 +220,7 @@ class Machine:
         if self.is_managed:
             self.kubo.limit_bytes = self.kubo.max_bytes
             self.kubo.write_bytes_per_s = 100 * SCALED_MIB
+        self.disk = ManagedDisk(self) if self.is_managed else None
         self.pinned_at: dict[bytes, float] = defaultdict(lambda: -math.inf)
         """When its Kubo last got a pin of each CID."""
         self.clock_offset_s = 0.0
@@ -270,6 +282,8 @@ class Machine:
         self.cluster.journal.note(self, "crashes")
         if self.process:
             self.process.kill()
+        if self.disk:
+            self.disk.kill()
         self.process, self.down_until = None, trio.current_time() + down_s
         self.files = self.files.crash(self.cluster.rng)
         self.folder = shutil.copytree(self.folder, self._new_folder(), dirs_exist_ok=True)
@@ -294,6 +308,8 @@ class Machine:
         self.cluster.journal.note(self, "loses its record")
         self.lost_record_at = trio.current_time()
         self.cluster.damage.forget(self)
+        if self.disk:
+            self.disk.sync_record()
         self.folder, self.may_have_leftovers = self._new_folder(), True
         # The member finds its pins again by their name. Adopted pins and those in a store lack it.
         copies = self.cluster.copies

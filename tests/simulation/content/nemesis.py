@@ -33,7 +33,7 @@ class Nemesis(DiskFaults):
             if cluster.is_resting:
                 return
             machine = self._rng.choice(cluster.machines)
-            if removed := machine.kubo.collect_garbage():
+            if not machine.kubo.is_held_back and (removed := machine.kubo.collect_garbage()):
                 self._note(machine, "collects garbage", f"of {len(removed)} blocks")
 
     async def crash(self, machine: Machine, lasts_s: float) -> None:

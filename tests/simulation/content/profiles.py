@@ -66,6 +66,14 @@ CALM_STEPS = ("even_out", "await_space", "stay_idle", "fill_disk", "drain_tightl
 """Methods of ``CalmPhase``."""
 MANAGED_REQUESTS = ("add_big_file", "add_version", "remove")
 """Methods of ``ManagedUsers``."""
+POWER_FAULTS = (
+    "cut_power_before_sync",
+    "cut_power_before_sync",
+    "fail_sync",
+    "restart_managed_kubo",
+)
+"""More methods of ``DiskFaults``. A managed member must survive them without a scrub."""
+QUICK_SYNC_S = 0.01
 MANAGED_STEPS = (
     "undo_removal",
     "refuse_upload",
@@ -131,6 +139,10 @@ class Profile:
     gc_watermark: int = 0
     is_managed: bool = False
     """Whether each member with our tracker and a Kubo takes that Kubo for a managed one."""
+    sync_s: float = QUICK_SYNC_S
+    """The longest time of a managed member's sync during the faults."""
+    undoes_record: bool = False
+    """Whether a power failure may undo the latest transactions of a managed member's record of pins."""
     bounds: tuple[str, ...] = ("limit", "disk")
     """What may leave a managed member little room in the calm phase."""
     needs: tuple[str, ...] = ("pin", "upload", "floor", "move")
@@ -202,7 +214,7 @@ class Profile:
         )
 
     def with_managed_kubos(self, rng: Random) -> Profile:
-        """Return this profile with managed members, large files, and a program that takes disk space."""
+        """Return this profile with managed members, large files, power failures, and a program that takes space."""
         # The calm phase needs two managed members.
         is_mixed = self.size - self.has_go_holder - self.has_store >= 2
         return replace(
@@ -217,6 +229,10 @@ class Profile:
             request_pause_s=max(self.request_pause_s, 2),
             garbage_pause_s=rng.choice([self.garbage_pause_s, 1000, 1000]),
             kubo_s=min(self.kubo_s, 0.05),  # A large file takes forty steps.
+            faults=(*self.faults, *POWER_FAULTS * rng.choice([0, 1, 1, 3])),
+            fault_pause_s=min(self.fault_pause_s, rng.choice([5, 20])),
+            sync_s=rng.choice([QUICK_SYNC_S, 0.5, 5, 5]),
+            undoes_record=rng.random() < 0.7,
         )
 
     @staticmethod

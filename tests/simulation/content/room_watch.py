@@ -115,7 +115,7 @@ class _RoomWatch:
     def _on_removal(self, proceed, command: str, blocks: Mapping[bytes, bytes]) -> None:
         """Check that the member lacked the room for all wanted content that it has not pinned."""
         proceed(command, blocks)
-        if command == "repo/verify":
+        if command in {"repo/verify", "unlink"}:
             self._dropped.update(blocks)
         if command != "repo/gc" or (began_at := UNATTENDED_SINCE.get()) is None:
             return

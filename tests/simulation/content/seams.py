@@ -8,7 +8,7 @@ import math
 import sys
 import time
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import ExitStack, contextmanager, nullcontext
+from contextlib import ExitStack, aclosing, contextmanager, nullcontext
 from contextvars import ContextVar
 from functools import cache
 from pkgutil import resolve_name
@@ -23,16 +23,21 @@ import trio.testing
 from node.content.moves import Moves
 from node.content.upkeep.garbage_collection import GarbageCollection
 from node.space.disk_space import DiskSpace
+from node.tracker.integrity.verifier import Verifier
+from node.tracker.interface import PinInfo
+from node.tracker.ownership.pin_record import PinRecord
 from node.tracker.pinning import operation
+from node.tracker.statuses import Statuses
 from raft_over_libp2p import DataFolder
 from raft_over_libp2p.limits import MIB
 from raft_over_libp2p.oplog import OpFSM
 from tests.simulation.content.journal import Journal
+from tests.support.kubo.block_files import run_on_the_clock
 from tests.support.kubo.blockstore import DISK_BYTES
 from tests.support.node.fake_floodsub import wall_clock
 
 if TYPE_CHECKING:
-    from tests.simulation.content.machine import Process
+    from tests.simulation.content.machine import Machine, Process
 
 CURRENT: ContextVar[Process | None] = ContextVar("process", default=None)
 """The process to which the current task belongs."""
@@ -162,6 +167,64 @@ def _managed_stand_ins() -> dict[str, object]:
     }
 
 
+def _managed_machine() -> Machine | None:
+    """Return the machine of the current task, if it is managed and the task's process lives."""
+    process = CURRENT.get()
+    is_managed = process and process.machine.is_managed and not process.has_crashed
+    return process.machine if is_managed else None
+
+
+def _remove_block_file(_repository: object, multihash: bytes) -> None:
+    if machine := _managed_machine():
+        machine.kubo.delete_file(multihash)
+
+
+def _checked(infos: list[PinInfo]) -> list[PinInfo]:
+    for info in infos if (machine := _managed_machine()) else ():
+        machine.cluster.damage.durable.check_status(machine, info)
+    return infos
+
+
+def _durability_stand_ins() -> dict[str, object]:
+    """Put blocks and transactions on the model's disk, and check each status and verification by it."""
+    status, at_once, pages = Statuses.status, Statuses.at_once, Statuses.pages
+    commit, end = PinRecord._commit, Verifier._end
+
+    async def checked_status(statuses, cid):
+        return _checked([await status(statuses, cid)])[0]
+
+    async def checked_at_once(statuses, cids):
+        return _checked(await at_once(statuses, cids))
+
+    async def checked_pages(*arguments, **options):
+        async with aclosing(pages(*arguments, **options)) as unchecked:
+            async for page in unchecked:
+                yield _checked(page)
+
+    def checked_end(verifier, job, result) -> None:
+        is_whole = result.has_healed or (result.verification.finding.is_whole and not job.is_void)
+        if is_whole and (machine := _managed_machine()):
+            machine.cluster.damage.durable.check_verification(
+                machine, job.cid, result.began_at, is_recursive=result.is_recursive
+            )
+        end(verifier, job, result)
+
+    def commit_on_disk(record, transaction, applied_index) -> None:
+        if machine := _managed_machine():
+            machine.disk.before_transaction(record._writer, is_durable=transaction.is_durable)
+        commit(record, transaction, applied_index)
+
+    return {
+        "node.kubo.durability.run_in_thread": run_on_the_clock,
+        "node.ipfs.daemon.remove_block_file": _remove_block_file,
+        "node.tracker.ownership.pin_record.PinRecord._commit": commit_on_disk,
+        "node.tracker.statuses.Statuses.status": checked_status,
+        "node.tracker.statuses.Statuses.at_once": checked_at_once,
+        "node.tracker.statuses.Statuses.pages": checked_pages,
+        "node.tracker.integrity.verifier.Verifier._end": checked_end,
+    }
+
+
 @contextmanager
 def replaced(
     rng: Random, journal: Journal, *, has_tiny_limits: bool, is_managed: bool = False
@@ -218,7 +281,7 @@ def replaced(
         "trio._core._run._r": Random(rng.random()),
     }
     if is_managed:
-        stand_ins |= _managed_stand_ins()
+        stand_ins |= _managed_stand_ins() | _durability_stand_ins()
     with ExitStack() as stack:
         for defaults, key in _clock_defaults():
             stack.enter_context(patch.dict(defaults, {key: _time_ns}))

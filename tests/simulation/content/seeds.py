@@ -20,11 +20,12 @@ from tests.simulation.content.collections_watch import CollectionsWatch
 from tests.simulation.content.harm import watch_kubo
 from tests.simulation.content.journal import Journal
 from tests.simulation.content.last_outages import LAST_OUTAGES
+from tests.simulation.content.machine import Machine
 from tests.simulation.content.managed_phase import ManagedPhase
 from tests.simulation.content.managed_users import ManagedUsers, take_room_at_random
 from tests.simulation.content.nemesis import Nemesis
 from tests.simulation.content.patience import Patience
-from tests.simulation.content.profiles import Profile
+from tests.simulation.content.profiles import QUICK_SYNC_S, Profile
 from tests.simulation.content.rebalances import rebalance_at_random
 from tests.simulation.content.rest import Rest
 from tests.simulation.content.room_watch import watch_room
@@ -76,6 +77,17 @@ def try_seed(seed: int) -> str:
     return f"seed {seed}: {journal.violation}\n  replay: {replay}" if journal.violation else ""
 
 
+def _start(machine: Machine, nursery: trio.Nursery) -> None:
+    profile, damage = machine.cluster.profile, machine.cluster.damage
+    machine.kubo.limit_bytes = DISK_BYTES
+    nursery.start_soon(machine.keep_running)
+    nursery.start_soon(watch_kubo, machine)
+    if machine.can_verify and profile.scrub_interval_s:
+        nursery.start_soon(damage.watch, machine)
+    if machine.is_managed and (profile.faults or profile.sync_s > QUICK_SYNC_S):
+        nursery.start_soon(damage.durable.watch, machine)
+
+
 async def _run(cluster: Cluster) -> None:
     journal, profile, nemesis = cluster.journal, cluster.profile, Nemesis(cluster)
     journal.note("run", "begins", profile)
@@ -83,11 +95,7 @@ async def _run(cluster: Cluster) -> None:
     with journal.scope:
         async with trio.open_nursery() as nursery:
             for machine in cluster.machines:
-                machine.kubo.limit_bytes = DISK_BYTES
-                nursery.start_soon(machine.keep_running)
-                nursery.start_soon(watch_kubo, machine)
-                if machine.can_verify and profile.scrub_interval_s:
-                    nursery.start_soon(cluster.damage.watch, machine)
+                _start(machine, nursery)
             watch_room(cluster, nursery)
             if profile.repair_after_s and not profile.repins:
                 nursery.start_soon(Patience(cluster).watch)
@@ -113,6 +121,8 @@ async def _run(cluster: Cluster) -> None:
             if profile.last_outage:
                 await LAST_OUTAGES[profile.last_outage](cluster)
             journal.note("run", "has no more faults")
+            if profile.undoes_record:
+                nursery.start_soon(cluster.known_limits.remove_unrecorded_pins)
             await _calm_down(cluster, watch)
             if profile.rest_s:
                 cluster.is_resting = True

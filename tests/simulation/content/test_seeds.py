@@ -13,6 +13,7 @@ from tests.simulation.content.profiles import (
     FAULTS,
     HEALING_REQUESTS,
     MANAGED_REQUESTS,
+    POWER_FAULTS,
     PROCEDURES,
     REQUESTS,
 )
@@ -100,6 +101,18 @@ def test_short_run_of_managed_members_keeps_the_floor_and_frees_needed_room() ->
     assert journal.violation is None, "\n".join(journal.lines)
     assert journal.events["ends need_garbage"]
     assert journal.events["frees space by itself"]
+
+
+def test_short_run_with_power_failures_counts_only_durable_copies() -> None:
+    requests = ("upload", "upload", "pin", "move", "verify", "add_big_file")
+    fixed = _SHORT | {"requests": requests, "kubo_s": 0.002, "fault_pause_s": 4}
+    calm = {"has_go_holder": False, "loses_member": False, "procedures": ()}
+    managed = {"is_managed": True, "sync_s": 5, "undoes_record": True}
+    journal = run_seed(0, **fixed, **calm, **managed, faults=POWER_FAULTS)
+
+    assert journal.violation is None, "\n".join(journal.lines)
+    assert journal.events["loses unsynced blocks"]
+    assert journal.events["upload succeeds"]
 
 
 @pytest.mark.parametrize("seed", first_in_ci(1, range(3)))

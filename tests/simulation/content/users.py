@@ -16,6 +16,7 @@ from pinstate.pin import Pin
 from pinstate.pin_json import parse_time, time_text
 from tests.simulation.content.asgi import Reply
 from tests.simulation.content.cluster import Cluster
+from tests.simulation.content.durable_copies import UPLOADED
 from tests.simulation.content.journal import BLOCKS, FILES
 from tests.simulation.content.machine import Machine
 from tests.simulation.content.pinset import Write
@@ -216,6 +217,12 @@ class Users:
                 write.is_committed and (machine in holders if is_local else len(holders) >= needed),
                 "an upload has its copies",
                 f"{write.name} of {cid_text(cid)} succeeded with copies on {holders}",
+            )
+            durable = self._cluster.damage.durable.among(holders, Pin.of(cid), write.began_at)
+            self._journal.check(
+                machine in durable if is_local else len(durable) >= needed,
+                UPLOADED,
+                f"{write.name} of {cid_text(cid)} succeeded with durable copies on {durable}",
             )
         return reply
 
