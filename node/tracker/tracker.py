@@ -95,7 +95,7 @@ class IPFSTracker:
             consensus, ipfs, owned, share, operations, comparisons, daemon, hurry, clock, peername
         )
         watch = DaemonWatch(consensus, ipfs, histories, comparisons, daemon, scheduler)
-        verifier = Verifier(ipfs, share, self.damage)
+        verifier = Verifier(ipfs, share, self.damage, histories.unsynced)
         self.retry_refused = scheduler.retry_refused
         self.guard = verifier.guard
         self._healer = healer = Healer(

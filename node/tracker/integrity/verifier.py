@@ -28,6 +28,7 @@ from node.pinset.stored_state import look_up
 from node.rpc.errors import causes_of
 from node.tracker.integrity.crash_guard import CrashGuard
 from node.tracker.ownership.damage_marks import DamageMarks
+from node.tracker.ownership.unsynced_pins import UnsyncedPins
 from node.tracker.share import Share
 from node.tracker.verification import DAMAGED, NO_PIN, Finding, Verification
 from node.work.notice import Notice
@@ -87,12 +88,15 @@ class _Job:
 class Verifier:
     """Runs verifications on request. The caller gets each error as a result, and decides about a retry."""
 
-    def __init__(self, ipfs: IPFSDaemon, share: Share, damage: DamageMarks) -> None:
+    def __init__(
+        self, ipfs: IPFSDaemon, share: Share, damage: DamageMarks, unsynced: UnsyncedPins
+    ) -> None:
         self.finished: Notice[bytes, Result] = Notice()
         self.guard = CrashGuard(ipfs, damage.deaths)
         self._ipfs = ipfs
         self._share = share
         self._damage = damage
+        self._unsynced = unsynced
         self._jobs: dict[bytes, _Job] = {}
         queue = partial(WorkQueue[bytes], errors=(), max_keys=_MAX_JOBS)
         self._groups = queue(
@@ -267,8 +271,11 @@ class Verifier:
             raise
         if fault is None:
             await damage.deaths.forget(cid)
-            result.has_healed = bool(damage.error_of(cid))
-            await damage.clear(cid)
+            if not result.is_recursive and damage.get(cid):
+                await self._unsynced.note_root_only(cid)
+            if result.is_recursive or not self.is_recursive(cid):  # The pin may have changed.
+                result.has_healed = bool(damage.error_of(cid))
+                await damage.clear(cid)
             if not is_pinned:
                 raise IPFSError(NO_PIN, Cause.NO_PIN)
             result.verification = Verification(

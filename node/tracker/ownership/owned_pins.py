@@ -173,6 +173,8 @@ class OwnedPins:
                 update = update if old and old.name in {self.histories.pin_name, None} else None
             if update and not self._ipfs.is_store:
                 await self.damage.suspect([pin.cid])  # An update reads only the blocks that differ.
+            if not pin.max_depth:
+                await self._unsynced.note_root_only(pin.cid)
             await self._unsynced.mark([pin.cid])
             name = await self._claim(pin.cid, self.histories.mode_of(pin), held)
             await self._ipfs.pin(

@@ -70,7 +70,9 @@ class PinsetHistories:
             lambda: self.record, self._pinset, self._consensus.peer_id, self._review
         )
         self.sizes = SizeRecord(lambda: self.record)
-        self.unsynced = UnsyncedPins(self._ipfs, self._damage, lambda: self.record, self._scratch)
+        self.unsynced = UnsyncedPins(
+            self._ipfs, self._damage, lambda: self.record, self._pinset, self._scratch
+        )
         self.found: Notice[Sequence[bytes]] = Notice()
         """Sent with pins of the daemon that the record may have lacked until now."""
         self._open_record: PinRecord | None = None

@@ -96,6 +96,11 @@ _SETUP: Final = """
     CREATE TRIGGER IF NOT EXISTS borrowed_removed AFTER DELETE ON borrowed BEGIN
         DELETE FROM ceded WHERE cid = old.cid;
     END;
+    -- node.tracker.ownership.unsynced_pins describes this table.
+    CREATE TABLE IF NOT EXISTS root_only (cid BLOB PRIMARY KEY) WITHOUT ROWID;
+    CREATE TRIGGER IF NOT EXISTS root_only_removed AFTER DELETE ON pins BEGIN
+        DELETE FROM root_only WHERE cid = old.cid;
+    END;
     -- node.tracker.ownership.size_record describes the next two tables.
     -- "bytes" is the first column, so the index "sizes_mirror" of _add_mirrors finds the largest copies.
     CREATE TABLE IF NOT EXISTS sizes (

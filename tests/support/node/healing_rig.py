@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from unittest.mock import patch
 
 import trio
 
@@ -13,7 +14,10 @@ from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.blocks.serving import block_methods
 from node.blocks.sources import BlockSources
+from node.config import Folder
+from node.config.settings import KuboConfig
 from node.ipfs.daemon import IPFSDaemon
+from node.kubo.durability import Durability
 from node.rpc.blocks import READ_BLOCKS
 from node.rpc.client import CallNotSent, RemoteError
 from node.rpc.server import Method
@@ -22,6 +26,7 @@ from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.tracker import IPFSTracker
 from node.tracker.verification import Verification
 from pinstate.state import PinState
+from tests.support.kubo.block_files import ModelFiles, run_on_the_clock
 from tests.support.kubo.blocks import split
 from tests.support.kubo.client import CONFIG as IPFS_CONFIG
 from tests.support.kubo.client import KuboClient
@@ -41,6 +46,26 @@ def daemon_of(kubo: KuboModel, pin_timeout_s: float = 10) -> IPFSDaemon:
 class Kubo(ScriptedKubo):
     def __init__(self, number: int, blocks: dict[bytes, bytes] = BLOCKS) -> None:
         super().__init__(number, blocks, step_s=0.001)
+
+
+class ManagedKubo(Kubo):
+    """Leaves its syncs to the peer. Its first ``blocks`` are durable."""
+
+    def __init__(self, number: int, blocks: dict[bytes, bytes] = BLOCKS) -> None:
+        super().__init__(number, blocks)
+        self.leave_syncs_to_peer()
+        self.sync_s = 0.001
+        """The time of each sync that has a block to write."""
+
+    async def flush(self, _is_syncfs: bool) -> bool:
+        await trio.sleep(self.sync_s if self.unsynced else 0)
+        return True
+
+    def lose_power(self) -> None:
+        """Empty all unsynced files, and remove them as the next start does."""
+        self.lose_unsynced(dict.fromkeys(self.unsynced, "empty"))
+        self.remove_torn()
+        self.restart()
 
 
 @dataclass
@@ -108,3 +133,27 @@ async def holder(
         await trio.sleep(0.5)
         yield Holder(tracker, consensus, members)
         nursery.cancel_scope.cancel()
+
+
+@asynccontextmanager
+async def managed_holder(
+    folder: Path, kubo: ManagedKubo, *others: Method | IPFSDaemon | None, pins=(PIN,)
+) -> AsyncIterator[Holder]:
+    """Run a holder with the real ``Durability``. It ends as by a kill, so a running sync has no effect."""
+    managed = KuboConfig(
+        folder=Folder(folder), is_private=True, secret_hex="", listen_multiaddrs=()
+    )
+    daemon = IPFSDaemon(KuboClient(kubo), replace(IPFS_CONFIG, pin_timeout_s=10, managed=managed))
+    daemon.durability, files = Durability(), ModelFiles(kubo, kubo.flush)
+    daemon.durability.begin(files)
+    with (
+        patch("node.kubo.durability.run_in_thread", run_on_the_clock),
+        patch("node.ipfs.daemon.run_in_thread", run_on_the_clock),
+        patch("node.ipfs.daemon.remove_block_file", lambda _, key: kubo.delete_file(key)),
+    ):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(daemon.durability.run)
+            async with holder(folder, daemon, *others, pins=pins) as running:
+                yield running
+                files.is_killed = True
+            nursery.cancel_scope.cancel()
