@@ -744,7 +744,7 @@ FAULTS = (
         "= kept_bytes,",
         "= 0,",
         rest.CHECK,
-        first_seed=4,
+        first_seed=8,
         world=_managed("churn"),
     ),
     # No copy of a managed member counts before its blocks are durable.
