@@ -288,6 +288,7 @@ class Member:
             | content.sizes.methods()
             | content.stored_sizes.methods()
             | content.receivers.methods()
+            | content.early_pins.methods()
             | digests_method(consensus)
             | (self.founders.methods() if self.founders else {})
         )

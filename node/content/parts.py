@@ -43,6 +43,7 @@ from node.content.status.surveyor import Surveyor
 from node.content.sweeper import Sweeper
 from node.content.transfer.block_pushes import BlockPushes
 from node.content.transfer.delivery import Delivery
+from node.content.transfer.early_pins import EarlyPins
 from node.content.transfer.upload_room import UploadRoom
 from node.content.transfer.uploads import Uploads
 from node.content.upkeep.expiry import Expiry
@@ -143,7 +144,10 @@ class ContentParts:
         )
         self.call_groups = groups = CallGroups(CALL_FAILED)
         delivery = partial(Delivery, consensus.peer_id, trackers, ipfs, client, directory, groups)
-        self.uploads = Uploads(consensus, pins, moves, trackers, owned_pins, ipfs, groups, delivery)
+        self.early_pins = early_pins = EarlyPins(consensus, client, ipfs, owned_pins)
+        self.uploads = Uploads(
+            consensus, pins, moves, trackers, owned_pins, ipfs, groups, delivery, early_pins
+        )
         pushes = BlockPushes(
             consensus,
             trackers,
@@ -197,6 +201,7 @@ class ContentParts:
         self._workers = [
             *self.clocks.tasks,
             *pushes.tasks,
+            *early_pins.tasks,
             *self.collector.tasks,
             *self.repinning.tasks,
             pin_retries(consensus, parts, config.pin_recover_interval_s),

@@ -55,6 +55,7 @@ from node.content.placement.allocation import CannotAllocate, NotEnoughPeers
 from node.content.placement.copy_rules import is_version_of
 from node.content.transfer.confirmation import Confirmation, send_after_collection
 from node.content.transfer.delivery import Delivery, TooFewCopies
+from node.content.transfer.early_pins import EarlyPins
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.pinset.holders import is_holder
@@ -105,6 +106,7 @@ class Uploads:
     _ipfs: IPFSDaemon
     _groups: CallGroups
     _delivery_of: Callable[[UploadContent], Delivery]
+    _early_pins: EarlyPins
 
     async def store(
         self,
@@ -280,7 +282,8 @@ class Uploads:
     ) -> Pin:
         """Pin the content here until ``kept`` closes, and do as :meth:`_send`.
 
-        Small content is in memory, so it is sent while the IPFS daemon pins it. A peer that is not
+        Small content is in memory, so it is sent while the IPFS daemon pins it. If that pin takes
+        longer, the holders of tiny content begin theirs, too. A peer that is not
         in sync waits in ``keep`` first, and chooses the holders afterwards.
         """
         keeping: AbstractAsyncContextManager[None] = nullcontext()
@@ -295,17 +298,23 @@ class Uploads:
             with self._ipfs.gate.upload_aside() if is_covered else nullcontext():
                 return await send()
         sent: list[Pin | Exception] = []
+        while_pinning = trio.CancelScope()
 
         async def send_meanwhile() -> None:
             try:
-                sent.append(await send())
+                sent.append(allocated := await send())
             except _FAILED as error:  # A cancelled ``keep`` would hold its pin for minutes.
                 sent.append(error)
+                return
+            with while_pinning:
+                if upload.content.is_tiny and not while_pinning.cancel_called:
+                    await self._early_pins.ask(self._holders_of(allocated), pin.cid)
 
         with single_error():
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(send_meanwhile)
                 await kept.enter_async_context(keeping)
+                while_pinning.cancel()
         if isinstance(sent[0], Exception):
             raise sent[0]
         return sent[0]

@@ -1,0 +1,88 @@
+"""Lets the holders of a tiny upload pin it while the uploading peer does, and not after the commit.
+
+Kubo syncs its disk five times for a pin. On a slow disk, two pins in a row are most of a tiny upload's time.
+An early pin is only a head start, and no upload depends on it. Invariants:
+
+1. A holder pins early only on a managed Kubo, and only a CID that has no pin there. It tries once,
+   for at most ``BATCH_S``.
+2. ``OwnedPins.keep`` makes the pin, as for an upload at this peer. If no commit follows, it is removed.
+3. The holder's report is still the only evidence, and it needs the committed pin.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+import trio
+
+from keys.peer_id import PeerID
+from node.consensus import Consensus
+from node.consensus.interface import pinset_of
+from node.ipfs.daemon import IPFSDaemon
+from node.rpc.asking import ask_all
+from node.rpc.client import RpcClient
+from node.rpc.codecs import CID, EMPTY
+from node.rpc.remote_method import Method, RemoteMethod
+from node.tracker.ownership.owned_pins import OwnedPins
+from node.work.queue import WorkQueue
+from raft_over_libp2p.errors import RaftError
+
+PIN_EARLY: Final = RemoteMethod("PinTracker", "PinEarly", CID, EMPTY, caches_missing=True)
+COMMIT_WAIT_S: Final = 5.0
+"""A holder keeps an early pin this long for its commit."""
+_AT_ONCE: Final = 4
+"""Further requests are dropped. Many uploads at once are faster in the tracker's batches."""
+_POLL_S: Final = 0.05
+
+
+class EarlyPins:
+    """Asks for early pins, and makes those that other members ask for."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        client: RpcClient,
+        ipfs: IPFSDaemon,
+        owned_pins: OwnedPins | None,
+    ) -> None:
+        self._consensus = consensus
+        self._client = client
+        self._ipfs = ipfs
+        self._owned_pins = owned_pins
+        self._queue = WorkQueue[bytes]("early-pins", self._pin, max_keys=_AT_ONCE, at_once=_AT_ONCE)
+        self.tasks = (self._queue,)
+
+    def methods(self) -> dict[str, Method]:
+        """Return the RPC method that other members call. It does not wait for the pin."""
+
+        async def serve(_caller: PeerID, cid: bytes) -> None:
+            if self._ipfs.headroom.is_enforced:
+                self._queue.add(cid)
+
+        return PIN_EARLY.handler(serve)
+
+    async def ask(self, holders: Sequence[PeerID], cid: bytes) -> None:
+        """Tell ``holders``, which have the blocks, that a pin of ``cid`` follows. Failures do not matter."""
+        owned_pins = self._owned_pins if self._ipfs.headroom.is_enforced else None
+        if owned_pins and len(owned_pins.histories.holds.running) == 1:  # No other upload runs.
+            call = partial(PIN_EARLY.call, self._client, argument=cid, timeout_s=COMMIT_WAIT_S)
+            await ask_all([peer for peer in holders if peer != self._consensus.peer_id], call)
+
+    async def _pin(self, cids: list[bytes]) -> None:
+        [cid], owned_pins = cids, self._owned_pins
+        if owned_pins is None:
+            return
+
+        async def try_once(_cid: bytes) -> bool:
+            await owned_pins.pin_uploads(cids)
+            return True  # Otherwise ``keep`` would insist, and could replace the operator's direct pin.
+
+        with suppress(RaftError):  # The tracker's own attempt shows any error that lasts.
+            if cid not in pinset_of(self._consensus):
+                async with owned_pins.keep(cid, try_once):
+                    with trio.move_on_after(COMMIT_WAIT_S):
+                        while cid not in pinset_of(self._consensus):  # noqa: ASYNC110 - a poll
+                            await trio.sleep(_POLL_S)
