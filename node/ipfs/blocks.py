@@ -94,6 +94,8 @@ class BlockCommands(Commands):
     async def put_like(self, cid: bytes, *contents: bytes) -> list[bytes]:
         """Store blocks. Return their CIDs, which have the version, codec and hash function of ``cid``."""
         content_type, head, tail = _form()
+        if self.durability:
+            await self.durability.pace(sum(map(len, contents)))
         async with self._http.post(
             "block/put",
             _put_query(cid),
@@ -232,7 +234,7 @@ class BlockCommands(Commands):
         if error := await self._ask("block/rm", query, lambda answer: answer.get("Error")):
             raise ipfs_error(str(error))
 
-    def upload(
+    async def upload(
         self,
         command: str,
         body: AsyncIterable[bytes],
@@ -240,9 +242,19 @@ class BlockCommands(Commands):
         options: Mapping[str, str],
     ) -> AsyncIterator[dict[str, Any]]:
         """Run a ``command`` such as ``dag/put`` with a multipart ``body``, and yield its answers."""
-        return self._http.upload(
-            command, options, body, content_type, timeout_s=self._request_timeout_s
+
+        async def paced() -> AsyncGenerator[bytes]:
+            async for piece in body:
+                if self.durability:
+                    await self.durability.pace(len(piece))
+                yield piece
+
+        answers = self._http.upload(
+            command, options, pieces := paced(), content_type, timeout_s=self._request_timeout_s
         )
+        async with aclosing(pieces), closing(answers):
+            async for answer in answers:
+                yield answer
 
     async def resolve(self, path: str) -> bytes:
         """Return the CID that ``path`` leads to, such as ``/ipfs/<cid>/a/b`` or ``/ipns/<name>``.

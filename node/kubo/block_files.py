@@ -17,6 +17,7 @@ from base64 import b32encode
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
@@ -30,6 +31,10 @@ last finished sync."""
 MAX_SINGLE_FILES: Final = 64
 """Up to this many files are synced one by one. ``syncfs`` is faster for more, but it also waits for the
 unwritten data of all other programs on the file system."""
+LARGE_FILE_BYTES: Final = 128 * 1024
+"""Any number of files of this mean size are synced one by one. ``syncfs`` would queue all their data at the
+disk at once, and each sync of Raft's log would wait behind it."""
+_MAX_KNOWN_FILES: Final = 16_384
 _THREADS: Final = 16
 """Concurrent syncs share the commits of the file system's journal."""
 _TRUSTED_FILE_SYSTEMS: Final = frozenset({0xEF53, 0x58465342, 0x9123683E})
@@ -110,7 +115,7 @@ class BlockFiles:
             sync_path(self._mark)
         files, folders = self._take_new()
         is_all, self._needs_syncfs = self._needs_syncfs, False
-        if is_all or len(files) > MAX_SINGLE_FILES:
+        if is_all or (len(files) > MAX_SINGLE_FILES and not _are_large(files)):
             _checked(self._libc.syncfs(self._descriptor))
         else:
             with ThreadPoolExecutor(_THREADS) as threads:
@@ -129,7 +134,8 @@ class BlockFiles:
                 new_shards = {self._blocks / name}
             else:
                 new_shards = set()
-                if mask & _IN_MOVED_TO and len(files) <= MAX_SINGLE_FILES:
+                self._needs_syncfs |= len(files) >= _MAX_KNOWN_FILES
+                if mask & _IN_MOVED_TO and not self._needs_syncfs:
                     files.add(self._folders[watch] / name)
             for shard in new_shards:
                 self._watch(shard, _IN_MOVED_TO)
@@ -159,6 +165,15 @@ def shard_folders(blocks: Path) -> list[Path]:
     with suppress(FileNotFoundError), os.scandir(blocks) as entries:
         return [Path(each.path) for each in entries if each.is_dir() and each.name[0] != "."]
     return []
+
+
+def _are_large(files: set[Path]) -> bool:
+    """Judge by a sample. The order of a set does not depend on the order of the writes."""
+    size_bytes = 0
+    for path in islice(files, MAX_SINGLE_FILES):
+        with suppress(FileNotFoundError):
+            size_bytes += path.stat().st_size
+    return size_bytes >= MAX_SINGLE_FILES * LARGE_FILE_BYTES
 
 
 def _sync_unless_removed(path: Path) -> None:

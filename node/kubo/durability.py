@@ -11,7 +11,7 @@ A power failure can lose or tear each block that no finished sync covers. Invari
 5. A sync after a failed one can succeed although data is lost. So a failure ends all syncs of this run of
    Kubo, and leaves the mark.
 6. New blocks are synced without a request, too. One large flush at the end of an upload would delay the
-   syncs of Raft's log.
+   syncs of Raft's log. For the same reason, the peer's own writes wait for a disk that falls behind.
 """
 
 from __future__ import annotations
@@ -30,10 +30,13 @@ from node.config.folder_access import explain
 from node.errors import IPFSUnavailable
 from node.kubo.block_files import MARK_NAME, BlockFiles, has_trusted_syncfs
 from node.kubo.torn_blocks import remove_torn_blocks
+from raft_over_libp2p.limits import MIB
 from raft_over_libp2p.threads import run_in_thread
 
 logger = logging.getLogger(__name__)
 
+PACE_BYTES: Final = 32 * MIB
+"""The peer waits for a sync each time that it has handed Kubo this much data."""
 _REST_S: Final = 0.5
 """The pause between two syncs while blocks keep arriving, unless a pin or a verification waits."""
 
@@ -72,6 +75,7 @@ class Durability:
         """None while Kubo does not run, while it syncs its blocks itself, and after a failure."""
         self._recoveries = 0
         """How often Kubo was started after a failure. Each such start may have removed blocks."""
+        self._handed_bytes = 0
         self._lock = trio.Lock()
         self._running: trio.Event | None = None
         self._next = trio.Event()
@@ -106,6 +110,14 @@ class Durability:
             await self._running.wait()
         if self.error or recoveries != self._recoveries:
             raise IPFSUnavailable(f"the managed Kubo is restarted: {self.error or 'a sync failed'}")
+
+    async def pace(self, size_bytes: int) -> None:
+        """Call this before Kubo gets ``size_bytes`` to store. Raises as :meth:`covering`."""
+        self._handed_bytes += size_bytes
+        if self._handed_bytes >= PACE_BYTES:
+            async with self.covering():
+                pass
+            self._handed_bytes = 0
 
     async def run(self) -> None:
         """Sync new blocks until cancelled.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import aclosing, asynccontextmanager, nullcontext
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -98,7 +99,7 @@ async def test_go_member_gets_its_answer_only_when_the_blocks_are_durable(autoju
         synced.update(kubo.blocks)
 
     ipfs, synced = daemon_of(kubo := Kubo(0, {})), {}
-    ipfs.durability = SimpleNamespace(covering=covering)
+    ipfs.durability = SimpleNamespace(covering=covering, pace=AsyncMock())
 
     await upload(ipfs, OTHER)
 

@@ -11,7 +11,13 @@ import trio
 import trio.testing
 
 from node.kubo import block_files, durability
-from node.kubo.block_files import MARK_NAME, MAX_SINGLE_FILES, BlockFiles, has_trusted_syncfs
+from node.kubo.block_files import (
+    LARGE_FILE_BYTES,
+    MARK_NAME,
+    MAX_SINGLE_FILES,
+    BlockFiles,
+    has_trusted_syncfs,
+)
 from node.kubo.durability import open_block_files
 from tests.unit.node.kubo.flatfs import write_block
 
@@ -210,3 +216,21 @@ async def test_wait_ends_at_a_start_and_at_the_next_block(tmp_path):
     files.close(is_synced=True)
 
     assert set(os.listdir("/proc/self/fd")) <= set(descriptors)  # noqa: PTH208
+
+
+@pytest.mark.parametrize("known_files", [1000, 10])
+def test_many_large_blocks_are_not_flushed_at_once(
+    tmp_path, files, synced, monkeypatch, known_files
+):
+    monkeypatch.setattr(block_files, "_MAX_KNOWN_FILES", known_files)
+    contents = [b"%d" % number for number in range(MAX_SINGLE_FILES + 1)]
+    for data in contents:
+        write_block(tmp_path, data).unlink()
+    files.sync()
+    synced.clear()
+    paths = {write_block(tmp_path, data, stored=bytes(LARGE_FILE_BYTES)) for data in contents}
+
+    files.sync()
+
+    is_known = known_files > len(paths)
+    assert (paths | {path.parent for path in paths} if is_known else {"all"}) == set(synced)

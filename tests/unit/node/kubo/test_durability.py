@@ -2,7 +2,7 @@
 
 import errno
 import random
-from contextlib import asynccontextmanager, suppress
+from contextlib import aclosing, asynccontextmanager, suppress
 
 import pytest
 import trio
@@ -11,6 +11,8 @@ import trio.testing
 from node.errors import IPFSUnavailable
 from node.kubo import durability as module
 from node.kubo.durability import Durability
+from pinstate.cid import raw_sha256_cid
+from tests.support.node.healing_rig import Kubo, daemon_of
 
 
 class Files:
@@ -170,3 +172,28 @@ async def test_waiting_pin_ends_the_pause_between_two_syncs(autojump_clock, asks
             await trio.sleep_until(asks_at)
 
     assert [0, max(1, asks_at)] == files.syncs
+
+
+@pytest.mark.parametrize("command", ["block/put", "add"])
+async def test_writes_wait_for_a_disk_that_falls_behind(autojump_clock, monkeypatch, command):
+    async def body():
+        for number in range(100):
+            files.write(number)
+            assert len(files.durable) > number - 25
+            yield bytes([number]) * 10
+
+    async def upload(_command, _query, pieces, *_, **__):
+        async for _ in pieces:
+            yield {}
+
+    monkeypatch.setattr(module, "PACE_BYTES", 100)
+    ipfs = daemon_of(Kubo(0, {}))
+    ipfs._http.upload = upload
+    async with running(files := Files()) as ipfs.durability, aclosing(body()) as pieces:
+        if command == "add":
+            assert 100 == len([answer async for answer in ipfs.add(pieces, "", {})])
+        else:
+            async for data in pieces:
+                await ipfs.put_blocks([(raw_sha256_cid(data), data)])
+
+    assert len(files.syncs) < 25
