@@ -29,7 +29,7 @@ from tests.support.processes.kubo import Kubo
 CONTENT = b"content"
 CID = stocked.cid(CONTENT)
 OTHER = raw_sha256_cid(b"other")
-NOBODY_HAS = raw_sha256_cid(b"nobody has this")
+NOBODY_HAS = raw_sha256_cid(b"no test stocks this")
 
 
 def ignore(_blocks: int) -> None:
