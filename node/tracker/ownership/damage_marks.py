@@ -169,12 +169,16 @@ class DamageMarks:
         self._add_suspects(cids)
         await self._save(cids)
 
-    async def suspect_until_synced(self, cids: Sequence[bytes], *, is_durable: bool) -> None:
-        """Do as :meth:`suspect`, but let :meth:`note_synced` remove those marks that are new."""
+    async def suspect_until_synced(self, cids: Sequence[bytes]) -> None:
+        """Do as :meth:`suspect`, but let :meth:`note_synced` remove those marks that are new.
+
+        Older marks are written again, so this always syncs the record.
+        """
+        self._unsaved |= self.among(cids)
         self._until_synced |= dict.fromkeys(self._add_suspects(cids))
         while len(self._until_synced) > _MAX_UNSAVED_MARKS:
             del self._until_synced[next(iter(self._until_synced))]
-        await self._save(cids, is_durable=is_durable)
+        await self._save(cids)
 
     def _add_suspects(self, cids: Sequence[bytes]) -> list[bytes]:
         known = self.among(cids)
@@ -239,7 +243,7 @@ class DamageMarks:
         except StorageError as error:
             logger.debug("the mark of %s stays in memory: %s", cid_text(cids[0]), error)
 
-    async def _save(self, cids: Sequence[bytes], *, is_durable: bool = True) -> None:
+    async def _save(self, cids: Sequence[bytes]) -> None:
         """Write the changes of a page of CIDs in one transaction."""
         if not (changes := {cid: self._unsaved[cid] for cid in cids if cid in self._unsaved}):
             return
@@ -251,7 +255,7 @@ class DamageMarks:
             writes.append((f"REPLACE INTO damaged VALUES {values}", [*chain(*rows)]))  # noqa: S608
         if cleared := [cid for cid, mark in changes.items() if not mark]:
             writes.append(for_each("DELETE FROM damaged WHERE cid IN ({cids})", (), cleared))
-        await self._record.write_all(writes, is_durable=is_durable and bool(rows))
+        await self._record.write_all(writes, is_durable=bool(rows))
         for cid, mark in changes.items():
             if self._unsaved.get(cid, ()) is mark:
                 del self._unsaved[cid]

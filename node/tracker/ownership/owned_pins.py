@@ -175,8 +175,8 @@ class OwnedPins:
                 await self.damage.suspect([pin.cid])  # An update reads only the blocks that differ.
             if not pin.max_depth:
                 await self._unsynced.note_root_only(pin.cid)
-            await self._unsynced.mark([pin.cid])
             name = await self._claim(pin.cid, self.histories.mode_of(pin), held)
+            await self._unsynced.mark([pin.cid])
             await self._ipfs.pin(
                 pin.cid,
                 max_depth=pin.max_depth,
@@ -286,9 +286,9 @@ class OwnedPins:
                     self._unmade.discard(cid)
                     stored(cid)
             await self._note_absent(new := due(cid for cid in free if cid not in held))
-            await self._unsynced.mark(new := due(new))
             if new := due(new):
                 await self._record.add(new, PinMode.RECURSIVE, is_named=True, is_upload=is_upload)
+                await self._unsynced.mark(new)
             if new := due(new):
                 made = await self._ipfs.pin_present(new, name=self.histories.pin_name)
                 for cid in made:

@@ -3,12 +3,12 @@
 Kubo syncs its record of a pin before this peer syncs the blocks (``node.kubo.durability``). So Kubo can list
 a pin whose blocks are lost. Invariants:
 
-1. A pin gets a suspect mark before it is recorded or made. Only the sync after that pin, or a verification,
+1. A pin gets a suspect mark before it is made. Only the sync after that pin, or a verification,
    removes the mark. A call that fails or is cancelled leaves it, and so does a kill.
-2. The mark of a new CID needs no sync of its own. A power failure undoes the record only from its end, so it
-   cannot undo the mark and keep the entry. If the record has known the CID before, the mark is synced.
-3. A pin that the record lacks does not count. A power failure may have undone its entry, or the operator may
-   have made it. It gets a synced mark before it is recorded, and counts after a verification.
+2. The mark is synced, and with it the pin's entry, which was written before. Otherwise a power failure could
+   leave an incomplete pin that nobody removes, and Kubo could never collect garbage again.
+3. A pin that the record lacks does not count. The operator may have made it just before a power failure,
+   or the record may be lost. It gets a synced mark before it is recorded, and counts after a verification.
 4. A direct pin shows only that its root is durable, but an upload or the operator can make Kubo's pin
    recursive. So the CID enters the table ``root_only`` before a direct pin or its verification removes a
    mark. A recursive pin of such a CID is treated as in 3. The row leaves only after that pin has its mark.
@@ -48,12 +48,9 @@ class UnsyncedPins:
         holder that is leaving. Losing this table only adds verifications."""
 
     async def mark(self, cids: Sequence[bytes]) -> None:
-        """Call this with a page of CIDs before they are recorded and pinned."""
+        """Call this with a page of CIDs after they are recorded, and before they are pinned."""
         if self._is_needed and cids:
-            record = self._record()
-            was_known = record.copies_among(cids) or self._found.among(cids)
-            was_removed = record.read_among("SELECT cid FROM forgotten", cids)
-            await self._damage.suspect_until_synced(cids, is_durable=bool(was_known or was_removed))
+            await self._damage.suspect_until_synced(cids)
             await self._forget_root_only(self._outgrown(cids))
 
     async def note_root_only(self, cid: bytes) -> None:

@@ -13,13 +13,17 @@ def test_fetched_copy_counts_after_its_sync() -> None:
     power_scripts.fetched_copy_counts_after_its_sync()
 
 
-@pytest.mark.parametrize("undone", [0, 99], ids=["whole record", "undone entry"])
+@pytest.mark.parametrize("undone", [0, 99], ids=["whole record", "undone transactions"])
 def test_copy_that_was_torn_after_its_pin_heals(undone: int) -> None:
     power_scripts.copy_that_was_torn_after_its_pin_heals(undone=undone)
 
 
 def test_copy_that_was_pinned_again_and_torn_heals() -> None:
     power_scripts.copy_that_was_pinned_again_and_torn_heals()
+
+
+def test_operators_pin_that_was_torn_heals() -> None:
+    power_scripts.operators_pin_that_was_torn_heals()
 
 
 def test_torn_garbage_does_not_enter_a_pin() -> None:

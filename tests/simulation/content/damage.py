@@ -170,6 +170,7 @@ class Damage:
             is_same = machine.pinned_at[pin.cid] < asked_at and pin.cid in machine.kubo.pins
             # A member reports a healed copy as damaged until the verification of that copy ends.
             since = asked_at - _VERIFY_S if (machine, pin.cid) in self._known_since else asked_at
+            since = min(since, _verification_began_at(machine, pin.cid))
             if is_same and not (self.is_known(machine, pin) or self.was_whole(machine, pin, since)):
                 self._journal.note(machine, "reports damage", f"of {pin.cid_text}: {info['error']}")
                 self._known_since[machine, pin.cid] = trio.current_time()
@@ -187,3 +188,11 @@ class Damage:
                 if reply.is_success and machine.process is process:
                     [info] = reply.objects[0]["peer_map"].values()
                     self.check_report(machine, pin, info, asked_at)
+
+
+def _verification_began_at(machine: Machine, cid: bytes) -> float:
+    """A managed member's verification may have read a whole copy, and wait seconds for its sync."""
+    if not (machine.is_managed and machine.backend):
+        return math.inf
+    job = machine.backend.tracker._healer._verifier._jobs.get(cid)
+    return job.began_at if job else math.inf

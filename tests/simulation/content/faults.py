@@ -780,10 +780,10 @@ FAULTS = (
         durable_copies.PINNED,
     ),
     _fault(
-        "the mark of a known CID is not synced",
-        f"{_UNSYNCED}.mark",
-        "bool(was_known or was_removed)",
-        "False",
+        "a mark is not synced",
+        "tracker.ownership.damage_marks:DamageMarks._save",
+        "is_durable=bool(rows)",
+        "is_durable=False",
         durable_copies.PINNED,
     ),
     _fault(
@@ -839,10 +839,8 @@ _SCENARIOS = {
         power_scripts.healed_copy_counts_after_its_sync, kind="missing"
     ),
     "a pin gets no mark": partial(power_scripts.copy_that_was_torn_after_its_pin_heals, undone=0),
-    "the mark of a known CID is not synced": power_scripts.copy_that_was_pinned_again_and_torn_heals,
-    "an unrecorded pin counts": partial(
-        power_scripts.copy_that_was_torn_after_its_pin_heals, undone=99
-    ),
+    "a mark is not synced": power_scripts.copy_that_was_pinned_again_and_torn_heals,
+    "an unrecorded pin counts": power_scripts.operators_pin_that_was_torn_heals,
     "no search for torn files": power_scripts.torn_garbage_does_not_enter_a_pin,
     "a sync after a failed one counts": power_scripts.copy_of_a_failed_sync_heals,
     "a copy that waits for its sync ends a move": (

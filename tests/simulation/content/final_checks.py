@@ -167,10 +167,8 @@ async def _check_kubo(cluster: Cluster, machine: Machine) -> None:
             f"{machine} counts {owned_pins.leftover_count} of {len(leftovers)} leftovers",
         )
     for cid in leftovers:
-        # A search by name may find a pin whose entry a power failure has undone.
-        is_found_again = machine.disk and cid in machine.disk.unrecorded
         if (
-            not (machine.may_have_leftovers or is_found_again)
+            not machine.may_have_leftovers
             or cid in cluster.pinset.state
             or cid not in machine.kubo.pins
         ):

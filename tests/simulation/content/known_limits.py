@@ -1,4 +1,4 @@
-"""Recognises the three losses that ``docs/guide/guarantees.md`` names as limits, and the pins that stay behind."""
+"""Recognises the three losses that ``docs/guide/guarantees.md`` names as limits."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import trio
 from node.limits import UPLOAD_IN_DOUBT_S
 from pinstate.cid import cid_text
 from pinstate.pin import NANOSECONDS_PER_S, Pin
-from tests.simulation.content.copies import EVIDENCE_S, has_copy, is_allocated
+from tests.simulation.content.copies import EVIDENCE_S, is_allocated
 from tests.support.node.fake_floodsub import wall_clock
 
 if TYPE_CHECKING:
@@ -22,7 +22,6 @@ if TYPE_CHECKING:
 ONE_CLOCK = "meets the limit of a single clock"
 GO_RETURNS = "meets the limit of a returning Go holder"
 OLD_FOLDERS = "meets the limit of old Raft folders"
-UNRECORDED = "meets the limit of an unrecorded pin"
 _LOOK_EVERY_S = 1
 _RECORD_S = 0.1
 """Longer than a member needs to write its record after it has applied an entry."""
@@ -104,31 +103,6 @@ class KnownLimits:
         """Old folders lack the pin of an unanswered upload, or of a copy that was kept for the holders."""
         is_limit = trio.current_time() >= self._unnoticed.get(copy, math.inf)
         return is_limit and self._note(OLD_FOLDERS, cid)
-
-    async def remove_unrecorded_pins(self) -> None:
-        """Run ``ipfs pin rm`` for the needless pins whose entries a power failure has undone.
-
-        Their member takes them for the operator's. Call this after the faults.
-        """
-        while any(machine.disk and machine.disk.unrecorded for machine in self._cluster.machines):
-            for machine in self._cluster.machines:
-                for cid in (
-                    list(machine.disk.unrecorded) if machine.disk and machine.backend else ()
-                ):
-                    if cid not in machine.kubo.pins:
-                        del machine.disk.unrecorded[cid]
-                    elif self._is_stray(machine, cid):
-                        self._note(UNRECORDED, cid)
-                        self._cluster.copies.unpin_by_operator(machine, cid)
-            await trio.sleep(_LOOK_EVERY_S)
-
-    def _is_stray(self, machine: Machine, cid: bytes) -> bool:
-        if machine.backend.owned_pins.is_recorded(cid):
-            return False
-        if not (pin := self._cluster.pinset.state.get(cid)):
-            return True
-        copies = [m for m in self._cluster.machines if is_allocated(m, pin) and has_copy(m, pin)]
-        return not is_allocated(machine, pin) and len(copies) >= pin.replication_factor_min
 
     def _note(self, limit: str, cid: bytes) -> bool:
         self._cluster.journal.note("run", limit, cid_text(cid))

@@ -43,8 +43,6 @@ class ManagedDisk:
         """Whether the next sync fails that has any block to write."""
         self.must_restart = False
         """Whether the supervisor is to restart Kubo in an orderly way."""
-        self.unrecorded: dict[bytes, None] = {}
-        """Kubo's pins whose entries in the record a power failure has undone."""
         self._files: ModelFiles | None = None
         self._records: deque[bytes] = deque(maxlen=_UNDONE_TRANSACTIONS)
         """The record of pins before each of its latest transactions that are not durable."""
@@ -139,7 +137,6 @@ class ManagedDisk:
         self._note(
             machine, "loses transactions", f"{count}: {' '.join(map(cid_text, sorted(lost)))}"
         )
-        self.unrecorded |= dict.fromkeys(cid for cid in self._kubo.pins if cid in lost)
 
     # -- a power failure
 

@@ -15,6 +15,7 @@ from tests.simulation.content.stage import File, pin, scenario
 from tests.simulation.content.uploading import upload_each
 from tests.simulation.content.users import Users
 from tests.support.kubo.blocks import ADD_OPTIONS
+from tests.support.kubo.model import KuboPin
 from tests.support.waiting import eventually
 
 _SYNC_S = 3
@@ -66,7 +67,25 @@ async def copy_that_was_torn_after_its_pin_heals(cluster: Cluster, undone: int) 
     holder.disk.cut_power(undone=undone)
 
     assert not file.is_on(holder)
-    assert bool(undone) == (file.cid in holder.disk.unrecorded)
+    await _until_pinned(holder, file)
+    assert holder.backend.owned_pins.is_recorded(file.cid), "no removal would unpin it"
+
+
+@_managed
+async def operators_pin_that_was_torn_heals(cluster: Cluster) -> None:
+    (source, holder), file = cluster.machines, File("operator")
+    source.kubo.add_blocks(file.blocks)
+    holder.kubo.add_blocks({file.cid: file.blocks[file.cid]})
+    await trio.sleep(2 * _SYNC_S)
+    holder.kubo.add_blocks(file.leaves)
+    holder.kubo.set_pin(file.cid, KuboPin("recursive"))
+    holder.disk.tears = ("missing",)
+    holder.disk.cut_power()
+    await _until(lambda: holder.backend and holder.kubo.is_up)
+    await trio.sleep(20)
+
+    await pin(source, file.cid, source, holder)
+
     await _until_pinned(holder, file)
 
 

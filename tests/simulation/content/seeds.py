@@ -121,8 +121,6 @@ async def _run(cluster: Cluster) -> None:
             if profile.last_outage:
                 await LAST_OUTAGES[profile.last_outage](cluster)
             journal.note("run", "has no more faults")
-            if profile.undoes_record:
-                nursery.start_soon(cluster.known_limits.remove_unrecorded_pins)
             await _calm_down(cluster, watch)
             if profile.rest_s:
                 cluster.is_resting = True

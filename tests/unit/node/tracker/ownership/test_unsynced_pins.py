@@ -307,10 +307,8 @@ def synced_marks() -> Iterator[list[bytes]]:
         yield marks
 
 
-async def test_only_a_pin_that_is_made_again_pays_for_a_synced_mark(
-    tmp_path: Path, autojump_clock
-) -> None:
-    """A power failure could undo the removal of the old entry, and the new mark with it."""
+async def test_mark_is_synced_before_each_pin(tmp_path: Path, autojump_clock) -> None:
+    """Otherwise a power failure could leave an incomplete pin that has no mark, or no entry."""
     kubo, were_synced = slow_kubo(BLOCKS), []
     with synced_marks() as marks:
         kubo.on_change = lambda cid, old: old or were_synced.append(cid in marks)
@@ -321,7 +319,7 @@ async def test_only_a_pin_that_is_made_again_pays_for_a_synced_mark(
             own.consensus.pin(Pin.of(ROOT))
             await own.until(PINNED)
 
-    assert [False, True] == were_synced
+    assert [True, True] == were_synced
 
 
 # -- unreadable files
