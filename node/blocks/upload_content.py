@@ -13,6 +13,7 @@ from typing import Final, NamedTuple, Protocol
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.blocks import hash_of
 from node.ipfs.daemon import IPFSDaemon
+from node.ipfs.damaged_files import set_aside
 from node.ipfs.integrity import ALTERED_ADVICE, Flaw, stated_bytes
 from node.ipfs.repo_info import encode_block
 from node.work.batches import batched
@@ -147,7 +148,7 @@ class UploadContent:
             raise AlteredBlock(fault.cid)
 
     async def remove_altered(self) -> bool:
-        """Remove the altered blocks, so that the next import stores them. False if a pin covers the first.
+        """Remove the altered blocks, so that the next import stores them. False if the first one stays.
 
         A power failure can leave many. Those below an altered block are found only by the next upload.
         """
@@ -161,13 +162,17 @@ class UploadContent:
                         others[cid] = None
                     if len(others) == MAX_REMOVED_BLOCKS:
                         break
-        try:
-            await self._ipfs.remove_if_altered(self.altered)
-        except IPFSError:
+        if not await self._remove(self.altered):
             return False
         for cid in others:
-            with suppress(IPFSError):
-                await self._ipfs.remove_if_altered(cid)
+            await self._remove(cid)
+        return True
+
+    async def _remove(self, cid: bytes) -> bool:
+        try:
+            await self._ipfs.remove_if_altered(cid)
+        except IPFSError:  # Kubo removes no block that a pin covers.
+            return await set_aside(self._ipfs, cid)
         return True
 
     async def batches(self, max_blocks: int = 0) -> AsyncGenerator[list[Block]]:

@@ -27,6 +27,7 @@ from node.http.upload.held_lines import HeldLines
 from node.http.upload.request import UploadRequest
 from node.ipfs.car_import import import_car
 from node.ipfs.daemon import IPFSDaemon, short_question
+from node.ipfs.damaged_files import setting_unreadable_aside
 from node.ipfs.headroom import GuardedBody
 from node.ipfs.importer import Imported, Progress, import_files
 from node.ipfs.multipart import BadUpload
@@ -78,7 +79,7 @@ class Uploader:
         )
         roots: list[bytes] = []
         async with aclosing(car), aclosing(held), aclosing(items):
-            async with self._room.uploading():
+            async with self._room.uploading(), setting_unreadable_aside(self._ipfs):
                 with self._ipfs.activity.putting():
                     item = await self._first_of(items)
                     while item is not None:
