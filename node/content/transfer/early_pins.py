@@ -6,6 +6,7 @@ An early pin is only a head start, and no upload depends on it. Invariants:
 1. A holder pins early only on a managed Kubo, and only a CID that has no pin there. It tries once,
    for at most ``BATCH_S``.
 2. ``OwnedPins.keep`` makes the pin, as for an upload at this peer. If no commit follows, it is removed.
+   So a holder with ``unpin_disable`` makes none.
 3. The holder's report is still the only evidence, and it needs the committed pin.
 """
 
@@ -59,7 +60,7 @@ class EarlyPins:
         """Return the RPC method that other members call. It does not wait for the pin."""
 
         async def serve(_caller: PeerID, cid: bytes) -> None:
-            if self._ipfs.headroom.is_enforced:
+            if self._ipfs.headroom.is_enforced and not self._ipfs.is_unpin_disabled:
                 self._queue.add(cid)
 
         return PIN_EARLY.handler(serve)

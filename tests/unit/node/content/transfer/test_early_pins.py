@@ -17,9 +17,9 @@ from tests.support.node.upload_fakes import Cluster
 
 
 @asynccontextmanager
-async def asked(folder, kubo, *, is_managed=True):
+async def asked(folder, kubo, *, is_managed=True, may_unpin=True):
     ipfs = daemon_of(kubo)
-    ipfs.headroom.is_enforced = is_managed
+    ipfs.headroom.is_enforced, ipfs.is_unpin_disabled = is_managed, not may_unpin
     async with holder(folder, ipfs, pins=()) as peer, trio.open_nursery() as nursery:
         early_pins = EarlyPins(peer.consensus, None, ipfs, peer.tracker.owned_pins)
         nursery.start_soon(run_all, early_pins.tasks)
@@ -61,8 +61,9 @@ async def test_operators_pin_stays_as_it_is(tmp_path, autojump_clock, kind):
     assert {ROOT: own} == kubo.pins
 
 
-async def test_only_a_managed_kubo_pins_early(tmp_path, autojump_clock):
-    async with asked(tmp_path, kubo := Kubo(0), is_managed=False):
+@pytest.mark.parametrize("lacking", ["is_managed", "may_unpin"])
+async def test_only_a_managed_kubo_that_may_unpin_pins_early(tmp_path, autojump_clock, lacking):
+    async with asked(tmp_path, kubo := Kubo(0), **{lacking: False}):
         assert 0 == kubo.calls["pin/add"]
 
 
