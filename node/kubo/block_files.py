@@ -7,6 +7,7 @@ folders. inotify reports each such rename, whichever command or peer has brought
 from __future__ import annotations
 
 import ctypes
+import errno
 import os
 import re
 import select
@@ -60,10 +61,28 @@ def has_trusted_syncfs(folder: Path) -> bool:
     return not has_failed and statfs[0] & 0xFFFF_FFFF in _TRUSTED_FILE_SYSTEMS
 
 
+def sync_file_system(folder: Path) -> None:
+    """Sync ``folder`` and all else on its file system. This blocks, and raises ``OSError``."""
+    os.utime(folder)  # A file system that has become read-only reports no error of a sync.
+    if sys.platform != "linux":
+        os.sync()
+        return
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        _checked(ctypes.CDLL(None, use_errno=True).syncfs(descriptor))
+    finally:
+        os.close(descriptor)
+
+
+def block_path(repository: Path, multihash: bytes) -> Path:
+    """Return where Kubo stores a block."""
+    key = b32encode(multihash).decode().rstrip("=")
+    return repository / "blocks" / key[-3:-1] / f"{key}.data"
+
+
 def remove_block_file(repository: Path, multihash: bytes) -> None:
     """Delete the file of a block, if it has one. This blocks, and raises ``OSError``."""
-    key = b32encode(multihash).decode().rstrip("=")
-    (repository / "blocks" / key[-3:-1] / f"{key}.data").unlink(missing_ok=True)
+    block_path(repository, multihash).unlink(missing_ok=True)
 
 
 class BlockFiles:
@@ -93,8 +112,10 @@ class BlockFiles:
             self._opened = opened.pop_all()
 
     def _watch(self, folder: Path, mask: int) -> None:
-        watch = _checked(self._libc.inotify_add_watch(self._events, bytes(folder), mask))
-        self._folders[watch] = folder
+        watch = self._libc.inotify_add_watch(self._events, bytes(folder), mask)
+        if watch < 0 and ctypes.get_errno() == errno.ENOSPC:  # The system's text blames the disk.
+            raise OSError("the limit fs.inotify.max_user_watches is reached")
+        self._folders[_checked(watch)] = folder
 
     @property
     def has_new(self) -> bool:
@@ -135,7 +156,7 @@ class BlockFiles:
             else:
                 new_shards = set()
                 self._needs_syncfs |= len(files) >= _MAX_KNOWN_FILES
-                if mask & _IN_MOVED_TO and not self._needs_syncfs:
+                if mask & _IN_MOVED_TO and name.endswith(".data") and not self._needs_syncfs:
                     files.add(self._folders[watch] / name)
             for shard in new_shards:
                 self._watch(shard, _IN_MOVED_TO)

@@ -17,7 +17,6 @@ A power failure can lose or tear each block that no finished sync covers. Invari
 from __future__ import annotations
 
 import logging
-import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
@@ -28,7 +27,7 @@ import trio
 
 from node.config.folder_access import explain
 from node.errors import IPFSUnavailable
-from node.kubo.block_files import MARK_NAME, BlockFiles, has_trusted_syncfs
+from node.kubo.block_files import MARK_NAME, BlockFiles, has_trusted_syncfs, sync_file_system
 from node.kubo.torn_blocks import remove_torn_blocks
 from raft_over_libp2p.limits import MIB
 from raft_over_libp2p.threads import run_in_thread
@@ -60,9 +59,18 @@ def open_block_files(repository: Path) -> BlockFiles | None:
                 explain(error),
             )
     if may_be_torn:
-        os.sync()
+        sync_file_system(repository)
     mark.unlink(missing_ok=True)
     return None
+
+
+def can_sync(repository: Path) -> bool:
+    """Tell whether the disk works again. If not, a restart of Kubo would only end its reads. This blocks."""
+    try:
+        sync_file_system(repository)
+    except OSError:
+        return False
+    return True
 
 
 class Durability:
@@ -71,6 +79,7 @@ class Durability:
     def __init__(self) -> None:
         self.error = ""
         """Why a sync has failed. Kubo must then be started again."""
+        self.sync_count = 0
         self._files: BlockFiles | None = None
         """None while Kubo does not run, while it syncs its blocks itself, and after a failure."""
         self._recoveries = 0
@@ -109,14 +118,20 @@ class Durability:
         elif self._running is not None:
             await self._running.wait()
         if self.error or recoveries != self._recoveries:
-            raise IPFSUnavailable(f"the managed Kubo is restarted: {self.error or 'a sync failed'}")
+            raise IPFSUnavailable(
+                f"the managed Kubo stores nothing until it is restarted: {self.error or 'a sync failed'}"
+            )
+
+    async def sync(self) -> None:
+        """Wait until all blocks that Kubo has written are durable. Raises as :meth:`covering`."""
+        async with self.covering():
+            pass
 
     async def pace(self, size_bytes: int) -> None:
         """Call this before Kubo gets ``size_bytes`` to store. Raises as :meth:`covering`."""
         self._handed_bytes += size_bytes
         if self._handed_bytes >= PACE_BYTES:
-            async with self.covering():
-                pass
+            await self.sync()
             self._handed_bytes = 0
 
     async def run(self) -> None:
@@ -147,8 +162,10 @@ class Durability:
             try:
                 if files and files.has_new:
                     await run_in_thread(files.sync)
+                    self.sync_count += 1
             except OSError as error:
                 self.error = f"its blocks cannot be synced: {explain(error)}"
+                logger.warning("the managed Kubo takes no more pins: %s", self.error)
             finally:
                 self._running = None
                 ended.set()

@@ -13,7 +13,8 @@ import trio
 
 from node.config.settings import KuboConfig
 from node.errors import IPFSUnavailable, NodeError
-from node.kubo.durability import Durability, open_block_files
+from node.kubo.durability import Durability, can_sync, open_block_files
+from node.kubo.files_root import LOST_ROOT, FilesRoot
 from node.kubo.health import Health
 from node.kubo.process import KuboProcess, check_socket, connect
 from node.kubo.repository import (
@@ -76,6 +77,8 @@ class ManagedKubo:
         self.last_error_at: float | None = None
         self.health = Health()
         self.durability = Durability()
+        self._files_root = FilesRoot(config, self.durability)
+        self._has_lost_root = False
         self._process: KuboProcess | None = None
         self._first_start = trio.move_on_at(trio.current_time() + FIRST_START_S)
         self._is_searching = False
@@ -109,6 +112,7 @@ class ManagedKubo:
             error = await self._watch(self._process)
         except (NodeError, OSError) as failure:
             error = str(failure)
+        self._has_lost_root = LOST_ROOT in error
         if error := _reportable(error):
             if error != self.last_error or not self.task.consecutive_failures:
                 logger.warning("the managed Kubo is down, and will be restarted: %s", error)
@@ -126,12 +130,17 @@ class ManagedKubo:
                 self._download_error = str(error)
             raise
         self._released_bytes += await run_in_thread(release_reserve, self.config.repository)
-        if repair := _reportable(await run_in_thread(renew_config, program, self.config)):
-            logger.warning("%s", repair)
-            self.last_error, self.last_error_at = repair, trio.current_time()
+        self._note_repair(await run_in_thread(renew_config, program, self.config))
         await self._open_blocks()
         await run_in_thread(prepare_start, self.config)
+        if self._has_lost_root:
+            self._note_repair(await run_in_thread(self._files_root.restore, program))
         return await KuboProcess.start(program, self.config)
+
+    def _note_repair(self, message: str) -> None:
+        if message := _reportable(message):
+            logger.warning("%s", message)
+            self.last_error, self.last_error_at = message, trio.current_time()
 
     async def _open_blocks(self) -> None:
         repository, deadline = self.config.repository, self._first_start.deadline
@@ -155,7 +164,7 @@ class ManagedKubo:
 
     async def _watch(self, process: KuboProcess) -> str:
         """Return why ``process`` must be replaced, or "" after it has been ready for ``STABLE_S``."""
-        stable_at, repository = math.inf, self.config.repository
+        stable_at = math.inf
         while (now := trio.current_time()) < stable_at:
             if process.is_ready and stable_at == math.inf:
                 stable_at = now + STABLE_S
@@ -166,12 +175,24 @@ class ManagedKubo:
                 self._answered_at = now
             if now - self._answered_at >= SILENCE_S:
                 return f"it did not answer for {SILENCE_S:g} s"
-            needs_restart = self.durability.error or self.health.needs_restart
-            if needs_restart and await run_in_thread(has_room_for_start, repository):
-                return self.durability.error or "it refused all pins after its disk was full"
+            if reason := await self._why_restart():
+                return reason
+            if self.is_ready:
+                await self._files_root.remember()
             with trio.move_on_after(_CHECK_S):
                 if end := await process.read():
                     return end
+        return ""
+
+    async def _why_restart(self) -> str:
+        """Return why the running Kubo needs a restart, if it could start again."""
+        repository, error = self.config.repository, self.durability.error
+        if error and not await run_in_thread(can_sync, repository):
+            return ""
+        if (error or self.health.needs_restart) and await run_in_thread(
+            has_room_for_start, repository
+        ):
+            return error or "it refused all pins after its disk was full"
         return ""
 
     async def _stop(self) -> None:

@@ -35,8 +35,14 @@ def remove_torn_blocks(repository: Path) -> None:
     for shard in shard_folders(repository / "blocks"):
         with suppress(RuntimeError):  # This is no thread of trio.
             trio.from_thread.check_cancelled()
-        with os.scandir(shard) as entries:
-            torn = [Path(entry.path) for entry in entries if _is_torn(entry, since_s)]
+        torn: list[Path] = []
+        try:
+            with os.scandir(shard) as entries:
+                torn.extend(Path(entry.path) for entry in entries if _is_torn(entry, since_s))
+        except OSError as error:  # One bad sector must not keep all other content from being read.
+            logger.warning(
+                "cannot look for torn files in %s: %s; run `raft-node pin verify`", shard, error
+            )
         for path in torn:
             path.unlink()
         count += len(torn)

@@ -62,10 +62,6 @@ class Member:
     def release_syncs(self) -> None:
         self.gate.unlink(missing_ok=True)
 
-    def save_record(self) -> None:
-        """Write the peer's record of its pins to the device, as the kernel may do at any time."""
-        subprocess.run(["sync", self.daemon.folder / "ipfs-pins.sqlite-wal"], check=True)
-
     def does_kubo_sync(self) -> bool:
         """Tell whether Kubo syncs each block itself, as it does where the peer distrusts ``syncfs``."""
         mounts = json.loads((self.repository / "config").read_text())["Datastore"]["Spec"]["mounts"]

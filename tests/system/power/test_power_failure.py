@@ -199,17 +199,15 @@ def test_upload_is_not_acknowledged_before_a_holder_has_synced(cluster, backgrou
 
 
 @pytest.mark.parametrize(
-    ("count", "options", "is_recorded"),
+    ("count", "options"),
     [
-        pytest.param(_MANY, EMPTY_FILES, True, id="recorded"),
-        pytest.param(_FEW, EMPTY_FILES, False, id="unrecorded"),
-        pytest.param(_FEW, WRONG_BYTES, True, id="wrong bytes", marks=pytest.mark.long),
+        pytest.param(_MANY, EMPTY_FILES, id="many"),
+        pytest.param(_FEW, EMPTY_FILES, id="few"),
+        pytest.param(_FEW, WRONG_BYTES, id="wrong bytes", marks=pytest.mark.long),
     ],
 )
-def test_fetched_pin_without_synced_blocks_counts_only_when_it_is_healed(
-    cluster, count, options, is_recorded
-):
-    """Kubo has synced its record of the pin, so it lists the pin after the cut. The peer's record may lack it."""
+def test_fetched_pin_without_synced_blocks_counts_only_when_it_is_healed(cluster, count, options):
+    """Kubo has synced its record of the pin, so it lists the pin after the cut."""
     source, voter, holder = cluster(3, options)
     content = Content.random(count)
     cid = source.upload(content, held_by(source))
@@ -217,8 +215,6 @@ def test_fetched_pin_without_synced_blocks_counts_only_when_it_is_healed(
     source.pin(cid, held_by(source, holder))
     until(lambda: cid in holder.kubo_pins(), explain=holder.daemon.said)
     has_counted = give_chance(lambda: holder.status(cid) == "pinned")
-    if is_recorded:
-        holder.save_record()
 
     cut_power(source, holder)
 
@@ -234,6 +230,50 @@ def test_fetched_pin_without_synced_blocks_counts_only_when_it_is_healed(
     assert content == voter.read(cid, content)
     cut_power(holder)
     assert_whole(cid, content, holder)
+    start(holder)
+    with holder.daemon.http() as http:
+        http.delete(f"/pins/{cid}").raise_for_status()
+    until(
+        lambda: cid not in holder.kubo_pins(), explain=holder.daemon.said
+    )  # It is still the peer's.
+
+
+def test_operators_torn_pin_counts_only_when_it_is_healed(cluster):
+    [member] = cluster(1)
+    content = Content.random(_FEW)
+    member.hold_syncs()
+    added = member.ask_kubo("add?raw-leaves=true", content=content.form(), headers=FORM)
+    cid = json.loads(added.text.splitlines()[-1])["Hash"]
+
+    tear(content, member)
+
+    start(member)
+    wait_for_metrics(member)
+    member.pin(cid, "")
+    if give_chance(lambda: member.status(cid) == "pinned"):
+        assert_whole(cid, content, member)
+    assert cid == member.upload(content)
+    cut_power(member)
+    assert_whole(cid, content, member)
+
+
+def test_kubo_starts_with_its_last_synced_files_after_a_cut_during_a_write_to_them(cluster):
+    def write(name):
+        member.ask_kubo(f"files/write?arg=/{name}&create=true", files={"file": name.encode()})
+        return member.ask_kubo("files/flush?arg=/").json()["Cid"]
+
+    [member] = cluster(1)
+    root, saved = write("old"), member.repository / "raft-node.files-root"
+    until(lambda: saved.exists() and saved.read_text() == root, explain=member.daemon.said)
+    member.disk.sync()
+    member.hold_syncs()
+    write("new")
+
+    cut_power(member)
+
+    start(member)
+    assert "old" == member.ask_kubo("files/read?arg=/old").text
+    assert "`ipfs files` has lost its last changes" in member.daemon.said()
 
 
 @pytest.mark.long

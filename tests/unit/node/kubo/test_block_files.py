@@ -156,7 +156,7 @@ def test_kubo_syncs_itself_where_the_peer_cannot(tmp_path, monkeypatch, caplog, 
     monkeypatch.setattr(durability, "has_trusted_syncfs", lambda _: cause == "inotify")
     monkeypatch.setattr(BlockFiles, "_watch", fail)
     syncs = []
-    monkeypatch.setattr(os, "sync", lambda: syncs.append(1))
+    monkeypatch.setattr(durability, "sync_file_system", lambda _: syncs.append(1))
     torn = write_block(tmp_path, b"data", stored=b"")
     (tmp_path / MARK_NAME).touch()
 
@@ -194,6 +194,8 @@ def test_kubos_other_files_cause_no_sync(tmp_path, files, synced):
     (tmp_path / "blocks/.temp").mkdir()
     (tmp_path / "blocks/.temp/unfinished").touch()
     (tmp_path / "blocks/diskUsage.cache").touch()
+    [old] = tmp_path.glob("blocks/*/*.data")
+    old.rename(old.with_suffix(".damaged"))  # A sync of it could fail.
 
     files.sync()
 

@@ -193,7 +193,7 @@ async def test_long_search_for_torn_files_delays_kubo_but_not_the_peer(
     torn = write_block((config := config_of(tmp_path)).repository, b"data", stored=b"")
     (config.repository / MARK_NAME).touch()
     monkeypatch.setattr(durability, "has_trusted_syncfs", lambda _: False)
-    monkeypatch.setattr("os.sync", lambda: None)
+    monkeypatch.setattr(durability, "sync_file_system", lambda _: None)
 
     async with ManagedKubo.open(config) as kubo:
         assert opens_at == trio.current_time()
@@ -205,12 +205,17 @@ async def test_long_search_for_torn_files_delays_kubo_but_not_the_peer(
     assert ([search_s], False) == ([run.started_at for run in runs], torn.exists())
 
 
-async def test_kubo_is_restarted_after_a_failed_sync(tmp_path, monkeypatch, autojump_clock):
+async def test_failed_sync_restarts_kubo_when_the_disk_works_again(
+    tmp_path, monkeypatch, autojump_clock
+):
     start = AsyncMock(side_effect=lambda *_: Run("none", SimpleNamespace(choice=min)))
     monkeypatch.setattr(supervisor.KuboProcess, "start", start)
     monkeypatch.setattr(supervisor, "has_room_for_start", lambda _: True)
+    monkeypatch.setattr(supervisor, "can_sync", lambda _: trio.current_time() > 100)
     async with ManagedKubo.open(config_of(tmp_path)) as kubo:
         kubo.durability.error = "its blocks cannot be synced"
+        await trio.sleep(90)
+        assert (1, True) == (start.call_count, kubo.is_ready)  # It still serves reads.
         await trio.sleep(30)
 
     assert (2, "its blocks cannot be synced") == (start.call_count, kubo.last_error)

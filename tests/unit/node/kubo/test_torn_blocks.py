@@ -1,5 +1,6 @@
 """Which block files a start removes after a power failure."""
 
+import errno
 import os
 import time
 from types import SimpleNamespace
@@ -102,6 +103,21 @@ async def test_stop_of_the_peer_ends_the_search(tmp_path):
 
     assert stop.cancelled_caught
     assert torn.exists()
+
+
+def test_folder_that_cannot_be_listed_keeps_no_other_from_the_search(tmp_path, monkeypatch, caplog):
+    def scandir(path, real=os.scandir):
+        if path == unlisted.parent:
+            raise OSError(errno.EIO, "Input/output error")
+        return real(path)
+
+    unlisted, torn = write_block(tmp_path, b"other"), write_block(tmp_path, b"data", stored=b"")
+    monkeypatch.setattr(os, "scandir", scandir)
+
+    search(tmp_path, monkeypatch)
+
+    assert not torn.exists()
+    assert f"cannot look for torn files in {unlisted.parent}" in caplog.text
 
 
 def test_block_is_removed_by_the_name_that_kubo_gives_it(tmp_path):

@@ -1,0 +1,73 @@
+"""Keeps a power failure during a write to ``ipfs files`` from stopping the managed Kubo for good.
+
+Kubo syncs the CID of that tree's root before the peer syncs its block, and does not start without the block.
+So the peer remembers the last root that it has synced, and puts it back after such a failure.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from keys.private_file import replace_private_file
+from node.config.settings import KuboConfig
+from node.errors import IPFSUnavailable
+from node.kubo.commands import kubo_environment, run_command
+from node.kubo.durability import Durability
+from node.kubo.process import connect
+from raft_over_libp2p.threads import run_in_thread
+
+LOST_ROOT: Final = "error loading filesroot"
+"""Is in the error with which Kubo ends if it cannot read the root."""
+_NAME: Final = "raft-node.files-root"
+_REQUEST: Final = b"POST /api/v0/files/stat?arg=/ HTTP/1.0\r\nHost: localhost\r\n\r\n"
+_HASH: Final = re.compile(rb'"Hash":"(\w+)"')
+_ANSWER_S: Final = 2.0
+_MAX_ANSWER_BYTES: Final = 65536
+
+
+class FilesRoot:
+    """The last synced root of ``ipfs files`` in one repository."""
+
+    def __init__(self, config: KuboConfig, durability: Durability) -> None:
+        self._config = config
+        self._durability = durability
+        self._saved = ""
+        self._syncs = 0
+
+    async def remember(self) -> None:
+        """Ask Kubo for the root if it has written blocks lately. After a failure, the next call asks."""
+        syncs = self._durability.sync_count
+        if syncs == self._syncs:
+            return
+        with suppress(OSError, trio.BrokenResourceError, IPFSUnavailable):
+            with trio.move_on_after(_ANSWER_S):
+                if (root := await self._ask()) and root != self._saved:
+                    await self._durability.sync()
+                    await run_in_thread(replace_private_file, self._config.repository / _NAME, root)
+                    self._saved = root
+                self._syncs = syncs
+
+    async def _ask(self) -> str:
+        answer = b""
+        async with await connect(self._config.socket) as stream:
+            await stream.send_all(_REQUEST)
+            while len(answer) < _MAX_ANSWER_BYTES and (data := await stream.receive_some()):
+                answer += data
+        return found[1].decode() if (found := _HASH.search(answer)) else ""
+
+    def restore(self, program: Path) -> str:
+        """Put the remembered root back, and return a message if that has worked. This blocks."""
+        with suppress(OSError, ValueError):
+            root = (self._config.repository / _NAME).read_text()
+            command = [str(program), "files", "chroot", "--confirm", "--", root]
+            environment = kubo_environment(self._config.repository)
+            if root and not run_command(command, environment=environment)[0]:
+                return (
+                    f"`ipfs files` has lost its last changes, and is back at its synced root {root}"
+                )
+        return ""
