@@ -16,7 +16,7 @@ import sys
 import time
 from base64 import b32encode
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from itertools import islice
 from pathlib import Path
@@ -36,8 +36,8 @@ LARGE_FILE_BYTES: Final = 128 * 1024
 """Any number of files of this mean size are synced one by one. ``syncfs`` would queue all their data at the
 disk at once, and each sync of Raft's log would wait behind it."""
 _MAX_KNOWN_FILES: Final = 16_384
-_THREADS: Final = 16
-"""Concurrent syncs share the commits of the file system's journal."""
+_THREADS: Final = 48
+"""Concurrent syncs share the commits of the file system's journal. More threads would queue more data."""
 _TRUSTED_FILE_SYSTEMS: Final = frozenset({0xEF53, 0x58465342, 0x9123683E})
 """The magic numbers of ext4, XFS and Btrfs. On others, such as FUSE, ``syncfs`` may not reach the disk."""
 _FIRST_TRUSTED_LINUX: Final = (5, 8)
@@ -136,11 +136,9 @@ class BlockFiles:
             sync_path(self._mark)
         files, folders = self._take_new()
         is_all, self._needs_syncfs = self._needs_syncfs, False
-        if is_all or (len(files) > MAX_SINGLE_FILES and not _are_large(files)):
+        is_all |= len(files) > MAX_SINGLE_FILES and not _are_large(files)
+        if is_all or not _sync_each([*files, *folders]):
             _checked(self._libc.syncfs(self._descriptor))
-        else:
-            with ThreadPoolExecutor(_THREADS) as threads:
-                list(threads.map(_sync_unless_removed, [*files, *folders]))
         with suppress(OSError):  # An older time only widens the search for torn files.
             os.utime(self._mark, (began_s, began_s))
 
@@ -195,6 +193,16 @@ def _are_large(files: set[Path]) -> bool:
         with suppress(FileNotFoundError):
             size_bytes += path.stat().st_size
     return size_bytes >= MAX_SINGLE_FILES * LARGE_FILE_BYTES
+
+
+def _sync_each(paths: list[Path]) -> bool:
+    """Return False if no thread can be started, as at a limit of tasks, or while Python exits."""
+    syncs: list[Future[None]] = []
+    with ThreadPoolExecutor(_THREADS) as threads, suppress(RuntimeError):
+        syncs.extend(threads.submit(_sync_unless_removed, path) for path in paths)
+    for sync in syncs:
+        sync.result()
+    return len(syncs) == len(paths)
 
 
 def _sync_unless_removed(path: Path) -> None:

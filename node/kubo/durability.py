@@ -35,8 +35,8 @@ from raft_over_libp2p.threads import run_in_thread
 logger = logging.getLogger(__name__)
 
 PACE_BYTES: Final = 32 * MIB
-"""The peer waits for a sync each time that it has handed Kubo this much data."""
-_REST_S: Final = 0.5
+"""The peer hands Kubo at most two portions of this size that are not synced yet."""
+_REST_S: Final = 0.25
 """The pause between two syncs while blocks keep arriving, unless a pin or a verification waits."""
 
 
@@ -80,11 +80,14 @@ class Durability:
         self.error = ""
         """Why a sync has failed. Kubo must then be started again."""
         self.sync_count = 0
+        """While this stays the same, Kubo has stored no block."""
         self._files: BlockFiles | None = None
         """None while Kubo does not run, while it syncs its blocks itself, and after a failure."""
         self._recoveries = 0
         """How often Kubo was started after a failure. Each such start may have removed blocks."""
         self._handed_bytes = 0
+        self._last_portion: trio.Event | None = None
+        self._is_requested = False
         self._lock = trio.Lock()
         self._running: trio.Event | None = None
         self._next = trio.Event()
@@ -112,14 +115,12 @@ class Durability:
         """
         recoveries = self._recoveries
         yield
-        if self._files and self._files.has_new:
-            self._pause.cancel()
-            await self._next.wait()
-        elif self._running is not None:
-            await self._running.wait()
+        if (synced := self._request()) is not None:
+            await synced.wait()
         if self.error or recoveries != self._recoveries:
+            reason = self.error or "a sync has failed"
             raise IPFSUnavailable(
-                f"the managed Kubo stores nothing until it is restarted: {self.error or 'a sync failed'}"
+                f"the managed Kubo stores nothing until it is restarted: {reason}"
             )
 
     async def sync(self) -> None:
@@ -128,11 +129,21 @@ class Durability:
             pass
 
     async def pace(self, size_bytes: int) -> None:
-        """Call this before Kubo gets ``size_bytes`` to store. Raises as :meth:`covering`."""
+        """Call this before Kubo gets ``size_bytes`` to store. One portion arrives while another is synced."""
         self._handed_bytes += size_bytes
         if self._handed_bytes >= PACE_BYTES:
-            await self.sync()
+            synced, self._last_portion = self._last_portion, self._request()
+            if synced is not None:
+                await synced.wait()
             self._handed_bytes = 0
+
+    def _request(self) -> trio.Event | None:
+        """Return the end of a sync that covers all blocks so far; None if they need none."""
+        if not (self._files and self._files.has_new):
+            return self._running
+        self._is_requested = True
+        self._pause.cancel()
+        return self._next
 
     async def run(self) -> None:
         """Sync new blocks until cancelled.
@@ -142,23 +153,22 @@ class Durability:
         """
         while True:
             await trio.lowlevel.checkpoint_if_cancelled()
-            if not self._next.statistics().tasks_waiting:
+            if not self._is_requested:
                 with trio.CancelScope() as self._pause:
                     if self._files is None:
                         await trio.sleep_forever()
                     else:
                         await trio.sleep(_REST_S if self._files.has_new else 0)
                         await self._files.wait_for_new()
-            with trio.CancelScope(
-                shield=True
-            ):  # A waiting pin would take a cancelled sync for done.
+            # A cancelled sync would drop the list of the files that it has taken.
+            with trio.CancelScope(shield=True):
                 await self._sync_once(is_last=False)
 
     async def _sync_once(self, *, is_last: bool) -> None:
         async with self._lock:
             files = self._files
             ended = self._running = self._next
-            self._next = trio.Event()
+            self._next, self._is_requested = trio.Event(), False
             try:
                 if files and files.has_new:
                     await run_in_thread(files.sync)
@@ -166,9 +176,8 @@ class Durability:
             except OSError as error:
                 self.error = f"its blocks cannot be synced: {explain(error)}"
                 logger.warning("the managed Kubo takes no more pins: %s", self.error)
-            finally:
-                self._running = None
-                ended.set()
+            self._running = None
+            ended.set()
             if files and (is_last or self.error):
                 self._files = None
                 self._pause.cancel()  # The task must not wait for a closed descriptor.

@@ -765,9 +765,9 @@ FAULTS = (
     ),
     _fault(
         "a running sync covers later blocks",
-        "kubo.durability:Durability.covering",
-        "self._files.has_new:",
-        "self._files.has_new and self._running is None:",
+        "kubo.durability:Durability._request",
+        "self._files.has_new):",
+        "self._files.has_new and self._running is None):",
         durable_copies.PINNED,
         durable_copies.UPLOADED,
         world=_slow_syncs("upload", "pin", "list_statuses"),

@@ -5,6 +5,7 @@ import os
 import shutil
 import time
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -77,6 +78,15 @@ def test_many_blocks_share_one_sync(tmp_path, files, synced):
     files.sync()
 
     assert (["all"], False) == (synced, files.has_new)
+
+
+def test_everything_is_synced_if_no_thread_can_start(tmp_path, files, synced, monkeypatch):
+    monkeypatch.setattr("threading.Thread.start", Mock(side_effect=RuntimeError("can't start")))
+    write_block(tmp_path, b"new")
+
+    files.sync()
+
+    assert ["all"] == synced
 
 
 def test_lost_events_sync_everything_and_miss_no_new_folder(tmp_path, files, synced):

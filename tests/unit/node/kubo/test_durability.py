@@ -114,9 +114,9 @@ async def test_stream_of_blocks_is_synced_without_a_request_and_with_pauses(auto
         for number in range(1000):
             await trio.sleep(0.01)
             files.write(number)
-            assert number < 100 or number - 100 in files.durable
+            assert number < 50 or number - 50 in files.durable
 
-    assert 10 < len(files.syncs) < 25
+    assert 20 < len(files.syncs) < 50
 
 
 async def test_small_pin_overlaps_with_its_sync_and_an_idle_kubo_costs_none(autojump_clock):
