@@ -52,7 +52,8 @@ def split_table(table: Table, titles: re.Pattern[str]) -> tuple[Table, Table, Ta
             further = []
             cells[series] = f"{median} ({spread})".removesuffix(" ()")
         else:
-            _, theirs, *further, ours, ratio, goal, verdict = line
+            cells_with_goal = line if "Goal" in header else [*line, "", ""]
+            _, theirs, *further, ours, ratio, goal, verdict = cells_with_goal
             series = header[1]
             cells |= {OURS: ours, series: theirs}
         if ratio:

@@ -14,7 +14,7 @@ import pytest
 from benchmarks import loads, plan, runner
 from benchmarks.content_cluster import content_cluster
 from benchmarks.loads import Loads, folder_of, next_version
-from benchmarks.pages import DETAILS_PAGE, RESULTS_PAGE
+from benchmarks.pages import DETAILS_PAGE, FIRST_PAGE, MANUAL_PAGE, RESULTS_PAGE
 from benchmarks.parts import default_cluster
 from benchmarks.plan import PROJECT, QUICK, LeftOut
 from benchmarks.report import replace_section, section_rows
@@ -112,20 +112,20 @@ def test_run_writes_its_own_section_with_ratios_and_without_goals(tmp_path, monk
     monkeypatch.setattr(default_cluster, "_new_round", new_round)
     for check in ("missing_for_slow_disk", "missing_for_traffic", "_probe_slow_disk"):
         monkeypatch.setattr(default_cluster, check, str)
-    (tmp_path / RESULTS_PAGE.parent).mkdir()
-    for page in (RESULTS_PAGE, DETAILS_PAGE):
+    for page in (RESULTS_PAGE, DETAILS_PAGE, MANUAL_PAGE, FIRST_PAGE):
+        (tmp_path / page.parent).mkdir(parents=True, exist_ok=True)
         shutil.copy(PROJECT / page, tmp_path / page)
 
     argv = [NAME, "--update-docs", f"--output={tmp_path}"]
     assert 0 == runner.run([default_cluster.PART], argv, project=tmp_path)
 
-    old, new = ((folder / RESULTS_PAGE).read_text() for folder in (PROJECT, tmp_path))
+    old, new = ((folder / MANUAL_PAGE).read_text() for folder in (PROJECT, tmp_path))
     assert replace_section(old, NAME, "") == replace_section(new, NAME, "")
     rows = section_rows(new, NAME)
-    assert ["Go", "Python", "Ratio"] == rows["Measurement"]
-    assert ["3 (3-3)", "6 (6-6)", "2x"] == rows["fast disk: `get` of 100 MB, s"]
+    assert ["Python", "Go", "Ratio to Go"] == rows["Measurement"]
+    assert ["6 (6-6)", "3 (3-3)", "2x"] == rows["fast disk: `get` of 100 MB, s"]
     syncing = "slow disk: a folder of 2000 files, if Go's Kubos sync, s"
-    assert ["60", "6 (6-6)", "0.100x"] == rows[syncing]
+    assert ["6 (6-6)", "60", "0.100x"] == rows[syncing]
     assert [("Go", "slow disk", True)] == [each for each in clusters if each[-1]]
 
 
