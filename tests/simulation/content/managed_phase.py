@@ -245,6 +245,13 @@ class ManagedPhase(CalmPhase):
         collections = kubo.calls["repo/gc"]
         kept = {cid for root in kubo.pins for cid in kubo.dag(root)}
         room_bytes = room_of(crowded) + sum(len(b) for c, b in kubo.blocks.items() if c not in kept)
+        # The roots of waiting pins are garbage, too. If a pin lacks less room than they take, the member
+        # collects them after growing pauses: see invariant 10 of ``node.space.automatic_collection``.
+        may_collect = any(
+            sum(len(b) for cid, b in BLOCKS[root].items() if cid not in kubo.blocks) <= room_bytes
+            for root in cids
+            if root in self._pinset.state and root not in kubo.pins
+        )
         await trio.sleep(START_S)
         for root in (cid for cid in cids if cid in self._pinset.state):
             self._check_unfetched(root, since)
@@ -253,7 +260,7 @@ class ManagedPhase(CalmPhase):
             if lacking_bytes + 2 * LEAF_BYTES < room_bytes or lacking_bytes < room_of(crowded):
                 await self._expect_copy(root, 0, ARRIVES)
         count = kubo.calls["repo/gc"] - collections
-        self._journal.check(not count, RESTS, f"{crowded} has collected {count} times")
+        self._journal.check(count <= may_collect, RESTS, f"{crowded} has collected {count} times")
 
     async def spare_holder(self) -> None:
         """Upload a file for everywhere that is too large for a third member. Two copies are enough."""
