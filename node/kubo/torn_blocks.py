@@ -48,7 +48,7 @@ def remove_torn_blocks(repository: Path) -> None:
         count += len(torn)
     if count:
         logger.warning(
-            "removed %d block files that a power failure or a disk error had torn", count
+            "block files removed, because a power failure or a disk error had torn them: %d", count
         )
 
 

@@ -34,7 +34,7 @@ def test_new_file_with_a_wrong_hash_is_removed(tmp_path, monkeypatch, caplog, st
     search(tmp_path, monkeypatch)
 
     assert (False, True) == (torn.exists(), whole.exists())
-    assert "removed 1 block file" in caplog.text
+    assert "had torn them: 1" in caplog.text
 
 
 def test_old_file_is_removed_only_if_it_is_wrongly_empty(tmp_path, monkeypatch):
