@@ -21,7 +21,7 @@ from node.kubo.durability import Durability
 from node.kubo.process import connect
 from raft_over_libp2p.threads import run_in_thread
 
-LOST_ROOT: Final = "error loading filesroot"
+_LOST_ROOT: Final = "error loading filesroot"
 """Is in the error with which Kubo ends if it cannot read the root."""
 _NAME: Final = "raft-node.files-root"
 _REQUEST: Final = b"POST /api/v0/files/stat?arg=/ HTTP/1.0\r\nHost: localhost\r\n\r\n"
@@ -38,6 +38,11 @@ class FilesRoot:
         self._durability = durability
         self._saved = ""
         self._syncs = 0
+        self._is_lost = False
+
+    def note_end(self, error: str) -> None:
+        """Note why Kubo has ended or failed to start; empty if it runs."""
+        self._is_lost = _LOST_ROOT in error
 
     async def remember(self) -> None:
         """Ask Kubo for the root if it has written blocks lately. After a failure, the next call asks."""
@@ -61,7 +66,9 @@ class FilesRoot:
         return found[1].decode() if (found := _HASH.search(answer)) else ""
 
     def restore(self, program: Path) -> str:
-        """Put the remembered root back, and return a message if that has worked. This blocks."""
+        """Replace a lost root by the remembered one, and return a message if that has worked. This blocks."""
+        if not self._is_lost:
+            return ""
         with suppress(OSError, ValueError):
             root = (self._config.repository / _NAME).read_text()
             command = [str(program), "files", "chroot", "--confirm", "--", root]

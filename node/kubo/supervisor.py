@@ -14,7 +14,7 @@ import trio
 from node.config.settings import KuboConfig
 from node.errors import IPFSUnavailable, NodeError
 from node.kubo.durability import Durability, can_sync, open_block_files
-from node.kubo.files_root import LOST_ROOT, FilesRoot
+from node.kubo.files_root import FilesRoot
 from node.kubo.health import Health
 from node.kubo.process import KuboProcess, check_socket, connect
 from node.kubo.repository import (
@@ -78,7 +78,6 @@ class ManagedKubo:
         self.health = Health()
         self.durability = Durability()
         self._files_root = FilesRoot(config, self.durability)
-        self._has_lost_root = False
         self._process: KuboProcess | None = None
         self._first_start = trio.move_on_at(trio.current_time() + FIRST_START_S)
         self._is_searching = False
@@ -112,7 +111,7 @@ class ManagedKubo:
             error = await self._watch(self._process)
         except (NodeError, OSError) as failure:
             error = str(failure)
-        self._has_lost_root = LOST_ROOT in error
+        self._files_root.note_end(error)
         if error := _reportable(error):
             if error != self.last_error or not self.task.consecutive_failures:
                 logger.warning("the managed Kubo is down, and will be restarted: %s", error)
@@ -133,8 +132,7 @@ class ManagedKubo:
         self._note_repair(await run_in_thread(renew_config, program, self.config))
         await self._open_blocks()
         await run_in_thread(prepare_start, self.config)
-        if self._has_lost_root:
-            self._note_repair(await run_in_thread(self._files_root.restore, program))
+        self._note_repair(await run_in_thread(self._files_root.restore, program))
         return await KuboProcess.start(program, self.config)
 
     def _note_repair(self, message: str) -> None:

@@ -18,9 +18,11 @@ BORDERS = {
     "node/rpc/causes.py": "ipfs_error",
     "node/ipfs/blocks.py": "are_small_and_whole is_count",
     "node/ipfs/daemon.py": "_ask_each pin_present",
+    "node/ipfs/damaged_files.py": "setting_unreadable_aside",
     "node/ipfs/disk.py": "note_error watching",
     "node/ipfs/integrity.py": "altered_blocks _check_report",
     "node/ipfs/refusals.py": "blaming_the_client explaining_damage",
+    "node/kubo/files_root.py": "note_end",
     # a member, or a program's own tracker
     "node/rpc/errors.py": "__init__",
     "node/rpc/pin_status.py": "has_cause",
