@@ -36,6 +36,7 @@ LARGE_FILE_BYTES: Final = 128 * 1024
 """Any number of files of this mean size are synced one by one. ``syncfs`` would queue all their data at the
 disk at once, and each sync of Raft's log would wait behind it."""
 _MAX_KNOWN_FILES: Final = 16_384
+"""One sync keeps at most this many paths in memory. If more files are new, it calls ``syncfs``."""
 _THREADS: Final = 48
 """Concurrent syncs share the commits of the file system's journal. More threads would queue more data."""
 _TRUSTED_FILE_SYSTEMS: Final = frozenset({0xEF53, 0x58465342, 0x9123683E})
@@ -113,7 +114,8 @@ class BlockFiles:
 
     def _watch(self, folder: Path, mask: int) -> None:
         watch = self._libc.inotify_add_watch(self._events, bytes(folder), mask)
-        if watch < 0 and ctypes.get_errno() == errno.ENOSPC:  # The system's text blames the disk.
+        # inotify reports its limit as "No space left on device", which would mislead the operator.
+        if watch < 0 and ctypes.get_errno() == errno.ENOSPC:
             raise OSError("the limit fs.inotify.max_user_watches is reached")
         self._folders[_checked(watch)] = folder
 
@@ -187,7 +189,7 @@ def shard_folders(blocks: Path) -> list[Path]:
 
 
 def _are_large(files: set[Path]) -> bool:
-    """Judge by a sample. The order of a set does not depend on the order of the writes."""
+    """Tell whether a sample of ``files`` has a mean size of at least ``LARGE_FILE_BYTES``."""
     size_bytes = 0
     for path in islice(files, MAX_SINGLE_FILES):
         with suppress(FileNotFoundError):
@@ -196,7 +198,7 @@ def _are_large(files: set[Path]) -> bool:
 
 
 def _sync_each(paths: list[Path]) -> bool:
-    """Return False if no thread can be started, as at a limit of tasks, or while Python exits."""
+    """Sync ``paths`` in threads. Return False if no thread can start, for example while Python exits."""
     syncs: list[Future[None]] = []
     with ThreadPoolExecutor(_THREADS) as threads, suppress(RuntimeError):
         syncs.extend(threads.submit(_sync_unless_removed, path) for path in paths)

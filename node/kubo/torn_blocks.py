@@ -23,9 +23,10 @@ from node.kubo.block_files import MARK_NAME, shard_folders
 logger = logging.getLogger(__name__)
 
 _MARGIN_S: Final = 60.0
-"""Files that are this much older than the last sync are hashed, too. It covers small steps of the clock."""
+"""Files that are this much older than the last sync are hashed, too, in case the clock has stepped back."""
 _MAX_BLOCK_BYTES: Final = 256 * 1024 * 1024
-"""A larger file is not read. IPFS daemons cannot exchange a block of over 4 MiB."""
+"""The search leaves a larger file unchecked, because it hashes each file in memory. Such a block is rare:
+IPFS daemons cannot exchange one of over 4 MiB."""
 
 
 def remove_torn_blocks(repository: Path) -> None:

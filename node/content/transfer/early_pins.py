@@ -35,7 +35,7 @@ PIN_EARLY: Final = RemoteMethod("PinTracker", "PinEarly", CID, EMPTY, caches_mis
 COMMIT_WAIT_S: Final = 5.0
 """A holder keeps an early pin this long for its commit."""
 _AT_ONCE: Final = 4
-"""Further requests are dropped. Many uploads at once are faster in the tracker's batches."""
+"""A holder makes at most this many early pins at once. The tracker pins other uploads after their commit."""
 _POLL_S: Final = 0.05
 
 

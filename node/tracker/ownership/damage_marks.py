@@ -67,7 +67,8 @@ class DamageMarks:
         self._unsaved: dict[bytes, Mark | None] = {}
         """Changes that the table may lack. None removes a mark."""
         self._until_synced: dict[bytes, None] = {}
-        """The suspect marks that a finished pin removes. A mark that drops out needs a verification."""
+        """The CIDs whose suspect mark goes when their pin is synced. Beyond a limit, the oldest are
+        forgotten here, and then only a verification removes their marks."""
         self.unchecked: dict[bytes, str] = {}
         """Why the verification of a suspect copy has failed."""
         self.unread: set[bytes] = set()

@@ -33,7 +33,7 @@ def _needs_a_slow_disk() -> None:
 
 
 class LoopDevice:
-    """The device below ``folder``."""
+    """The loop device on which the ext4 in ``folder`` is mounted."""
 
     def __init__(self, folder: Path) -> None:
         device = folder.stat().st_dev

@@ -102,7 +102,7 @@ def missing_for_slow_disk() -> str | None:
 
 @contextmanager
 def slow_disk(folder: Path, sync_s: float) -> Iterator[Path]:
-    """Create ``folder``, and yield it with an empty ext4 on it. A sync of a new file takes ``sync_s``.
+    """Mount an empty ext4 on the new ``folder``. An fsync of a new file there takes ``sync_s`` seconds.
 
     Stop all processes that use the disk before the block ends. The folder and its content are then removed.
     """
@@ -140,7 +140,7 @@ def _unmount(path: Path) -> None:
 
 
 class _SlowFile:
-    """A FUSE file system whose root is one regular file, with the content of ``image``."""
+    """Serves ``image`` as one file over FUSE, and delays its syncs. The ext4's loop device uses that file."""
 
     def __init__(self, image: int, flush_s: float) -> None:
         self._image = image
@@ -216,7 +216,7 @@ def _empty_ext4() -> int:
 
 
 def _keep(folder: Path, sync_s: float) -> None:
-    """Mount the disk, and unmount it when the standard input ends."""
+    """Keep the disk mounted until standard input closes, so that a killed parent leaves no mount."""
     file = _SlowFile(_empty_ext4(), sync_s / _FLUSHES_PER_SYNC)
     with tempfile.NamedTemporaryFile(prefix="slow-disk-") as place:
         file.mount(Path(place.name))

@@ -44,7 +44,7 @@ class Content:
         return sum(block_file(repository, leaf).exists() for leaf in self.leaves)
 
     def count_torn(self, repository: Path) -> int:
-        """Count the files whose block file exists, but has a wrong hash."""
+        """Count this folder's leaf blocks that are in ``repository`` with a wrong hash."""
         return sum(
             block_file(repository, leaf).exists() and read_good(repository, leaf) is None
             for leaf in self.leaves

@@ -153,7 +153,7 @@ def _kill(*process_ids: int) -> None:
 
 
 def cut_power(*members: Member) -> None:
-    """Fail the power of ``members`` at one moment. Their disks are mounted again, but nothing runs."""
+    """Kill ``members`` together, and drop their unsynced writes. Call :func:`start` to run them again."""
     for member in members:
         member.daemon.process.send_signal(signal.SIGSTOP)
     for member in members:

@@ -1,4 +1,4 @@
-"""Which syncs make Kubo's new block files durable, and who syncs them."""
+"""The peer syncs each block file that Kubo writes, or else leaves the syncs to Kubo."""
 
 import errno
 import os

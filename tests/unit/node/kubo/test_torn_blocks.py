@@ -1,4 +1,4 @@
-"""Which block files a start removes after a power failure."""
+"""After a power failure, the peer removes Kubo's torn block files, and no others."""
 
 import errno
 import os
