@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import secrets
 import stat
@@ -16,16 +17,23 @@ from node import limits
 from node.api.errors import InvalidRequest, NotDone
 from node.api.upload_stream import AsyncStream, BlockingStream, stream_of
 from node.config.file_status import is_dir, is_file, is_symlink
+from node.escaping import escape_controls
+
+logger = logging.getLogger(__name__)
 
 EXPECTED_LENGTH: Final = "X-Expected-Entity-Length"
 """Tells about how large a chunked upload is, so that a managed Kubo can collect its garbage beforehand."""
 _FILE: Final = "application/octet-stream"
+_FOLDER: Final = "application/x-directory"
 _NAME: Final = "content"
 """The name of a file that has none. It does not affect the CID."""
+_SHOWN_ENTRIES: Final = 3
 
 _T = TypeVar("_T")
 _Piece: TypeAlias = tuple[bytes, int]
 """Some bytes of the body, and how many of them are content."""
+IsIgnored: TypeAlias = Callable[[str, bool], bool]
+"""Takes an entry's path below the uploaded folder, and whether the entry is a folder."""
 
 
 class _RunBlocking(Protocol):
@@ -39,22 +47,36 @@ class Part(NamedTuple):
     kind: str
     content: bytes | Path | BlockingStream | AsyncStream
     expected_bytes: int = 0
-    """The size before the upload. A file may grow, and pipes and virtual files have no true size."""
+    """The size before the upload. It is an estimate, because files change, and pipes have no size."""
     is_pipe: bool = False
     left_out: tuple[str, ...] = ()
     """The names of a folder's hidden entries that the upload lacks."""
+    ignored: tuple[str, ...] = ()
+    """The names of a folder's entries that a rule excludes, whether they are hidden or not."""
 
 
 async def parts_of(content: object, run_blocking: _RunBlocking, *, has_hidden: bool) -> list[Part]:
     """Return the parts for the ``content`` of ``Cluster.add``. Raises InvalidRequest."""
     if isinstance(content, os.PathLike):
         path = Path(os.fsdecode(content))
-        return await run_blocking(lambda: parts_of_path(path, has_hidden=has_hidden))
+        parts = await run_blocking(lambda: parts_of_path(path, has_hidden=has_hidden))
+        if hidden := [f"{part.name}/{name}" for part in parts for name in part.left_out]:
+            logger.warning(
+                "add %s; hidden=True includes such entries", left_out_text(hidden, "hidden")
+            )
+        return parts
     if isinstance(content, bytes | bytearray | memoryview):
         return [part_of_bytes(bytes(content))]
     # Without an event loop, a blocking call stays in the caller's thread.
     has_event_loop = await run_blocking(get_ident) != get_ident()
     return [Part(_NAME, _FILE, stream_of(content, has_event_loop=has_event_loop))]
+
+
+def left_out_text(paths: list[str], kind: str) -> str:
+    """Return a text that counts the entries at ``paths``, and names the first ones."""
+    shown = ", ".join(paths[:_SHOWN_ENTRIES]) + (", ..." if paths[_SHOWN_ENTRIES:] else "")
+    text = f"left out {len(paths)} {kind} {'entry' if len(paths) == 1 else 'entries'}"
+    return escape_controls(f"{text} ({shown})") if paths else text
 
 
 def part_of_bytes(content: bytes) -> Part:
@@ -67,7 +89,9 @@ def part_of_stream(name: str, file: object) -> Part:
     return Part(name, _FILE, BlockingStream(file))
 
 
-def parts_of_path(path: Path, *, has_hidden: bool) -> list[Part]:
+def parts_of_path(
+    path: Path, *, has_hidden: bool, is_ignored: IsIgnored | None = None
+) -> list[Part]:
     """Return the parts of a file, pipe or folder. ``path`` itself may be a link to one. This blocks.
 
     Raises:
@@ -80,7 +104,7 @@ def parts_of_path(path: Path, *, has_hidden: bool) -> list[Part]:
     except (OSError, ValueError) as error:
         raise _unreadable(path, error) from error
     if stat.S_ISDIR(status.st_mode):
-        return list(_walk(path.resolve(), name, has_hidden=has_hidden))
+        return list(_walk(path.resolve(), name, is_ignored, has_hidden=has_hidden))
     is_pipe = stat.S_ISFIFO(status.st_mode)
     if not is_pipe and not stat.S_ISREG(status.st_mode):
         raise InvalidRequest(f"{path} is neither a file, a folder nor a pipe")
@@ -88,26 +112,34 @@ def parts_of_path(path: Path, *, has_hidden: bool) -> list[Part]:
     return [Part(name, _FILE, path, status.st_size, is_pipe)]
 
 
-def _walk(path: Path, name: str, *, has_hidden: bool) -> Iterator[Part]:
-    children, hidden = list[Path](), list[Path]()
+def _walk(
+    path: Path, name: str, is_ignored: IsIgnored | None, *, has_hidden: bool
+) -> Iterator[Part]:
+    children, hidden, ignored = list[Path](), list[str](), list[str]()
     try:
         if is_symlink(path):
             yield Part(name, "application/symlink", os.fsencode(path.readlink()))
         elif is_dir(path):
             for child in sorted(path.iterdir()):
-                (children if has_hidden or not child.name.startswith(".") else hidden).append(child)
-            left_out = tuple(child.name for child in hidden)
-            yield Part(name, "application/x-directory", b"", left_out=left_out)
+                below = f"{name}/{child.name}".partition("/")[2]
+                if is_ignored and is_ignored(below, not is_symlink(child) and is_dir(child)):
+                    ignored.append(child.name)
+                elif has_hidden or not child.name.startswith("."):
+                    children.append(child)
+                else:
+                    hidden.append(child.name)
+            yield Part(name, _FOLDER, b"", left_out=tuple(hidden), ignored=tuple(ignored))
         elif is_file(path):
             yield Part(name, _FILE, path, path.stat().st_size)
         else:
             raise InvalidRequest(
-                f"{path} is neither a file nor a folder; move it away. Nothing is pinned."
+                f"{path} is neither a file nor a folder; move it away, or leave it out with "
+                "`raft-node add --ignore`. Nothing is pinned."
             )
     except OSError as error:
         raise _unreadable(path, error) from error
     for child in children:
-        yield from _walk(child, f"{name}/{child.name}", has_hidden=has_hidden)
+        yield from _walk(child, f"{name}/{child.name}", is_ignored, has_hidden=has_hidden)
 
 
 class Upload:
@@ -131,6 +163,8 @@ class Upload:
         self.content_type = f"multipart/form-data; boundary={self._boundary}"
         self.expected_bytes = sum(part.expected_bytes for part in self._parts)
         self.headers = {EXPECTED_LENGTH: str(self.expected_bytes)}
+        self.empty_parts: list[Part] = []
+        """The parts that had no content in the latest iteration."""
         self._has_opened_pipe = self._has_ended = False
         contents = (part.content for part in self._parts)
         self._streams = [each for each in contents if not isinstance(each, bytes | Path)]
@@ -162,6 +196,7 @@ class Upload:
             raise NotDone("an upload from a pipe or stream cannot be repeated; nothing is pinned")
 
     def _pieces(self) -> Iterator[_Piece]:
+        self.empty_parts = []
         for part in self._parts:
             head = (
                 f'--{self._boundary}\r\nContent-Disposition: form-data; name="file"; '
@@ -170,7 +205,12 @@ class Upload:
             )
             yield head.encode(), 0
             self._has_opened_pipe |= part.is_pipe
-            yield from ((chunk, len(chunk)) for chunk in _chunks(part))
+            content_bytes = 0
+            for chunk in _chunks(part):
+                content_bytes += len(chunk)
+                yield chunk, len(chunk)
+            if not content_bytes:
+                self.empty_parts.append(part)
             yield b"\r\n", 0
         self._has_ended = True
         yield f"--{self._boundary}--\r\n".encode(), 0
@@ -201,7 +241,7 @@ class _AsyncPieces:
 
 
 def _chunks(part: Part) -> Iterator[bytes]:
-    """Yield the content up to its end. A file that was cut meanwhile is an error."""
+    """Yield the content up to its end. A file that shrinks after it was opened is an error."""
     size, content = limits.CLIENT_UPLOAD_CHUNK_BYTES, part.content
     if isinstance(content, bytes):
         yield from (content[start : start + size] for start in range(0, len(content), size))
@@ -210,13 +250,18 @@ def _chunks(part: Part) -> Iterator[bytes]:
         yield from content.chunks()
         return
     try:
+        # A new pipe would block the upload, and a new link in a folder could lead out of that folder.
+        mode = content.stat(follow_symlinks="/" not in part.name).st_mode
+        if not (part.is_pipe or stat.S_ISREG(mode)):
+            raise NotDone(f"{content} is no longer a regular file; nothing is pinned")
         with content.open("rb", buffering=0) as file:
+            opened_bytes = os.fstat(file.fileno()).st_size
             while chunk := file.read(size):
                 yield chunk
             status = os.fstat(file.fileno())
     except OSError as error:
         raise _unreadable(content, error) from error
-    if stat.S_ISREG(status.st_mode) and status.st_size < part.expected_bytes:
+    if stat.S_ISREG(status.st_mode) and status.st_size < opened_bytes:
         raise NotDone(f"{content} became shorter during the upload; nothing is pinned")
 
 

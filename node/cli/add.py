@@ -6,14 +6,17 @@ import os
 import re
 import sys
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import click
 
 from node import limits
 from node.api.pin_query import SHOW_REPLACED, query_of
-from node.api.upload import Part, Upload, part_of_stream, parts_of_path
+from node.api.search_query import SEARCH_PATH, PageInJSON
+from node.api.upload import IsIgnored, Part, Upload, left_out_text, part_of_stream, parts_of_path
+from node.api.upload_stream import BlockingStream
 from node.cli.console import print_answer, progress_bar, warn
 from node.cli.options import Options, api_options
 from node.cli.pin_list import find_pin
@@ -29,6 +32,9 @@ from node.cli.pin_options import (
 from node.cli.waiting import until_pinned
 from node.errors import NodeError
 
+if TYPE_CHECKING:
+    from node.client.json_client import JSONClient
+
 _ADDER_FLAGS: Final = (
     "recursive", "hidden", "wrap_with_directory", "no_pin", "local", "layout", "chunker", "raw_leaves",
     "cid_version", "hash", "format",
@@ -36,7 +42,8 @@ _ADDER_FLAGS: Final = (
 """Flags that are sent under their own names."""
 _NAMELESS: Final = re.compile(r"-|/dev/stdin|/(dev|proc/self)/fd/\d+")
 """Paths that say nothing about their content."""
-_SHOWN_HIDDEN: Final = 3
+_SEARCH_S: Final = 1.0
+"""The longest delay for the warning about a name that other content has."""
 
 
 @click.command("add")
@@ -53,6 +60,19 @@ _SHOWN_HIDDEN: Final = 3
     "-H",
     is_flag=True,
     help="Include entries whose names begin with a dot, such as .env.",
+)
+@click.option(
+    "--ignore",
+    multiple=True,
+    metavar="RULE",
+    help="Leave out the entries of folders that match this rule, as in .gitignore. May be repeated.",
+)
+@click.option(
+    "--ignore-rules-path",
+    multiple=True,
+    type=click.Path(exists=True, dir_okay=False),
+    metavar="FILE",
+    help="Read such rules from a file, before those of --ignore. May be repeated.",
 )
 @click.option("--wrap-with-directory", "-w", is_flag=True, help="Put the files into a new folder.")
 @click.option("--quiet", "-q", is_flag=True, help="Print only CIDs.")
@@ -86,6 +106,8 @@ def add_command(
     options: Options,
     *,
     paths: tuple[str, ...],
+    ignore: tuple[str, ...],
+    ignore_rules_path: tuple[str, ...],
     quiet: bool,
     quieter: bool,
     wait: bool,
@@ -100,6 +122,7 @@ def add_command(
     Without -H, the hidden entries of folders are left out, and a warning counts them.
 
     Without --name or --keep-options, the pin is named after its files or folders. --name "" gives it no name.
+    A warning tells if other content has that name.
 
     If that CID is pinned already, all its options are replaced, unless you give --keep-options.
     """
@@ -111,9 +134,11 @@ def add_command(
         name.replace("_", "-"): str(flags[name]).lower() for name in _ADDER_FLAGS if flags[name]
     }
     fields = fields_of(flags)
+    chosen_name = ""
     if flags["name"] is None and not flags["keep_options"]:
-        fields["name"] = _default_name(paths)
-    parts = _parts_of_all(paths, flags)
+        chosen_name = fields["name"] = _default_name(paths)
+    is_ignored = _matcher_of(ignore_rules_path, ignore)
+    parts = _parts_of_all(paths, flags, is_ignored)
     with options.client() as client:
         fields = fields_for(client, fields)
         total_bytes = None if "-" in paths else sum(part.expected_bytes for part in parts)
@@ -136,8 +161,11 @@ def add_command(
         for item in added[-1:] if quieter else added:
             text = f"added {item['cid']} {item['name']}"
             print_answer(item, item["cid"] if quiet or quieter else text, is_json=options.is_json)
-        # Before a long list of files, the warning would scroll out of sight.
-        _warn_of_hidden(parts)
+        # Before a long list of files, the warnings would scroll out of sight.
+        _report_left_out(parts, has_rules=is_ignored is not None)
+        _warn_of_empty_input(body.empty_parts)
+        if chosen_name and added and not flags["no_pin"]:
+            _warn_of_shared_name(client, chosen_name, added[-1]["cid"])
         if wait and added and not flags["no_pin"]:
             if flags["keep_options"]:
                 fields = find_pin(client, added[-1]["cid"]) or fields
@@ -151,12 +179,22 @@ def _check_paths(paths: tuple[str, ...], flags: dict[str, object]) -> None:
         raise click.UsageError("--format car takes one file")
 
 
-def _parts_of_all(paths: tuple[str, ...], flags: dict[str, object]) -> list[Part]:
+def _matcher_of(files: tuple[str, ...], rules: tuple[str, ...]) -> IsIgnored | None:
+    if not (files or rules):
+        return None
+    from node.cli.ignore_rules import matcher_of
+
+    return matcher_of(files, rules)
+
+
+def _parts_of_all(
+    paths: tuple[str, ...], flags: dict[str, object], is_ignored: IsIgnored | None
+) -> list[Part]:
     """Refuse two paths with one last name. IPFS would silently merge two such folders."""
     parts: list[Part] = []
     path_by_name: dict[str, str] = {}
     for path in dict.fromkeys(paths):
-        new = _parts_of(path, flags)
+        new = _parts_of(path, flags, is_ignored)
         if (other := path_by_name.setdefault(new[0].name, path)) != path:
             raise click.UsageError(
                 f"{other!r} and {path!r} would have the same name, {new[0].name!r}, in the new folder. "
@@ -166,14 +204,41 @@ def _parts_of_all(paths: tuple[str, ...], flags: dict[str, object]) -> list[Part
     return parts
 
 
-def _warn_of_hidden(parts: list[Part]) -> None:
+def _report_left_out(parts: list[Part], *, has_rules: bool) -> None:
+    if has_rules:  # A count of 0 shows that a rule is mistyped.
+        ignored = [f"{part.name}/{name}" for part in parts for name in part.ignored]
+        click.echo(left_out_text(ignored, "ignored"), err=True)
     if hidden := [f"{part.name}/{name}" for part in parts for name in part.left_out]:
-        shown = ", ".join(hidden[:_SHOWN_HIDDEN]) + (", ..." if hidden[_SHOWN_HIDDEN:] else "")
-        noun, pronoun = ("entry", "it") if len(hidden) == 1 else ("entries", "them")
-        warn(f"left out {len(hidden)} hidden {noun} ({shown}); use -H to include {pronoun}")
+        pronoun = "it" if len(hidden) == 1 else "them"
+        warn(f"{left_out_text(hidden, 'hidden')}; use -H to include {pronoun}")
 
 
-def _parts_of(text: str, flags: dict[str, object]) -> list[Part]:
+def _warn_of_empty_input(empty_parts: list[Part]) -> None:
+    for part in empty_parts:
+        path = "-" if isinstance(part.content, BlockingStream) else str(part.content)
+        if part.is_pipe or _NAMELESS.fullmatch(path):
+            source = "standard input" if path == "-" else path
+            warn(
+                f"{source} was empty, so an empty file is stored. Check the command that writes it"
+            )
+
+
+def _warn_of_shared_name(client: JSONClient, name: str, cid: str) -> None:
+    """Warn if a pin of another CID has ``name``. Say nothing if the daemon cannot search.
+
+    The peer's own copy is fresh enough, because the peer applies a pin before it answers the upload.
+    """
+    with suppress(NodeError):
+        hurried = replace(client, timeout_s=min(client.timeout_s, _SEARCH_S))
+        page = hurried.get_as(PageInJSON, SEARCH_PATH, {"name": name, "limit": "2"})
+        if others := [hit.pin.get("cid") for hit in page.hits if hit.pin.get("cid") != cid]:
+            warn(
+                f"other content ({others[0]}) has the name {name!r} too, so both count as versions "
+                "of one thing. Give each file or folder its own name with --name"
+            )
+
+
+def _parts_of(text: str, flags: dict[str, object], is_ignored: IsIgnored | None) -> list[Part]:
     if text == "-":
         if sys.stdin is None or sys.stdin.isatty():
             raise click.UsageError(
@@ -184,7 +249,7 @@ def _parts_of(text: str, flags: dict[str, object]) -> list[Part]:
     path = Path(text)
     if path.is_dir() and not flags["recursive"]:
         raise click.UsageError(f"{path} is a folder; use --recursive")
-    return parts_of_path(path, has_hidden=bool(flags["hidden"]))
+    return parts_of_path(path, has_hidden=bool(flags["hidden"]), is_ignored=is_ignored)
 
 
 def _default_name(paths: tuple[str, ...]) -> str:

@@ -4,6 +4,10 @@ from __future__ import annotations
 
 import json
 import os
+import threading
+import time
+from collections.abc import Callable
+from contextlib import nullcontext
 from email import message_from_bytes
 from pathlib import Path
 from types import SimpleNamespace
@@ -13,14 +17,15 @@ from urllib.parse import unquote_plus
 import httpx
 import pytest
 
-from node import limits
+from node import ClusterClient, limits
 from tests.support.node.cli_runner import Run
-from tests.support.node.fake_daemon import Answer, FakeDaemon, Request, ndjson
+from tests.support.node.fake_daemon import Answer, FakeDaemon, Request, fake_daemon, ndjson
 from tests.support.node.fakes import CID_V0, CID_V1
 
 pytestmark = pytest.mark.slow
 
 ADDED = [{"name": "a", "cid": CID_V1, "size": 4}, {"name": "", "cid": CID_V0, "size": 60}]
+SEARCH = "GET /raft/search"
 
 
 @pytest.fixture
@@ -113,7 +118,7 @@ def test_add_wait_returns_when_the_peers_hold_the_content(
     ran = run("--host", daemon.url, "add", str(folder / "empty"), "--wait")
 
     assert 0 == ran.code
-    assert ["POST /add", f"GET /pins/{CID_V0}"] == [request.name for request in daemon.requests]
+    assert ["POST /add", SEARCH, f"GET /pins/{CID_V0}"] == [each.name for each in daemon.requests]
 
 
 def test_add_refuses_a_folder_without_recursive(run: Run, daemon: FakeDaemon, folder: Path) -> None:
@@ -129,13 +134,14 @@ def test_add_fails_if_a_file_becomes_shorter_during_the_upload(
 ) -> None:
     file = tmp_path / "file"
     file.write_bytes(b"12345")
-    send = httpx.HTTPTransport.handle_request
+    monkeypatch.setattr(limits, "CLIENT_UPLOAD_CHUNK_BYTES", 2)
 
-    def shorten_first(*arguments: Any, **named: Any) -> httpx.Response:
-        file.write_bytes(b"123")
-        return send(*arguments, **named)
+    def shorten_after_a_read(content_bytes: int) -> None:
+        if content_bytes:
+            os.truncate(file, 3)
 
-    monkeypatch.setattr(httpx.HTTPTransport, "handle_request", shorten_first)
+    bar = nullcontext(shorten_after_a_read)
+    monkeypatch.setattr("node.cli.add.progress_bar", lambda *_, **__: bar)
     ran = run("--host", daemon.url, "add", str(file))
 
     assert 1 == ran.code
@@ -318,3 +324,173 @@ def test_days_in_flags_are_sent_in_a_unit_that_go_knows(run: Run, daemon: FakeDa
     ran = run("--host", daemon.url, "add", "-t", "1d", "--wt", "1.5d", "--expire-in", "30d1h", "-")
 
     assert (0, "2595600.000000s") == (ran.code, daemon.requests[0].query["expire-in"])
+
+
+def before_each_request(monkeypatch: pytest.MonkeyPatch, change: Callable[[], object]) -> None:
+    """Call ``change`` after `add` has listed its files, and before it opens them."""
+    send = httpx.HTTPTransport.handle_request
+
+    def change_first(*arguments: Any, **named: Any) -> httpx.Response:
+        change()
+        return send(*arguments, **named)
+
+    monkeypatch.setattr(httpx.HTTPTransport, "handle_request", change_first)
+
+
+def test_add_stores_a_file_that_was_saved_anew_before_it_was_opened(
+    run: Run, daemon: FakeDaemon, folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    before_each_request(monkeypatch, lambda: (folder / "below/ä&b").write_bytes(b"new"))
+
+    assert 0 == run("--host", daemon.url, "add", "-r", str(folder)).code
+    assert b"new" == parts_of(daemon.requests[0])["my folder/below/ä&b"][1]
+
+
+def test_upload_at_a_second_daemon_stores_a_file_as_it_is_then(
+    run: Run, daemon: FakeDaemon, tmp_path: Path
+) -> None:
+    (file := tmp_path / "file").write_bytes(b"12345")
+
+    def shorten_and_refuse(_: Request) -> Answer:
+        file.write_bytes(b"123")
+        return Answer(b'{"message": "no leader", "outcome": "no-leader"}', 503)
+
+    with fake_daemon() as first:
+        first.answers["POST /add"] = shorten_and_refuse
+        assert 0 == run("--host", f"{first.url},{daemon.url}", "add", str(file)).code
+
+    assert b"123" == parts_of(daemon.requests[0])["file"][1]
+
+
+@pytest.mark.parametrize(
+    "create",
+    [os.mkdir, os.mkfifo, lambda path: path.symlink_to(".hidden")],
+    ids=["folder", "pipe", "link"],
+)
+def test_add_fails_if_a_listed_file_has_become_something_else(
+    run: Run, daemon: FakeDaemon, folder: Path, monkeypatch: pytest.MonkeyPatch, create: Callable
+) -> None:
+    file = folder / "empty"
+    before_each_request(monkeypatch, lambda: (file.unlink(), create(file)))
+
+    ran = run("--host", daemon.url, "add", "-r", str(folder))
+
+    assert (1, []) == (ran.code, daemon.requests)
+    assert "empty is no longer a regular file; nothing is pinned" in ran.err
+
+
+def test_add_follows_a_link_that_is_given_as_a_path(
+    run: Run, daemon: FakeDaemon, folder: Path
+) -> None:
+    (folder / "latest").symlink_to(".hidden")
+
+    run("--host", daemon.url, "add", str(folder / "latest"))
+
+    assert b"hidden" == parts_of(daemon.requests[0])["latest"][1]
+
+
+@pytest.mark.parametrize("content", [b"", b"x"])
+def test_add_warns_of_empty_standard_input(run: Run, daemon: FakeDaemon, content: bytes) -> None:
+    ran = run("--host", daemon.url, "add", "-Q", "-", stdin=content)
+
+    warning = (
+        "warning: standard input was empty, so an empty file is stored. "
+        "Check the command that writes it\n"
+    )
+    assert (0, f"{CID_V0}\n", "" if content else warning) == ran
+
+
+@pytest.mark.parametrize("content", [b"", b"x"])
+def test_add_warns_of_an_empty_named_pipe(
+    run: Run, daemon: FakeDaemon, tmp_path: Path, content: bytes
+) -> None:
+    os.mkfifo(pipe := tmp_path / "pipe")
+    threading.Thread(target=pipe.write_bytes, args=(content,), daemon=True).start()
+
+    ran = run("--host", daemon.url, "add", str(pipe))
+
+    assert (0, not content) == (ran.code, f"{pipe} was empty" in ran.err)
+
+
+def test_add_warns_of_an_empty_descriptor_but_not_of_an_empty_file(
+    run: Run, daemon: FakeDaemon, folder: Path
+) -> None:
+    with (folder / "empty").open("rb") as file:
+        path = f"/dev/fd/{file.fileno()}"
+        ran = run("--host", daemon.url, "add", path, file.name)
+
+    assert [f"warning: {path} was empty"] == [line.split(",")[0] for line in ran.err.splitlines()]
+
+
+def found(*cids: str) -> Answer:
+    hits = [{"pin": {"cid": cid}, "created": "2027-01-02T03:04:05Z", "holders": {}} for cid in cids]
+    return ndjson({"hits": hits, "cursor": None})
+
+
+@pytest.mark.parametrize("flag", ["-q", "-Q", "--json"])
+def test_add_warns_if_other_content_has_the_name_that_it_chose(
+    run: Run, daemon: FakeDaemon, folder: Path, flag: str
+) -> None:
+    add = ("--host", daemon.url, "add", flag, str(folder / "empty"))
+    daemon.answers[SEARCH] = found(CID_V0)
+    alone = run(*add)
+    daemon.answers[SEARCH] = found(CID_V0, CID_V1)
+
+    ran = run(*add)
+
+    warning = (
+        f"warning: other content ({CID_V1}) has the name 'empty' too, so both count as versions of "
+        "one thing. Give each file or folder its own name with --name\n"
+    )
+    assert ("", (0, alone.out, warning)) == (alone.err, ran)
+    assert {"name": "empty", "limit": "2"} == daemon.requests[-1].query
+
+
+@pytest.mark.parametrize(
+    "words", ["--name=empty empty", "--name= empty", "--no-pin empty", "--keep-options empty", "-"]
+)
+def test_add_does_not_search_for_a_name_that_it_did_not_give_to_a_pin(
+    run: Run, daemon: FakeDaemon, folder: Path, monkeypatch: pytest.MonkeyPatch, words: str
+) -> None:
+    monkeypatch.chdir(folder)
+    daemon.answers["POST /raft/keep-options/add"] = ndjson(ADDED)
+
+    assert 0 == run("--host", daemon.url, "add", *words.split()).code
+    assert SEARCH not in [request.name for request in daemon.requests]
+
+
+@pytest.mark.parametrize("status", [200, 403, 404, 500, 503])
+def test_add_succeeds_silently_if_the_daemon_cannot_search(
+    run: Run, daemon: FakeDaemon, folder: Path, status: int
+) -> None:
+    daemon.answers[SEARCH] = Answer(b'{"message": "no search"}', status)
+
+    assert (0, f"{CID_V0}\n", "") == run("--host", daemon.url, "add", "-Q", str(folder / "empty"))
+
+
+def test_add_does_not_wait_long_for_a_search(run: Run, daemon: FakeDaemon, folder: Path) -> None:
+    has_ended, start = threading.Event(), time.monotonic()
+    daemon.answers[SEARCH] = lambda _: (has_ended.wait(20), found(CID_V1))[1]
+
+    ran = run("--host", daemon.url, "add", "-Q", str(folder / "empty"))
+    has_ended.set()
+
+    assert (0, f"{CID_V0}\n", "") == ran
+    assert time.monotonic() - start < 10
+
+
+@pytest.mark.parametrize("hidden", [False, True])
+def test_python_add_logs_the_hidden_entries_that_it_leaves_out(
+    daemon: FakeDaemon, folder: Path, caplog: pytest.LogCaptureFixture, hidden: bool
+) -> None:
+    (folder / ".\n").touch()
+
+    with ClusterClient(daemon.url) as cluster:
+        cluster.add(folder, hidden=hidden)
+
+    warnings = [record.message for record in caplog.records if record.levelname == "WARNING"]
+    text = (
+        "add left out 2 hidden entries (my folder/.\\n, my folder/.hidden); "
+        "hidden=True includes such entries"
+    )
+    assert ([] if hidden else [text]) == warnings
