@@ -19,6 +19,7 @@ from node.api.content_calls import check_is_file
 from node.api.content_request import FILE, ContentPath, ContentRequest
 from node.api.content_results import Entry
 from node.cli.console import print_answer, print_json, print_table, progress_bar
+from node.cli.invocation import Effect, current_invocation
 from node.cli.options import Options, api_options
 from node.client.http_content import HTTPContent
 from node.client.json_client import JSONClient
@@ -108,6 +109,7 @@ def get_command(options: Options, *, path: str, target: str | None, force: bool,
             show(done_bytes, total_bytes)
             if done_bytes == total_bytes:  # An abort could now leave a folder half replaced.
                 ignore_signals()
+                current_invocation().effect = Effect.FILES
 
         timeout_s = client.timeout_s if options.timeout else None
         download = _Content(client).download(

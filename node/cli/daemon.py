@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from node.cli.folder_owner import owned
+from node.cli.invocation import Effect
 from node.cli.options import Options, daemon_options, split_commas
 
 if TYPE_CHECKING:
@@ -85,7 +86,7 @@ def daemon_command(
             logger.warning("--tracing has no effect: this peer sends no traces")
         run_daemon(
             Daemon(
-                folder=owned(options.folder(), only_warns=True),
+                folder=owned(options.folder(), only_warns=True, effect=Effect.DAEMON),
                 log=log,
                 environ={**os.environ, **{name: "true" for name in flags if flags[name]}},
                 listen_multiaddrs=listen,

@@ -22,6 +22,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, nullco
 from pathlib import Path
 from typing import IO, BinaryIO, Final
 
+from node.cli.invocation import Effect, current_invocation
 from node.config.file_status import is_symlink
 from node.errors import NodeError
 
@@ -42,6 +43,7 @@ def export_target(name: str, *, reader_wait_s: float) -> Iterator[Path | BinaryI
     try:
         with write_errors(name):
             target = opened.enter_context(_open(name, reader_wait_s))
+        current_invocation().effect = Effect.FILES
         yield target
         if not isinstance(target, Path):
             with write_errors(name), opened, suppress(io.UnsupportedOperation):

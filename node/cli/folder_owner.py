@@ -21,6 +21,8 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from node.cli.invocation import Effect, current_invocation
+
 if TYPE_CHECKING:
     from node.config import Folder
 
@@ -32,10 +34,21 @@ _NO_ID: Final = -1
 """With this ID, ``setfsuid`` and ``setfsgid`` only return the current one."""
 
 
-def owned(folder: Folder, *, only_reads: bool = False, only_warns: bool = False) -> Folder:
-    """Return ``folder``, and apply :func:`as_owner` until the running command ends."""
+def owned(
+    folder: Folder,
+    *,
+    only_reads: bool = False,
+    only_warns: bool = False,
+    effect: Effect = Effect.FILES,
+) -> Folder:
+    """Return ``folder``, and apply :func:`as_owner` until the running command ends.
+
+    Unless the command ``only_reads``, ``effect`` is reported if it is interrupted from now on.
+    """
     manager = as_owner(folder, only_reads=only_reads, only_warns=only_warns)
     click.get_current_context().with_resource(manager)
+    if not only_reads:
+        current_invocation().effect = effect
     return folder
 
 

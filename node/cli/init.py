@@ -11,6 +11,7 @@ import click
 
 from node.cli.console import print_fields, print_json, warn
 from node.cli.folder_owner import owned
+from node.cli.invocation import Effect, current_invocation
 from node.cli.options import Options, folder_options, split_commas
 from node.config.file_status import exists
 from node.escaping import escape_controls
@@ -169,7 +170,7 @@ def init_command(
         raise click.UsageError("--non-voter needs --join or --founders")
     folder = options.folder()
     keeps_secret = force and exists(folder.service_json)
-    owned(folder, only_warns=not keeps_secret)
+    owned(folder, only_warns=not keeps_secret, effect=Effect.NONE)
     needs_secret = bool(join or wait or has_founders or (peers and keeps_secret))
     peer = NewPeer(
         peers=split_commas(peers),
@@ -193,6 +194,7 @@ def init_command(
     secret = _read_secret(is_asked=custom_secret, is_needed=needs_secret, can_keep=keeps_secret)
     peer = replace(peer, secret_hex=secret)
     was_member = exists(folder.member_file)
+    current_invocation().effect = Effect.FILES
     made = create_folder(
         folder, peer, tell=lambda text: click.echo(escape_controls(text), err=True)
     )

@@ -20,6 +20,7 @@ from node.api.errors import ClusterError
 from node.api.pin_query import EXPIRE_IN, PinFields
 from node.cli.cluster_clock import cluster_clock
 from node.cli.console import new_console, print_json, progress_bar, warn
+from node.cli.invocation import current_invocation
 from node.cli.list_options import dialect_of
 from node.cli.list_preview import Change, catch_up, changes_of, check_addition
 from node.cli.options import Options
@@ -190,7 +191,7 @@ def _text_of(change: Change) -> str:
 
 def _command_to_continue(position: int, options: Options) -> str:
     """Return this command line with another ``--skip``, and without the password."""
-    words = ["raft-node", *click.get_current_context().obj]
+    words = ["raft-node", *current_invocation().arguments]
     if options.basic_auth:
         words = [word.replace(options.basic_auth, "USER:PASS") for word in words]
     return f"{re.sub(' --skip[ =][0-9]+', '', shlex.join(words))} --skip {position}"

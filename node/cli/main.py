@@ -9,10 +9,12 @@ from __future__ import annotations
 import importlib
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final, NoReturn
 
 import click
 
+from node.cli.invocation import Invocation
 from node.cli.options import Options, global_options
 from node.cli.startup import skip_httpx_command_line
 from node.manual_pages import page_path
@@ -93,15 +95,15 @@ def main(arguments: Sequence[str] | None = None) -> NoReturn:
     from node.errors import ExitCode, NodeError
 
     skip_httpx_command_line()
+    run = Invocation(sys.argv[1:] if arguments is None else list(arguments))
     try:
-        given = sys.argv[1:] if arguments is None else list(arguments)
-        code = cli.main(given, prog_name="raft-node", standalone_mode=False, obj=given)
+        code = cli.main(run.arguments, prog_name="raft-node", standalone_mode=False, obj=run)
     except click.ClickException as error:
         error.show()
         code = ExitCode.USAGE
-    except click.Abort:
-        click.echo("aborted", err=True)
-        code = ExitCode.NOT_DONE
+    except (click.Abort, KeyboardInterrupt):  # click passes a second Ctrl-C on as it is.
+        code = ExitCode.OUTCOME_UNKNOWN if run.may_have_changed else ExitCode.NOT_DONE
+        _print_last(f"aborted: {run.describe()}")
     except NodeError as error:
         _print_error(str(error))
         code = error.exit_code
@@ -119,14 +121,37 @@ def main(arguments: Sequence[str] | None = None) -> NoReturn:
 
         _print_error(explain(error))
         code = ExitCode.USAGE if isinstance(error, PermissionError) else ExitCode.NOT_DONE
+        if code is ExitCode.NOT_DONE and run.may_have_changed:
+            code = ExitCode.OUTCOME_UNKNOWN
+            _print_last(run.describe())
+    except (Exception, BaseExceptionGroup):
+        # Python would exit with 1. trio can wrap Ctrl-C in a group, and an import in a RuntimeError.
+        if not run.may_have_changed:
+            raise
+        from traceback import format_exc
+
+        code = ExitCode.OUTCOME_UNKNOWN
+        _print_last(format_exc() + run.describe())
     sys.exit(int(code or 0))
 
 
 def _print_error(message: str) -> None:
     from node.escaping import escape_controls
 
-    click.secho("error: ", fg="red", nl=False, err=True)
-    click.echo("\n".join(map(escape_controls, message.splitlines())), err=True)
+    text = "\n".join(map(escape_controls, message.splitlines()))
+    _print_last(click.style("error: ", fg="red") + text)
+
+
+def _print_last(text: str) -> None:
+    """Print on standard error. Neither a full disk nor another Ctrl-C may change the exit code."""
+    with suppress(OSError, KeyboardInterrupt):
+        click.echo(text, err=True)
+    for name in ("stdout", "stderr"):
+        try:
+            if stream := getattr(sys, name):
+                stream.flush()
+        except OSError:
+            setattr(sys, name, None)  # Python would flush it again, and then exit with 120.
 
 
 if __name__ == "__main__":

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, TypeAlias
 
 import click
 
+from node.cli.invocation import current_invocation
 from node.cli.pipes import guard_pipes
 from node.cli.startup import import_blocking_httpcore
 from node.config.file_status import exists
@@ -28,8 +29,6 @@ _Command: TypeAlias = Callable[..., None]
 _Decorator: TypeAlias = Callable[[_Command], _Command]
 
 _KEY = "raft-node"
-_HAS_CHANGED = "raft-node.has_changed"
-"""A key in click's ``meta``, which is set once a daemon has answered a change."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,6 +103,7 @@ class Options:
                 Unsupported: "; use --host",
             },
             on_response=_response_watcher(),
+            around_change=current_invocation().sending,
         )
         return JSONClient(daemons, timeout_s)
 
@@ -250,7 +250,7 @@ def api_options(command: _Command) -> _Command:
         except (click.UsageError, NodeError) as error:
             from node.cli.advice import add_advice
 
-            has_changed = _HAS_CHANGED in click.get_current_context().meta
+            has_changed = current_invocation().may_have_changed
             add_advice(error, arguments, options.client, has_changed=has_changed)
             raise
 
@@ -311,17 +311,15 @@ def _trust(api: APIConfig) -> SSLContext | None:
         raise ConfigError("API", "ssl_cert_file", str(error)) from error
 
 
-def _response_watcher() -> Callable[[str, Response], None]:
-    """Return a function that notes changes, and warns once of a peer that is not in sync."""
+def _response_watcher() -> Callable[[Response], None]:
+    """Return a function that warns once of a peer that is not in sync."""
     from node.cli.console import warn
     from node.client.daemons import is_out_of_sync
 
-    has_warned, context = False, click.get_current_context(silent=True)
+    has_warned = False
 
-    def check(method: str, response: Response) -> None:
+    def check(response: Response) -> None:
         nonlocal has_warned
-        if context and method != "GET":
-            context.meta[_HAS_CHANGED] = True
         if is_out_of_sync(response) and not has_warned:
             has_warned = True
             warn("the peer is not in sync, so its pins may be out of date; see `raft-node status`")

@@ -13,6 +13,7 @@ import click
 from node.api.errors import ClusterError, OutcomeUnknown
 from node.api.rounds import Line, with_missing_room
 from node.cli.console import print_answer, print_json, print_styled, print_table, styled, warn
+from node.cli.invocation import current_invocation
 from node.cli.options import Options, api_options
 from node.cli.rounds import STALL_TIMEOUT, count_of, read_round, run_rounds
 from node.cli.status import find_overview, get_status
@@ -160,10 +161,8 @@ def peers_drain(options: Options, *, peer: str, cancel: bool, stall_timeout: flo
         unfinished = (
             f"do not remove {peer} yet. Run this command again to continue, or with --cancel"
         )
-        try:
-            last = run_rounds(client, "POST", path, options, stall_s=stall_timeout)
-        except KeyboardInterrupt:
-            raise NodeError(f"interrupted: {unfinished}") from None
+        current_invocation().advice = f"The drain may be unfinished: {unfinished}"
+        last = run_rounds(client, "POST", path, options, stall_s=stall_timeout)
         _warn_of_leftovers(client, peer_id)
     if last["warning"]:
         warn(last["warning"])

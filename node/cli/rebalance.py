@@ -42,12 +42,9 @@ def rebalance_command(options: Options, *, dry_run: bool, stall_timeout: float |
         return f"waiting for {count_of(line['waiting'], 'move')}"
 
     with options.client() as client:
-        try:
-            last = run_rounds(
-                client, method, "/raft/rebalance", options, stall_s=stall_s, describe=describe
-            )
-        except KeyboardInterrupt:
-            raise NodeError(f"interrupted{advice}") from None
+        last = run_rounds(
+            client, method, "/raft/rebalance", options, stall_s=stall_s, describe=describe
+        )
     if not options.is_json:
         _print_result(last, is_dry_run=dry_run, has_waited=has_waited)
     if last["warning"]:

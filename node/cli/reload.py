@@ -7,6 +7,7 @@ import sys
 
 import click
 
+from node.cli.invocation import Effect, current_invocation
 from node.cli.options import Options, folder_option
 
 
@@ -26,6 +27,7 @@ def reload_command(options: Options) -> None:
     from node.escaping import escape_controls
     from node.monitoring.journal import is_journal, with_priority
 
+    current_invocation().effect = Effect.SENT
     try:
         report = request_reload(options.folder().path)
     except NodeError as error:

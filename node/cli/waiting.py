@@ -14,6 +14,7 @@ from node.api.pin_query import PinFields
 from node.api.results import PinStatus, result_from_json
 from node.api.waiting import PART_TYPES, Waiter, describe
 from node.cli.console import new_console, warn
+from node.cli.invocation import Effect, current_invocation
 from node.client.daemons import pin_path
 from node.client.transport import run_now
 from node.errors import ExitCode, NodeError
@@ -46,6 +47,7 @@ def until_pinned(
     client: JSONClient, pin: PinFields, limit: int | None, timeout_s: float | None
 ) -> dict[str, Any]:
     """Wait until ``limit`` holders store the content, and return the daemon's last answer."""
+    _record_wait()
     cid, minimum = pin["cid"], pin.get("replication_factor_min")
     last: dict[str, Any] = {}
     waiter = _waiter(client, last.update)
@@ -65,8 +67,15 @@ def until_removed(
     client: JSONClient, pins: Sequence[PinFields], parts: set[str], timeout_s: float | None
 ) -> None:
     """Wait until each member reports that it has unpinned ``pins`` and their ``parts``."""
+    _record_wait()
     sharded = {pin["cid"]: pin.get("reference") for pin in pins if pin.get("type") == "meta-pin"}
     run_now(_waiter(client).until_removed([pin["cid"] for pin in pins], sharded, parts, timeout_s))
+
+
+def _record_wait() -> None:
+    """A command waits only after all its changes are done, unless it has sent none yet."""
+    if (invocation := current_invocation()).may_have_changed:
+        invocation.effect = Effect.WAITING
 
 
 def _waiter(

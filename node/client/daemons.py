@@ -23,7 +23,7 @@ import base64
 import re
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
-from contextlib import aclosing
+from contextlib import AbstractContextManager, aclosing, nullcontext
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 from urllib.parse import quote
@@ -80,6 +80,8 @@ class Call:
     headers: Mapping[str, str] = field(default_factory=dict)
     is_for_first: bool = False
     """Whether the call concerns one member. It then goes only to the first address that was given."""
+    is_probe: bool = False
+    """Whether the call only has the form of a change, and can change nothing."""
 
     @property
     def queue(self) -> Queue:
@@ -118,9 +120,13 @@ class Daemons:
         basic_auth: tuple[str, str] | None = None,
         trust: ssl.SSLContext | None = None,
         advice: Mapping[type[ClusterError], str] | None = None,
-        on_response: Callable[[str, httpx.Response], None] = lambda *_: None,
+        on_response: Callable[[httpx.Response], None] = lambda _: None,
+        around_change: Callable[[Call, httpx.Request], AbstractContextManager[None]] | None = None,
     ) -> None:
-        """With ``trust``, all URLs use HTTPS. ``advice`` ends the message if all daemons fail."""
+        """With ``trust``, all URLs use HTTPS. ``advice`` ends the message if all daemons fail.
+
+        The context of ``around_change`` encloses each attempt of a change, and sees its error.
+        """
         if trust:
             urls = [re.sub("^http:", "https:", url) for url in urls]
         self._socket_url = "https://localhost" if trust else "http://localhost"
@@ -134,6 +140,7 @@ class Daemons:
             self._headers["Authorization"] = f"Basic {token.decode()}"
         self._advice = advice or {}
         self._on_response = on_response
+        self._around_change = around_change
         self._first = 0
         self._is_closed = False
 
@@ -244,20 +251,22 @@ class Daemons:
 
         if call.body is not None and not isinstance(call.body, bytes):
             request.stream = _UploadStream(call.body, limit_read)
+        around = self._around_change if call.method != "GET" and not call.is_probe else None
         try:
-            async with self.transport.send(request, wait_s) as (response, chunks):
-                if needs_sync and is_out_of_sync(response):
-                    raise _NotInSync(f"the daemon at {url} is not in sync")
-                self._on_response(call.method, response)
-                limit_read()
-                answer = Answer(
-                    url, request, response, chunks, lambda: self.transport.now() > deadline
-                )
-                if not response.is_success:
-                    raise await answer.failure(call.path, call.go_refusal)
-                async with aclosing(read(answer)) as items:
-                    async for item in items:
-                        yield item
+            with around(call, request) if around else nullcontext():
+                async with self.transport.send(request, wait_s) as (response, chunks):
+                    if needs_sync and is_out_of_sync(response):
+                        raise _NotInSync(f"the daemon at {url} is not in sync")
+                    self._on_response(response)
+                    limit_read()
+                    answer = Answer(
+                        url, request, response, chunks, lambda: self.transport.now() > deadline
+                    )
+                    if not response.is_success:
+                        raise await answer.failure(call.path, call.go_refusal)
+                    async with aclosing(read(answer)) as items:
+                        async for item in items:
+                            yield item
         except CONNECTION_ERRORS as error:
             raise self._lost(url, call, error) from error
 

@@ -121,7 +121,7 @@ async def with_factors_for_go(daemons: Daemons, fields: PinFields, timeout_s: fl
     }
     try:
         await daemons.fetch(
-            Call("POST", pin_path(_EMPTY_CID), query, timeout_s=timeout_s), object_of
+            Call("POST", pin_path(_EMPTY_CID), query, timeout_s=timeout_s, is_probe=True), object_of
         )
     except ClusterError as error:  # The real request reports any other problem.
         if Cause.BAD_FACTORS in error.causes:

@@ -211,7 +211,7 @@ def test_import_says_how_to_continue_after_ctrl_c(
 
     ran = run("--host", daemon.url, "pin", "add", "-", stdin=CID_V0.encode())
 
-    assert 1 == ran.code
+    assert 3 == ran.code
     assert "pin add - --skip 0\n" in ran.err
 
 
