@@ -6,6 +6,7 @@ not in sync decides no write from its own copy of the pinset. It waits, or lets 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
@@ -94,7 +95,6 @@ class ClusterPins:
     _clocks: Clocks
     _ipfs: IPFSDaemon
     _temporary_pins: TemporaryPins | None
-    _clock: Callable[[], int]
     _find_stocked: Callable[[bytes, set[bytes]], Awaitable[set[bytes]]] | None = None
     """Returns the full members that can hold a CID: see ``UploadRoom.stocked_members``."""
     _: KW_ONLY
@@ -216,8 +216,8 @@ class ClusterPins:
             if stored := self.find(pin.cid):
                 new = unmarked(stored)
             else:
+                date_ns = date_of(pin, None, listed, await self.time_for_date(deadline))
                 allocations = self._moves.allocate(pin, None)
-                date_ns = date_of(pin, None, listed, self._clock())
                 new = unmarked(pin).replace(allocations=allocations, timestamp=date_ns)
             if new == stored:
                 await self.keep(new, deadline)
@@ -333,6 +333,22 @@ class ClusterPins:
             await self._consensus.until_applied(LogOp.unpin(pin), deadline)
         return pin
 
+    async def unpin_unchanged(self, listed: Pin, *, timeout_s: float) -> None:
+        """Remove the ordinary pin ``listed``, unless it was written again since it was read.
+
+        Raises:
+            NotPinned, PinConflict: nothing was committed.
+
+        """
+        deadline = self._begin_write(timeout_s)
+        if listed.type != PinType.DATA:
+            raise PinConflict("the pin belongs to a sharded file; remove that file by its CID")
+        if not await self._log_if_unchanged(listed, None, deadline):
+            await self._sync(deadline)
+            self._get(listed.cid)
+            raise PinConflict("the pin was written again after it was listed, and stays")
+        await self._consensus.until_applied(LogOp.unpin(listed), deadline)
+
     async def _unpin_rootless(self, part: Pin, deadline: float) -> None:
         await self._sync(deadline)
         index, kind = self._consensus.index, _PARTS[part.type]
@@ -340,7 +356,7 @@ class ClusterPins:
         if root := await root_of(part, pinset_of(self._consensus), index, self._ipfs):
             raise PinConflict(f"the {kind} belongs to {root.cid_text}; unpin that root instead")
         # This check comes second, so it also sees an upload that has ended during the first one.
-        if await may_be_uploading(part, index, self._clock()):
+        if await may_be_uploading(part, index, await self.time_for_date(deadline)):
             raise PinConflict(
                 f"the upload of this {kind} may still run; repeat this when no upload with its name "
                 f"has pinned a part for {UPLOAD_PAUSE_S // 60} minutes"
@@ -375,6 +391,8 @@ class ClusterPins:
     ) -> Pin:
         """Commit ``wanted`` with the holders that ``allocate`` chooses for it and the stored pin."""
         raft, cid = self._consensus.raft, wanted.cid
+        clock = self._clocks.pin_clock
+        await clock.check(deadline)
         await look_up(pinset_of(self._consensus), [cid])
 
         def decide() -> tuple[Pin | None, Pin]:
@@ -382,7 +400,7 @@ class ClusterPins:
             pin = amend(wanted, stored) if amend else wanted
             _check_repin(stored, pin)
             pin = unmarked(pin).replace(allocations=allocate(pin, stored))
-            return stored, pin.replace(timestamp=date_of(pin, stored, listed, self._clock()))
+            return stored, pin.replace(timestamp=date_of(pin, stored, listed, clock()))
 
         if raft.is_disk_full:
             stored, pin = decide()
@@ -437,6 +455,11 @@ class ClusterPins:
         """Check that this peer may write, and return the deadline."""
         self.check_may_write()
         return trio.current_time() + timeout_s
+
+    async def time_for_date(self, deadline: float = math.inf) -> int:
+        """Return the time with which a pin is dated, or its date is compared (``PinClock``)."""
+        await self._clocks.pin_clock.check(deadline)
+        return self._clocks.pin_clock()
 
     async def time_for_expiry(self, expire_at: int = 0, *, timeout_s: float) -> int:
         """Return the time from which a write computes or checks an expiry (``Clocks.now``)."""

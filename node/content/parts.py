@@ -52,6 +52,7 @@ from node.content.upkeep.ipfs_connections import ipfs_connections
 from node.content.upkeep.pin_retries import pin_retries
 from node.ipfs.daemon import IPFSDaemon
 from node.peers.directory import Directory
+from node.pinset.pin_clock import PinClock
 from node.rpc.client import RpcClient
 from node.rpc.errors import CALL_FAILED
 from node.space.automatic_collection import AutomaticCollection
@@ -88,7 +89,8 @@ class ContentParts:
         interval_s = config.state_sync_interval_s
 
         self.holders = holders = Holders(consensus, trackers)
-        self.clocks = Clocks(consensus, trackers, clock=clock)
+        pin_clock = parts.pin_clock or PinClock(clock)
+        self.clocks = Clocks(consensus, trackers, pin_clock)
         self.sizes = PinSizes(consensus, client, ipfs, space)
         self.stored_sizes = stored_sizes = StoredSizes(consensus, client, parts.sizes)
         self.receivers = receivers = Receivers(consensus, client, ipfs, space, parts.guard, scratch)
@@ -115,6 +117,7 @@ class ContentParts:
             scratch=scratch,
             repair_queue=queue,
             candidates=candidates,
+            clock=pin_clock,
         )
 
         self.upload_room = room = UploadRoom(
@@ -126,7 +129,6 @@ class ContentParts:
             self.clocks,
             ipfs,
             temporary_pins,
-            clock,
             room.stocked_members,
             is_follower=not may_write,
         )

@@ -19,6 +19,7 @@ peer applies more entries.
 - ``search.py``, ``terms.py``, ``index.py``: what a search asks for, what the index holds, and how it is
   read.
 - ``date_order.py``: cuts a search into pages, and sorts the pins of one name by their dates.
+- ``pin_clock.py``: the clock that gives pins those dates.
 
 Threads read the pages of listings, searches and counts. A lookup by CID costs less than the switch to a
 thread, so it stays on the event loop until a query takes over 40 ms. Lookups then go to threads for a while.

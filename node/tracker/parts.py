@@ -9,6 +9,7 @@ from functools import partial
 import trio
 
 from node.errors import Cause
+from node.pinset.pin_clock import PinClock
 from node.tracker.copy_sizes import CopySizes
 from node.tracker.integrity.crash_guard import CrashGuard
 from node.tracker.integrity.scrub import Scrub
@@ -42,6 +43,7 @@ class TrackerParts:
     sizes: CopySizes | None = None
     guard: CrashGuard | None = None
     scrub: Scrub | None = None
+    pin_clock: PinClock | None = None
 
 
 def parts_of(tracker: PinTracker) -> TrackerParts:
@@ -61,4 +63,5 @@ def parts_of(tracker: PinTracker) -> TrackerParts:
         sizes=tracker.sizes,
         guard=tracker.guard,
         scrub=tracker.scrub,
+        pin_clock=tracker.pin_clock,
     )

@@ -16,6 +16,7 @@ from node.config.settings import TrackerConfig
 from node.consensus import Consensus
 from node.errors import Cause
 from node.ipfs.daemon import IPFSDaemon
+from node.pinset.pin_clock import PinClock
 from node.tracker.copy_sizes import CopySizes
 from node.tracker.daemon_state import DaemonState
 from node.tracker.daemon_watch import DaemonWatch
@@ -75,16 +76,17 @@ class IPFSTracker:
         self.daemon = daemon = DaemonState(ipfs)
         self._share = share = Share(consensus.peer_id, ipfs)
         self._operations = operations = Operations(scratch, daemon.report_loss)
+        self.pin_clock = pin_clock = PinClock(clock)
         self.damage = DamageMarks(clock, config.scrub_interval_s)
         histories = PinsetHistories(
             consensus, ipfs, self.damage, scratch, share.catch_up, share.review, clock
         )
-        self.absences = Absences(consensus, histories, share, daemon, clock)
+        self.absences = Absences(consensus, histories, share, daemon, clock, pin_clock)
         self.owned_pins = owned = OwnedPins(
             histories, self.damage, ipfs, share.catch_up, self.absences.review_kept, scratch
         )
         self._scheduler = scheduler = Scheduler(
-            owned, ipfs, config, share, operations, daemon, sources, scratch, clock
+            owned, ipfs, config, share, operations, daemon, sources, scratch, pin_clock
         )
         self.moved_pins = scheduler.moved_pins
         self._comparisons = comparisons = DaemonComparisons(
@@ -112,6 +114,7 @@ class IPFSTracker:
             running=scheduler.running,
             status=self._statuses.status,
             clock=clock,
+            pin_clock=pin_clock,
             pace=lambda: Pace(consensus.raft),
         )
         self.sizes = CopySizes(ipfs, owned, share, operations, verifier.guard, daemon)

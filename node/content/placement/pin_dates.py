@@ -17,6 +17,9 @@ Invariants:
 7. No timestamp tells when a move began. Each member takes that time from its own clock when it sees the
    write, so an old date makes no old verification count.
 
+Each "now" is that of ``PinClock``, so one wrong clock does not reorder the versions. A reader that compares
+a timestamp with the present time must use that clock, too.
+
 The other readers take the timestamp for an age, and treat such a pin like an old one that has moved. It gets
 no priority (``scheduler``), its missing copies count at once (``tally``), a new member waits for it
 (``peer_restore``), and ``scrub`` suspects it by the time of its fetch. ``expiry`` and ``shards`` read only

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import logging
 import math
-import time
 from collections.abc import Sequence
 from dataclasses import KW_ONLY, dataclass
 from functools import partial
@@ -84,7 +83,7 @@ class PeerRestore:
             logger.warning(
                 "pins still lack a removed holder (%s); run `raft-node pin repair`", obstacle
             )
-        if stalled := await wait_for_backlog(self._tracker, time.time_ns()):
+        if stalled := await wait_for_backlog(self._tracker, await self._pins.time_for_date()):
             logger.warning("%d pins get no content; `raft-node pin status` names them", stalled)
 
     async def _replace_removed(self) -> str:

@@ -93,9 +93,10 @@ class PinImport:
         if old.is_everywhere != pin.is_everywhere:
             raise APIError(409, "the pin would need other holders; add it again with its options")
         new = unmarked(pin).replace(allocations=() if pin.is_everywhere else old.allocations)
-        if self._keeps_dates:
-            new = new.replace(timestamp=date_of(new, old, old, new.timestamp or 0))
-        await self._write_over(old, new, timeout_s)
+        deadline = trio.current_time() + timeout_s
+        now_ns = await self._pins.time_for_date(deadline)
+        new = new.replace(timestamp=date_of(new, old, old, now_ns) if self._keeps_dates else now_ns)
+        await self._write_over(old, new, deadline - trio.current_time())
 
     async def _write_exact(self, fields: JSONObject, timeout_s: float) -> None:
         if "expected" not in fields or not fields.get("type"):

@@ -29,6 +29,7 @@ from typing import Final, NamedTuple
 import trio
 
 from node.errors import Cause
+from node.pinset.pin_clock import PinClock
 from node.pinset.stored_state import look_up, pages_of, reader_of
 from node.tracker.daemon_state import DaemonState
 from node.tracker.integrity.healer import Healer
@@ -117,6 +118,7 @@ class Scrub:
     """The workers' operations at any moment."""
     status: Callable[[bytes], Awaitable[PinInfo]]
     clock: Callable[[], int]
+    pin_clock: PinClock
     pace: Callable[[], Pace]
 
     def __post_init__(self) -> None:
@@ -209,7 +211,9 @@ class Scrub:
             await record.age_stored([each.cid for each in self.running][:PAGE_PINS])
 
     async def _search_unrecorded(self, record: ScrubRecord) -> None:
-        since_s, pace = self._suspect_since_s, self.pace()
+        await self.pin_clock.check()
+        correction_s = self.pin_clock.correction_ns / NANOSECONDS_PER_S
+        since_s, pace = self._suspect_since_s + correction_s, self.pace()
         async for page in pages_of(self._share.catch_up()):
             unrecorded = record.unrecorded([cid for cid, _ in page])
             ours = self._share.of_page([row for row in page if row[0] in unrecorded])

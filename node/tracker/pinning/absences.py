@@ -33,6 +33,7 @@ import trio
 from node import limits
 from node.consensus import Consensus
 from node.pinset.holders import stays_holder
+from node.pinset.pin_clock import PinClock
 from node.pinset.stored_state import look_up
 from node.tracker.daemon_state import DaemonState
 from node.tracker.limits import PAGE_PINS
@@ -68,6 +69,7 @@ class Absences:
     _share: Share
     _daemon: DaemonState
     _clock: Callable[[], int]
+    _pin_clock: PinClock
 
     def __post_init__(self) -> None:
         self._present_at = self._returned_at = -math.inf
@@ -97,7 +99,8 @@ class Absences:
         """Return those of a page of moved ``pins`` that are not ceded. Raises ``StorageError``."""
         ceded, found = self._ceded_among([pin.cid for pin in pins]), []
         for pin in (pin for pin in pins if pin.cid not in ceded):
-            if self._missed_from <= (pin.timestamp or 0) / NANOSECONDS_PER_S <= self._missed_until:
+            written_at = ((pin.timestamp or 0) - self._pin_clock.correction_ns) / NANOSECONDS_PER_S
+            if self._missed_from <= written_at <= self._missed_until:
                 self.cede(pin.cid)
             else:
                 found.append(pin)

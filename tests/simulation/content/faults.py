@@ -281,16 +281,16 @@ FAULTS = (
     _fault(
         "a member sets an expiry by its own clock",
         "content.members.clocks:Clocks.now",
-        "else agreed + elapsed",
-        "else now",
+        "else agreed)",
+        "else own)",
         "an expiry is right",
         world=_world("pin_with_expiry", faults=("shift_clock",), files=40, request_pause_s=2),
     ),
     _fault(
         "a member expires pins by its own clock",
         "content.members.clocks:Clocks.agreed_time",
-        "None if agreed is None else agreed + _elapsed_ns()",
-        "self._clock()",
+        "None if agreed is None else agreed + elapsed_ns()",
+        "self.pin_clock.read() + elapsed_ns()",
         "nothing expires early",
         world=_world(
             "pin_with_expiry", faults=("shift_clock",), files=40, request_pause_s=2, faults_s=140

@@ -346,6 +346,9 @@ class FakeClusterPins:
     async def time_for_expiry(self, _expire_at: int = 0, *, timeout_s: float) -> int:
         return time.time_ns()
 
+    async def time_for_date(self, _deadline: float = 0) -> int:
+        return time.time_ns()
+
     def check_may_write(self) -> None:
         pass
 

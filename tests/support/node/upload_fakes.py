@@ -163,9 +163,12 @@ class Cluster(FakeIPFS):
         self.altered = {data for data in self.altered if raw_sha256_cid(data) != cid}
 
     def content(self, ipfs=None, **options) -> ContentParts:
-        return Member(self.consensus, self.monitor, self, self, self, ipfs or self).content(
+        parts = Member(self.consensus, self.monitor, self, self, self, ipfs or self).content(
             **{"owned_pins": self} | options
         )
+        # The member has run for a while. Only its first write after a start asks the others for the time.
+        parts.clocks.pin_clock.compare = None
+        return parts
 
     def copies(self) -> set[PeerID]:
         return {peer for peer, h in self.holders.items() if len(h.blocks) >= self.block_count}

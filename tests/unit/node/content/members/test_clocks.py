@@ -1,4 +1,4 @@
-"""A pin expires only when the clocks of a majority of the voters agree that its time has passed."""
+"""The clocks of a majority of the voters decide when a pin expires, and which date it gets."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import trio
 from node.content.members.member_trackers import MemberTrackers
 from node.rpc.pin_status import encode_pin_info
 from node.tracker.interface import PinInfo, TrackerStatus
-from pinstate.pin import NANOSECONDS_PER_S
+from pinstate.pin import NANOSECONDS_PER_S, Pin
 from raft_over_libp2p.errors import ProposalRefused
 from tests.support.node.cluster_fakes import OTHER, OWN, THIRD, Member
 from tests.unit.node.content.replication.rounds_rig import CID
@@ -100,3 +100,104 @@ async def test_given_time_needs_no_agreement_if_no_clock_has_reached_it(autojump
     assert latest == await pins.time_for_expiry(latest + 1, timeout_s=5)
     with pytest.raises(ProposalRefused, match="agrees on the time"):
         await pins.time_for_expiry(latest, timeout_s=5)
+
+
+# -- the date of a pin
+
+
+class Questions:
+    """Stands in for the voters, which tell the true time after ``delay_s``."""
+
+    def __init__(self, delay_s: float = 0) -> None:
+        self.delay_s, self.count = delay_s, 0
+
+    async def status(self, peer, cid, **_) -> PinInfo:
+        self.count += 1
+        await trio.sleep(self.delay_s)
+        since = 1 + round(trio.current_time() * NANOSECONDS_PER_S)
+        return PinInfo(cid=cid, status=TrackerStatus.UNPINNED, since=since, peer=peer)
+
+
+async def test_writes_share_one_comparison_until_the_clock_jumps(autojump_clock) -> None:
+    member, voters = Member(clock_offsets_s={OWN: DAY_S}), Questions(delay_s=0.5)
+    pins = member.content().pins
+
+    with patch.object(MemberTrackers, "status", voters.status):
+        async with trio.open_nursery() as nursery:
+            for _ in range(10):
+                nursery.start_soon(pins.time_for_date)
+        await trio.sleep(1000)
+        assert pytest.approx(trio.current_time(), abs=0.01) == await pins.time_for_date() / 1e9
+        assert 2 == voters.count
+
+        member.clock_offsets_s[OWN] += 2
+        await pins.time_for_date()
+        assert 4 == voters.count
+
+
+@pytest.mark.parametrize(("timeout_s", "wait_s"), [(60, 2), (1, 0.5)])
+async def test_silent_voters_delay_only_the_first_write_and_fail_none(
+    autojump_clock, timeout_s, wait_s
+) -> None:
+    pins = Member(clock_offsets_s={OWN: DAY_S}).content().pins
+
+    with patch.object(MemberTrackers, "status", Questions(delay_s=DAY_S).status):
+        for _ in range(2):
+            written = await pins.pin(Pin.of(CID), timeout_s=timeout_s)
+
+    assert (wait_s, DAY_S + wait_s) == (trio.current_time(), written.timestamp / 1e9)
+
+
+async def test_slow_voters_correct_the_clock_without_waiting_for_the_next_check(
+    autojump_clock, nursery
+) -> None:
+    content = Member(clock_offsets_s={OWN: DAY_S}).content()
+    nursery.start_soon(content.clocks.tasks[0].run)
+
+    with patch.object(MemberTrackers, "status", Questions(delay_s=3).status):
+        await content.pins.time_for_date()
+        await trio.sleep(3.1)
+
+        assert pytest.approx(5.1) == await content.pins.time_for_date() / 1e9
+
+
+@pytest.mark.parametrize("sleeps_at_s", [0.5, 2])
+async def test_machine_that_has_slept_does_not_use_the_earlier_time(
+    autojump_clock, nursery, sleeps_at_s
+) -> None:
+    """trio's clock stops during the sleep, so the voters' earlier readings are too early afterwards."""
+    member, voters = Member(), Questions(delay_s=1)
+    content = member.content()
+
+    with patch.object(MemberTrackers, "status", voters.status):
+        nursery.start_soon(content.clocks.agreed_time)
+        await trio.sleep(sleeps_at_s)
+        member.clock_offsets_s[OWN] = DAY_S
+        await trio.sleep(1)
+        assert pytest.approx(DAY_S + trio.current_time()) == content.clocks.pin_clock() / 1e9
+
+        voters.delay_s = DAY_S
+        date_s = await content.pins.time_for_date() / 1e9
+        assert pytest.approx(DAY_S + trio.current_time()) == date_s
+
+
+async def test_comparison_without_a_result_is_repeated_once_a_second(autojump_clock) -> None:
+    member = Member(clock_offsets_s={OWN: DAY_S, OTHER: 2 * DAY_S}).answer_statuses()
+    pins = member.content().pins
+    assert DAY_S == await pins.time_for_date() / 1e9
+    member.clock_offsets_s[OTHER] = 0
+
+    await trio.sleep(0.5)
+    assert DAY_S + 0.5 == await pins.time_for_date() / 1e9
+    await trio.sleep(0.5)
+    assert 1 == await pins.time_for_date() / 1e9
+
+
+async def test_new_voters_are_compared_before_the_next_date(autojump_clock) -> None:
+    member = Member(clock_offsets_s={OWN: DAY_S, OTHER: 1, THIRD: 1}).answer_statuses()
+    member.consensus.non_voters |= {OTHER, THIRD}
+    pins = member.content().pins
+    assert DAY_S == await pins.time_for_date() / 1e9
+
+    member.consensus.non_voters.clear()
+    assert 1 == await pins.time_for_date() / 1e9

@@ -14,6 +14,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from node.pinset.pin_clock import PinClock
 from node.tracker.integrity.scrub import Scrub
 from node.tracker.interface import TrackerStatus
 from node.tracker.ownership.damage_marks import DamageMarks
@@ -56,6 +57,16 @@ class Machine:
 
     def clock(self) -> int:
         return int((EPOCH_S + trio.current_time() + self.wall_offset_s) * 1e9)
+
+    def _pin_clock(self) -> PinClock:
+        """Return a clock that the other voters correct, once it asks them."""
+
+        async def compare(_wait_s: float) -> None:
+            pin_clock.note(pin_clock.read(), EPOCH_S * 10**9)
+
+        pin_clock = PinClock(self.clock)
+        pin_clock.compare = compare
+        return pin_clock
 
     def times_of(self, wanted: bytes) -> list[float]:
         return [at for at, each in self.reads if each == wanted]
@@ -107,6 +118,7 @@ class Machine:
                 running=self.fetching,
                 status=self.status,
                 clock=self.clock,
+                pin_clock=self._pin_clock(),
                 pace=lambda: Pace(SimpleNamespace(applied_index=0)),
             )
             with closing(self.operations):
@@ -472,6 +484,23 @@ async def test_power_failure_that_undoes_the_entry_of_a_pin_leaves_it_a_suspect(
         await trio.sleep(10)
 
     assert {cid(5), cid(20)} == set(machine.read_since(0))
+
+
+async def test_unrecorded_pin_is_a_suspect_although_the_own_clock_is_ahead(
+    tmp_path, autojump_clock
+) -> None:
+    machine = await settled(tmp_path)
+    machine.wall_offset_s = 24 * HOUR_S
+    async with machine.running(720 * HOUR_S):
+        await trio.sleep(HOUR_S)
+    machine.reads.clear()
+    date_ns = int((EPOCH_S + trio.current_time()) * 1e9)
+    machine.pins = machine.pins.apply([LogOp.pin(Pin.of(cid("lost"), timestamp=date_ns))])
+
+    async with machine.running(720 * HOUR_S):
+        await trio.sleep(10)
+
+    assert [cid("lost")] == machine.read_since(0)
 
 
 @pytest.mark.slow

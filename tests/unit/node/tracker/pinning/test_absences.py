@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from node.pinset.pin_clock import PinClock
 from node.tracker.daemon_state import DaemonState
 from node.tracker.ownership.pin_record import PinRecord
 from node.tracker.pinning.absences import BRIEF_S, SETTLE_S, Absences
@@ -33,7 +34,10 @@ class Peer:
         self.share = Share(OWN, SimpleNamespace(is_configured=True))
         histories = SimpleNamespace(record=record, has_entered=trio.Event())
         histories.has_entered.set()
-        self.absences = Absences(self, histories, self.share, DaemonState(None), self.clock)
+        self.pin_clock = PinClock(self.clock)
+        self.absences = Absences(
+            self, histories, self.share, DaemonState(None), self.clock, self.pin_clock
+        )
 
     def status(self) -> SimpleNamespace:
         return SimpleNamespace(links={})
@@ -48,7 +52,7 @@ class Peer:
     def write(self, *, stays: bool = False, by_user: bool, is_seen: bool = True) -> None:
         pin = Pin.of(CID, replication_factor_min=1, replication_factor_max=1).replace(
             allocations=((OWN if stays else OTHER).multihash,),
-            timestamp=self.clock() if by_user else self.share.state.get(CID).timestamp,
+            timestamp=self.pin_clock() if by_user else self.share.state.get(CID).timestamp,
         )
         self.absences.follow(self.share.state, [LogOp.pin(pin)] if is_seen else None)
         self.share.state = self.share.state.apply([LogOp.pin(pin)])
@@ -127,5 +131,17 @@ async def test_new_factor_with_the_old_date_is_a_users_write(autojump_clock, pee
     )
 
     peer.absences.follow(peer.share.state, [LogOp.pin(new)])
+
+    assert not await peer.may_take_back()
+
+
+@pytest.mark.parametrize("offset_s", [-500, 86_400])
+async def test_missed_move_is_found_by_its_date_although_the_own_clock_is_wrong(
+    autojump_clock, peer, offset_s
+) -> None:
+    own = peer.pin_clock.read()
+    peer.pin_clock.note(own, own + offset_s * 10**9)
+
+    peer.write(by_user=True, is_seen=False)
 
     assert not await peer.may_take_back()

@@ -1,0 +1,70 @@
+"""The clock that dates pins, and with which a pin's date must be compared."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+import trio
+
+from node import limits
+from pinstate.pin import NANOSECONDS_PER_S
+
+TOLERANCE_NS: Final = round(limits.CLOCK_TOLERANCE_S * NANOSECONDS_PER_S)
+_JUMP_NS: Final = NANOSECONDS_PER_S
+"""A clock that has moved this far against trio's was set, or its machine has slept."""
+
+
+class PinClock:
+    """This peer's clock, or the time of the voters if they have shown that this clock is off.
+
+    A *reading* is a clock's time minus trio's, so it stays valid if this peer's clock is set. Invariants:
+
+    1. A clock within ``CLOCK_TOLERANCE_S`` of the voters' time is used as it is.
+    2. After a jump, this peer's clock counts until the next comparison. trio's clock stops while a machine
+       sleeps, so the voters' earlier reading may be the wrong one.
+    """
+
+    def __init__(self, clock: Callable[[], int]) -> None:
+        self._clock = clock
+        self._own = math.inf
+        """This peer's reading in the latest comparison."""
+        self.reference: int | None = None
+        """The reading that the voters have agreed on."""
+        self.compare: Callable[[float], Awaitable[None]] | None = None
+        """``Clocks`` supplies this function for :meth:`check`. A tracker without members has none."""
+
+    def __call__(self) -> int:
+        """Return the time in nanoseconds since 1970."""
+        return self._clock() + self.correction_ns
+
+    @property
+    def correction_ns(self) -> int:
+        """What must be added to a time of this peer's clock."""
+        if self.reference is None or self.has_jumped(own := self.read()):
+            return 0
+        return self.reference - own if abs(self.reference - own) > TOLERANCE_NS else 0
+
+    def read(self) -> int:
+        """Return the reading of this peer's clock."""
+        return self._clock() - elapsed_ns()
+
+    def has_jumped(self, own: int) -> bool:
+        """Tell whether this peer's reading ``own`` is not the one of the latest comparison."""
+        return abs(own - self._own) > _JUMP_NS
+
+    def note(self, own: int, reference: int | None) -> None:
+        """Take the result of a comparison, unless this peer's clock has jumped since it read ``own``."""
+        if abs(self.read() - own) <= _JUMP_NS:
+            self._own, self.reference = own, reference
+
+    async def check(self, deadline: float = math.inf) -> None:
+        """After a start or a jump, wait for one comparison. This leaves half the time until ``deadline``."""
+        if self.compare:
+            await self.compare(min(limits.CLOCK_WAIT_S, (deadline - trio.current_time()) / 2))
+
+
+def elapsed_ns() -> int:
+    """Return the time of trio's clock."""
+    return round(trio.current_time() * NANOSECONDS_PER_S)
