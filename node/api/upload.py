@@ -165,7 +165,9 @@ class Upload:
         self.headers = {EXPECTED_LENGTH: str(self.expected_bytes)}
         self.empty_parts: list[Part] = []
         """The parts that had no content in the latest iteration."""
-        self._has_opened_pipe = self._has_ended = False
+        self._has_opened_pipe = False
+        self.has_ended = False
+        """Whether the end of the body was yielded. No peer pins a body without its end."""
         contents = (part.content for part in self._parts)
         self._streams = [each for each in contents if not isinstance(each, bytes | Path)]
 
@@ -177,7 +179,7 @@ class Upload:
     @property
     def is_cut_off(self) -> bool:
         """Whether the body cannot be repeated, and its end was never yielded. No peer pins such a body."""
-        return not (self.can_restart or self._has_ended)
+        return not (self.can_restart or self.has_ended)
 
     def __iter__(self) -> Iterator[bytes]:
         self._check_restart()
@@ -212,7 +214,7 @@ class Upload:
             if not content_bytes:
                 self.empty_parts.append(part)
             yield b"\r\n", 0
-        self._has_ended = True
+        self.has_ended = True
         yield f"--{self._boundary}--\r\n".encode(), 0
 
 

@@ -57,7 +57,7 @@ class Invocation:
 
         before, events = (self.effect, self.advice), list[str]()
         request.extensions["trace"] = lambda event, _details: events.append(event)
-        if call.path.startswith(("/pins", "/add", "/raft/adopt")):
+        if call.path.startswith(("/pins", "/add", "/raft/adopt", "/raft/keep-options")):
             self.advice = "Check with `raft-node pin ls` or `raft-node pin status`"
         elif call.path.startswith(("/peers", "/raft/voters", "/raft/leader")):
             self.advice = "Check with `raft-node status` before you repeat the command"
@@ -69,7 +69,7 @@ class Invocation:
             # Without a status, NotDone may follow the first results of a list.
             if not is_sent or (isinstance(error, NotDone) and error.status):
                 self.effect, self.advice = before
-            elif not (isinstance(call.body, bytes | None) or call.body._has_ended):  # noqa: SLF001
+            elif not (isinstance(call.body, bytes | None) or call.body.has_ended):
                 self.effect = Effect.CUT_UPLOAD if before[0] is Effect.NONE else before[0]
             raise
         # The lines of a streamed answer have their own outcomes, which may be unknown.
