@@ -357,6 +357,30 @@ paths:
           $ref: "#/components/responses/Unavailable"
           description: This peer has applied nothing since its start.
         default: {$ref: "#/components/responses/Other"}
+  /raft/unchanged-pins:
+    delete:
+      operationId: unpinUnchanged
+      tags: [Pins]
+      summary: Remove many pins, each only if it is unchanged
+      description: >-
+        Python only. It works like `DELETE /pins`, but each line is a whole pin, as `GET /allocations` returns it. A
+        pin that was written again since then stays, and its line gets the outcome `not-done`. So does a pin of a
+        sharded file. A Go leader cannot check this, so a write in the same moment may then be lost.
+      parameters:
+        - {$ref: "#/components/parameters/timeout"}
+      requestBody:
+        required: true
+        description: A line has at most 64 KiB.
+        content:
+          application/json:
+            x-itemSchema: {$ref: "#/components/schemas/Pin"}
+      responses:
+        "200": {$ref: "#/components/responses/LineResults"}
+        "204": {description: The body has no lines.}
+        "400":
+          $ref: "#/components/responses/Error"
+          description: An option in the URL is malformed.
+        default: {$ref: "#/components/responses/Other"}
   /pins/{cid}/recover:
     post:
       operationId: recoverPin

@@ -35,6 +35,9 @@ RETRIED: Final = frozenset({ExitCode.OUTCOME_UNKNOWN, ExitCode.NO_LEADER})
 """A pin is sent again after an error with one of these exit codes, which an election causes."""
 KEEP_DATES: Final = "keep-dates"
 """The parameter with which ``POST /pins`` keeps and restores dates. Releases up to 0.5 ignore it."""
+UNCHANGED_PATH: Final = "/raft/unchanged-pins"
+"""Removes pins only if they are as listed. It is a route of its own, because a Go daemon or an earlier
+release would ignore a condition in ``DELETE /pins``."""
 _OUTCOMES: Final = ("not-done", "no-leader", "unknown")
 
 

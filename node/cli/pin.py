@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 import click
 
 from node.api.errors import ClusterError
-from node.api.pin_query import SHOW_REPLACED, PinFields, query_of
+from node.api.pin_query import SHOW_REPLACED, PinFields, checked_text, query_of
 from node.cli import waiting
 from node.cli.console import print_answer, warn
 from node.cli.leftovers import leftovers_command
-from node.cli.list_options import list_options, refuse_list_options
+from node.cli.list_options import dialect_of, list_options, refuse_list_options
 from node.cli.options import Options, api_options, combined
 from node.cli.pin_ls import ls_command
 from node.cli.pin_options import (
@@ -31,10 +31,12 @@ from node.cli.pin_options import (
 from node.cli.pin_status import recover_command, status_command
 from node.cli.rebalance import rebalance_command
 from node.cli.repair import repair_command
+from node.cli.undo import undo_shown
 from node.cli.verify import verify_command
 from node.client.answers import Unreachable
 from node.client.daemons import adopt_path, pin_path
 from node.errors import ExitCode, NodeError
+from node.pinlist.records import Dialect
 
 if TYPE_CHECKING:
     from node.client.json_client import JSONClient
@@ -120,7 +122,14 @@ def pin_add(options: Options, *, items: tuple[str, ...], **flags: object) -> Non
 
 
 @pin_command.command("rm")
-@click.argument("items", nargs=-1, required=True, metavar="CID|PATH... | -")
+@click.argument("items", nargs=-1, metavar="[CID|PATH... | -]")
+@click.option("--name", "-n", metavar="NAME", help="With --keep-last: the exact name of the pins.")
+@click.option(
+    "--keep-last",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Remove all pins with that name, except the N newest.",
+)
 @click.option(
     "--force",
     is_flag=True,
@@ -136,8 +145,17 @@ def pin_rm(options: Options, *, items: tuple[str, ...], **flags: object) -> None
     The peers then remove the content from their IPFS daemons. With --wait, this command waits for
     that. With -, read a list from standard input, in any form that `raft-node pin import` reads.
 
+    With --name and --keep-last, this lists the versions of that name, and removes the older ones. It
+    removes none if their order is in doubt, or if those that stay lack copies or have no data. Try it with
+    --dry-run first.
+
     In a terminal, this prints the command that undoes the removal until the next garbage collection.
     """
+    if flags["name"] is not None or flags["keep_last"] is not None:
+        _prune(options, items, flags)
+        return
+    if not items:
+        raise click.UsageError("give CIDs, or - for a list, or --name and --keep-last")
     if flags["wait"] and items == ("-",):
         raise click.UsageError("--wait does not work with a list; use `raft-node pin status`")
     if flags["force"] and "-" in items:
@@ -190,6 +208,23 @@ def pin_import(options: Options, *, file: BinaryIO, **flags: object) -> None:
         _change_list(client, "POST", file, {}, flags, options)
 
 
+def _prune(options: Options, items: Sequence[str], flags: Mapping[str, Any]) -> None:
+    from node.cli.prune import prune
+
+    if flags["name"] is None or flags["keep_last"] is None:
+        raise click.UsageError("--name and --keep-last work only together")
+    if not (name := checked_text("--name", flags["name"])):
+        raise click.UsageError(
+            "--name is empty, and pins without a name are no versions of each other"
+        )
+    if items or flags["force"] or flags["skip"] or dialect_of(flags) != Dialect():
+        raise click.UsageError("--keep-last takes no CID, no list and no --force")
+    with options.client() as client:
+        removed = prune(client, name, flags["keep_last"], options, is_dry_run=flags["dry_run"])
+        if flags["wait"] and removed:
+            waiting.until_removed(client, removed, set(), flags["wait_timeout"])
+
+
 def _change_list(
     client: JSONClient,
     method: str,
@@ -222,7 +257,8 @@ def _change_each(
     route = adopt_path if flags.get("adopt") else pin_path
     if method == "POST":
         query = query | {SHOW_REPLACED: "true"}
-    with _undo_shown(client, method, options) as pins:
+    pins: list[PinFields] = []
+    with undo_shown(client, pins if method == "DELETE" else [], options):
         for item in items:
             try:
                 pin = client.change(method, route_for(route(item), flags), query)
@@ -253,19 +289,6 @@ def _change_each(
         print_answer(
             status, f"{pin['cid']}  {waiting.progress_of(status)}", is_json=options.is_json
         )
-
-
-@contextmanager
-def _undo_shown(client: JSONClient, method: str, options: Options) -> Iterator[list[PinFields]]:
-    """Yield a list for the changed pins. Removals get their undo, even if a later one fails."""
-    pins: list[PinFields] = []
-    try:
-        yield pins
-    finally:
-        if method == "DELETE" and options.is_for_terminal:
-            from node.cli.undo import print_undo, undo_commands
-
-            print_undo(undo_commands(client, pins, options))
 
 
 def _warn_of_left_parts(client: JSONClient, root: PinFields) -> None:

@@ -10,7 +10,7 @@ import json
 import shlex
 import tempfile
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
 
@@ -30,6 +30,15 @@ MAX_COMMANDS: Final = 3
 _MAX_COMMAND_CHARS: Final = 1000
 _WAIT: Final = ("--wait", "--wait-limit=1", "--wait-timeout=1m")
 _UNSHARDED: Final = {"type": "pin", "mode": "recursive", "max_depth": -1, "reference": None}
+
+
+@contextmanager
+def undo_shown(client: JSONClient, removed: list[PinFields], options: Options) -> Iterator[None]:
+    """Print the undo of the pins that the block puts into ``removed``, even if a later removal fails."""
+    try:
+        yield
+    finally:
+        print_undo(undo_commands(client, removed, options))
 
 
 def undo_commands(client: JSONClient, removed: Iterable[PinFields], options: Options) -> list[str]:

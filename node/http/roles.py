@@ -57,6 +57,7 @@ REST_ROLES: Final[RouteRoles] = {
     "DELETE /pins": Role.WRITE,
     "POST /pins/{path:path}": Role.WRITE,
     "DELETE /pins/{path:path}": Role.WRITE,
+    "DELETE /raft/unchanged-pins": Role.WRITE,
     "POST /raft/keep-options/add": Role.WRITE,
     "POST /raft/keep-options/pins/{path:path}": Role.WRITE,
     "POST /pins/recover": Role.WRITE,

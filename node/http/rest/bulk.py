@@ -10,6 +10,7 @@ line for each object, in the same order::
 adding or removing a pin again is harmless. IPFS Cluster has no such requests.
 
 :mod:`node.http.rest.pin_import` describes what happens to a CID that is pinned already.
+``DELETE /raft/unchanged-pins`` takes whole pins, and removes each only if it is still stored like that.
 
 Read the response while you send the body, or send a few thousand lines at a time: the server reads
 no more lines while the client reads no results.
@@ -28,6 +29,7 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from node import limits
+from node.api.pin_lists import UNCHANGED_PATH
 from node.config.users import Role
 from node.http.backend import Backend
 from node.http.body import BodyStream
@@ -39,6 +41,7 @@ from node.http.rest.pin_import import PinImport
 from node.http.roles import require_role
 from node.rpc.asking import call_each
 from node.work.batches import batched
+from pinstate.pin_json import pin_from_json
 
 _RETRY_EVERY_S: Final = 0.5
 """An election takes about a second."""
@@ -59,7 +62,21 @@ class BulkHandlers:
         self._backend = backend
 
     def routes(self) -> list[Route]:
-        return [Route("/pins", self._change, methods=[method]) for method in ("POST", "DELETE")]
+        return [
+            *(Route("/pins", self._change, methods=[method]) for method in ("POST", "DELETE")),
+            Route(UNCHANGED_PATH, self._remove_unchanged, methods=["DELETE"]),
+        ]
+
+    async def _remove_unchanged(self, request: Request) -> StreamResponse:
+        async def remove(fields: JSONObject, timeout_s: float) -> None:
+            with bad_request("error decoding the pin"):
+                listed = pin_from_json(fields)
+            if not (listed.cid and listed.type):
+                raise APIError(400, "the line must be a whole pin, as GET /allocations returns it")
+            await self._backend.pins.unpin_unchanged(listed, timeout_s=timeout_s)
+
+        timeout_s = self._backend.timeout_of(request.query_params)
+        return StreamResponse(_results(BodyStream(request), remove, timeout_s))
 
     async def _change(self, request: Request) -> StreamResponse:
         if had_last_slash(request.scope):  # An empty list would succeed, although no pin changes.

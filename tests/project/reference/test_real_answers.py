@@ -207,6 +207,11 @@ def _lists_of_pins(rest: Caller) -> None:
     rest("POST /pins", status=204)
     rest("POST /pins", params={"mode": "any"}, status=400)
     rest("DELETE /pins", lines=[{"cid": C}])
+    listed = rest("POST /pins/{cid}", C)
+    results = rest("DELETE /raft/unchanged-pins", lines=[listed | {"cid": A}, listed])
+    assert ["not-done", "done"] == [result["outcome"] for result in results]
+    rest("DELETE /raft/unchanged-pins", status=204)
+    rest("DELETE /raft/unchanged-pins", params={"timeout": "soon"}, status=400)
     rest("GET /raft/check")
 
 

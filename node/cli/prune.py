@@ -1,0 +1,228 @@
+"""``pin rm --name NAME --keep-last N``: removes all but the newest versions of a name.
+
+Invariants:
+
+1. The list has every acknowledged write, because a peer that lags would not know the newest version.
+2. Nothing is removed if the order of the versions is in doubt, or if those that stay are not safe.
+3. The leader removes a version only if its pin is as listed. One that was added again is now the newest.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from http import HTTPStatus
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+from urllib.parse import quote
+
+import click
+
+from node import limits
+from node.api.errors import ClusterError
+from node.api.pin_lists import UNCHANGED_PATH, failure_in_list, is_not_pinned, line_of
+from node.api.pin_query import PinFields
+from node.api.results import PinStatus
+from node.api.search_query import MAX_HITS, SEARCH_PATH, HitInJSON, PageInJSON
+from node.api.sizes import size_text
+from node.api.waiting import describe
+from node.cli import waiting
+from node.cli.cluster_clock import cluster_clock
+from node.cli.console import print_answer, warn
+from node.cli.options import Options
+from node.cli.undo import undo_shown
+from node.errors import ExitCode, NodeError
+from node.escaping import escape_controls
+from node.work.batches import batched
+from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
+from pinstate.pin_json import pin_from_json
+
+if TYPE_CHECKING:
+    from node.client.json_client import JSONClient
+
+MAX_VERSIONS: Final = 100_000
+"""The command keeps all versions in memory, at about 3 kB each."""
+_AHEAD_NS: Final = 2 * round(limits.CLOCK_TOLERANCE_S) * NANOSECONDS_PER_S
+"""The clocks of the peer and of this command may each be off by the tolerance, and count as right."""
+_BY_CID: Final = "Remove the versions that you do not need by their CIDs"
+_MAX_EMPTY_BYTES: Final = 1_000_000
+_MAX_EMPTY_FOLDERS: Final = 1000
+"""A larger folder, or one with more subfolders, is not searched for data. It counts as not empty."""
+
+
+@dataclass(slots=True)
+class _Version:
+    hit: HitInJSON
+    status: PinStatus = field(init=False)
+    pin: Pin = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.pin = pin_from_json(self.hit.pin)
+
+    @property
+    def cid(self) -> str:
+        return self.pin.cid_text
+
+    @property
+    def date_ns(self) -> int:
+        return self.pin.timestamp or 0
+
+
+def prune(
+    client: JSONClient, name: str, count: int, options: Options, *, is_dry_run: bool
+) -> list[PinFields]:
+    """Keep the ``count`` newest pins of ``name``. Return the removed pins, or raise ``NodeError``."""
+    versions = _versions_of(client, name)
+    _read_statuses(client, versions)
+    kept, old = versions[:count], versions[count:]
+    _print("keep", kept, options)
+    _print("remove", old, options)
+    if old and (doubt := next(_doubts(client, kept, old), "")):
+        raise NodeError(f"nothing was removed, because {doubt}")
+    kept_at = min(version.hit.created for version in kept)
+    if late := [version for version in old if version.hit.created > kept_at]:
+        warn(
+            f"{late[0].cid} reached this peer after a version that stays, but has an earlier date. "
+            "That is normal after an import or an undo. Otherwise, a clock was wrong"
+        )
+    if not is_dry_run:
+        return _remove(client, old, options)
+    summary = f"dry run: {len(kept)} to keep, {len(old)} to remove. Nothing was changed."
+    click.echo(summary, err=options.is_json)
+    return []
+
+
+def _versions_of(client: JSONClient, name: str) -> list[_Version]:
+    """Return the pins of ``name``, the newest first. The peer does not sort a long list by date."""
+    found: dict[str, _Version] = {}
+    query = {"name": name, "limit": str(MAX_HITS)}
+    start: dict[str, str] = {"consistency": "linearizable"}
+    while start:
+        page = client.get_as(PageInJSON, SEARCH_PATH, query | start)
+        found |= {hit.pin["cid"]: _Version(hit) for hit in page.hits}
+        start = {"cursor": page.cursor} if page.cursor else {}
+        if len(found) > MAX_VERSIONS:
+            raise NodeError(
+                f"more than {MAX_VERSIONS} pins have this name. Remove the oldest with "
+                "`raft-node pin ls --name NAME --before DATE --json | raft-node pin rm -`"
+            )
+    if not found:
+        raise NodeError(f"no pin has the name {name!r}; see `raft-node pin ls`")
+    return sorted(found.values(), key=lambda each: (each.date_ns, each.hit.created), reverse=True)
+
+
+def _read_statuses(client: JSONClient, versions: Sequence[_Version]) -> None:
+    for batch in batched(versions, 4 * limits.MAX_CONCURRENT_STATUSES):
+        query = {"cids": ",".join(version.cid for version in batch), "size": "true"}
+        for version, fields in zip(batch, waiting.survey(client, "/pins", query), strict=True):
+            version.status = waiting.status_of(fields)
+
+
+def _print(action: str, versions: Sequence[_Version], options: Options) -> None:
+    if versions and not options.is_json:
+        click.secho(f"{action}:", bold=True)
+    for version in versions:
+        pin, size_bytes = version.hit.pin, version.status.size_bytes
+        size = "?" if size_bytes is None else size_text(size_bytes)
+        expiry = f"  expires {pin['expire_at'][:20]}" if version.pin.expire_at else ""
+        print_answer(
+            {"action": action, "pin": pin, "size": size_bytes},
+            f"  {version.cid}  {pin['timestamp'][:20]}  {size:>8}{expiry}",
+            is_json=options.is_json,
+        )
+
+
+def _doubts(client: JSONClient, kept: Sequence[_Version], old: Sequence[_Version]) -> Iterator[str]:
+    """Yield the reasons why ``old`` must not be removed."""
+    for version in (*kept, *old):
+        if version.pin.type != PinType.DATA:
+            yield f"{version.cid} belongs to a sharded file. {_BY_CID}"
+        if not version.date_ns:
+            yield f"{version.cid} has no date, so it may be the newest version. {_BY_CID}"
+    if kept[-1].date_ns == old[0].date_ns:
+        yield (
+            f"{kept[-1].cid} and {old[0].cid} have the same date, so either may be the newer one. "
+            "Choose another --keep-last"
+        )
+    now_ns = cluster_clock(client)()
+    if kept[0].date_ns > now_ns + _AHEAD_NS:
+        yield (
+            f"{kept[0].cid} has a date in the future, so a clock is or was wrong. Correct it, and then "
+            "date that version anew with `raft-node pin add --keep-options CID`, or remove it"
+        )
+    yield from _unsafe(kept, old, now_ns)
+    if all(_is_empty(client, version) for version in kept):
+        yield (
+            "the versions that would stay have no data. The program that made them may have failed. "
+            f"{_BY_CID}"
+        )
+
+
+def _unsafe(kept: Sequence[_Version], old: Sequence[_Version], now_ns: int) -> Iterator[str]:
+    """Yield the reasons why a version in ``kept`` cannot take the place of the ``old`` ones."""
+    has_recursive = any(version.pin.mode == PinMode.RECURSIVE for version in old)
+    for version in kept:
+        if version.pin.expire_at and version.pin.expire_at <= now_ns:
+            yield f"{version.cid} has expired, and would not stay"
+        if has_recursive and version.pin.mode != PinMode.RECURSIVE:
+            yield f"{version.cid} is a direct pin, which keeps only its first block. {_BY_CID}"
+        if version.status.copies < (needed := _needed_copies(version)):
+            yield (
+                f"{version.cid} has {version.status.copies} of the {needed} copies that it needs "
+                f"({describe(version.status)}). See `raft-node pin status {version.cid}`"
+            )
+
+
+def _needed_copies(version: _Version) -> int:
+    """Return the copies with which an upload of ``version`` would succeed."""
+    if not version.pin.is_everywhere:
+        return max(1, version.pin.replication_factor_min)
+    holders = version.status.holders.items()
+    working = {each.ipfs_id or peer for peer, each in holders if each.status != "cluster_error"}
+    return max(1, min(limits.EVERYWHERE_COPIES, len(working)))
+
+
+def _is_empty(client: JSONClient, version: _Version) -> bool:
+    """Tell whether ``version`` is an empty file, or a folder that has only empty files and folders."""
+    if (version.status.size_bytes or 0) > _MAX_EMPTY_BYTES:
+        return False
+    paths = [version.cid]
+    for path in islice(paths, _MAX_EMPTY_FOLDERS):
+        try:
+            node = client.get(f"/ipfs/{quote(path, errors='surrogateescape')}", {"format": "json"})
+        except ClusterError as error:
+            if error.status == HTTPStatus.UNPROCESSABLE_ENTITY:  # It is neither file nor folder.
+                return False
+            raise
+        entries = node.get("entries") or []
+        if any(each["kind"] != "folder" and each.get("size") != 0 for each in (node, *entries)):
+            return False
+        paths += [f"{path}/{each['name']}" for each in entries if each["kind"] == "folder"]
+    return len(paths) <= _MAX_EMPTY_FOLDERS
+
+
+def _remove(client: JSONClient, old: Sequence[_Version], options: Options) -> list[PinFields]:
+    """Remove the oldest versions first, so that an interruption leaves the newer ones."""
+    errors: list[ClusterError] = []
+    removed: list[PinFields] = []
+    with undo_shown(client, removed, options):
+        for batch in batched(old[::-1], limits.MAX_CLIENT_LIST_PINS):
+            pins = [version.hit.pin for version in batch]
+            removed.extend(pins)  # A removal whose answer is lost needs its undo, too.
+            body = b"".join(map(line_of, pins))
+            lines = client.stream(UNCHANGED_PATH, method="DELETE", content=body)
+            for pin, line in zip(pins, lines, strict=True):
+                if error := failure_in_list(line):
+                    if error.exit_code is not ExitCode.OUTCOME_UNKNOWN:
+                        removed.remove(pin)
+                    if not is_not_pinned(error):
+                        errors.append(error)
+                        click.echo(escape_controls(f"{pin['cid']}: {error}"), err=True)
+        if errors:
+            codes = [error.exit_code for error in errors]
+            code = ExitCode.OUTCOME_UNKNOWN if ExitCode.OUTCOME_UNKNOWN in codes else codes[0]
+            raise NodeError(
+                f"{len(errors)} of {len(old)} removals failed; run the command again", code
+            )
+        click.echo(f"{len(removed)} removed", err=options.is_json)
+    return removed

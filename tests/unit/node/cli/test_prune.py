@@ -1,0 +1,251 @@
+"""`pin rm --name NAME --keep-last N` removes old versions only, and none if it is in doubt."""
+
+from __future__ import annotations
+
+import json
+import sys
+import time
+
+import pytest
+
+from node.api.pin_lists import UNCHANGED_PATH
+from pinstate.cid import raw_sha256_cid
+from pinstate.pin import Pin, PinMode, PinType
+from pinstate.pin_fields import time_text
+from pinstate.pin_json import pin_to_json
+from tests.support.node.fake_daemon import Answer, fake_daemon, ndjson
+
+DAY_S = 86_400
+PINNED = {"status": "pinned"}
+FETCHING = {"status": "pinning"}
+DOWN = {"status": "cluster_error", "error": "no answer"}
+
+
+class Versions:
+    """A daemon with the pins of one name. It lists them in the order of their arrival, two on a page."""
+
+    def __init__(self, daemon, run) -> None:
+        self.daemon, self._run = daemon, run
+        self.pins, self.holders, self.sizes, self.failures = {}, {}, {}, {}
+        daemon.answers |= {
+            "GET /raft/search": self._search,
+            "GET /pins": self._statuses,
+            f"DELETE {UNCHANGED_PATH}": self._remove,
+        }
+
+    def add(self, age_s, *, size=5, holders=(PINNED, PINNED), entries=None, **fields) -> str:
+        date = None if age_s is None else (int(time.time()) - age_s) * 10**9
+        pin = Pin.of(raw_sha256_cid(b"%d" % len(self.pins)), name="db")
+        cid = pin.cid_text
+        self.pins[cid] = pin_to_json(pin.replace(timestamp=date, **fields))
+        self.holders[cid], self.sizes[cid] = dict(enumerate(holders)), size
+        node = {"kind": "file", "size": size}
+        self.serve(cid, node if entries is None else {"kind": "folder", "entries": entries})
+        return cid
+
+    def serve(self, path, node) -> None:
+        self.daemon.answers[f"GET /ipfs/{path}"] = ndjson(node)
+
+    def prune(self, count, *flags):
+        words = ["pin", "rm", "--name", "db", "--keep-last", str(count), *flags]
+        return self._run("--host", self.daemon.url, *words)
+
+    def _search(self, request):
+        assert "db" == request.query["name"]
+        start = int(request.query.get("cursor", 0))
+        assert start or "linearizable" == request.query["consistency"]
+        hits = [
+            {"pin": pin, "created": time_text((number + 1) * 10**9), "holders": {}}
+            for number, pin in enumerate(self.pins.values())
+        ]
+        cursor = str(start + 2) if hits[start + 2 :] else None
+        return ndjson({"hits": hits[start : start + 2], "cursor": cursor})
+
+    def _statuses(self, request):
+        cids = request.query["cids"].split(",")
+        return ndjson(
+            *({"cid": c, "peer_map": self.holders[c], "size": self.sizes[c]} for c in cids)
+        )
+
+    def _remove(self, request):
+        results = []
+        for pin in map(json.loads, request.body.splitlines()):
+            assert pin == self.pins[pin["cid"]]
+            outcome, error = self.failures.get(pin["cid"], ("done", ""))
+            results.append({"outcome": outcome, "error": error})
+            if not error:
+                del self.pins[pin["cid"]]
+        return ndjson(*results)
+
+
+@pytest.fixture
+def versions(run):
+    with fake_daemon() as daemon:
+        yield Versions(daemon, run)
+
+
+def test_newest_versions_stay_and_all_are_listed_with_date_and_size(versions) -> None:
+    oldest, old, new, newest = (versions.add(days * DAY_S, size=1500) for days in (4, 3, 2, 1))
+    dates = {cid: pin["timestamp"] for cid, pin in versions.pins.items()}
+
+    dry, real = versions.prune(2, "--dry-run"), versions.prune(2)
+
+    rows = [f"  {cid}  {dates[cid]}    1.5 kB" for cid in (newest, new, old, oldest)]
+    listing = ["keep:", *rows[:2], "remove:", *rows[2:]]
+    summary = "dry run: 2 to keep, 2 to remove. Nothing was changed."
+    assert (0, [*listing, summary], "") == (dry.code, dry.out.splitlines(), dry.err)
+    assert (0, [*listing, "2 removed"], "") == (real.code, real.out.splitlines(), real.err)
+    assert [new, newest] == list(versions.pins)
+
+
+def test_json_has_one_line_for_each_version(versions) -> None:
+    old, new = versions.add(20), versions.add(10)
+
+    lines = [json.loads(line) for line in versions.prune(1, "--json").out.splitlines()]
+
+    found = [(line["action"], line["pin"]["cid"], line["size"]) for line in lines]
+    assert [("keep", new, 5), ("remove", old, 5)] == found
+
+
+def test_dates_decide_and_a_late_arrival_gets_a_warning(versions) -> None:
+    newest, imported = versions.add(10), versions.add(DAY_S)
+
+    ran = versions.prune(1)
+
+    assert [newest] == list(versions.pins)
+    assert f"warning: {imported} reached this peer after a version that stays" in ran.err
+
+
+def test_nothing_to_remove_is_a_success_and_an_unknown_name_is_not(versions) -> None:
+    unknown = versions.prune(1)
+    versions.add(10, size=0, holders=[FETCHING])
+
+    assert (1, True) == (unknown.code, "no pin has the name 'db'" in unknown.err)
+    assert (0, 1) == (versions.prune(1).code, len(versions.pins))
+
+
+@pytest.mark.parametrize(
+    ("age_s", "newest", "reason"),
+    [
+        (-DAY_S, {}, "a date in the future"),
+        (None, {}, "has no date"),
+        (10, {"size": 0}, "have no data"),
+        (10, {"size": 4, "entries": []}, "have no data"),
+        (10, {"size": None, "entries": [{"name": "a", "kind": "file", "size": 0}]}, "have no data"),
+        (10, {"holders": [PINNED, FETCHING, DOWN]}, "has 1 of the 2 copies"),
+        (10, {"holders": [DOWN]}, "has 0 of the 1 copies"),
+        (10, {"replication_factor_min": 3, "replication_factor_max": 3}, "has 2 of the 3 copies"),
+        (
+            10,
+            {"holders": [PINNED | {"ipfs_peer_id": "shared"}] * 2 + [FETCHING]},
+            "has 1 of the 2 copies",
+        ),
+        (10, {"expire_at": 10**18}, "has expired"),
+        (10, {"mode": PinMode.DIRECT, "max_depth": 0}, "is a direct pin"),
+        (10, {"type": PinType.META}, "sharded file"),
+    ],
+)
+@pytest.mark.parametrize("flags", [(), ("--dry-run",)])
+def test_doubt_removes_nothing_and_names_its_reason(versions, age_s, newest, reason, flags) -> None:
+    versions.add(DAY_S)
+    versions.add(age_s, **newest)
+
+    ran = versions.prune(1, *flags)
+
+    assert (1, 2) == (ran.code, len(versions.pins))
+    assert "nothing was removed, because" in ran.err
+    assert reason in ran.err
+
+
+def test_equal_dates_matter_only_across_the_cut(versions) -> None:
+    _, first, second = versions.add(30), versions.add(10), versions.add(10)
+    versions.pins[second]["timestamp"] = versions.pins[first]["timestamp"]
+
+    assert "have the same date" in versions.prune(1).err
+    assert (0, [first, second]) == (versions.prune(2).code, list(versions.pins))
+
+
+def test_future_is_that_of_the_members_and_not_of_this_machine(versions) -> None:
+    versions.daemon.clock_offsets_s = (2 * DAY_S,) * 3
+    versions.add(10)
+    newest = versions.add(-DAY_S)
+
+    assert (0, [newest]) == (versions.prune(1).code, list(versions.pins))
+
+
+@pytest.mark.parametrize("others", [[], [DOWN, DOWN], [{"status": "remote"}]])
+def test_one_copy_is_enough_where_it_is_for_an_upload(versions, others) -> None:
+    versions.add(20)
+    newest = versions.add(10, holders=[PINNED, *others])
+
+    assert (0, [newest]) == (versions.prune(1).code, list(versions.pins))
+
+
+@pytest.mark.parametrize(("size", "code"), [(0, 1), (1, 0)])
+def test_data_is_also_found_in_a_subfolder(versions, size, code) -> None:
+    versions.add(20)
+    newest = versions.add(10, size=100, entries=[{"name": "sub", "kind": "folder"}])
+    entries = [{"name": "a", "kind": "file", "size": size}]
+    versions.serve(f"{newest}/sub", {"kind": "folder", "entries": entries})
+
+    assert code == versions.prune(1).code
+
+
+def test_one_version_with_data_is_enough(versions) -> None:
+    _, good, empty = versions.add(30), versions.add(20), versions.add(10, size=0)
+
+    assert (0, [good, empty]) == (versions.prune(2).code, list(versions.pins))
+
+
+@pytest.mark.parametrize(
+    ("outcome", "error", "code", "has_undo"),
+    [
+        ("not-done", "the pin was written again", 1, False),
+        ("not-done", "pin is not part of the pinset", 0, False),
+        ("unknown", "the leader has changed", 3, True),
+    ],
+)
+def test_outcome_and_undo_follow_each_removal(
+    versions, monkeypatch, outcome, error, code, has_undo
+) -> None:
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    removed, failed, _ = versions.add(30), versions.add(20), versions.add(10)
+    versions.failures[failed] = outcome, error
+
+    ran = versions.prune(1)
+
+    undo = ran.out.partition("You can undo this")[2]
+    assert (code, True, has_undo) == (ran.code, removed in undo, failed in undo)
+
+
+def test_daemon_that_cannot_check_the_pins_removes_none(versions) -> None:
+    versions.add(20)
+    versions.add(10)
+    lacks_route = b'{"code":404,"message":"not found","outcome":"not-done"}'
+    versions.daemon.answers[f"DELETE {UNCHANGED_PATH}"] = Answer(lacks_route, 404)
+
+    ran = versions.prune(1)
+
+    assert (1, True) == (ran.code, "of an earlier release" in ran.err)
+    deletions = [each.name for each in versions.daemon.requests if each.name.startswith("DELETE")]
+    assert [f"DELETE {UNCHANGED_PATH}"] == deletions
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        [],
+        ["--name", "db"],
+        ["--keep-last", "1"],
+        ["--name", "", "--keep-last", "1"],
+        ["--name", "db", "--keep-last", "0"],
+        ["--name", "db", "--keep-last", "1", "-"],
+        ["--name", "db", "--keep-last", "1", "--skip", "1"],
+        ["--name", "db", "--keep-last", "1", "--force"],
+        ["--name", "db", "--keep-last", "1", "--time-zone", "UTC"],
+    ],
+)
+def test_wrong_arguments_send_nothing(versions, run, words) -> None:
+    ran = run("--host", versions.daemon.url, "pin", "rm", *words)
+
+    assert (2, []) == (ran.code, versions.daemon.requests)
