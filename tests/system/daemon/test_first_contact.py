@@ -8,9 +8,11 @@ import re
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -151,23 +153,49 @@ def _without_dates(text: str) -> str:
     return re.sub(r"\d{4}-\d\d-\d\dT[\d:]{8}Z", "DATE", text)
 
 
+def _differences(machine: Machine, block: str) -> list[str]:
+    """Type the commands of a console block, and return those whose output is not the one shown."""
+    steps = re.findall(r"(?m)^\$ (.*)\n((?:[^$].*\n)*)", block)
+    script = "".join(f"echo @@; {command}\n" for command, _ in steps)
+    code, shown = machine.run_and_type(f"set -e; cd; stty cols 80 rows 24\n{script}", "", "")
+    if code:
+        return [f"exit code {code}\n{shown}"]
+    found = []
+    for (command, expected), output in zip(steps, _on_screen(shown).split("@@\n")[1:], strict=True):
+        pattern = re.escape(_without_dates(expected)).replace(re.escape("..."), ".*")
+        if not re.fullmatch(pattern, _without_dates(output), re.DOTALL):
+            found.append(f"{command}\n{output}")
+    return found
+
+
 def test_commands_of_the_tutorial_print_what_it_shows(machines: tuple[Machine, Machine]) -> None:
     machine, _ = machines
-    init, daemon = blocks(_TUTORIAL, "sh")[0].splitlines()
-    steps = re.findall(r"(?m)^\$ (.*)\n((?:[^$].*\n)*)", "".join(blocks(_TUTORIAL, "console")))
-    script = "".join(f"echo @@; {command}\n" for command, _ in steps)
+    steps = re.findall(r"(?s)```(\w+)\n(.*?)```|(press Ctrl-C in the first)", _TUTORIAL.read_text())
+    for language, block, stops_leader in steps:
+        time.sleep(1)  # A reader needs longer. Two versions of one second could not be told apart.
+        if stops_leader:
+            machine.daemons[0].send_signal(signal.SIGINT)
+            assert 0 == machine.daemons[0].wait(_PATIENCE_S)
+        elif language == "sh":
+            for line in block.splitlines():
+                if " daemon" in line:
+                    _wait_for(machine.start(line), "leader: ")
+                else:
+                    assert 0 == machine.run(line).returncode
+        elif re.match(r"\$ .* status\n", block):  # The status changes while the members catch up.
+            until(partial(_differences, machine, block), lambda found: not found, within_s=30)
+        else:
+            assert [] == _differences(machine, block)
 
-    assert 0 == machine.run(init).returncode
-    _wait_for(machine.start(daemon), "leader: ")
-    code, shown = machine.run_and_type(f"set -e; cd; stty cols 80 rows 24\n{script}", "", "")
-
-    assert 0 == code, shown
-    outputs = _on_screen(shown).split("@@\n")[1:]
-    for (command, expected), output in zip(steps, outputs, strict=True):
-        pattern = re.escape(_without_dates(expected)).replace(re.escape("..."), ".*")
-        assert re.fullmatch(pattern, _without_dates(output), re.DOTALL), f"{command}\n{output}"
+    assert (4, 1) == (len(machine.daemons), sum(bool(step[2]) for step in steps))
     assert "COLOUR=blue\n" == (machine.home / "restored/.env").read_text()
-    assert 2 == len(machine.run("raft-node pin ls --json").stdout.splitlines())
+    newest, _ = map(
+        json.loads, machine.run("raft-node pin ls --name notes --json").stdout.splitlines()
+    )
+    for daemon in machine.daemons[1:3]:  # The member that was stopped must have its own copy.
+        daemon.send_signal(signal.SIGINT)
+        daemon.wait(_PATIENCE_S)
+    assert machine.run(f"raft-node cat {newest['cid']}/todo.txt").stdout.endswith("feed cat\n")
 
 
 def test_two_machines_make_a_cluster_by_following_the_readme(
