@@ -2,7 +2,8 @@
 
 Invariants:
 
-1. The list has every acknowledged write, because a peer that lags would not know the newest version.
+1. The list has every acknowledged write, because a version that stays may have been removed already. A Go
+   leader cannot confirm that. The holders' reports then show such a removal, unless they lag as well.
 2. Nothing is removed if the order of the versions is in doubt, or if those that stay are not safe.
 3. The leader removes a version only if its pin is as listed. One that was added again is now the newest.
 """
@@ -31,7 +32,7 @@ from node.cli.cluster_clock import cluster_clock
 from node.cli.console import print_answer, warn
 from node.cli.options import Options
 from node.cli.undo import undo_shown
-from node.errors import ExitCode, NodeError
+from node.errors import Cause, ExitCode, NodeError
 from node.escaping import escape_controls
 from node.work.batches import batched
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
@@ -98,7 +99,12 @@ def _versions_of(client: JSONClient, name: str) -> list[_Version]:
     query = {"name": name, "limit": str(MAX_HITS)}
     start: dict[str, str] = {"consistency": "linearizable"}
     while start:
-        page = client.get_as(PageInJSON, SEARCH_PATH, query | start)
+        try:
+            page = client.get_as(PageInJSON, SEARCH_PATH, query | start)
+        except ClusterError as error:
+            if Cause.GO_LEADER not in error.causes:
+                raise
+            page = client.get_as(PageInJSON, SEARCH_PATH, query)
         found |= {hit.pin["cid"]: _Version(hit) for hit in page.hits}
         start = {"cursor": page.cursor} if page.cursor else {}
         if len(found) > MAX_VERSIONS:

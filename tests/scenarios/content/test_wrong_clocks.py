@@ -12,6 +12,7 @@ from node.content.replication.peer_restore import STALL_S
 from pinstate.pin import NANOSECONDS_PER_S
 from pinstate.pin_fields import time_text
 from pinstate.pin_json import pin_to_json
+from tests.simulation.content.seams import CURRENT
 from tests.simulation.content.stage import File, scenario
 from tests.support.kubo.blocks import multipart
 from tests.support.node.fake_floodsub import wall_clock
@@ -201,6 +202,7 @@ async def test_member_with_a_wrong_clock_knows_a_new_pin_for_new(cluster, offset
     await send(right, ROUTES[0], file := File("a"))
     await trio.sleep(5)
     content = wrong.backend.content
+    CURRENT.set(wrong.process)  # The direct calls below must see the wrong clock.
 
     [status] = (await wrong.request(f"GET /pins/{file.text}?local=true")).objects
     assert [True] == [each["priority_pin"] for each in status["peer_map"].values()]

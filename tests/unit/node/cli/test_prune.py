@@ -27,6 +27,8 @@ class Versions:
     def __init__(self, daemon, run) -> None:
         self.daemon, self._run = daemon, run
         self.pins, self.holders, self.sizes, self.failures = {}, {}, {}, {}
+        self.refusal = None
+        """The answer to a linearisable read, if that fails."""
         daemon.answers |= {
             "GET /raft/search": self._search,
             "GET /pins": self._statuses,
@@ -53,7 +55,9 @@ class Versions:
     def _search(self, request):
         assert "db" == request.query["name"]
         start = int(request.query.get("cursor", 0))
-        assert start or "linearizable" == request.query["consistency"]
+        if self.refusal and "consistency" in request.query:
+            return self.refusal
+        assert start or self.refusal or "linearizable" == request.query["consistency"]
         hits = [
             {"pin": pin, "created": time_text((number + 1) * 10**9), "holders": {}}
             for number, pin in enumerate(self.pins.values())
@@ -249,3 +253,19 @@ def test_wrong_arguments_send_nothing(versions, run, words) -> None:
     ran = run("--host", versions.daemon.url, "pin", "rm", *words)
 
     assert (2, []) == (ran.code, versions.daemon.requests)
+
+
+@pytest.mark.parametrize(
+    ("message", "code"),
+    [
+        ("the leader 12D3Koo does not support linearisable reads of its followers", 0),
+        ("no leader", 4),
+    ],
+)
+def test_own_copy_is_listed_only_under_a_go_leader(versions, message, code) -> None:
+    versions.add(20)
+    versions.add(10)
+    outcome = "no-leader" if code else "not-done"
+    versions.refusal = Answer(json.dumps({"message": message, "outcome": outcome}).encode(), 503)
+
+    assert (code, 2 if code else 1) == (versions.prune(1).code, len(versions.pins))

@@ -201,3 +201,47 @@ async def test_new_voters_are_compared_before_the_next_date(autojump_clock) -> N
 
     member.consensus.non_voters.clear()
     assert 1 == await pins.time_for_date() / 1e9
+
+
+async def test_correction_stays_while_no_other_voter_answers(autojump_clock) -> None:
+    content, voters = Member(clock_offsets_s={OWN: DAY_S}).content(), Questions()
+
+    with patch.object(MemberTrackers, "status", voters.status):
+        await content.pins.time_for_date()
+        voters.delay_s = DAY_S
+        with trio.move_on_after(5):
+            await content.clocks.agreed_time()
+
+        assert pytest.approx(5) == await content.pins.time_for_date() / 1e9
+
+
+async def test_comparison_from_before_a_jump_does_not_undo_a_later_one(
+    autojump_clock, nursery
+) -> None:
+    member, voters = Member(), Questions(delay_s=4)
+    content = member.content()
+
+    with patch.object(MemberTrackers, "status", voters.status):
+        nursery.start_soon(content.clocks.agreed_time)
+        await trio.sleep(1)
+        member.clock_offsets_s[OWN], voters.delay_s = DAY_S, 0
+        await content.pins.time_for_date()
+        await trio.sleep(4)
+
+    assert pytest.approx(5) == content.clocks.pin_clock() / 1e9
+
+
+async def test_jump_gets_its_comparison_although_an_earlier_one_ran_out_of_time(
+    autojump_clock,
+) -> None:
+    member, voters = Member(), Questions(delay_s=DAY_S)
+    content = member.content()
+
+    with patch.object(MemberTrackers, "status", voters.status):
+        await content.pins.time_for_date()
+        member.clock_offsets_s[OWN] = DAY_S
+        with trio.move_on_after(1):
+            await content.clocks.agreed_time()
+        voters.delay_s = 0
+
+        assert pytest.approx(3) == await content.pins.time_for_date() / 1e9
