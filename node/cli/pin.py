@@ -146,7 +146,7 @@ def pin_rm(options: Options, *, items: tuple[str, ...], **flags: object) -> None
     that. With -, read a list from standard input, in any form that `raft-node pin import` reads.
 
     With --name and --keep-last, this lists the versions of that name, and removes the older ones. It
-    removes none if their order is in doubt, or if those that stay lack copies or have no data. Try it with
+    removes none if their dates give no order, or if those that stay lack copies or have no data. Try it with
     --dry-run first.
 
     In a terminal, this prints the command that undoes the removal until the next garbage collection.

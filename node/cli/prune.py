@@ -4,23 +4,28 @@ Invariants:
 
 1. The list has every acknowledged write, because a version that stays may have been removed already. A Go
    leader cannot confirm that. The holders' reports then show such a removal, unless they lag as well.
-2. Nothing is removed if the order of the versions is in doubt, or if those that stay are not safe.
+2. The dates decide. Nothing is removed if they give no order, or if the versions that stay are not safe.
+   An arrival out of that order gets only a warning, because each import and each undo causes one.
 3. The leader removes a version only if its pin is as listed. One that was added again is now the newest.
+4. Each batch of removals follows a check that the versions that stay still have their pins.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import math
+import time
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from http import HTTPStatus
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeVar
 from urllib.parse import quote
 
 import click
 
 from node import limits
-from node.api.errors import ClusterError
+from node.api.errors import ClusterError, NotDone
 from node.api.pin_lists import UNCHANGED_PATH, failure_in_list, is_not_pinned, line_of
 from node.api.pin_query import PinFields
 from node.api.results import PinStatus
@@ -31,6 +36,7 @@ from node.cli import waiting
 from node.cli.cluster_clock import cluster_clock
 from node.cli.console import print_answer, warn
 from node.cli.options import Options
+from node.cli.pin_list import find_pin
 from node.cli.undo import undo_shown
 from node.errors import Cause, ExitCode, NodeError
 from node.escaping import escape_controls
@@ -41,10 +47,14 @@ from pinstate.pin_json import pin_from_json
 if TYPE_CHECKING:
     from node.client.json_client import JSONClient
 
+_T = TypeVar("_T")
+
 MAX_VERSIONS: Final = 100_000
 """The command keeps all versions in memory, at about 3 kB each."""
 _AHEAD_NS: Final = 2 * round(limits.CLOCK_TOLERANCE_S) * NANOSECONDS_PER_S
 """The clocks of the peer and of this command may each be off by the tolerance, and count as right."""
+_SIZES_S: Final = 10.0
+"""For the members to tell the sizes of the versions that go. Those sizes are only shown."""
 _BY_CID: Final = "Remove the versions that you do not need by their CIDs"
 _MAX_EMPTY_BYTES: Final = 1_000_000
 _MAX_EMPTY_FOLDERS: Final = 1000
@@ -74,20 +84,17 @@ def prune(
 ) -> list[PinFields]:
     """Keep the ``count`` newest pins of ``name``. Return the removed pins, or raise ``NodeError``."""
     versions = _versions_of(client, name)
-    _read_statuses(client, versions)
     kept, old = versions[:count], versions[count:]
+    _read_statuses(client, old, asks_others_s=_SIZES_S)
+    _read_statuses(client, kept)
     _print("keep", kept, options)
     _print("remove", old, options)
-    if old and (doubt := next(_doubts(client, kept, old), "")):
-        raise NodeError(f"nothing was removed, because {doubt}")
-    kept_at = min(version.hit.created for version in kept)
-    if late := [version for version in old if version.hit.created > kept_at]:
-        warn(
-            f"{late[0].cid} reached this peer after a version that stays, but has an earlier date. "
-            "That is normal after an import or an undo. Otherwise, a clock was wrong"
-        )
+    if old:
+        if doubt := next(_doubts(client, kept, old), ""):
+            raise NodeError(f"nothing was removed, because {doubt}")
+        _warn_of_surprises(kept, old)
     if not is_dry_run:
-        return _remove(client, old, options)
+        return _remove(client, kept, old, options)
     summary = f"dry run: {len(kept)} to keep, {len(old)} to remove. Nothing was changed."
     click.echo(summary, err=options.is_json)
     return []
@@ -97,16 +104,11 @@ def _versions_of(client: JSONClient, name: str) -> list[_Version]:
     """Return the pins of ``name``, the newest first. The peer does not sort a long list by date."""
     found: dict[str, _Version] = {}
     query = {"name": name, "limit": str(MAX_HITS)}
-    start: dict[str, str] = {"consistency": "linearizable"}
-    while start:
-        try:
-            page = client.get_as(PageInJSON, SEARCH_PATH, query | start)
-        except ClusterError as error:
-            if Cause.GO_LEADER not in error.causes:
-                raise
-            page = client.get_as(PageInJSON, SEARCH_PATH, query)
+    ask = partial(client.get_as, PageInJSON, SEARCH_PATH)
+    page: PageInJSON | None = _latest(ask, query)
+    while page:
         found |= {hit.pin["cid"]: _Version(hit) for hit in page.hits}
-        start = {"cursor": page.cursor} if page.cursor else {}
+        page = ask(query | {"cursor": page.cursor}) if page.cursor else None
         if len(found) > MAX_VERSIONS:
             raise NodeError(
                 f"more than {MAX_VERSIONS} pins have this name. Remove the oldest with "
@@ -117,9 +119,25 @@ def _versions_of(client: JSONClient, name: str) -> list[_Version]:
     return sorted(found.values(), key=lambda each: (each.date_ns, each.hit.created), reverse=True)
 
 
-def _read_statuses(client: JSONClient, versions: Sequence[_Version]) -> None:
-    for batch in batched(versions, 4 * limits.MAX_CONCURRENT_STATUSES):
+def _latest(ask: Callable[[dict[str, str]], _T], query: dict[str, str]) -> _T:
+    """Make a linearisable read, or under a Go leader, a read of the peer's own copy."""
+    try:
+        return ask(query | {"consistency": "linearizable"})
+    except ClusterError as error:
+        if Cause.GO_LEADER not in error.causes:
+            raise
+    return ask(query)
+
+
+def _read_statuses(
+    client: JSONClient, versions: Sequence[_Version], asks_others_s: float = math.inf
+) -> None:
+    """After ``asks_others_s``, ask only the contacted peer. A frozen member delays each batch."""
+    deadline = time.monotonic() + asks_others_s
+    for batch in batched(versions, limits.MAX_CONCURRENT_STATUSES):
         query = {"cids": ",".join(version.cid for version in batch), "size": "true"}
+        if time.monotonic() >= deadline:
+            query["local"] = "true"
         for version, fields in zip(batch, waiting.survey(client, "/pins", query), strict=True):
             version.status = waiting.status_of(fields)
 
@@ -153,15 +171,16 @@ def _doubts(client: JSONClient, kept: Sequence[_Version], old: Sequence[_Version
     now_ns = cluster_clock(client)()
     if kept[0].date_ns > now_ns + _AHEAD_NS:
         yield (
-            f"{kept[0].cid} has a date in the future, so a clock is or was wrong. Correct it, and then "
-            "date that version anew with `raft-node pin add --keep-options CID`, or remove it"
+            f"{kept[0].cid} has a date in the future, so a clock is or was wrong; see "
+            "`raft-node status`. If all clocks are right now, remove that version by its CID. Adding "
+            "it again would make it the newest one"
         )
     yield from _unsafe(kept, old, now_ns)
-    if all(_is_empty(client, version) for version in kept):
-        yield (
-            "the versions that would stay have no data. The program that made them may have failed. "
-            f"{_BY_CID}"
-        )
+    try:
+        if all(_is_empty(client, version) for version in kept):
+            yield f"the versions that would stay have no data, as after a failed dump. {_BY_CID}"
+    except ClusterError as error:
+        yield f"a version that would stay cannot be read, so it may be empty ({error}). {_BY_CID}"
 
 
 def _unsafe(kept: Sequence[_Version], old: Sequence[_Version], now_ns: int) -> Iterator[str]:
@@ -180,7 +199,7 @@ def _unsafe(kept: Sequence[_Version], old: Sequence[_Version], now_ns: int) -> I
 
 
 def _needed_copies(version: _Version) -> int:
-    """Return the copies with which an upload of ``version`` would succeed."""
+    """Return the copies that an upload needs. A member that answers counts even if its Kubo is down."""
     if not version.pin.is_everywhere:
         return max(1, version.pin.replication_factor_min)
     holders = version.status.holders.items()
@@ -207,28 +226,61 @@ def _is_empty(client: JSONClient, version: _Version) -> bool:
     return len(paths) <= _MAX_EMPTY_FOLDERS
 
 
-def _remove(client: JSONClient, old: Sequence[_Version], options: Options) -> list[PinFields]:
+def _warn_of_surprises(kept: Sequence[_Version], old: Sequence[_Version]) -> None:
+    kept_at = min(version.hit.created for version in kept)
+    if late := [version for version in old if version.hit.created > kept_at]:
+        warn(
+            f"{late[0].cid} reached this peer after a version that stays, but has an earlier date. "
+            "That is normal after an import or an undo. Otherwise, a clock was wrong"
+        )
+    if all(each.pin.expire_at for each in kept) and not all(each.pin.expire_at for each in old):
+        warn("only versions with an expiry stay, so none will be left unless you add more")
+
+
+def _check_still_there(client: JSONClient, kept: Sequence[_Version]) -> None:
+    """Raise ``NodeError`` if a version in ``kept`` was removed or renamed since the listing."""
+    for version in kept:
+        pin = _latest(partial(find_pin, client, version.cid), {})
+        if pin is None or pin["name"] != version.pin.name:
+            raise NodeError(
+                f"{version.cid} was to stay, but was removed or renamed meanwhile. The remaining "
+                "versions stay; run the command again"
+            )
+
+
+def _remove(
+    client: JSONClient, kept: Sequence[_Version], old: Sequence[_Version], options: Options
+) -> list[PinFields]:
     """Remove the oldest versions first, so that an interruption leaves the newer ones."""
-    errors: list[ClusterError] = []
+    codes: list[ExitCode] = []
     removed: list[PinFields] = []
     with undo_shown(client, removed, options):
         for batch in batched(old[::-1], limits.MAX_CLIENT_LIST_PINS):
-            pins = [version.hit.pin for version in batch]
-            removed.extend(pins)  # A removal whose answer is lost needs its undo, too.
-            body = b"".join(map(line_of, pins))
-            lines = client.stream(UNCHANGED_PATH, method="DELETE", content=body)
-            for pin, line in zip(pins, lines, strict=True):
-                if error := failure_in_list(line):
-                    if error.exit_code is not ExitCode.OUTCOME_UNKNOWN:
-                        removed.remove(pin)
-                    if not is_not_pinned(error):
-                        errors.append(error)
-                        click.echo(escape_controls(f"{pin['cid']}: {error}"), err=True)
-        if errors:
-            codes = [error.exit_code for error in errors]
+            _check_still_there(client, kept)
+            codes += _send(client, [version.hit.pin for version in batch], removed)
+        if codes:
             code = ExitCode.OUTCOME_UNKNOWN if ExitCode.OUTCOME_UNKNOWN in codes else codes[0]
             raise NodeError(
-                f"{len(errors)} of {len(old)} removals failed; run the command again", code
+                f"{len(codes)} of {len(old)} removals failed; run the command again", code
             )
         click.echo(f"{len(removed)} removed", err=options.is_json)
     return removed
+
+
+def _send(client: JSONClient, pins: list[PinFields], removed: list[PinFields]) -> list[ExitCode]:
+    """Remove ``pins``, and return the code of each failure. ``removed`` gets those that may be gone."""
+    codes, before = [], len(removed)
+    removed += pins  # A removal whose answer is lost needs its undo, too.
+    lines = client.stream(UNCHANGED_PATH, method="DELETE", content=b"".join(map(line_of, pins)))
+    try:
+        for pin, line in zip(pins, lines, strict=True):
+            error = failure_in_list(line)
+            if isinstance(error, NotDone):
+                del removed[removed.index(pin, before)]
+            if error and not is_not_pinned(error):
+                codes.append(error.exit_code)
+                click.echo(escape_controls(f"{pin['cid']}: {error}"), err=True)
+    except NotDone:  # The daemon has refused the whole request.
+        del removed[before:]
+        raise
+    return codes

@@ -41,6 +41,7 @@ class Versions:
         cid = pin.cid_text
         self.pins[cid] = pin_to_json(pin.replace(timestamp=date, **fields))
         self.holders[cid], self.sizes[cid] = dict(enumerate(holders)), size
+        self.daemon.answers[f"GET /allocations/{cid}"] = ndjson(self.pins[cid])
         node = {"kind": "file", "size": size}
         self.serve(cid, node if entries is None else {"kind": "folder", "entries": entries})
         return cid
@@ -222,7 +223,8 @@ def test_outcome_and_undo_follow_each_removal(
     assert (code, True, has_undo) == (ran.code, removed in undo, failed in undo)
 
 
-def test_daemon_that_cannot_check_the_pins_removes_none(versions) -> None:
+def test_daemon_that_cannot_check_the_pins_removes_none(versions, monkeypatch) -> None:
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     versions.add(20)
     versions.add(10)
     lacks_route = b'{"code":404,"message":"not found","outcome":"not-done"}'
@@ -231,6 +233,7 @@ def test_daemon_that_cannot_check_the_pins_removes_none(versions) -> None:
     ran = versions.prune(1)
 
     assert (1, True) == (ran.code, "of an earlier release" in ran.err)
+    assert "undo" not in ran.out
     deletions = [each.name for each in versions.daemon.requests if each.name.startswith("DELETE")]
     assert [f"DELETE {UNCHANGED_PATH}"] == deletions
 
@@ -269,3 +272,45 @@ def test_own_copy_is_listed_only_under_a_go_leader(versions, message, code) -> N
     versions.refusal = Answer(json.dumps({"message": message, "outcome": outcome}).encode(), 503)
 
     assert (code, 2 if code else 1) == (versions.prune(1).code, len(versions.pins))
+
+
+@pytest.mark.parametrize("is_renamed", [False, True])
+def test_nothing_goes_if_a_version_that_was_to_stay_is_gone(versions, is_renamed) -> None:
+    _, newest = versions.add(20), versions.add(10)
+    gone = Answer(b'{"message": "pin is not part of the pinset"}', 404)
+    renamed = ndjson(versions.pins[newest] | {"name": "other"})
+    versions.daemon.answers[f"GET /allocations/{newest}"] = renamed if is_renamed else gone
+
+    ran = versions.prune(1)
+
+    assert (1, 2, True) == (ran.code, len(versions.pins), "was to stay" in ran.err)
+
+
+@pytest.mark.parametrize(("status", "code"), [(502, 1), (422, 0)], ids=["unreadable", "no file"])
+def test_version_that_cannot_be_read_may_be_empty(versions, status, code) -> None:
+    _, newest = versions.add(20), versions.add(10, size=None)
+    failure = Answer(b'{"message": "cannot read", "outcome": "not-done"}', status)
+    versions.daemon.answers[f"GET /ipfs/{newest}"] = failure
+
+    ran = versions.prune(1)
+
+    assert (code, bool(code)) == (ran.code, "nothing was removed" in ran.err)
+
+
+def test_slow_members_are_asked_only_about_the_versions_that_stay(versions, monkeypatch) -> None:
+    monkeypatch.setattr("node.cli.prune._SIZES_S", 0)
+    old, newest = versions.add(20), versions.add(10)
+
+    assert 0 == versions.prune(1).code
+    asked = [each.query for each in versions.daemon.requests if each.name == "GET /pins"]
+    assert [(old, "true"), (newest, None)] == [(each["cids"], each.get("local")) for each in asked]
+
+
+def test_warning_tells_if_only_versions_with_an_expiry_stay(versions) -> None:
+    versions.add(20)
+    versions.add(10, expire_at=time.time_ns() + DAY_S * 10**9)
+
+    ran = versions.prune(1)
+
+    assert (0, True) == (ran.code, "  expires 20" in ran.out)
+    assert "only versions with an expiry stay" in ran.err
