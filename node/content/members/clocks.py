@@ -27,7 +27,10 @@ REUSE_S: Final = 1.0
 
 
 class Clocks:
-    """The time of the cluster, in nanoseconds since 1970. Each comparison also corrects ``pin_clock``."""
+    """The time of the cluster, in nanoseconds since 1970. Each comparison also corrects ``pin_clock``.
+
+    A *reading* is a member's time minus trio's, so it stays valid if this peer's clock is set.
+    """
 
     def __init__(self, consensus: Consensus, trackers: MemberTrackers, pin_clock: PinClock) -> None:
         self.pin_clock = pin_clock
@@ -44,6 +47,7 @@ class Clocks:
         self._noted_voters: Sequence[str] = ()
         """The voters of the comparison that ``pin_clock`` has."""
         self._retry_at = -math.inf
+        """From when a write may repeat a comparison that had no result."""
         self._is_checking = trio.Lock()
         self._is_dating = trio.Lock()
         pause_s = limits.CLOCK_CHECK_S
