@@ -252,7 +252,7 @@ def _chunks(part: Part) -> Iterator[bytes]:
         yield from content.chunks()
         return
     try:
-        # A new pipe would block the upload, and a new link in a folder could lead out of that folder.
+        # The file may have been replaced. A pipe would block the upload, and a link could leave the folder.
         mode = content.stat(follow_symlinks="/" not in part.name).st_mode
         if not (part.is_pipe or stat.S_ISREG(mode)):
             raise NotDone(f"{content} is no longer a regular file; nothing is pinned")

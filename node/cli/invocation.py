@@ -66,13 +66,13 @@ class Invocation:
             yield
         except BaseException as error:
             is_sent = any("send_request_headers" in event for event in events)
-            # Without a status, NotDone may follow the first results of a list.
+            # Only an HTTP status refuses the whole request. Another NotDone may follow finished lines.
             if not is_sent or (isinstance(error, NotDone) and error.status):
                 self.effect, self.advice = before
             elif not (isinstance(call.body, bytes | None) or call.body.has_ended):
                 self.effect = Effect.CUT_UPLOAD if before[0] is Effect.NONE else before[0]
             raise
-        # The lines of a streamed answer have their own outcomes, which may be unknown.
+        # A streamed answer confirms nothing as a whole, because each line may have an unknown outcome.
         if call.pause_s is None and before[0] is not Effect.SENT:
             self.effect = Effect.CONFIRMED
 

@@ -101,7 +101,7 @@ def main(arguments: Sequence[str] | None = None) -> NoReturn:
     except click.ClickException as error:
         error.show()
         code = ExitCode.USAGE
-    except (click.Abort, KeyboardInterrupt):  # click passes a second Ctrl-C on as it is.
+    except (click.Abort, KeyboardInterrupt):  # click turns only the first Ctrl-C into Abort.
         code = ExitCode.OUTCOME_UNKNOWN if run.may_have_changed else ExitCode.NOT_DONE
         _print_last(f"aborted: {run.describe()}")
     except NodeError as error:

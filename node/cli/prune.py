@@ -52,13 +52,13 @@ _T = TypeVar("_T")
 MAX_VERSIONS: Final = 100_000
 """The command keeps all versions in memory, at about 3 kB each."""
 _AHEAD_NS: Final = 2 * round(limits.CLOCK_TOLERANCE_S) * NANOSECONDS_PER_S
-"""The clocks of the peer and of this command may each be off by the tolerance, and count as right."""
+"""A date is in the future if it is this far ahead. Two right clocks can differ by twice the tolerance."""
 _SIZES_S: Final = 10.0
 """For the members to tell the sizes of the versions that go. Those sizes are only shown."""
 _BY_CID: Final = "Remove the versions that you do not need by their CIDs"
 _MAX_EMPTY_BYTES: Final = 1_000_000
 _MAX_EMPTY_FOLDERS: Final = 1000
-"""A larger folder, or one with more subfolders, is not searched for data. It counts as not empty."""
+"""A folder beyond one of these two limits counts as not empty, because reading all of it would take long."""
 
 
 @dataclass(slots=True)
@@ -132,7 +132,10 @@ def _latest(ask: Callable[[dict[str, str]], _T], query: dict[str, str]) -> _T:
 def _read_statuses(
     client: JSONClient, versions: Sequence[_Version], asks_others_s: float = math.inf
 ) -> None:
-    """After ``asks_others_s``, ask only the contacted peer. A frozen member delays each batch."""
+    """Give each version its status and size.
+
+    After ``asks_others_s``, only the contacted peer is asked, because a frozen member delays each batch.
+    """
     deadline = time.monotonic() + asks_others_s
     for batch in batched(versions, limits.MAX_CONCURRENT_STATUSES):
         query = {"cids": ",".join(version.cid for version in batch), "size": "true"}

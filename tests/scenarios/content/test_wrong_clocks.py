@@ -99,9 +99,8 @@ async def error_of_date_s(machine, name, route=ROUTES[0], query=""):
 
 
 def is_right(error_s):
-    return (
-        -1.1 < error_s <= 0
-    )  # A date has whole seconds, and the answer of a voter takes some time.
+    """A right date can be a second early: it has whole seconds, and a voter's answer takes some time."""
+    return -1.1 < error_s <= 0
 
 
 @wrong_clocks
