@@ -38,6 +38,7 @@ from node.cli.console import print_answer, warn
 from node.cli.options import Options
 from node.cli.pin_list import find_pin
 from node.cli.undo import undo_shown
+from node.content.placement.copy_rules import needed_to_be_safe
 from node.errors import Cause, ExitCode, NodeError
 from node.escaping import escape_controls
 from node.work.batches import batched
@@ -203,11 +204,9 @@ def _unsafe(kept: Sequence[_Version], old: Sequence[_Version], now_ns: int) -> I
 
 def _needed_copies(version: _Version) -> int:
     """Return the copies that an upload needs. A member that answers counts even if its Kubo is down."""
-    if not version.pin.is_everywhere:
-        return max(1, version.pin.replication_factor_min)
     holders = version.status.holders.items()
     working = {each.ipfs_id or peer for peer, each in holders if each.status != "cluster_error"}
-    return max(1, min(limits.EVERYWHERE_COPIES, len(working)))
+    return needed_to_be_safe(version.pin, len(working))
 
 
 def _is_empty(client: JSONClient, version: _Version) -> bool:
