@@ -314,3 +314,41 @@ def test_warning_tells_if_only_versions_with_an_expiry_stay(versions) -> None:
 
     assert (0, True) == (ran.code, "  expires 20" in ran.out)
     assert "only versions with an expiry stay" in ran.err
+
+
+def test_too_many_versions_are_refused(versions, monkeypatch) -> None:
+    monkeypatch.setattr("node.cli.prune.MAX_VERSIONS", 2)
+    for age_s in (30, 20, 10):
+        versions.add(age_s)
+
+    ran = versions.prune(1)
+
+    assert (1, 3, True) == (ran.code, len(versions.pins), "more than 2 pins" in ran.err)
+
+
+@pytest.mark.parametrize(
+    ("size", "most_folders", "code"), [(1_000_000, 2, 1), (1_000_001, 2, 0), (100, 1, 0)]
+)
+def test_folder_beyond_the_limits_of_the_search_counts_as_data(
+    versions, monkeypatch, size, most_folders, code
+) -> None:
+    monkeypatch.setattr("node.cli.prune._MAX_EMPTY_FOLDERS", most_folders)
+    versions.add(20)
+    newest = versions.add(10, size=size, entries=[{"name": "sub", "kind": "folder"}])
+    versions.serve(f"{newest}/sub", {"kind": "folder", "entries": []})
+
+    assert code == versions.prune(1).code
+
+
+def test_ctrl_c_during_the_removal_is_unknown_and_gets_its_undo(versions, monkeypatch) -> None:
+    def interrupt(_line):
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    monkeypatch.setattr("node.cli.prune.failure_in_list", interrupt)
+    old, newest = versions.add(20), versions.add(10)
+
+    ran = versions.prune(1)
+
+    assert (3, [newest]) == (ran.code, list(versions.pins))
+    assert old in ran.out.partition("You can undo this")[2]

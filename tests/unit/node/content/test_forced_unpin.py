@@ -11,7 +11,7 @@ from node.errors import IPFSError, IPFSUnavailable
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin, PinType
 from pinstate.state import PinState
-from tests.support.node.cluster_fakes import Consensus, Member, clock
+from tests.support.node.cluster_fakes import OTHER, OWN, THIRD, Consensus, Member, clock
 
 
 def _pin(name: str, kind: PinType, **fields: object) -> Pin:
@@ -75,6 +75,17 @@ async def test_force_keeps_an_old_shard_while_its_upload_pins_further_ones(
     await _force(member, SHARD)
 
     assert [STRAY.cid, SHARD.cid] == member.consensus.unpinned
+
+
+async def test_force_sees_a_running_upload_although_the_own_clock_is_wrong(
+    autojump_clock: object,
+) -> None:
+    member = _member(SHARD, _pin("a-shard-1", PinType.SHARD, timestamp=clock()))
+    member.clock_offsets_s |= {OWN: 86_400, OTHER: 1, THIRD: 1}
+    member.answer_statuses()
+
+    with pytest.raises(PinConflict, match="may still run"):
+        await _force(member, SHARD)
 
 
 async def test_force_keeps_a_shard_that_was_written_meanwhile() -> None:
