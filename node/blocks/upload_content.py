@@ -148,9 +148,10 @@ class UploadContent:
             raise AlteredBlock(fault.cid)
 
     async def remove_altered(self) -> bool:
-        """Remove the altered blocks, so that the next import stores them. False if the first one stays.
+        """Remove this content's blocks that have a wrong hash, so that a repeated upload stores them anew.
 
-        A power failure can leave many. Those below an altered block are found only by the next upload.
+        Returns whether the block at which the upload failed is gone. A power failure can damage many blocks.
+        The search cannot follow the links of a damaged block, so only the next upload finds those below it.
         """
         if self.altered is None:
             return False

@@ -51,11 +51,11 @@ if TYPE_CHECKING:
 _T = TypeVar("_T")
 
 MAX_VERSIONS: Final = 100_000
-"""The command keeps all versions in memory, at about 3 kB each."""
+"""The command refuses a name with more pins, because it keeps all versions in memory."""
 _AHEAD_NS: Final = 2 * round(limits.CLOCK_TOLERANCE_S) * NANOSECONDS_PER_S
 """A date is in the future if it is this far ahead. Two right clocks can differ by twice the tolerance."""
 _SIZES_S: Final = 10.0
-"""For the members to tell the sizes of the versions that go. Those sizes are only shown."""
+"""How long the command asks all members for the sizes of the old versions. No check needs those sizes."""
 _BY_CID: Final = "Remove the versions that you do not need by their CIDs"
 _MAX_EMPTY_BYTES: Final = 1_000_000
 _MAX_EMPTY_FOLDERS: Final = 1000

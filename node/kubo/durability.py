@@ -80,7 +80,7 @@ class Durability:
         self.error = ""
         """Why a sync has failed. Kubo must then be started again."""
         self.sync_count = 0
-        """While this stays the same, Kubo has stored no block."""
+        """The number of syncs that had new blocks to write. A caller compares it to notice such blocks."""
         self._files: BlockFiles | None = None
         """None while Kubo does not run, while it syncs its blocks itself, and after a failure."""
         self._recoveries = 0
@@ -129,7 +129,10 @@ class Durability:
             pass
 
     async def pace(self, size_bytes: int) -> None:
-        """Call this before Kubo gets ``size_bytes`` to store. One portion arrives while another is synced."""
+        """Wait for the disk, if necessary, before the caller gives Kubo ``size_bytes`` more to store.
+
+        Kubo may receive one portion of ``PACE_BYTES`` while the portion before it is synced.
+        """
         self._handed_bytes += size_bytes
         if self._handed_bytes >= PACE_BYTES:
             synced, self._last_portion = self._last_portion, self._request()
@@ -138,7 +141,7 @@ class Durability:
             self._handed_bytes = 0
 
     def _request(self) -> trio.Event | None:
-        """Return the end of a sync that covers all blocks so far; None if they need none."""
+        """Return an event that is set when all blocks so far are synced, or None if they are already."""
         if not (self._files and self._files.has_new):
             return self._running
         self._is_requested = True

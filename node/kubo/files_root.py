@@ -22,7 +22,7 @@ from node.kubo.process import connect
 from raft_over_libp2p.threads import run_in_thread
 
 _LOST_ROOT: Final = "error loading filesroot"
-"""Is in the error with which Kubo ends if it cannot read the root."""
+"""Kubo exits with this text in its error if it cannot read the root of ``ipfs files``."""
 _NAME: Final = "raft-node.files-root"
 _REQUEST: Final = b"POST /api/v0/files/stat?arg=/ HTTP/1.0\r\nHost: localhost\r\n\r\n"
 _HASH: Final = re.compile(rb'"Hash":"(\w+)"')
@@ -41,11 +41,15 @@ class FilesRoot:
         self._is_lost = False
 
     def note_end(self, error: str) -> None:
-        """Note why Kubo has ended or failed to start; empty if it runs."""
+        """Note whether Kubo has exited because of a lost root. ``error`` is empty if Kubo runs."""
         self._is_lost = _LOST_ROOT in error
 
     async def remember(self) -> None:
-        """Ask Kubo for the root if it has written blocks lately. After a failure, the next call asks."""
+        """Save the root CID of ``ipfs files``, once its blocks are on the disk.
+
+        This does nothing unless blocks were synced since the last success, because a new root is a new block.
+        A failure is ignored, and the next call tries again.
+        """
         syncs = self._durability.sync_count
         if syncs == self._syncs:
             return

@@ -41,7 +41,7 @@ class PinClock:
 
     @property
     def correction_ns(self) -> int:
-        """What must be added to a time of this peer's clock."""
+        """The voters' time minus this peer's, or 0 unless this peer's clock is known to be off."""
         if self.reference is None or self.has_jumped(own := self.read()):
             return 0
         return self.reference - own if abs(self.reference - own) > TOLERANCE_NS else 0
@@ -51,7 +51,7 @@ class PinClock:
         return self._clock() - elapsed_ns()
 
     def has_jumped(self, own: int) -> bool:
-        """Tell whether this peer's reading ``own`` is not the one of the latest comparison."""
+        """Tell whether this peer's clock, whose reading is ``own``, has jumped since the last comparison."""
         return abs(own - self._own) > _JUMP_NS
 
     def note(self, own: int, reference: int | None) -> None:
@@ -60,7 +60,10 @@ class PinClock:
             self._own, self.reference = own, reference
 
     async def check(self, deadline: float = math.inf) -> None:
-        """After a start or a jump, wait for one comparison. This leaves half the time until ``deadline``."""
+        """Compare this peer's clock with the voters', if that has not happened since it started or jumped.
+
+        The wait takes at most half of the time until ``deadline``, so that the caller's write does not fail.
+        """
         if self.compare:
             await self.compare(min(limits.CLOCK_WAIT_S, (deadline - trio.current_time()) / 2))
 

@@ -161,9 +161,10 @@ class Clocks:
         return readings
 
     def _note(self, readings: Mapping[PeerID, int]) -> None:
-        """Correct ``pin_clock``. Without a majority, keep its reference while a clock still confirms it.
+        """Give ``pin_clock`` the time on which a majority of the voters agrees.
 
-        So a wrong clock stays corrected while one of three voters is down.
+        Without a majority, the earlier agreed time stays, so a wrong clock stays corrected while one of three
+        voters is down. It is dropped if this peer's clock has jumped, and no clock still shows that time.
         """
         own, agreed = readings[self._consensus.peer_id], self._agreed(readings)
         if has_jumped := self.pin_clock.has_jumped(own):

@@ -48,7 +48,10 @@ class UnsyncedPins:
         holder that is leaving. Losing this table only adds verifications."""
 
     async def mark(self, cids: Sequence[bytes]) -> None:
-        """Call this with a page of CIDs after they are recorded, and before they are pinned."""
+        """Mark a page of CIDs as suspect until their blocks are synced, because a power cut could tear them.
+
+        Call this after the CIDs are in the record of pins, and before Kubo pins them.
+        """
         if self._is_needed and cids:
             await self._damage.suspect_until_synced(cids)
             await self._forget_root_only(self._outgrown(cids))

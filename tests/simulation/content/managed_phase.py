@@ -245,8 +245,9 @@ class ManagedPhase(CalmPhase):
         collections = kubo.calls["repo/gc"]
         kept = {cid for root in kubo.pins for cid in kubo.dag(root)}
         room_bytes = room_of(crowded) + sum(len(b) for c, b in kubo.blocks.items() if c not in kept)
-        # The roots of waiting pins are garbage, too. If a pin lacks less room than they take, the member
-        # collects them after growing pauses: see invariant 10 of ``node.space.automatic_collection``.
+        # A pin that waits for room has fetched its root block, which Kubo counts as garbage. If removing
+        # such blocks would seem to make room for a pin, the member may run one more garbage collection.
+        # Invariant 10 of ``node.space.automatic_collection`` allows that.
         may_collect = any(
             sum(len(b) for cid, b in BLOCKS[root].items() if cid not in kubo.blocks) <= room_bytes
             for root in cids

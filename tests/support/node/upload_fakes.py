@@ -166,7 +166,8 @@ class Cluster(FakeIPFS):
         parts = Member(self.consensus, self.monitor, self, self, self, ipfs or self).content(
             **{"owned_pins": self} | options
         )
-        # The member has run for a while. Only its first write after a start asks the others for the time.
+        # A member's first write after a start waits for the other voters' clocks. These tests count the calls
+        # and the delays of later uploads, so they turn that wait off. ``test_clocks.py`` covers it.
         parts.clocks.pin_clock.compare = None
         return parts
 

@@ -233,9 +233,8 @@ def test_fetched_pin_without_synced_blocks_counts_only_when_it_is_healed(cluster
     start(holder)
     with holder.daemon.http() as http:
         http.delete(f"/pins/{cid}").raise_for_status()
-    until(
-        lambda: cid not in holder.kubo_pins(), explain=holder.daemon.said
-    )  # It is still the peer's.
+    # The peer removes only its own pins, so this shows that it has not taken the pin for the operator's.
+    until(lambda: cid not in holder.kubo_pins(), explain=holder.daemon.said)
 
 
 def test_operators_torn_pin_counts_only_when_it_is_healed(cluster):
