@@ -81,7 +81,9 @@ async def test_given_allocations_are_kept_except_those_of_strangers(autojump_clo
         (_pin(1, pin_update=NEW_CID), NotPinned, "not part of the pinset"),
     ],
 )
-async def test_refused_pin_is_not_committed(pin: Pin, error: type[Exception], text: str) -> None:
+async def test_refused_pin_is_not_committed(
+    autojump_clock, pin: Pin, error: type[Exception], text: str
+) -> None:
     member = _member(_pin(2, OWN_ID, OTHER_ID))
 
     with pytest.raises(error, match=text):

@@ -38,7 +38,7 @@ async def _force(member: Member, pin: Pin) -> None:
 @pytest.mark.parametrize(
     "pins", [(STRAY, ROOT, DAG, SHARD), (SHARD, DAG), (DAG, SHARD, ROOT.replace(type=PinType.DATA))]
 )
-async def test_force_removes_only_the_rootless_part(pins: tuple[Pin, ...]) -> None:
+async def test_force_removes_only_the_rootless_part(autojump_clock, pins: tuple[Pin, ...]) -> None:
     member = _member(*pins)
     await _force(member, pins[0])
     assert PinState(pins[1:]) == member.consensus.pins
@@ -88,14 +88,16 @@ async def test_force_sees_a_running_upload_although_the_own_clock_is_wrong(
         await _force(member, SHARD)
 
 
-async def test_force_keeps_a_shard_that_was_written_meanwhile() -> None:
+async def test_force_keeps_a_shard_that_was_written_meanwhile(autojump_clock) -> None:
     member = _member(SHARD)
     member.consensus.unseen = PinState([SHARD.replace(name="c-shard-0")])
     with pytest.raises(PinConflict, match="meanwhile"):
         await _force(member, SHARD)
 
 
-async def test_file_with_an_unreadable_dag_is_removed_by_force_from_its_root_down() -> None:
+async def test_file_with_an_unreadable_dag_is_removed_by_force_from_its_root_down(
+    autojump_clock,
+) -> None:
     member = _member(ROOT, DAG, SHARD)
     member.ipfs.error = IPFSUnavailable("connection refused")
     with pytest.raises(IPFSUnavailable):

@@ -158,7 +158,7 @@ async def test_limit_in_the_body_gives_no_token(
         assert status == (await client.post("/token", content=body, auth=_auth("read"))).status_code
 
 
-async def test_exact_line_and_forced_unpin_need_admin(tmp_path: Path) -> None:
+async def test_exact_line_and_forced_unpin_need_admin(autojump_clock, tmp_path: Path) -> None:
     consensus, shard = Consensus(), Pin.of(CID_V0).replace(type=PinType.SHARD)
     line, pins = shard.to_json() | {"is_exact": True, "expected": None}, Member(consensus).pins()
     async with api_client(consensus, tmp_path, pins=pins, api_users=USERS) as client:

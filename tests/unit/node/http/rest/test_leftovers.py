@@ -49,7 +49,9 @@ async def ask(folder: Path, method: str, body: object, **parts: object) -> httpx
         return await client.request(method, "/raft/leftovers?replication=1", json=body)
 
 
-async def test_adopted_leftover_keeps_its_mode_and_its_holder(tmp_path: Path) -> None:
+async def test_adopted_leftover_keeps_its_mode_and_its_holder(
+    autojump_clock, tmp_path: Path
+) -> None:
     member = Member()
     member.monitor.space[OTHER] = 99
 
