@@ -80,6 +80,7 @@ from raft_over_libp2p.raft.disk_writer import PROBE, DiskWriter, DiskWriterThrea
 from raft_over_libp2p.raft.forwarded import ForwardedBatches
 from raft_over_libp2p.raft.forwarding import Forwarder
 from raft_over_libp2p.raft.leader_commits import LeaderCommits
+from raft_over_libp2p.raft.leader_support import READ_INDEX, LeaderSupport
 from raft_over_libp2p.raft.metrics import Metrics
 from raft_over_libp2p.raft.observers import Observed, Observer, peer_changes
 from raft_over_libp2p.raft.pending import PendingProposals, PendingReads, Proposal, Waiter
@@ -192,8 +193,6 @@ class Driver:
     """What :meth:`run` raised."""
     synced_with: LeaderChanged | None = None
     """The contact with a leader during which ``Raft.wait_for_sync`` last returned."""
-    go_leader: LeaderChanged | None = None
-    """The last contact with a leader that turned out to have no read index."""
     applied_term = NO_TERM
     """The term of the entry at ``applied_index``. It may be ``NO_TERM`` until an entry is applied."""
     judge: Judge | None = None
@@ -263,6 +262,7 @@ class Driver:
         """Waits for the end of the transfer of leadership."""
         self._growth = LogGrowth()
         self.leader_commits = LeaderCommits()
+        self.leader_support = LeaderSupport()
         self._changed = trio.Event()
         self._observed = trio.Event()
         self._has_work = trio.Event()
@@ -676,7 +676,7 @@ class Driver:
         if self.leader is None:
             self._report_if_untrusted(peer)
         elif (
-            self.go_leader is self.leader_changed
+            self.leader_support.lacks(READ_INDEX, request.term)
             and (peer, request.term) == (self.leader, self.leader_changed.term)
             and not request.is_heartbeat
             and self.leader_commits.add(request.leader_commit_index, self.config, now)

@@ -16,6 +16,7 @@ import trio
 from raft_over_libp2p import limits
 from raft_over_libp2p.errors import ProposalRefused, ReadIndexUnsupported
 from raft_over_libp2p.raft.driver import Driver
+from raft_over_libp2p.raft.leader_support import READ_INDEX
 from raft_over_libp2p.raft.waiting import no_leader, with_retries
 from raft_over_libp2p.types import NO_INDEX, Index
 
@@ -56,7 +57,8 @@ async def _leader_commit_index(driver: Driver) -> Index:
 
 async def _go_commit_index(driver: Driver) -> Index:
     """Return a commit index that the Go leader had after this call began, or ``NO_INDEX``."""
-    leader = driver.go_leader = driver.leader_changed
+    leader = driver.leader_changed
+    driver.leader_support.note_missing(READ_INDEX, leader.term)
     fresh = driver.leader_commits.expect_fresh()
     while driver.leader_changed is leader:
         if driver.leader_commits.count >= fresh:
@@ -72,6 +74,6 @@ def is_in_sync(driver: Driver) -> bool:
         return False
     if driver.is_loading or driver.snapshots.holds_any or driver.core.is_disputed:
         return False
-    return driver.go_leader is not leader or not driver.leader_commits.is_stalled(
-        driver.applied_index, trio.current_time()
-    )
+    if not driver.leader_support.lacks(READ_INDEX, leader.term):
+        return True
+    return not driver.leader_commits.is_stalled(driver.applied_index, trio.current_time())
