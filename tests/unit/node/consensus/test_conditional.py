@@ -86,6 +86,28 @@ async def test_single_change_sees_an_entry_that_is_not_applied_yet(autojump_cloc
     assert [False, *[True] * (first == "same batch")] == sorted(outcomes)
 
 
+@pytest.mark.parametrize("is_leader", [True, False])
+async def test_batch_does_not_overwrite_an_unapplied_write_of_one_of_its_pins(
+    autojump_clock, is_leader
+) -> None:
+    outcomes = {}
+
+    async def write(new: Pin) -> None:
+        [outcomes[new.cid]] = await peer.log_if_unchanged([(None, new.replace(name="late"))])
+
+    async with three_peers() as world:
+        leader = world.leader
+        peer = leader if is_leader else world.followers[0]
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(leader.log_pin, A.replace(name="first"))
+            await trio.sleep(0.0001)
+            for new in (A, B):
+                nursery.start_soon(write, new)
+
+        assert {A.cid: False, B.cid: True} == outcomes
+        assert "first" == leader.state().get(A.cid).name
+
+
 async def test_deposed_leader_reports_no_failed_condition(autojump_clock) -> None:
     async with three_peers() as world:
         leader = world.leader
