@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.ready import HardState, Write
-from raft_over_libp2p.raft.disk_writer import DiskWriterThread, merge_writes
+from raft_over_libp2p.raft.disk_writer import DiskWriter, DiskWriterThread, merge_writes
 from raft_over_libp2p.storage.memory import MemoryLog, MemoryStable
-from raft_over_libp2p.types import Index, LogEntry, Term, WriteID
+from raft_over_libp2p.types import Index, LogEntry, ServerID, Term, WriteID
 from raft_over_libp2p.wire.log_entry import encode_entry
 
 
@@ -88,6 +88,23 @@ def test_merged_writes_keep_the_newest_hard_state_and_id(
         merged.hard_state,
         merged.id,
     )
+
+
+def test_newest_vote_of_one_group_of_writes_is_stored_before_the_group_is_reported() -> None:
+    stable, reports = MemoryStable(), []
+    writer = DiskWriter(
+        MemoryLog(),
+        stable,
+        persisted=lambda write: reports.append((write, stable.load())),
+        failed=pytest.fail,
+    )
+    newest = HardState(Term(3), ServerID("c"))
+    for number, state in enumerate([HardState(Term(2), ServerID("b")), newest, None], 1):
+        writer.submit(Write(id=WriteID(number), hard_state=state))
+
+    writer.flush()
+
+    assert [(3, newest)] == reports
 
 
 class SlowLog(MemoryLog):

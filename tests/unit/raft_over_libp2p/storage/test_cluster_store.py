@@ -21,6 +21,7 @@ from raft_over_libp2p.storage.filesystem import RealFileSystem
 from raft_over_libp2p.storage.go.convert import export_to_go
 from raft_over_libp2p.testing import MemoryNetwork
 from raft_over_libp2p.types import LogPosition
+from tests.support.raft.fake_filesystem import FakeFileSystem
 
 
 async def run(path, server_id="a", **options) -> tuple[str, int]:
@@ -130,3 +131,14 @@ async def test_joined_peer_is_converted_for_go_only_when_it_has_caught_up(
         pytest.raises(StorageError, match="has lost"),
     ):
         export_to_go(RealFileSystem(), folder, f"{tmp_path}/lost")
+
+
+def test_start_after_a_contradiction_leaves_no_change_of_the_fork_id_pending() -> None:
+    """A leader's snapshot makes ``next_fork_id`` current. It must not bring back the old history's ID."""
+    files = FakeFileSystem()
+    with DataFolder.open("/raft", "a", fs=files) as folder:
+        folder.cluster.note_contradiction()
+        new_id = folder.cluster.next_fork_id
+
+    with DataFolder.open("/raft", "a", fs=files) as folder:
+        assert new_id == folder.cluster.fork_id == folder.cluster.next_fork_id != ""
