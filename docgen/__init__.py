@@ -1,1 +1,1 @@
-"""Generates the pages of docs/reference: ``make reference``. This package is not shipped."""
+"""Generates the reference pages of the manual: ``make reference``. This package is not shipped."""

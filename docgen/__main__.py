@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from docgen.pages import PAGES, REFERENCE
+from docgen.pages import DOCS, PAGES
 
 for name, render in PAGES.items():
-    (REFERENCE / name).write_text(render(), encoding="utf-8", newline="\n")
+    (DOCS / name).write_text(render(), encoding="utf-8", newline="\n")

@@ -11,12 +11,8 @@ include_patterns = [
     "tests/**.md",
 ]
 exclude_patterns = [".*", "build"]
-extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon"]
+extensions = ["myst_parser"]
 myst_heading_anchors = 3
-autodoc_default_options = {"members": True}
-autodoc_member_order = "bysource"
-python_use_unqualified_type_names = True
-autodoc_preserve_defaults = True
 html_theme = "sphinx_rtd_theme"
 html_show_copyright = False
 html_static_path = ["tables.css"]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pkgutil
 import re
 import shutil
 import socket
@@ -13,7 +12,6 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.project.compatibility.interface import PACKAGES
 from tests.support.documents import PAGES, blocks, programs, run, started
 from tests.support.paths import PROJECT
 from tests.support.processes.daemons import free_ports
@@ -131,10 +129,3 @@ def test_checker_infers_operations_and_results_and_accepts_every_page(
 @pytest.mark.timeout(240)
 def test_documentation_builds_without_broken_links(tmp_path: Path) -> None:
     run("sphinx-build", "--quiet", "--fail-on-warning", "-c", "docs", ".", tmp_path, cwd=PROJECT)
-
-    page = (tmp_path / "docs/embedding/api.html").read_text()
-    described = {path.rpartition(".")[2] for path in re.findall(r'<dt [^>]*id="([\w.]+)"', page)}
-    exported = {name for package in PACKAGES for name in pkgutil.resolve_name(package).__all__}
-
-    assert "raft_over_libp2p.Raft.propose" in page
-    assert set() == exported - described

@@ -1,9 +1,10 @@
-"""The pages of docs/reference agree with the code."""
+"""The reference pages of the manual agree with the code."""
 
 from __future__ import annotations
 
 import ast
 import os
+import pkgutil
 import re
 import shutil
 import subprocess
@@ -13,43 +14,75 @@ from pathlib import Path
 import pytest
 
 from docgen.commands import all_commands
-from docgen.pages import PAGES, REFERENCE
+from docgen.pages import DOCS, PAGES
 from node.api import errors as api_errors
 from node.errors import ExitCode
 from node.http import errors as http_errors
+from tests.project.compatibility.interface import PACKAGES
 
 
 def _page(name: str) -> str:
-    return (REFERENCE / name).read_text(encoding="utf-8")
+    return (DOCS / name).read_text(encoding="utf-8")
 
 
 def _error_rows(heading: str) -> list[list[str]]:
     """Return the cells of the table below ``heading`` in errors.md."""
-    section = _page("errors.md").partition(f"## {heading}\n")[2].partition("\n## ")[0]
+    section = _page("reference/errors.md").partition(f"## {heading}\n")[2].partition("\n## ")[0]
     return [row.split(" | ") for row in re.findall(r"^\| (.*) \|$", section, re.MULTILINE)[2:]]
 
 
+def _generate(folder: Path, **variables: str) -> dict[str, str]:
+    """Return the pages that a new process writes. This one has the tests' smaller ``SEGMENT_BYTES``."""
+    shutil.copytree(DOCS.parent / "docgen", folder / "docgen")
+    copy = shutil.copytree(DOCS, folder / "docs")
+    for name in PAGES:
+        (copy / name).unlink()
+    command = [sys.executable, "-m", "docgen"]
+    subprocess.run(command, cwd=folder, env=os.environ | variables, check=True)
+    return {name: (copy / name).read_text(encoding="utf-8") for name in PAGES}
+
+
+@pytest.fixture(scope="module")
+def generated(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
+    return _generate(tmp_path_factory.mktemp("generated"))
+
+
 @pytest.mark.parametrize("name", PAGES)
-def test_generated_page_is_up_to_date(name: str) -> None:
-    assert PAGES[name]() == _page(name), f"{name} is out of date; run `make reference`"
+def test_generated_page_is_up_to_date(name: str, generated: dict[str, str]) -> None:
+    assert generated[name] == _page(name), f"{name} is out of date; run `make reference`"
 
 
-def test_generator_writes_the_same_pages_in_another_environment(tmp_path: Path) -> None:
-    shutil.copytree(REFERENCE.parents[1] / "docgen", tmp_path / "docgen")
-    copy = tmp_path / "docs" / "reference"
-    shutil.copytree(REFERENCE, copy, ignore=lambda *_: PAGES)
-    environment = os.environ | {
-        "COLUMNS": "30",
-        "LC_ALL": "C",
-        "PYTHONHASHSEED": "1",
-        "RAFT_NODE_PATH": str(tmp_path),
-        "CLUSTER_PEERNAME": "ann",
-    }
+def test_generator_writes_the_same_pages_in_another_environment(
+    generated: dict[str, str], tmp_path: Path
+) -> None:
+    assert generated == _generate(
+        tmp_path,
+        COLUMNS="30",
+        LC_ALL="C",
+        PYTHONHASHSEED="1",
+        RAFT_NODE_PATH=str(tmp_path),
+        CLUSTER_PEERNAME="ann",
+    )
 
-    subprocess.run([sys.executable, "-m", "docgen"], cwd=tmp_path, env=environment, check=True)
 
-    written = {name: (copy / name).read_text(encoding="utf-8") for name in PAGES}
-    assert {name: render() for name, render in PAGES.items()} == written
+def test_python_api_has_every_exported_name() -> None:
+    exported = {f"{p}.{name}" for p in PACKAGES for name in pkgutil.resolve_name(p).__all__}
+
+    assert exported == set(re.findall(r"(?m)^### `(.+)`$", _page("embedding/api.md")))
+
+
+def test_python_api_has_inherited_methods_and_no_private_ones() -> None:
+    methods = re.findall(r"(?m)^#### `(.+)`$", _page("embedding/api.md"))
+
+    assert {"Raft.propose", "Consensus.log_pin", "Cluster.pin_many"} <= set(methods)
+    assert "Raft.propose_if" not in methods
+    assert [] == [name for name in methods if "._" in name]
+
+
+def test_python_api_has_no_markup_of_sphinx() -> None:
+    markup = r"(?m):\w+:`|:meta |(?<!`)``(?!`)|::$|^\.\. |\{eval-rst\}|^(?:Args|Raises):\n "
+
+    assert [] == re.findall(markup, _page("embedding/api.md"))
 
 
 def test_every_command_and_flag_has_a_help_text() -> None:
