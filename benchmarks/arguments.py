@@ -28,14 +28,13 @@ def parse_arguments(parts: Sequence[Part], argv: Sequence[str] | None) -> Argume
     add("parts", nargs="*", default=[], metavar="PART", help=", ".join(by_name))
     add("--quick", action="store_true", help="one short round with small sizes")
     add("--only", choices=["python", "go", "pysyncobj"], help="leave out the other contenders")
-    add("--reuse-go", action="store_true", help="measure only Python; show Go's latest steps")
     steps = list(dict.fromkeys(step for part in parts for step in part.steps))
     add("--steps", nargs="+", choices=steps, help="leave out the other steps")
     add("--rounds", type=int, help="number of rounds")
     add("--seconds", type=float, help="measured time of each load")
     add("--in-flight", type=int, nargs="+", metavar="N", help="numbers of clients")
     add("--pins", type=int, help="size of the large pinset")
-    add("--content-percent", type=int, metavar="N", help="size of the loads on real Kubo daemons")
+    add("--content-percent", type=int, metavar="N", help="size of the loads on real Kubos")
     add("--round-trips-ms", type=int, nargs="+", metavar="MS", help="simulated round trips")
     add("--limits", action="store_true", help="add Go in memory, and PySyncObj's defaults")
     add("--private-network", action="store_true", help="give plain Raft peers a cluster secret")
@@ -46,8 +45,6 @@ def parse_arguments(parts: Sequence[Part], argv: Sequence[str] | None) -> Argume
     if unknown := [name for name in given["parts"] if name not in by_name]:
         parser.error(f"there is no part {unknown[0]}; choose from {', '.join(by_name)}")
     changes = {field.name: given[field.name] for field in fields(Plan) if field.name in given}
-    if "reuse_go" in given:
-        changes["only"] = "python"
     plan = replace(QUICK if "quick" in given else Plan(), **changes)
     if min(plan.rounds, plan.seconds, plan.pins, plan.content_percent, *plan.in_flight) <= 0:
         parser.error("--rounds, --seconds, the sizes and --in-flight must be greater than 0")
@@ -63,5 +60,4 @@ def parse_arguments(parts: Sequence[Part], argv: Sequence[str] | None) -> Argume
 def _is_complete(plan: Plan) -> bool:
     """Return whether ``plan`` has the sizes and contenders of a full run, and gives a range."""
     rounds, seconds = max(plan.rounds, 2), max(plan.seconds, Plan().seconds)
-    full = Plan(rounds=rounds, seconds=seconds, limits=plan.limits, steps=plan.steps)
-    return plan in (full, replace(full, only="python", reuse_go=True))
+    return plan == Plan(rounds=rounds, seconds=seconds, limits=plan.limits, steps=plan.steps)

@@ -11,16 +11,13 @@ from matplotlib import rc_context
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
-from benchmarks.report import number
+from benchmarks.report import is_rate, number
 from benchmarks.results import Metric, Results, Row
 
 _COLUMNS: Final = 3
 _SUBJECT_COLOUR: Final = "#1f6fb5"
 _OTHER_COLOUR: Final = "#b4bcc4"
-_GOAL_COLOUR: Final = "#e07b00"
-_LEGEND: Final = (
-    "Bars and numbers: median. Lines: minimum to maximum. Triangle: the strictest goal."
-)
+_LEGEND: Final = "Bars and numbers: median. Lines: minimum to maximum."
 
 
 def draw(title: str, results: Results, path: Path) -> None:
@@ -41,12 +38,7 @@ def draw(title: str, results: Results, path: Path) -> None:
 
 
 def _draw_panel(axes: Axes, metric: Metric, rows: Sequence[Row], bars: int) -> None:
-    is_rate = metric.unit.endswith("/s")
-    goals = [row.goal.bound * (row.median if row.goal.against else 1) for row in rows if row.goal]
-    strictest = sorted(goals, reverse=is_rate)[:1] if rows[0].series == metric.subject else []
-    for goal in strictest:
-        axes.plot(goal, -0.42, "v", color=_GOAL_COLOUR, markersize=6, clip_on=False)
-    longest = max(strictest + [max(row.values) for row in rows]) or 1
+    longest = max(max(row.values) for row in rows) or 1
     for place, row in enumerate(rows):
         low, high = min(row.values), max(row.values)
         colour = _SUBJECT_COLOUR if row.series == metric.subject else _OTHER_COLOUR
@@ -54,7 +46,7 @@ def _draw_panel(axes: Axes, metric: Metric, rows: Sequence[Row], bars: int) -> N
         if low < high:
             axes.plot([low, high], [place, place], "|-", color="black", lw=0.8, markersize=4)
         axes.text(high + 0.03 * longest, place, number(row.median), va="center")
-    better = "higher" if is_rate else "lower"
+    better = "higher" if is_rate(metric.unit) else "lower"
     axes.set_title(metric.name, loc="left", size=9, weight="bold", pad=15)
     axes.text(0, 1.04, f"{metric.unit}, {better} is better", transform=axes.transAxes, size=8)
     axes.set_yticks(range(len(rows)), [row.series for row in rows])

@@ -34,13 +34,13 @@ RAFT_NODE: Final = str(Path(sys.executable).with_name("raft-node"))
 
 @dataclass(frozen=True, slots=True)
 class ContentCluster:
-    """The running peers and their Kubo daemons. All lists have the same order, with the leader first."""
+    """The running peers and their Kubos. All lists have the same order, with the leader first."""
 
     daemons: DaemonCluster
     peers: Sequence[Daemon]
     holders: Sequence[Holder]
     kubos: Sequence[Kubo]
-    """Is empty if the peers have stand-ins, or manage their Kubo daemons."""
+    """Is empty if the peers have stand-ins, or manage their Kubos."""
     has_stand_ins: bool
 
     def calls_to_kubo(self) -> int:
@@ -74,7 +74,7 @@ def content_cluster(
     Args:
         name: a key of ``CLUSTERS``.
         members: the number of voters.
-        are_apart: whether the Kubo daemons cannot reach each other.
+        are_apart: whether the Kubos cannot reach each other.
         has_default_intervals: whether to keep the intervals of the metrics. With these, a Go
             cluster needs up to 30 s for its metrics, and is yielded without them.
         repins: whether the removal of a peer moves its pins.
@@ -82,9 +82,9 @@ def content_cluster(
         pin_timeout_s: the setting ``pin_timeout``.
         has_stand_ins: whether each Kubo is a stand-in that makes each pin at once.
         are_managed: whether each peer runs its own Kubo, as after ``init --ipfs managed``.
-        kubos_sync: whether ordinary Kubo daemons sync each block.
+        kubos_sync: whether ordinary Kubos sync each block.
         slow_sync_s: if set, each member has a disk of its own, on which a sync takes this long.
-        address: where peers and Kubo daemons listen for each other. The APIs stay on loopback.
+        address: where peers and Kubos listen for each other. The APIs stay on loopback.
 
     """
     if sys.platform != "linux":

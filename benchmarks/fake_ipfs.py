@@ -1,4 +1,4 @@
-"""Serves the model of Kubo to benchmarks, because a Go peer without an IPFS daemon never becomes ready."""
+"""Serves the model of Kubo to benchmarks, because a Go peer without Kubo never becomes ready."""
 
 from __future__ import annotations
 

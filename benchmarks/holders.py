@@ -1,4 +1,4 @@
-"""Asks real Kubo daemons what they hold, and counts the calls that the peers make to them.
+"""Asks real Kubos what they hold, and counts the calls that the peers make to them.
 
 The questions share two cores with the load that they observe. So a wait asks about one pin at a
 time, and lists all pins only when the last answers were right.
@@ -60,11 +60,11 @@ class Holder:
             return False
 
     def fetch(self, cid: str) -> None:
-        """Get all missing blocks below ``cid`` from other Kubo daemons."""
+        """Get all missing blocks below ``cid`` from other Kubos."""
         self._ask(f"refs?recursive=true&arg={cid}")
 
     def connections(self) -> int:
-        """Return the number of other Kubo daemons to which this one is connected."""
+        """Return the number of other Kubos to which this one is connected."""
         return len({each["Peer"] for each in json.loads(self._ask("swarm/peers"))["Peers"] or ()})
 
     def check_held(self, files: Mapping[str, bytes]) -> None:

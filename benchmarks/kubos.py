@@ -1,4 +1,4 @@
-"""Real Kubo daemons, and the cheapest way to read from them."""
+"""Real Kubos, and the cheapest way to read from them."""
 
 from __future__ import annotations
 

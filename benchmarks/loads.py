@@ -18,7 +18,7 @@ from benchmarks.holders import Holder, on_each, wait_for_pins
 from benchmarks.http_calls import FORM, call, form_of_tree, port_of
 from benchmarks.http_load import random_cid, send_each
 from benchmarks.plan import Plan
-from benchmarks.results import OURS, Goal, Metric, Results
+from benchmarks.results import OURS, Metric, Results
 from benchmarks.steps import Steps, wait_until_idle
 from benchmarks.validity import InvalidRun
 from tests.support.processes.daemons import Daemon
@@ -67,12 +67,10 @@ class Load:
     title: str
     """Has a field for the size."""
     size: int
-    goal: Goal | None
     prepare: Callable[[Loads, int], Prepared]
 
     def metric(self, plan: Plan) -> Metric:
-        goals = (self.goal,) if self.goal else ()
-        return Metric(self.title.format(plan.size(self.size)), "s", goals)
+        return Metric(self.title.format(plan.size(self.size)), "s")
 
 
 class Loads:
@@ -124,18 +122,18 @@ class Loads:
         self._limit_s = usual_limit_s
         return took_s
 
-    def measure_idle(self, seconds: float, time_goal: Goal | None, calls_goal: Goal | None) -> None:
+    def measure_idle(self, seconds: float) -> None:
         """Record what all peers together cost while no client sends a request."""
         counters = {
-            ("processor time", "s per minute", time_goal): self._cluster.daemons.processor_s,
-            (CALLS, "per second", calls_goal): self._cluster.calls_to_kubo,
+            ("processor time", "s per minute"): self._cluster.daemons.processor_s,
+            (CALLS, "per second"): self._cluster.calls_to_kubo,
         }
         before = [count() for count in counters.values()]
         time.sleep(seconds)
-        for ((name, unit, goal), count), old, period_s in zip(
+        for ((name, unit), count), old, period_s in zip(
             counters.items(), before, (60, 1), strict=True
         ):
-            metric = Metric(f"idle: {name}", unit, (goal,) if goal else ())
+            metric = Metric(f"idle: {name}", unit)
             self._results.add(metric, self._series, (count() - old) * period_s / seconds)
 
     def dead_pins(self, count: int, clients: int, peer: int = 0) -> Prepared:
@@ -271,7 +269,7 @@ class Loads:
     def _apart(self, load: Prepared) -> Prepared:
         def check() -> None:
             if any(on_each(self._holders, Holder.connections)):
-                raise InvalidRun("the Kubo daemons are connected to each other")
+                raise InvalidRun("the Kubos are connected to each other")
             load.check()
 
         return Prepared(load.run, check)

@@ -27,14 +27,12 @@ class Plan:
     """The measured time of each load."""
     pins: int = 1_000_000
     content_percent: int = 100
-    """The size of the loads on real Kubo daemons."""
+    """The size of the loads on real Kubos."""
     missed_entries: int = 50_000
     round_trips_ms: Sequence[int] = (5, 50, 200)
     wide_in_flight: Sequence[int] = (64, 4096)
     only: str = ""
     """Selects the contenders whose names begin with this text."""
-    reuse_go: bool = False
-    """Takes Go's figures from its latest run, in the parts that have steps."""
     steps: Sequence[str] = ()
     """Selects some of ``Part.steps``."""
     in_flight: Sequence[int] = ()
@@ -93,15 +91,11 @@ class Part:
     """May contain fields of the plan, such as ``{plan.pins}``."""
     measure: Callable[[Plan, Results], None]
     beside: str = ""
-    """If set, the table has a column for this series and one for ours, and there is no chart."""
-    baseline: str = ""
-    """A further series that has a column. Needs ``beside``."""
+    """If set, the table has a column for each series, with this one next to ours, and there is no chart."""
     steps: Sequence[str] = ()
     """The names of the steps that can be selected."""
     is_optional: bool = False
     """Whether the part runs only if the command line names it."""
-    has_goals: bool = True
-    """Whether the table has columns for goals and verdicts. False needs ``beside``."""
 
 
 class LeftOut(Exception):

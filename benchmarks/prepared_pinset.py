@@ -62,7 +62,7 @@ class PreparedPinset:
 
     @property
     def listing(self) -> Path:
-        """The answer to ``pin/ls`` of an IPFS daemon that holds these pins."""
+        """The answer to ``pin/ls`` of a Kubo that holds these pins."""
         return self.folder / "held.ndjson"
 
     @staticmethod

@@ -3,14 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
-from typing import Final, NamedTuple
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
 from benchmarks.results import OURS, Metric, Results, Row
-
-_VERDICTS: Final = {True: "yes", False: "NO", None: ""}
-_BY_SERIES: Final = ("Measurement", "Of", "Median", "Min-max", "Ratio", "Goal", "Met")
-"""The header of a table that has a line for each series of a measurement."""
 
 
 class Table(NamedTuple):
@@ -29,42 +25,16 @@ def number(value: float) -> str:
     return f"{value:#.3g}" if abs(value) >= 0.1 else f"{value:.{3 if abs(value) >= 0.01 else 5}f}"
 
 
-def text_tables(
-    results: Results, beside: str = "", baseline: str = "", *, has_goals: bool = True
-) -> str:
-    """Format ``results`` for a terminal. The other arguments are the fields of ``Part``."""
-    return "\n\n".join(map(_text, result_tables(results, beside, baseline, has_goals=has_goals)))
+def is_rate(title: str) -> bool:
+    """Return whether the unit at the end of ``title`` is a rate, of which more is better."""
+    return title.endswith("/s")
 
 
-def split_table(table: Table, titles: re.Pattern[str]) -> tuple[Table, Table, Table]:
-    """Return the figures of the measurements that match ``titles``, their goals, and the rest."""
-    header, *lines = table.lines
-    figures: dict[str, dict[str, str]] = {}
-    goals, rest, title = [("Measurement", "Goal", "Met")], [header], ""
-    for line in lines:
-        title = line[0] or title
-        if not titles.fullmatch(title):
-            rest.append(line)
-            continue
-        cells = figures.setdefault(title, {})
-        if header == _BY_SERIES:
-            _, series, median, spread, ratio, goal, verdict = line
-            further = []
-            cells[series] = f"{median} ({spread})".removesuffix(" ()")
-        else:
-            cells_with_goal = line if "Goal" in header else [*line, "", ""]
-            _, theirs, *further, ours, ratio, goal, verdict = cells_with_goal
-            series = header[1]
-            cells |= {OURS: ours, series: theirs}
-        if ratio:
-            cells[f"Ratio to {series}"] = ratio
-        cells |= {name: cell for name, cell in zip(header[2:], further, strict=False) if cell}
-        if goal:
-            goals.append((title, f"{goal} {series}" if goal.endswith("x") else goal, verdict))
-    columns = list(dict.fromkeys(column for cells in figures.values() for column in cells))
-    rows = [[title, *(cells.get(c, "") for c in columns)] for title, cells in figures.items()]
-    selected = Table("<" + ">" * len(columns), [["Measurement", *columns], *rows])
-    return selected, Table("<<<", goals), Table(table.alignment, rest)
+def text_tables(results: Results, beside: str = "") -> str:
+    """Format ``results`` for a terminal. ``beside`` is the field of ``Part``."""
+    metrics = [metric for metric in results.values if not metric.is_detail]
+    figures = side_by_side(results, metrics, beside) if beside else by_series(results, metrics)
+    return "\n\n".join(_text(table) for table in (figures, details(results)) if table.lines[1:])
 
 
 def replace_section(document: str, part: str, text: str) -> str:
@@ -101,57 +71,46 @@ def markdown(table: Table) -> str:
     return "\n".join(f"| {' | '.join(line)} |" for line in [header, rule, *lines])
 
 
-def result_tables(
-    results: Results, beside: str, baseline: str, *, has_goals: bool = True
-) -> list[Table]:
-    """Return the table of the results. With ``beside``, the details of steps may follow."""
-    if not beside:
-        return [Table("<<>>><<", [_BY_SERIES, *_cells(results)])]
-    others = [beside, baseline] if baseline else [beside]
-    lines = [
-        _side_by_side(metric, rows, others, results)
-        for metric, rows in results.summary().items()
-        if not metric.is_detail
-    ]
-    titles = ("Measurement", *others, OURS, "Ratio", "Goal", "Met")
-    details = [_details(results)] if any(metric.is_detail for metric in results.values) else []
-    table = Table(f"<{'>' * len(others)}>><<", [titles, *lines])
-    return [table if has_goals else _without_goals(table), *details]
-
-
-def _without_goals(table: Table) -> Table:
-    end = table.lines[0].index("Goal")
-    return Table(table.alignment[:end], [line[:end] for line in table.lines])
-
-
 def _range(row: Row) -> str:
     return f"{number(min(row.values))}-{number(max(row.values))}" if len(row.values) > 1 else ""
 
 
-def _side_by_side(
-    metric: Metric, rows: list[Row], others: Sequence[str], results: Results
-) -> list[str]:
-    """Return a line with a cell for each of ``others``. A ratio without a goal is to the first."""
-    beside = others[0]
-    medians = {r.series: f"{number(r.median)} ({_range(r)})".removesuffix(" ()") for r in rows}
-    medians |= {series: "stuck" for stuck, series in results.stuck if stuck == metric}
-    medians |= {series: "failed" for failed, series in results.failures if failed == metric}
-    goal = next(iter(metric.goals), None)
-    against = (goal and goal.against) or beside
-    ratio = next((row.ratio for row in rows if row.series == against), None)
-    is_met = next((row.is_met for row in rows if row.goal), None)
-    if (metric, OURS) in results.failures:
-        ratio, is_met = None, False
-    return [
-        str(metric),
-        *(medians.get(series, "") for series in (*others, OURS)),
-        "" if ratio is None else f"{number(ratio)}x",
-        str(goal or "") + ("" if against == beside else f" {against}"),
-        _VERDICTS[is_met],
+def side_by_side(results: Results, metrics: Iterable[Metric], beside: str = "") -> Table:
+    """Return a line for each metric, and a column for each series. Ours and ``beside`` come first."""
+    summary, lines = results.summary(), []
+    for metric in metrics:
+        cells = {"Measurement": str(metric)}
+        for row in summary[metric]:
+            cells[row.series] = f"{number(row.median)} ({_range(row)})".removesuffix(" ()")
+            if row.ratio is not None and (metric, OURS) not in results.failures:
+                cells[f"Ratio to {row.series}"] = f"{number(row.ratio)}x"
+        cells |= {series: "stuck" for stuck, series in results.stuck if stuck == metric}
+        cells |= {series: "failed" for failed, series in results.failures if failed == metric}
+        lines.append(cells)
+    first = ["Measurement", OURS, *([beside, f"Ratio to {beside}"] if beside else [])]
+    columns = list(dict.fromkeys([*first, *(column for cells in lines for column in cells)]))
+    rows = [[cells.get(column, "") for column in columns] for cells in lines]
+    return Table("<".ljust(len(columns), ">"), [columns, *rows])
+
+
+def by_series(results: Results, metrics: Iterable[Metric]) -> Table:
+    """Return a line for each series of each metric."""
+    summary = results.summary()
+    lines = [
+        [
+            str(metric) if row is summary[metric][0] else "",
+            row.series,
+            number(row.median),
+            _range(row),
+            "" if row.ratio is None else f"{number(row.ratio)}x",
+        ]
+        for metric in metrics
+        for row in summary[metric]
     ]
+    return Table("<<>>>", [["Measurement", "Of", "Median", "Min-max", "Ratio"], *lines])
 
 
-def _details(results: Results) -> Table:
+def details(results: Results) -> Table:
     """Return a line for each step and series, with the worst value of the rounds."""
     steps: dict[str, dict[str, dict[str, str]]] = {}
     for metric, values in results.values.items():
@@ -165,17 +124,3 @@ def _details(results: Results) -> Table:
         for series, cells in by_series.items()
     ]
     return Table("<<" + ">" * len(units), [["During", "Of", *units], *lines])
-
-
-def _cells(results: Results) -> Iterator[tuple[str, ...]]:
-    for metric, rows in results.summary().items():
-        for row in rows:
-            yield (
-                str(metric) if row is rows[0] else "",
-                row.series,
-                number(row.median),
-                _range(row),
-                "" if row.ratio is None else f"{number(row.ratio)}x",
-                str(row.goal or ""),
-                _VERDICTS[row.is_met],
-            )

@@ -1,31 +1,13 @@
-"""Metrics, their goals, and their values in each round."""
+"""Metrics, and their values in each round."""
 
 from __future__ import annotations
 
 import statistics
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import Final, Literal
+from typing import Final
 
 OURS: Final = "Python"
-
-
-@dataclass(frozen=True, slots=True)
-class Goal:
-    """A bound for the median of a metric's subject."""
-
-    relation: Literal[">=", "<="]
-    bound: float
-    against: str | None = None
-    """If set, the bound is for the ratio of the subject's median to the median of this series."""
-    in_every_round: bool = False
-    """Whether each value must be within the bound. Has no effect on ratios."""
-
-    def allows(self, value: float) -> bool:
-        return value >= self.bound if self.relation == ">=" else value <= self.bound
-
-    def __str__(self) -> str:
-        return f"{self.relation} {self.bound:g}{'x' if self.against else ''}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +16,6 @@ class Metric:
 
     name: str
     unit: str
-    goals: tuple[Goal, ...] = ()
     subject: str = OURS
     """The series that is compared with the others."""
     is_detail: bool = False
@@ -53,9 +34,6 @@ class Row:
     median: float
     ratio: float | None
     """The subject's median, divided by ``median``."""
-    goal: Goal | None
-    is_met: bool | None
-    """None if there is no goal, or no ratio to judge."""
 
 
 class Results:
@@ -89,15 +67,11 @@ class Results:
 
 
 def _rows(metric: Metric, values: dict[str, list[float]]) -> Iterator[Row]:
-    goals = {goal.against: goal for goal in metric.goals}
     own = values.get(metric.subject)
     if own:
-        goal, median = goals.get(None), statistics.median(own)
-        is_met = all(map(goal.allows, own if goal.in_every_round else [median])) if goal else None
-        yield Row(metric.subject, own, median, None, goal, is_met)
+        yield Row(metric.subject, own, statistics.median(own), None)
     for series, other in values.items():
         if series != metric.subject:
-            goal, median = goals.get(series), statistics.median(other)
+            median = statistics.median(other)
             ratio = statistics.median(own) / median if own and median else None
-            is_met = goal.allows(ratio) if goal and ratio is not None else None
-            yield Row(series, other, median, ratio, goal, is_met)
+            yield Row(series, other, median, ratio)

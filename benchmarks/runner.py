@@ -13,13 +13,12 @@ from pathlib import Path
 from typing import Final
 
 from benchmarks.arguments import parse_arguments
-from benchmarks.daemon_cluster import GoDaemons
-from benchmarks.history import append_results, earlier_results, history_file
+from benchmarks.history import append_results, history_file
 from benchmarks.machine import describe_commit, describe_machine
 from benchmarks.pages import RESULTS_PAGE, update_pages
 from benchmarks.plan import PROJECT, LeftOut, Part, Plan, scratch_folder
-from benchmarks.report import result_tables, text_tables
-from benchmarks.results import OURS, Results
+from benchmarks.report import text_tables
+from benchmarks.results import Results
 
 _WIDTH: Final = 100
 
@@ -33,7 +32,7 @@ def run(parts: Sequence[Part], argv: Sequence[str] | None = None, project: Path 
     about = {"commit": describe_commit(), "date": time.strftime("%Y-%m-%d"), "machine": machine}
     print("Commit {commit}, {date}. {machine}.".format(**about))
     if plan.rounds == 1 or plan.pins < Plan().pins or plan.content_percent < Plan().content_percent:
-        print("This run has fewer rounds or smaller sizes than the goals assume.")
+        print("This run has fewer rounds or smaller sizes than the published ones.")
 
     failed = []
     for part in arguments.parts:
@@ -44,11 +43,8 @@ def run(parts: Sequence[Part], argv: Sequence[str] | None = None, project: Path 
             failed.append(part.name)
         if error or not results.values:
             continue
-        if plan.reuse_go and part.beside == GoDaemons.name:
-            _add_earlier_figures(part, plan, results)
         took_s = time.monotonic() - began
-        tables = text_tables(results, part.beside, part.baseline, has_goals=part.has_goals)
-        print(tables, *results.notes, sep="\n")
+        print(text_tables(results, part.beside), *results.notes, sep="\n")
         print(f"(rounds: {results.rounds()}; {took_s:.0f} s)", flush=True)
         has_chart = not part.beside and _draw_chart(part, plan, results)
         if arguments.updates_docs and (part.beside or has_chart):
@@ -85,14 +81,6 @@ def _cause(error: BaseException) -> str:
     return f"{type(error).__name__}: {error}"
 
 
-def _add_earlier_figures(part: Part, plan: Plan, results: Results) -> None:
-    if earlier := earlier_results(part, plan, part.beside):
-        for metric, values in results.values.items():
-            old = earlier.values.get(metric, {})
-            values |= {k: v for k, v in old.items() if not k.startswith(OURS)}
-        results.notes.append(f"Go was measured in an earlier run, at commit {earlier.commit}.")
-
-
 def _draw_chart(part: Part, plan: Plan, results: Results) -> bool:
     """Return False if matplotlib is not installed."""
     if find_spec("matplotlib") is None:
@@ -106,7 +94,6 @@ def _draw_chart(part: Part, plan: Plan, results: Results) -> bool:
 def _update_docs(
     part: Part, plan: Plan, results: Results, about: dict[str, str], project: Path
 ) -> None:
-    tables = result_tables(results, part.beside, part.baseline, has_goals=part.has_goals)
     load = ""
     if not part.beside:
         chart = f"bench-{part.name}.svg"
@@ -117,5 +104,5 @@ def _update_docs(
         f"{about['machine']}.",
         *results.notes,
     ]
-    for page in update_pages(project, part, tables, "\n".join(conditions)):
+    for page in update_pages(project, part, results, "\n".join(conditions)):
         print(f"Updated {os.path.relpath(project / page)}.")

@@ -22,7 +22,7 @@ from benchmarks.http_calls import call, port_of
 from benchmarks.http_load import random_cid, send_each
 from benchmarks.plan import CACHE, LeftOut, Part, Plan, scratch_folder
 from benchmarks.prepared_pinset import PreparedPinset
-from benchmarks.results import OURS, Goal, Metric, Results
+from benchmarks.results import OURS, Metric, Results
 from benchmarks.steps import wait_until_idle
 from pinstate.cid import cid_text
 from tests.support.processes.daemons import Daemon, made_peers
@@ -69,8 +69,7 @@ class _Writer:
 
         ``work`` may return the time at which it really began. Earlier seconds are then ignored.
         """
-        goals = (Goal(">=", 0.5, _USUAL),)
-        metric, times = Metric(f"slowest second {title}", "pins/s", goals), self._write_during(work)
+        metric, times = Metric(f"slowest second {title}", "pins/s"), self._write_during(work)
         self._results.add(metric, _USUAL, self._usual)
         self._results.add(metric, OURS, lowest := lowest_rate(times))
         took_s = times[-1] - times[0]
@@ -139,10 +138,10 @@ def _measure_held(new: GeneratedDag, plan: Plan, results: Results) -> None:
         call(port_of(cluster.known_leader.url), "POST /pins/recover", limit_s=cluster.patience_s)
 
     def wait_for_scrubs(pins: int = 1) -> None:
-        goals, began = [count_reads(address) + pins for address in ipfs], perf_counter()
+        targets, began = [count_reads(address) + pins for address in ipfs], perf_counter()
         cluster.wait_until(
             cluster.known_leader,
-            lambda _: all(count_reads(a) >= goal for a, goal in zip(ipfs, goals, strict=True)),
+            lambda _: all(count_reads(a) >= reads for a, reads in zip(ipfs, targets, strict=True)),
             _POLL_S,
         )
         # A peer also reads blocks to learn the sizes of its copies, so reads alone prove no scrub.

@@ -11,7 +11,7 @@ from benchmarks.content_cluster import content_cluster
 from benchmarks.daemon_cluster import CLUSTERS, GoDaemons
 from benchmarks.loads import IDLE_LOADS, Load, Loads
 from benchmarks.plan import Part, Plan
-from benchmarks.results import OURS, Goal, Results
+from benchmarks.results import OURS, Results
 
 _GO: Final = GoDaemons.name
 _WITHOUT: Final = "Without dead pins"
@@ -22,17 +22,15 @@ _SETTLING_LOADS: Final = 1.5
 """In multiples of ``Plan.seconds``."""
 _LONG_LOADS: Final = 15
 """In multiples of ``Plan.seconds``. A large backlog settles for so long, and is measured as long."""
-_NEAR_GO: Final = Goal("<=", 1.5, _GO)
-_TWICE: Final = Goal("<=", 2, _WITHOUT)
-_DEAD: Final = Load("{} dead pins, 64 clients", 5000, None, partial(Loads.dead_pins, clients=64))
+_DEAD: Final = Load("{} dead pins, 64 clients", 5000, partial(Loads.dead_pins, clients=64))
 _MORE: Final = Load(
-    "{} more at a follower, 1 client", 500, _NEAR_GO, partial(Loads.dead_pins, clients=1, peer=1)
+    "{} more at a follower, 1 client", 500, partial(Loads.dead_pins, clients=1, peer=1)
 )
 _LIVE: Final = {
-    "serial": Load("{} pins, 1 client", 20, _TWICE, partial(Loads.pins, clients=1)),
-    "fetch": Load("{} pins to fetch", 200, _TWICE, Loads.fetch_for_all),
-    "small": Load("{} uploads, 1 client", 20, _TWICE, Loads.uploads),
-    "mixed": Load("{} pins among new dead ones", 200, _TWICE, Loads.among_dead),
+    "serial": Load("{} pins, 1 client", 20, partial(Loads.pins, clients=1)),
+    "fetch": Load("{} pins to fetch", 200, Loads.fetch_for_all),
+    "small": Load("{} uploads, 1 client", 20, Loads.uploads),
+    "mixed": Load("{} pins among new dead ones", 200, Loads.among_dead),
 }
 
 
@@ -51,7 +49,7 @@ def _run_round(name: str, plan: Plan, results: Results) -> None:
         loads.measure(_MORE)
         if plan.has_step("idle"):
             time.sleep(_SETTLING_LOADS * plan.seconds)
-            loads.measure_idle(IDLE_LOADS * plan.seconds, _NEAR_GO, None)
+            loads.measure_idle(IDLE_LOADS * plan.seconds)
         cluster.wait_for_metrics()
         for load in live:
             loads.measure(load, stuck_after_s=_STUCK_S if name == _GO else 0)
@@ -63,7 +61,7 @@ def _measure(plan: Plan, results: Results) -> None:
 
 
 def _measure_tenfold(plan: Plan, results: Results) -> None:
-    goal, seconds = Goal("<=", 2, _TENTH), _LONG_LOADS * plan.seconds
+    seconds = _LONG_LOADS * plan.seconds
     # A round takes minutes, so this part has a third of the usual number.
     for name in replace(plan, rounds=max(1, plan.rounds // 3)).turns(plan.selected(OURS)):
         # A peer records an error for each dead pin after ``pin_timeout``. The short timeout
@@ -75,7 +73,7 @@ def _measure_tenfold(plan: Plan, results: Results) -> None:
                 loads = Loads(cluster, plan, results, series)
                 _DEAD.prepare(loads, plan.size(more)).run()
                 time.sleep(seconds)
-                loads.measure_idle(seconds, goal, goal)
+                loads.measure_idle(seconds)
 
 
 PART: Final = Part(
@@ -83,7 +81,6 @@ PART: Final = Part(
     "A backlog of dead pins, with {plan.content_percent} % of the loads",
     _measure,
     beside=_GO,
-    baseline=_WITHOUT,
     steps=("idle", *_LIVE),
 )
 TENFOLD: Final = Part(

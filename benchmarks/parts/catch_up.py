@@ -9,10 +9,10 @@ import trio
 from benchmarks.contenders import GO, PYTHON, Contender
 from benchmarks.plan import Part, Plan
 from benchmarks.raft_cluster import open_cluster
-from benchmarks.results import Goal, Metric, Results
+from benchmarks.results import Metric, Results
 from benchmarks.validity import SETTLE_S
 
-_TOTAL: Final = Metric("listening to last entry", "s", (Goal("<=", 0.5), Goal("<=", 0.2, GO.name)))
+_TOTAL: Final = Metric("listening to last entry", "s")
 _TRANSFER: Final = Metric("first to last entry", "s")
 _DOWN: Final = Metric("down time before that", "s")
 _ENTRIES_PER_S: Final = 8000

@@ -14,7 +14,7 @@ from typing import Final
 from benchmarks.content_cluster import RAFT_NODE, content_cluster
 from benchmarks.http_calls import port_of
 from benchmarks.plan import Part, Plan
-from benchmarks.results import OURS, Goal, Metric, Results
+from benchmarks.results import OURS, Metric, Results
 from benchmarks.validity import InvalidRun
 from tests.support.processes.go_build import build_cluster_ctl
 
@@ -29,7 +29,6 @@ startup.import_blocking_httpcore()
 import click, httpx, msgspec
 gc.freeze()
 """
-_GOAL: Final = Goal("<=", 0.225)
 _RUNS: Final = 3
 """Of each command in a round."""
 _LIMIT_S: Final = 60.0
@@ -67,7 +66,7 @@ def _measure(plan: Plan, results: Results) -> None:
                     run(series, name, has_host=has_host) for _ in range(_RUNS)
                 )
                 title = f"`{name}`" if has_host else f"`{name}` with a folder"
-                results.add(Metric(title, "processor s", (_GOAL,)), series, used_s)
+                results.add(Metric(title, "processor s"), series, used_s)
 
 
 PART: Final = Part("commands", "The processor time of a command", _measure)

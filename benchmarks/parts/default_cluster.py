@@ -1,4 +1,4 @@
-"""Everyday loads on members that manage their Kubo daemons, on a fast and on a slow disk."""
+"""Everyday loads on members that manage their Kubos, on a fast and on a slow disk."""
 
 from __future__ import annotations
 
@@ -30,14 +30,14 @@ _PROBE_BYTES: Final = 4096
 _FILES: Final = 2000
 _LARGE_MB: Final = 100
 _LOADS: Final = {
-    "folder": Load("a folder of {} files", _FILES, None, Loads.folder),
-    "version": Load("a second version of {} files", _FILES, None, Loads.second_version),
-    "small": Load("{} uploads, 1 client", 50, None, Loads.uploads),
-    "large": Load("1 upload of {} MB", _LARGE_MB, None, Loads.large_upload),
-    "get-folder": Load("`get` of {} files", _FILES, None, Loads.get_held_folder),
-    "get-large": Load("`get` of {} MB", _LARGE_MB, None, Loads.get_held_file),
+    "folder": Load("a folder of {} files", _FILES, Loads.folder),
+    "version": Load("a second version of {} files", _FILES, Loads.second_version),
+    "small": Load("{} uploads, 1 client", 50, Loads.uploads),
+    "large": Load("1 upload of {} MB", _LARGE_MB, Loads.large_upload),
+    "get-folder": Load("`get` of {} files", _FILES, Loads.get_held_folder),
+    "get-large": Load("`get` of {} MB", _LARGE_MB, Loads.get_held_file),
 }
-_SYNCING: Final = Load("a folder of {} files, if Go's Kubos sync", _FILES, None, Loads.folder)
+_SYNCING: Final = Load("a folder of {} files, if Go's Kubos sync", _FILES, Loads.folder)
 
 
 def _on(disk: str, load: Load) -> Load:
@@ -152,5 +152,4 @@ PART: Final = Part(
     _measure,
     beside=_GO,
     steps=(*_LOADS, "syncing"),
-    has_goals=False,
 )

@@ -12,7 +12,7 @@ import trio
 from benchmarks.contenders import GO, PYSYNCOBJ, PYTHON, Contender
 from benchmarks.plan import Part, Plan
 from benchmarks.raft_cluster import open_cluster
-from benchmarks.results import Goal, Metric, Results
+from benchmarks.results import Metric, Results
 
 
 def measure_failover(contenders: Sequence[Contender], plan: Plan, results: Results) -> None:
@@ -23,8 +23,8 @@ def measure_failover(contenders: Sequence[Contender], plan: Plan, results: Resul
 
 
 async def _run_round(contender: Contender, subject: str, plan: Plan, results: Results) -> None:
-    failover = Metric("kill -9 to next commit", "s", (Goal("<=", 0.6, GO.name),), subject)
-    transfer = Metric("transfer to next commit", "ms", (), subject)
+    failover = Metric("kill -9 to next commit", "s", subject)
+    transfer = Metric("transfer to next commit", "ms", subject)
     async with open_cluster(contender, plan) as cluster:
         leader = await cluster.leader()
         await cluster.commit()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Final
 
 from benchmarks.content_cluster import content_cluster
@@ -10,47 +9,40 @@ from benchmarks.daemon_cluster import CLUSTERS, GoDaemons
 from benchmarks.distance import far_address
 from benchmarks.loads import Load, Loads, file_of, folder_of
 from benchmarks.plan import Part, Plan
-from benchmarks.results import OURS, Goal, Results
+from benchmarks.results import OURS, Results
 
 _ROUND_TRIP_S: Final = 0.05
-_CONNECTED: Final = "connected"
-_of_go: Final = partial(Goal, "<=", against=GoDaemons.name)
 _LOADS: Final = {
-    "large": Load("1 upload of {} MB", 20, _of_go(1.5), Loads.large_upload),
-    "folder": Load("a folder of {} files", 500, _of_go(1.7), Loads.folder),
-    "small": Load("{} uploads, 1 client", 20, _of_go(1.7), Loads.uploads),
-    "fetch": Load("{} pins to fetch", 300, None, Loads.fetch_for_all),
-    "get-large": Load("`get` of {} MB", 20, _of_go(0.6), lambda loads, mb: loads.get(file_of(mb))),
+    "large": Load("1 upload of {} MB", 20, Loads.large_upload),
+    "folder": Load("a folder of {} files", 500, Loads.folder),
+    "small": Load("{} uploads, 1 client", 20, Loads.uploads),
+    "fetch": Load("{} pins to fetch", 300, Loads.fetch_for_all),
+    "get-large": Load("`get` of {} MB", 20, lambda loads, mb: loads.get(file_of(mb))),
     "get-folder": Load(
-        "`get` of {} files", 300, _of_go(0.08), lambda loads, files: loads.get(folder_of(files, 10))
+        "`get` of {} files", 300, lambda loads, files: loads.get(folder_of(files, 10))
     ),
     "get-photos": Load(
         "`get` of {} photos",
         40,
-        _of_go(0.3),
         lambda loads, photos: loads.get(folder_of(photos, photos, 600_000)),
     ),
-    "heal": Load("healing {} MB", 20, _of_go(1.5), Loads.healing),
+    "heal": Load("healing {} MB", 20, Loads.healing),
 }
-_APART: Final = Load(
-    "{} pins to fetch, Kubo daemons apart", 300, Goal("<=", 3, _CONNECTED), Loads.fetch_apart
-)
+_APART: Final = Load("{} pins to fetch, Kubos apart", 300, Loads.fetch_apart)
 """Go has no other way than Bitswap, so only our peers get this load."""
 
 
 def _measure(plan: Plan, results: Results) -> None:
     with far_address(_ROUND_TRIP_S) as address:
         for name in plan.turns(plan.selected(*CLUSTERS)):
-            times = {}
             if keys := list(filter(plan.has_step, _LOADS)):
                 with content_cluster(name, address=address) as cluster:
                     loads = Loads(cluster, plan, results)
-                    times = {key: loads.measure(_LOADS[key]) for key in keys}
+                    for key in keys:
+                        loads.measure(_LOADS[key])
             if name == OURS and plan.has_step("apart"):
                 with content_cluster(name, address=address, are_apart=True) as cluster:
                     Loads(cluster, plan, results).measure(_APART)
-                if connected_s := times.get("fetch"):
-                    results.add(_APART.metric(plan), _CONNECTED, connected_s)
 
 
 PART: Final = Part(

@@ -5,26 +5,18 @@ from __future__ import annotations
 from typing import Final
 
 from benchmarks.content_cluster import ContentCluster, content_cluster
-from benchmarks.daemon_cluster import CLUSTERS, DaemonCluster, GoDaemons
+from benchmarks.daemon_cluster import CLUSTERS, DaemonCluster
 from benchmarks.fake_ipfs import fake_ipfs
 from benchmarks.http_calls import port_of
 from benchmarks.http_load import send_each
 from benchmarks.loads import store_files
 from benchmarks.plan import Part, Plan, scratch_folder
-from benchmarks.results import Goal, Metric, Results
+from benchmarks.results import Metric, Results
 from benchmarks.steps import wait_until_idle
 from benchmarks.validity import InvalidRun
 from tests.support.processes.daemons import made_peers
 from tests.support.processes.python_peer.load_meter import Figures, LoadMeter
 
-_MIN_RATIOS: Final = {
-    "leader, 1 connection": 0.8,
-    "follower, 1 connection": 0.8,
-    "leader, 64 connections": 1,
-    "follower, 64 connections": 1.2,
-    "replication 2 with Kubo, leader, 1 connection": 0.7,
-    "replication 2 with Kubo, follower, 1 connection": 0.6,
-}
 _ALLOCATED_PINS: Final = 400
 """For each second of ``Plan.seconds``. The number is fixed, because Kubo gets the blocks in advance."""
 _WARM_UP_PINS: Final = 25
@@ -87,8 +79,7 @@ def _send_allocated(cluster: ContentCluster, plan: Plan, results: Results) -> No
 
 
 def _record(load: str, series: str, figures: Figures, results: Results) -> None:
-    goals = (Goal(">=", _MIN_RATIOS[load], GoDaemons.name),) if load in _MIN_RATIOS else ()
-    results.add(Metric(load, "pins/s", goals), series, figures["commits_per_s"])
+    results.add(Metric(load, "pins/s"), series, figures["commits_per_s"])
     results.add(Metric(load, "p50 ms"), series, figures["p50_us"] / 1000)
     results.add(Metric(load, "p99 ms"), series, figures["p99_us"] / 1000)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import statistics
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
@@ -14,17 +14,15 @@ from typing import Final
 
 from benchmarks.daemon_cluster import CLUSTERS, DaemonCluster, GoDaemons
 from benchmarks.fake_ipfs import fake_ipfs
-from benchmarks.history import earlier_results
 from benchmarks.http_calls import call, count_in, port_of, stream
 from benchmarks.plan import CACHE, LeftOut, Part, Plan, scratch_folder
 from benchmarks.prepared_pinset import PreparedPinset
-from benchmarks.results import OURS, Goal, Metric, Results
+from benchmarks.results import OURS, Metric, Results
 from benchmarks.steps import ELECTIONS, FAILED_WRITES, MEMORY, SLOWEST_WRITE, Steps
 from benchmarks.validity import InvalidRun
 from tests.support.processes.daemons import Daemon, made_peers
 
 _GO: Final = GoDaemons.name
-_GO_SEARCH: Final = "Go's newest 10"
 _TENTH: Final = "A tenth of the pins"
 _SAMPLES: Final = 20
 _SINGLE_WRITES: Final = 200
@@ -32,40 +30,25 @@ _SEARCH_PAUSE_S: Final = 0.1
 """Between two searches at a peer that builds its indexes. More searches would slow that work."""
 _PINNED: Final = b'"status":"pinned"'
 _READS: Final = ("ls", "local", "errors", "status", "newest", "name", "search")
-
-
-def _rows(*rows: tuple[str, str, str, Goal | None, Goal | None]) -> list[dict[str, Metric]]:
-    """Return the metrics by key: with the goals beside Go, and with those for ten times the pins."""
-    return [
-        {
-            key: Metric(name, unit, (g,) if (g := goals[n]) else ())
-            for key, name, unit, *goals in rows
-        }
-        for n in (0, 1)
-    ]
-
-
-_at_most: Final = partial(Goal, "<=")
-_FLAT, _LINEAR = _at_most(2, _TENTH), _at_most(10, _TENTH)
-_BESIDE_GO, _TENFOLD = _rows(
-    ("start", "first start of two peers", "s", None, None),
-    ("join", "a new peer answers by CID", "s", _at_most(4, _GO), _LINEAR),
-    ("indexes", "a new peer answers a search", "s", _at_most(72), _LINEAR),
-    ("write", "a single write", "p50 ms", None, _FLAT),
-    ("ls", "`pin ls`", "s", _at_most(0.7, _GO), _LINEAR),
-    ("local", "status of one peer", "s", _at_most(0.7, _GO), _LINEAR),
-    ("errors", "status, errors only", "s", _at_most(0.005, _GO_SEARCH), None),
-    ("status", "status of all peers", "s", _at_most(0.5, _GO), _LINEAR),
-    ("newest", "pinning service: newest 10", "s", _at_most(0.005, _GO), _FLAT),
-    ("name", "pinning service: by name", "s", _at_most(0.005, _GO), _FLAT),
-    ("search", "search by name", "p50 ms", None, _FLAT),
-    ("restart", "restart", "s", _at_most(1.5, _GO), _FLAT),
-    ("backup", "a snapshot is saved", "s", None, None),
-    (SLOWEST_WRITE, "slowest write during the reads", "s", _at_most(0.1, _GO), None),
-    (FAILED_WRITES, "failed writes", "count", _at_most(0), _at_most(0)),
-    (ELECTIONS, "elections", "count", _at_most(0), _at_most(0)),
-    (MEMORY, "peak resident memory of a peer", "MB", _at_most(300), _at_most(400)),
-)
+_METRICS: Final = {
+    "start": Metric("first start of two peers", "s"),
+    "join": Metric("a new peer answers by CID", "s"),
+    "indexes": Metric("a new peer answers a search", "s"),
+    "write": Metric("a single write", "p50 ms"),
+    "ls": Metric("`pin ls`", "s"),
+    "local": Metric("status of one peer", "s"),
+    "errors": Metric("status, errors only", "s"),
+    "status": Metric("status of all peers", "s"),
+    "newest": Metric("pinning service: newest 10", "s"),
+    "name": Metric("pinning service: by name", "s"),
+    "search": Metric("search by name", "p50 ms"),
+    "restart": Metric("restart", "s"),
+    "backup": Metric("a snapshot is saved", "s"),
+    SLOWEST_WRITE: Metric("slowest write during the reads", "s"),
+    FAILED_WRITES: Metric("failed writes", "count"),
+    ELECTIONS: Metric("elections", "count"),
+    MEMORY: Metric("peak resident memory of a peer", "MB"),
+}
 _STEPS: Final = ("write", *_READS, "restart", "backup")
 """The steps that ``--steps`` selects from. The peers always start and join."""
 
@@ -223,23 +206,21 @@ def _made_peers(name: str, pinset: PreparedPinset) -> Iterator[list[Daemon]]:
         yield daemons
 
 
-def _run_round(name: str, metrics: Mapping[str, Metric], plan: Plan, results: Results) -> None:
+def _run_round(name: str, plan: Plan, results: Results) -> None:
     pinset = PreparedPinset.cached(plan.pins, CACHE)
     cluster = CLUSTERS[name]([], patience_s=60 + plan.pins / 4000)
     steps = Steps(cluster, results, name)
     job = _Job(cluster, pinset, steps)
     for key in ("start", "join"):  # The row of the search is measured first, and must follow these.
-        results.values.setdefault(metrics[key], {})
+        results.values.setdefault(_METRICS[key], {})
     with _made_peers(name, pinset) as [*founders, new]:
-        steps.run(metrics["start"], partial(job.start, founders), with_writes=False)
-        record_search_s = partial(results.add, metrics["indexes"], name)
-        steps.run(metrics["join"], partial(job.join, new, record_search_s))
+        steps.run(_METRICS["start"], partial(job.start, founders), with_writes=False)
+        record_search_s = partial(results.add, _METRICS["indexes"], name)
+        steps.run(_METRICS["join"], partial(job.join, new, record_search_s))
         for key, action in job.actions().items():
             if key in (plan.steps or _STEPS):
-                value = steps.run(metrics[key], action, with_writes=key != "write")
-                if value and (name, key) == (_GO, "newest"):
-                    results.add(metrics["errors"], _GO_SEARCH, value)
-    reads = [metrics[key] for key in _READS]
+                steps.run(_METRICS[key], action, with_writes=key != "write")
+    reads = [_METRICS[key] for key in _READS]
     for unit, total in (
         (SLOWEST_WRITE, max),
         (FAILED_WRITES, sum),
@@ -251,36 +232,33 @@ def _run_round(name: str, metrics: Mapping[str, Metric], plan: Plan, results: Re
             for step, details in steps.details.items()
             if unit in details and (unit != SLOWEST_WRITE or step in reads)
         ]:
-            results.add(metrics[unit], name, total(values))
+            results.add(_METRICS[unit], name, total(values))
 
 
-def _run(names: list[str], metrics: Mapping[str, Metric], plan: Plan, results: Results) -> None:
+def _run(names: list[str], plan: Plan, results: Results) -> None:
     if sys.platform != "linux":
         raise LeftOut("measuring memory needs Linux")
     # A round takes many minutes, so this part has a third of the usual number.
     for name in replace(plan, rounds=max(1, plan.rounds // 3)).turns(plan.selected(*names)):
-        _run_round(name, metrics, plan, results)
+        _run_round(name, plan, results)
 
 
 def _measure_tenfold(plan: Plan, results: Results) -> None:
-    """Measure our daemons with a tenth of the pins, beside their latest figures of ``PART``."""
-    if not (earlier := earlier_results(PART, plan, OURS)):
-        raise LeftOut(f"it needs a run of {PART.name} with all steps and {plan.pins} pins")
-    tenth = Results()
-    _run([OURS], _TENFOLD, replace(plan, pins=max(1, plan.pins // 10)), tenth)
-    if reasons := list(tenth.failures.values()):
-        raise InvalidRun(reasons[0])
-    for key, metric in _TENFOLD.items():
-        if (large := earlier.values.get(_BESIDE_GO[key], {}).get(OURS)) and metric in tenth.values:
-            results.values[metric] = {OURS: large, _TENTH: tenth.values[metric][OURS]}
-    results.values |= {m: {_TENTH: v[OURS]} for m, v in tenth.values.items() if m.is_detail}
-    results.notes.append(f"The figures for all pins are of commit {earlier.commit}.")
+    """Measure our peers with all pins, and then with a tenth of them."""
+    for series, pins in ((OURS, plan.pins), (_TENTH, max(1, plan.pins // 10))):
+        figures = Results()
+        _run([OURS], replace(plan, pins=pins), figures)
+        if reasons := list(figures.failures.values()):
+            raise InvalidRun(reasons[0])
+        for metric, values in figures.values.items():
+            for value in values[OURS]:
+                results.add(metric, series, value)
 
 
 PART: Final = Part(
     "large-pinset",
     "Three daemons with {plan.pins} pins",
-    partial(_run, list(CLUSTERS), _BESIDE_GO),
+    partial(_run, list(CLUSTERS)),
     beside=_GO,
     steps=_STEPS,
 )

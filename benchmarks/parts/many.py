@@ -10,13 +10,12 @@ from benchmarks.content_cluster import ContentCluster, content_cluster
 from benchmarks.daemon_cluster import CLUSTERS, GoDaemons
 from benchmarks.loads import IDLE_LOADS, Load, Loads
 from benchmarks.plan import Part, Plan
-from benchmarks.results import Goal, Results
+from benchmarks.results import Results
 
 _MEMBERS: Final = 12
-_of_go: Final = partial(Goal, "<=", against=GoDaemons.name)
 _LOADS: Final = {
-    "serial": Load("{} pins, 1 client", 200, _of_go(1.5), partial(Loads.pins, clients=1)),
-    "status": Load("{} statuses, 1 client", 100, _of_go(2.5), Loads.statuses),
+    "serial": Load("{} pins, 1 client", 200, partial(Loads.pins, clients=1)),
+    "status": Load("{} statuses, 1 client", 100, Loads.statuses),
 }
 _QUIET_S: Final = 6.0
 """A member rests up to 5 s while it reads new copies, so a shorter silence would not show their end."""
@@ -42,7 +41,7 @@ def _measure(plan: Plan, results: Results) -> None:
                 loads.measure(_LOADS[key])
             if plan.has_step("idle"):
                 _wait_for_sizes(cluster)
-                loads.measure_idle(IDLE_LOADS * plan.seconds, None, None)
+                loads.measure_idle(IDLE_LOADS * plan.seconds)
 
 
 PART: Final = Part(

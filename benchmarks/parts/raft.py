@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 import trio
@@ -10,14 +10,9 @@ import trio
 from benchmarks.contenders import GO, GO_IN_MEMORY, PYSYNCOBJ, PYSYNCOBJ_DEFAULT, PYTHON, Contender
 from benchmarks.plan import Part, Plan
 from benchmarks.raft_cluster import open_cluster
-from benchmarks.results import Goal, Metric, Results
+from benchmarks.results import Metric, Results
 
-_MIN_THROUGHPUT_RATIOS: Final[Mapping[int, Mapping[Contender, float]]] = {
-    1: {GO: 1.5, PYSYNCOBJ: 0.7},
-    64: {GO: 2, GO_IN_MEMORY: 0.5, PYSYNCOBJ: 3},
-    4096: {GO: 4, GO_IN_MEMORY: 1, PYSYNCOBJ: 1},
-}
-_P99_GOALS: Final = {64: (Goal("<=", 0.7, GO.name), Goal("<=", 0.5, PYSYNCOBJ.name))}
+_IN_FLIGHT: Final = (1, 64, 4096)
 
 
 def measure_throughput(contenders: Sequence[Contender], plan: Plan, results: Results) -> None:
@@ -28,16 +23,14 @@ def measure_throughput(contenders: Sequence[Contender], plan: Plan, results: Res
 
 async def _run_round(contender: Contender, subject: str, plan: Plan, results: Results) -> None:
     async with open_cluster(contender, plan) as cluster:
-        for in_flight in plan.in_flight or _MIN_THROUGHPUT_RATIOS:
+        for in_flight in plan.in_flight or _IN_FLIGHT:
             figures = await cluster.load(in_flight, plan.warm_up_s, plan.seconds)
-            ratios = _MIN_THROUGHPUT_RATIOS.get(in_flight, {})
-            throughput_goals = tuple(Goal(">=", ratios[other], other.name) for other in ratios)
-            for unit, value, goals in (
-                ("commits/s", figures["commits_per_s"], throughput_goals),
-                ("p50 ms", figures["p50_us"] / 1000, ()),
-                ("p99 ms", figures["p99_us"] / 1000, _P99_GOALS.get(in_flight, ())),
+            for unit, value in (
+                ("commits/s", figures["commits_per_s"]),
+                ("p50 ms", figures["p50_us"] / 1000),
+                ("p99 ms", figures["p99_us"] / 1000),
             ):
-                metric = Metric(f"{in_flight} in flight", unit, goals, subject)
+                metric = Metric(f"{in_flight} in flight", unit, subject)
                 results.add(metric, contender.name, value)
 
 

@@ -20,7 +20,7 @@ from benchmarks.daemon_cluster import PythonDaemons
 from benchmarks.http_calls import call, port_of
 from benchmarks.kubos import running_kubos
 from benchmarks.plan import PROJECT, LeftOut, Part, Plan, scratch_folder
-from benchmarks.results import OURS, Goal, Metric, Results
+from benchmarks.results import OURS, Metric, Results
 from benchmarks.steps import wait_until_idle
 from benchmarks.usage import peak_bytes, reset_peak
 from benchmarks.validity import InvalidRun
@@ -103,10 +103,10 @@ def _timed_s(action: Callable[[], object]) -> float:
     return time.monotonic() - began
 
 
-def _compare(results: Results, name: str, bound: float, ours: float, **other: float) -> None:
+def _compare(results: Results, name: str, ours: float, **other: float) -> None:
     [(series, value)] = other.items()
     series = series.replace("_", " ")
-    metric = Metric(name, "s", (Goal("<=", bound, series),))
+    metric = Metric(name, "s")
     results.add(metric, OURS, ours)
     results.add(metric, series, value)
 
@@ -117,12 +117,12 @@ def _measure_times(file: _File, holder: Daemon, other: Daemon, results: Results)
         _timed_s(file.cat),
         _timed_s(lambda: file.read(holder)),
     )
-    _compare(results, f"{size} at a holder", 2, own_s, ipfs_cat=cat_s)
+    _compare(results, f"{size} at a holder", own_s, ipfs_cat=cat_s)
     plain_s, other_s = transfer_s(file.size_mb), _timed_s(lambda: file.read(other))
-    _compare(results, f"{size} at another member", 2, other_s, plain_transfer=plain_s)
-    for place, daemon, whole_s in (("a holder", holder, own_s), ("another member", other, other_s)):
+    _compare(results, f"{size} at another member", other_s, plain_transfer=plain_s)
+    for place, daemon in (("a holder", holder), ("another member", other)):
         range_s = _timed_s(partial(file.read_range, daemon))
-        _compare(results, f"range of 1 MB at {place}", 0.05, range_s, whole_file=whole_s)
+        results.add(Metric(f"range of 1 MB at {place}", "s"), OURS, range_s)
 
 
 def _measure_memory(
@@ -137,13 +137,13 @@ def _measure_memory(
             reset_peak(daemon)
         for daemon in cluster.daemons[:2]:
             load(daemon)
-        metric = Metric(f"peak memory with {name}", "MB", (Goal("<=", 300),))
+        metric = Metric(f"peak memory with {name}", "MB")
         results.add(metric, OURS, max(map(peak_bytes, cluster.daemons)) / _MB)
 
 
 def _measure_pins(plan: Plan, results: Results) -> None:
     count = 100 * plan.content_percent
-    metric = Metric(f"pin_many of {count} CIDs", "s", (Goal("<=", 1, "pin import"),))
+    metric = Metric(f"pin_many of {count} CIDs", "s")
     with scratch_folder() as folder, made_peers(folder, 3) as daemons:
         cluster, path = PythonDaemons(daemons), folder / "cids.txt"
         cluster.start()
@@ -188,7 +188,7 @@ def _measure(plan: Plan, results: Results) -> None:
         for _ in plan.turns([OURS]):
             _measure_times(file, holder, other, results)
         _measure_memory(file, cluster, _READERS_S * plan.content_percent / 100, results)
-        elections = Metric("all reads", "elections", (Goal("<=", 0),))
+        elections = Metric("all reads", "elections")
         results.add(elections, OURS, cluster.term() - term)
     _measure_pins(plan, results)
 

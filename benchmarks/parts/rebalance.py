@@ -19,7 +19,7 @@ from benchmarks.http_calls import call, port_of
 from benchmarks.http_load import send_each
 from benchmarks.plan import CACHE, Part, Plan, scratch_folder
 from benchmarks.prepared_pinset import PreparedPinset
-from benchmarks.results import OURS, Goal, Metric, Results
+from benchmarks.results import OURS, Metric, Results
 from benchmarks.steps import MEMORY, Steps, wait_until_idle
 from benchmarks.validity import InvalidRun
 from keys.peer_id import PeerID
@@ -68,7 +68,7 @@ def _move(cluster: ContentCluster, name: str, count: int, results: Results) -> N
             raise InvalidRun(f"{len(moved)} pins have moved instead of {count}")
         holders[0].check_held({cid: files[cid] for cid in moved})
 
-    metric = Metric(f"moving {count} pins", "s", (Goal("<=", 1.5, against=_DRAIN),))
+    metric = Metric(f"moving {count} pins", "s")
     Steps(cluster.daemons, results, name).run(metric, move, with_writes=False, check=check)
 
 
@@ -129,7 +129,7 @@ def _measure(plan: Plan, results: Results) -> None:
     if plan.has_step("memory"):
         small, large = (_peak_mb(plan.pins // part, moves, results) for part in (10, 1))
         if small and large:
-            growth = Metric("ten times the pinset", "factor of the memory", (Goal("<=", 1.1),))
+            growth = Metric("ten times the pinset", "factor of the memory")
             results.add(growth, OURS, large / small)
 
 

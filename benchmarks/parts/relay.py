@@ -9,7 +9,7 @@ from typing import Final
 from benchmarks.daemon_cluster import PythonDaemons
 from benchmarks.http_calls import FORM, call, form_of, port_of
 from benchmarks.plan import LeftOut, Part, Plan, scratch_folder
-from benchmarks.results import OURS, Goal, Metric, Results
+from benchmarks.results import OURS, Metric, Results
 from benchmarks.steps import Steps, wait_until_idle
 from benchmarks.validity import InvalidRun
 from tests.system.interop_cluster.nat import (
@@ -43,10 +43,10 @@ class _Upload:
         )
 
     def check(self) -> None:
-        """Raise ``InvalidRun`` unless both Kubo daemons have the file, and not from each other."""
+        """Raise ``InvalidRun`` unless both Kubos have the file, and not from each other."""
         kubos = [holder.kubo for holder in self._holders]
         if kubos[1].peer_id in kubos[0].run("swarm", "peers"):
-            raise InvalidRun("the Kubo daemons behind NAT are connected to each other")
+            raise InvalidRun("the Kubos behind NAT are connected to each other")
         for kubo in kubos:
             kubo.collect_garbage()
             request = f"POST /api/v0/cat?offline=true&arg={self._cid}"
@@ -56,7 +56,7 @@ class _Upload:
 
 def _run_round(series: str, plan: Plan, results: Results) -> None:
     size_mb = max(1, plan.content_percent)
-    metric = Metric(f"1 upload of {size_mb} MB", "s", (Goal("<=", 3, _DIRECT),))
+    metric = Metric(f"1 upload of {size_mb} MB", "s")
     with (
         scratch_folder() as folder,
         open_nat_cluster(

@@ -1,4 +1,4 @@
-"""The time from a client's first request until real Kubo daemons hold the content, or have dropped it."""
+"""The time from a client's first request until real Kubos hold the content, or have dropped it."""
 
 from __future__ import annotations
 
@@ -12,33 +12,26 @@ from benchmarks.content_cluster import CALLS, content_cluster
 from benchmarks.daemon_cluster import CLUSTERS, GoDaemons
 from benchmarks.loads import Load, Loads
 from benchmarks.plan import Part, Plan
-from benchmarks.results import OURS, Goal, Metric, Results
+from benchmarks.results import OURS, Metric, Results
 
 _GO: Final = GoDaemons.name
-_MANAGED: Final = f"{OURS}, managed Kubos"
 _HELD_PINS: Final = 5000
-_of_go: Final = partial(Goal, "<=", against=_GO)
 _LOADS: Final = {
-    "serial": Load("{} pins, 1 client", 300, _of_go(1), partial(Loads.pins, clients=1)),
-    "parallel": Load("{} pins, 32 clients", 1000, _of_go(0.9), Loads.pins),
-    "remove": Load("removing {} pins", 1300, _of_go(0.9), Loads.removal),
-    "small": Load("{} uploads, 1 client", 50, _of_go(2), Loads.uploads),
-    "confirmed": Load(
-        "{} uploads, each until two copies", 50, _of_go(1.3), partial(Loads.uploads, copies=2)
-    ),
-    "crowd": Load("{} uploads, 16 clients", 160, _of_go(1.3), partial(Loads.uploads, clients=16)),
-    "files": Load("{} files in one request", 200, _of_go(0.7), Loads.files),
-    "large": Load("1 upload of {} MB", 100, _of_go(1), Loads.large_upload),
-    "folder": Load("a folder of {} files", 2000, _of_go(1.8), Loads.folder),
-    "fetch": Load("{} pins to fetch, 2 of 3", 1000, _of_go(1.2), Loads.fetch),
-    "apart": Load(
-        "a folder of {} files, Kubo daemons apart", 2000, _of_go(1.3), Loads.folder_apart
-    ),
-    "drain": Load("draining {} pins", 500, _of_go(2), Loads.drain),
+    "serial": Load("{} pins, 1 client", 300, partial(Loads.pins, clients=1)),
+    "parallel": Load("{} pins, 32 clients", 1000, Loads.pins),
+    "remove": Load("removing {} pins", 1300, Loads.removal),
+    "small": Load("{} uploads, 1 client", 50, Loads.uploads),
+    "confirmed": Load("{} uploads, each until two copies", 50, partial(Loads.uploads, copies=2)),
+    "crowd": Load("{} uploads, 16 clients", 160, partial(Loads.uploads, clients=16)),
+    "files": Load("{} files in one request", 200, Loads.files),
+    "large": Load("1 upload of {} MB", 100, Loads.large_upload),
+    "folder": Load("a folder of {} files", 2000, Loads.folder),
+    "fetch": Load("{} pins to fetch, 2 of 3", 1000, Loads.fetch),
+    "apart": Load("a folder of {} files, Kubos apart", 2000, Loads.folder_apart),
+    "drain": Load("draining {} pins", 500, Loads.drain),
 }
 _GROWING: Final = tuple(key for key in _LOADS if key not in {"large", "confirmed"})
 """The part ``read`` has a larger file, and ``small`` shows the growth of single uploads."""
-_UPLOADS: Final = ("small", "confirmed", "crowd", "files", "large", "folder")
 
 
 def _run_round(
@@ -48,25 +41,21 @@ def _run_round(
     selected = filter(plan.has_step, keys)
     for kind, group in groupby(selected, lambda key: key if key in {"apart", "drain"} else ""):
         with content_cluster(
-            OURS if name == _MANAGED else name,
-            are_managed=name == _MANAGED,
+            name,
             are_apart=kind == "apart",
             # Shorter intervals could shorten our drain. Go's removal waits for no metric.
             has_default_intervals=(kind, name) == ("drain", OURS),
             repins=(kind, name) == ("drain", _GO),
             held_pins=0 if kind else held_pins,
         ) as cluster:
-            loads = Loads(cluster, plan, results, name)
+            loads = Loads(cluster, plan, results)
             for key in group:
                 loads.measure(_LOADS[key])
 
 
 def _measure(plan: Plan, results: Results) -> None:
-    managed = [_MANAGED] if plan.has_step("managed") else []
-    for name in plan.turns(plan.selected(*CLUSTERS, *managed)):
-        _run_round(
-            name, _UPLOADS if name == _MANAGED else _LOADS, plan, results, plan.size(_HELD_PINS)
-        )
+    for name in plan.turns(plan.selected(*CLUSTERS)):
+        _run_round(name, _LOADS, plan, results, plan.size(_HELD_PINS))
 
 
 def _measure_tenfold(plan: Plan, results: Results) -> None:
@@ -79,7 +68,7 @@ def _measure_tenfold(plan: Plan, results: Results) -> None:
             _run_round(name, _GROWING, size, figures)
         for load in (_LOADS[key] for key in filter(plan.has_step, _GROWING)):
             title = load.metric(plans[1]).name
-            growth = Metric(title, "factor of the time", (Goal("<=", 10),))
+            growth = Metric(title, "factor of the time")
             if reason := next(
                 filter(None, (r.failures.get((load.metric(p), name)) for p, r in runs)), ""
             ):
@@ -101,8 +90,7 @@ PART: Final = Part(
     "Until Kubo holds or drops the content, with {plan.content_percent} % of the loads",
     _measure,
     beside=_GO,
-    baseline=_MANAGED,
-    steps=(*_LOADS, "managed"),
+    steps=tuple(_LOADS),
 )
 TENFOLD: Final = Part(
     "tenfold-loads",

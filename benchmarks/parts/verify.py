@@ -19,7 +19,7 @@ from benchmarks.http_calls import FORM, call, port_of, streamed_form
 from benchmarks.kubos import export_all, running_kubos
 from benchmarks.plan import LeftOut, Part, Plan, scratch_folder
 from benchmarks.prepared_pinset import PreparedPinset
-from benchmarks.results import OURS, Goal, Metric, Results
+from benchmarks.results import OURS, Metric, Results
 from benchmarks.steps import Steps, wait_until_idle
 from benchmarks.usage import kubo_peak_bytes, peak_bytes
 from benchmarks.validity import InvalidRun
@@ -29,8 +29,6 @@ from tests.support.node.odd_dags import chain
 from tests.support.processes.daemons import Daemon, made_peers
 
 _ALONE: Final = "Kubo alone"
-_TIME_GOALS: Final = (Goal("<=", 1.5, _ALONE),)
-_MEMORY_GOALS: Final = (Goal("<=", 300),)
 _EXPORTS_AT_ONCE: Final = 8
 """A peer verifies this many pins at once."""
 _SMALL_BYTES: Final = 1000
@@ -69,7 +67,7 @@ def _verify(cluster: PythonDaemons, copies: int, named: Sequence[str] = ()) -> N
 def _measure_time(
     title: str, files: Iterable[Iterable[bytes]], size_bytes: int, plan: Plan, results: Results
 ) -> None:
-    metric = Metric(title, "s", _TIME_GOALS)
+    metric = Metric(title, "s")
     with (
         scratch_folder() as folder,
         running_kubos(folder, 1) as (kubo,),
@@ -108,7 +106,7 @@ def _measure_memory(title: str, dag: GeneratedDag, results: Results) -> None:
         _one_peer(folder, ipfs) as cluster,
     ):
         _pin(cluster, [dag.cid])
-        metric = Metric(f"peak resident memory with {title}", "MB", _MEMORY_GOALS)
+        metric = Metric(f"peak resident memory with {title}", "MB")
         Steps(cluster, results, OURS).run(metric, verify, with_writes=False, check=check)
 
 
@@ -116,8 +114,8 @@ def _measure_chain(length: int, results: Results) -> None:
     """Compare with ``pin/add``, because an export of a long chain would exhaust the memory."""
     title, entries = f"a chain of {length} blocks", chain(length)
     time = Metric(title, "s")
-    kubo_memory = Metric(f"Kubo's peak memory with {title}", "MB", (Goal("<=", 2, _ALONE),))
-    memory = Metric(f"peak resident memory with {title}", "MB", _MEMORY_GOALS)
+    kubo_memory = Metric(f"Kubo's peak memory with {title}", "MB")
+    memory = Metric(f"peak resident memory with {title}", "MB")
     car = b"".join([encode_header(entries[-1].cid), *map(encode_section, entries)])
     with scratch_folder() as folder, running_kubos(folder, 1) as (kubo,):
         port, cid = port_of(kubo.api_multiaddr), cid_text(entries[-1].cid)

@@ -14,7 +14,7 @@ import trio
 from benchmarks.contenders import GO, PYTHON, Contender
 from benchmarks.plan import LeftOut, Part, Plan
 from benchmarks.raft_cluster import RaftCluster, open_cluster
-from benchmarks.results import Goal, Metric, Results
+from benchmarks.results import Metric, Results
 from node.monitoring.timeout_advice import TIMEOUT_KEYS, fitting_timeout_s
 from tests.support.processes.namespaces import missing_for_namespaces
 from tests.support.processes.peer_process import PeerError
@@ -23,8 +23,6 @@ from tests.system.chaos.router import Condition
 
 _ADDRESSES: Final = ("10.78.0.1", "10.78.0.2", "10.78.0.3")
 _EXPECTED: Final = "RTT + local"
-_LATENCY_GOALS: Final = (Goal("<=", 1.1, _EXPECTED),)
-_ELECTION_GOALS: Final = (Goal("<=", 0, in_every_round=True),)
 _ADVISED: Final = "advised timeouts"
 _ADVICE_FROM_MS: Final = 50
 _LOSS: Final = 0.01
@@ -56,7 +54,7 @@ async def _run_round(contender: Contender, network: Network, plan: Plan, results
             warm_up_s = max(plan.warm_up_s / 2, 4 * rtt_s)  # TCP starts slowly.
             seconds = max(plan.seconds / 2, 10 * rtt_s)
 
-            latency = Metric(f"RTT {rtt_ms} ms, 1 in flight", "p50 ms", _LATENCY_GOALS)
+            latency = Metric(f"RTT {rtt_ms} ms, 1 in flight", "p50 ms")
             figures = await cluster.load(1, 0, seconds / 2)
             results.add(latency, contender.name, figures["p50_us"] / 1000)
             if contender is PYTHON:
@@ -69,7 +67,7 @@ async def _run_round(contender: Contender, network: Network, plan: Plan, results
         if contender is not PYTHON:
             return
         name = f"RTT {max(plan.round_trips_ms)} ms, 1 % loss"
-        elections = Metric(name, "elections", _ELECTION_GOALS, _ADVISED)
+        elections = Metric(name, "elections", _ADVISED)
         with_defaults = await _count_elections(cluster, network, 4 * plan.seconds)
     timeouts = dict.fromkeys(TIMEOUT_KEYS, f"{fitting_timeout_s(_ping_ms(network) / 1000)}s")
     if max(plan.round_trips_ms) >= _ADVICE_FROM_MS:

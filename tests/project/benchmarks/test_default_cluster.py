@@ -96,7 +96,7 @@ def test_part_is_left_out_without_root(monkeypatch) -> None:
         default_cluster.PART.measure(QUICK, Results())
 
 
-def test_run_writes_its_own_section_with_ratios_and_without_goals(tmp_path, monkeypatch) -> None:
+def test_run_writes_its_own_section_and_the_readme(tmp_path, monkeypatch) -> None:
     clusters = []
 
     @contextmanager
@@ -126,6 +126,9 @@ def test_run_writes_its_own_section_with_ratios_and_without_goals(tmp_path, monk
     assert ["6 (6-6)", "3 (3-3)", "2x"] == rows["fast disk: `get` of 100 MB, s"]
     syncing = "slow disk: a folder of 2000 files, if Go's Kubos sync, s"
     assert ["6 (6-6)", "60", "0.100x"] == rows[syncing]
+    readme = (tmp_path / FIRST_PAGE).read_text()
+    assert f"| win | {syncing} | 6 (6-6) | 60 |" in readme
+    assert "| loss | fast disk: `get` of 100 MB, s | 6 (6-6) | 3 (3-3) |" in readme
     assert [("Go", "slow disk", True)] == [each for each in clusters if each[-1]]
 
 

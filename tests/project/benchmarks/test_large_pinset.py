@@ -15,6 +15,8 @@ from benchmarks.generated_dag import GeneratedDag
 from benchmarks.http_calls import call, count_in, port_of
 from benchmarks.http_load import random_cid
 from benchmarks.kubos import export_all
+from benchmarks.parts import large_pinset
+from benchmarks.plan import Plan
 from benchmarks.prepared_pinset import PreparedPinset
 from benchmarks.results import Metric, Results
 from benchmarks.validity import InvalidRun
@@ -110,3 +112,15 @@ def test_failed_step_is_recorded_and_the_next_one_runs(monkeypatch, capsys) -> N
     assert [{}, {}, {"Python": [7]}] == [results.values[metric] for metric in metrics]
     assert {(metric, "Python"): "a wrong answer" for metric in metrics[:2]} == results.failures
     assert "Python, a: FAILED: a wrong answer" in capsys.readouterr().out
+
+
+@pytest.mark.linux
+def test_tenfold_measures_both_sizes_in_one_run(monkeypatch) -> None:
+    metric, results = Metric("pins", "count"), Results()
+    monkeypatch.setattr(
+        large_pinset, "_run_round", lambda name, plan, figures: figures.add(metric, name, plan.pins)
+    )
+
+    large_pinset.TENFOLD.measure(Plan(pins=50), results)
+
+    assert {metric: {"Python": [50], "A tenth of the pins": [5]}} == results.values

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-
 import pytest
 
 from benchmarks.__main__ import PARTS
@@ -12,44 +10,39 @@ from benchmarks.plan import PROJECT
 from benchmarks.report import (
     number,
     replace_section,
-    result_tables,
     section_rows,
-    split_table,
+    side_by_side,
     text_tables,
 )
-from benchmarks.results import Goal, Metric, Results
+from benchmarks.results import Metric, Results
 
 
-def test_table_shows_median_spread_ratio_and_verdict() -> None:
-    metric, results = Metric("load", "pins/s", (Goal(">=", 2, "Go"),)), Results()
+def test_table_shows_median_spread_and_ratio() -> None:
+    metric, results = Metric("load", "pins/s"), Results()
     for value in (100, 200, 800):
         results.add(metric, "Python", 1.5 * value)
         results.add(metric, "Go", value)
 
     assert [
-        "Measurement   Of      Median   Min-max  Ratio  Goal   Met",
+        "Measurement   Of      Median   Min-max  Ratio",
         "load, pins/s  Python     300  150-1200",
-        "              Go         200   100-800  1.50x  >= 2x  NO",
+        "              Go         200   100-800  1.50x",
     ] == text_tables(results).splitlines()
 
 
 def test_steps_are_shown_beside_go_with_their_failures_and_worst_details() -> None:
-    results, goals = Results(), (Goal("<=", 0.5, "Go"),)
-    listing, joining = Metric("list", "s", goals), Metric("join", "s", goals)
-    errors = Metric("errors", "s", (Goal("<=", 0.1, "Go's search"),))
+    results, listing, joining = Results(), Metric("list", "s"), Metric("join", "s")
     for metric, series, value in [
         *[(listing, "Python", 2), (listing, "Go", 8), (joining, "Python", 1), (joining, "Go", 4)],
-        *[(errors, "Python", 3), (errors, "Go", 1), (errors, "Go's search", 60)],
         *[(Metric("list", "elections", is_detail=True), "Python", count) for count in (0, 2, 0)],
     ]:
         results.add(metric, series, value)
     results.fail(joining, "Python", "no answer in the second round")
 
     assert [
-        "Measurement  Go  Python   Ratio  Goal                 Met",
-        "list, s       8       2  0.250x  <= 0.5x              yes",
-        "join, s       4  failed          <= 0.5x              NO",
-        "errors, s     1       3  0.050x  <= 0.1x Go's search  yes",
+        "Measurement  Python  Go  Ratio to Go",
+        "list, s           2   8       0.250x",
+        "join, s      failed   4",
         "",
         "During  Of      elections",
         "list    Python          2",
@@ -57,16 +50,16 @@ def test_steps_are_shown_beside_go_with_their_failures_and_worst_details() -> No
 
 
 def test_steps_show_their_ranges_a_baseline_and_where_go_is_stuck() -> None:
-    metric, results = Metric("pin", "s", (Goal("<=", 2, "Empty"),)), Results()
+    metric, results = Metric("pin", "s"), Results()
     for value in (1, 2, 6):
         results.add(metric, "Empty", value)
         results.add(metric, "Python", 2 * value)
     results.stuck.add((metric, "Go"))
 
     assert [
-        "Measurement     Go    Empty    Python  Ratio  Goal         Met",
-        "pin, s       stuck  2 (1-6)  4 (2-12)     2x  <= 2x Empty  yes",
-    ] == text_tables(results, beside="Go", baseline="Empty").splitlines()
+        "Measurement    Python     Go  Ratio to Go    Empty  Ratio to Empty",
+        "pin, s       4 (2-12)  stuck               2 (1-6)              2x",
+    ] == text_tables(results, beside="Go").splitlines()
 
 
 def test_numbers_in_tables_have_no_exponent() -> None:
@@ -80,35 +73,35 @@ def test_section_without_an_end_marker_is_not_replaced() -> None:
         replace_section("<!-- bench:raft --> text", "raft", "table")
 
 
-def test_page_of_detailed_results_has_markers_for_every_part() -> None:
-    document = (PROJECT / RESULTS_PAGE).read_text()
-    for part in PARTS:
-        assert "new table" in replace_section(document, part.name, "new table")
+@pytest.mark.parametrize("part", PARTS, ids=lambda part: part.name)
+def test_pages_have_markers_for_the_tables_and_the_chart_of_each_part(part) -> None:
+    is_all_in_manual = part.beside and MANUAL_ROWS.get(part.name) == ".*"
+    has_details = part.beside and part.name not in {"background", "tenfold-backlog"}
+    needs = {
+        MANUAL_PAGE: part.name in MANUAL_ROWS,
+        RESULTS_PAGE: not is_all_in_manual,
+        DETAILS_PAGE: has_details,
+    }
 
-
-def test_page_of_the_benchmarks_has_markers_for_every_part_with_steps() -> None:
-    document = (PROJECT / DETAILS_PAGE).read_text()
-    for part in (part for part in PARTS if part.beside):
-        assert "new table" in replace_section(document, part.name, "new table")
+    for page in filter(needs.get, needs):
+        assert "new table" in replace_section((PROJECT / page).read_text(), part.name, "new table")
 
 
 @pytest.mark.parametrize("part", MANUAL_ROWS)
-def test_table_of_the_manual_begins_with_the_columns_that_the_readme_copies(part) -> None:
+def test_comparison_in_the_manual_begins_with_the_columns_that_the_readme_copies(part) -> None:
     header = section_rows((PROJECT / MANUAL_PAGE).read_text(), part)["Measurement"]
 
-    assert header[:2] in (["Python", "Go"], ["Python", "ipfs-cluster-ctl"])
+    assert len(header) == 1 or header[:2] in (["Python", "Go"], ["Python", "ipfs-cluster-ctl"])
 
 
-def test_further_series_gets_the_last_column_of_the_manual() -> None:
+def test_further_series_gets_the_last_columns() -> None:
     results = Results()
-    for load, series in (("pins", ("Python", "Go")), ("uploads", ("Python", "Go", "Managed"))):
+    for load, series in (("pins", ("Python", "Go")), ("uploads", ("Third", "Go", "Python"))):
         for value, name in enumerate(series, 1):
             results.add(Metric(load, "s"), name, value)
 
-    figures, _, _ = split_table(result_tables(results, "Go", "Managed")[0], re.compile(r".*"))
-
     assert [
-        ["Measurement", "Python", "Go", "Ratio to Go", "Managed"],
-        ["pins, s", "1", "2", "0.500x", ""],
-        ["uploads, s", "1", "2", "0.500x", "3"],
-    ] == figures.lines
+        ["Measurement", "Python", "Go", "Ratio to Go", "Third", "Ratio to Third"],
+        ["pins, s", "1", "2", "0.500x", "", ""],
+        ["uploads, s", "3", "2", "1.50x", "1", "3x"],
+    ] == side_by_side(results, results.values, "Go").lines

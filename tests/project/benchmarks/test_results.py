@@ -1,41 +1,32 @@
-"""Medians, ratios and goals, and the figures of a load."""
+"""Medians and ratios, and the figures of a load."""
 
 from __future__ import annotations
 
 import pytest
 
 from benchmarks.plan import Plan
-from benchmarks.results import Goal, Metric, Results, Row
+from benchmarks.results import Metric, Results, Row
 from tests.support.processes.python_peer.load_meter import LoadMeter
 
 
-def rows_of(goal: Goal, **series: list[float]) -> list[Row]:
-    metric, results = Metric("load", "commits/s", (goal,)), Results()
+def rows_of(**series: list[float]) -> list[Row]:
+    metric, results = Metric("load", "commits/s"), Results()
     for name, values in series.items():
         for value in values:
             results.add(metric, name, value)
     return results.summary()[metric]
 
 
-@pytest.mark.parametrize(
-    ("relation", "bound", "is_met"),
-    [(">=", 2, True), (">=", 2.1, False), ("<=", 2, True), ("<=", 1.9, False)],
-)
-def test_goal_judges_our_median_divided_by_theirs(relation, bound, is_met) -> None:
-    ours, theirs = rows_of(Goal(relation, bound, "Go"), Go=[10, 1, 11], Python=[900, 19, 20])
+def test_ratio_is_our_median_divided_by_theirs() -> None:
+    ours, theirs = rows_of(Go=[10, 1, 11], Python=[900, 19, 20])
 
-    assert (20, None, None) == (ours.median, ours.ratio, ours.is_met)
-    assert (10, 2, is_met) == (theirs.median, theirs.ratio, theirs.is_met)
-
-
-def test_one_bad_round_misses_only_a_goal_for_every_round() -> None:
-    assert rows_of(Goal("<=", 0), Python=[0, 1, 0])[0].is_met is True
-    assert rows_of(Goal("<=", 0, in_every_round=True), Python=[0, 1, 0])[0].is_met is False
+    assert (20, None) == (ours.median, ours.ratio)
+    assert (10, 2) == (theirs.median, theirs.ratio)
 
 
 @pytest.mark.parametrize("series", [{"Go": [1]}, {"Python": [1], "Go": [0]}])
-def test_goal_without_a_ratio_is_not_judged(series) -> None:
-    assert rows_of(Goal(">=", 1, "Go"), **series)[-1].is_met is None
+def test_no_ratio_without_our_figure_or_to_zero(series) -> None:
+    assert rows_of(**series)[-1].ratio is None
 
 
 def test_contenders_run_in_alternating_order() -> None:

@@ -8,11 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import pages, plan, runner
+from benchmarks import headlines, pages, plan, runner
 from benchmarks.pages import DETAILS_PAGE, FIRST_PAGE, MANUAL_PAGE, RESULTS_PAGE
 from benchmarks.parts import failover
 from benchmarks.plan import LeftOut, Part
-from benchmarks.results import Goal, Metric
+from benchmarks.report import section_rows
+from benchmarks.results import Metric
 from benchmarks.validity import InvalidRun
 
 SECTION_B = "<!-- bench:b -->old b<!-- /bench:b -->"
@@ -67,7 +68,7 @@ def test_full_benchmark_run_updates_all_tables_and_charts(folder) -> None:
 
 def test_each_table_states_the_rounds_that_were_run(folder, monkeypatch) -> None:
     async def run_round(contender, subject, _plan, results) -> None:
-        results.add(Metric("failover", "s", (), subject), contender.name, 1)
+        results.add(Metric("failover", "s", subject), contender.name, 1)
 
     monkeypatch.setattr(failover, "_run_round", run_round)
     parts = [Part("a", "title", failover.PART.measure), part("b")]
@@ -106,20 +107,19 @@ def test_failed_part_does_not_count_and_the_others_do(folder, capsys) -> None:
     assert ["b"] == [name for name, record in records(folder).items() if record["error"]]
 
 
-def test_reuse_go_shows_the_latest_figures_of_the_same_size_and_says_so(folder) -> None:
-    values = iter(range(1, 10))
+def test_table_has_no_figure_of_an_earlier_run(folder) -> None:
+    def run_with(*series: str) -> None:
+        def measure(_, results) -> None:
+            for name in series:
+                results.add(Metric("load", "s"), name, len(series))
 
-    def measure(plan, results) -> None:
-        for series in plan.selected("Python", "Go"):
-            results.add(Metric("load", "s", (Goal("<=", 1, "Go"),)), series, next(values))
+        parts = [Part("a", "title", measure, beside="Go")]
+        runner.run(parts, [f"--output={folder}"], project=folder)
 
-    parts = [Part("a", "{plan.pins} pins", measure, beside="Go")]
-    for flags in ("", "--only go", "--pins 9", "--only python", "--reuse-go --update-docs"):
-        runner.run(parts, ["a", *flags.split(), f"--output={folder}"], project=folder)
+    run_with("Python", "Go")
+    run_with("Python")
 
-    document = (folder / RESULTS_PAGE).read_text()
-    assert "| load, s | 3 | 7 | 2.33x | <= 1x | NO |" in document
-    assert "Go was measured in an earlier run" in document
+    assert ["1", "", ""] == section_rows((folder / RESULTS_PAGE).read_text(), "a")["load, s"]
 
 
 def test_details_of_steps_go_to_the_page_of_the_benchmarks(folder) -> None:
@@ -131,7 +131,7 @@ def test_details_of_steps_go_to_the_page_of_the_benchmarks(folder) -> None:
     runner.run(parts, [f"--output={folder}"], project=folder)
 
     results, details = ((folder / page).read_text() for page in (RESULTS_PAGE, DETAILS_PAGE))
-    assert "| load, s |  | 7 |" in results
+    assert "| load, s | 7 |  |" in results
     assert "During" not in results
     assert "| load | Python | 2 |\n\nCommit abc1234" in details
     assert "Measurement" not in details
@@ -150,13 +150,15 @@ def test_benchmark_part_that_is_left_out_keeps_its_table(folder, capsys) -> None
 def with_headlines(folder, monkeypatch) -> None:
     """Show the row "load" of both parts in the manual and in the README."""
     monkeypatch.setattr(pages, "MANUAL_ROWS", dict.fromkeys("ab", "load, s"))
-    monkeypatch.setattr(pages, "HEADLINES", {"A": ("a", "load, s"), "B": ("b", "load, s")})
+    monkeypatch.setattr(headlines, "OTHER_ROWS", {"A": ("a", "load, s"), "B": ("b", "load, s")})
+    with (folder / MANUAL_PAGE).open("a") as manual:
+        manual.write("<!-- bench:default-cluster --><!-- /bench:default-cluster -->")
     (folder / FIRST_PAGE).write_text("<!-- bench:headlines --><!-- /bench:headlines -->")
 
 
 def run_against_go(folder: Path, name: str, ours: int, beside: str = "") -> None:
     def measure(_, results) -> None:
-        load = Metric("load", "s", (Goal("<=", 1, "Go"),))
+        load = Metric("load", "s")
         for value in (ours - 1, ours + 1):
             results.add(load, "Python", value)
         results.add(load, "Go", 6)
@@ -168,13 +170,14 @@ def run_against_go(folder: Path, name: str, ours: int, beside: str = "") -> None
 
 @pytest.mark.usefixtures("with_headlines")
 @pytest.mark.parametrize("beside", ["", "Go"])
-def test_figure_stands_on_one_page_and_the_manual_has_no_goals(folder, beside) -> None:
+def test_figure_stands_on_one_page(folder, beside) -> None:
     run_against_go(folder, "a", 3, beside)
 
     manual, results = ((folder / page).read_text() for page in (MANUAL_PAGE, RESULTS_PAGE))
     assert "| Measurement | Python | Go | Ratio to Go |\n" in manual
     assert "---: |\n| load, s | 3 (2-4) | 6 | 0.500x |\n\nCommit abc1234" in manual
-    assert "| load, s | <= 1x Go | yes |" in results
+    assert "load" not in results.replace("per load", "")
+    assert "77" not in manual
     assert "| 77 |" in results
     assert "2-4" not in results
 
@@ -182,9 +185,10 @@ def test_figure_stands_on_one_page_and_the_manual_has_no_goals(folder, beside) -
 @pytest.mark.usefixtures("with_headlines")
 def test_run_of_one_part_keeps_the_other_rows_of_the_readme(folder) -> None:
     run_against_go(folder, "a", 3)
-    assert "| B | not measured | not measured |" in (folder / FIRST_PAGE).read_text()
+    assert "| B |" not in (folder / FIRST_PAGE).read_text()
 
     run_against_go(folder, "b", 4, beside="Go")
     run_against_go(folder, "a", 5)
 
-    assert "| A | 5 | 6 |\n| B | 4 | 6 |" in (folder / FIRST_PAGE).read_text()
+    rows = "| win | B | 4 (3-5) | 6 |\n| tie | A | 5 (4-6) | 6 |"
+    assert rows in (folder / FIRST_PAGE).read_text()

@@ -1,4 +1,4 @@
-"""The README's figures are those of the page on performance.
+"""The README's figures are those of the page on performance, and its sections have their order.
 
 ``tests/system/daemon/test_first_contact.py`` and ``tests/project/packaging/check_install.py`` run its commands and programs.
 """
@@ -7,14 +7,29 @@ from __future__ import annotations
 
 from typing import Final
 
-from benchmarks.pages import MANUAL_PAGE, headline_table
+from benchmarks.headlines import OTHER_ROWS, headlines
+from benchmarks.pages import MANUAL_PAGE
+from benchmarks.report import section_rows
 from tests.support.paths import PROJECT
 
 README: Final = PROJECT / "README.md"
 
 
 def test_figures_of_the_readme_are_medians_of_the_benchmarks() -> None:
-    table = headline_table((PROJECT / MANUAL_PAGE).read_text())
+    table = headlines((PROJECT / MANUAL_PAGE).read_text())
 
     assert f"<!-- bench:headlines -->\n\n{table}\n\n<!-- /bench:headlines -->" in README.read_text()
-    assert "not measured" not in table
+    assert "not compared" not in table
+
+
+def test_manual_has_each_row_that_the_readme_selects() -> None:
+    manual = (PROJECT / MANUAL_PAGE).read_text()
+
+    for part, title in OTHER_ROWS.values():
+        assert title in section_rows(manual, part)
+
+
+def test_readme_shows_consensus_before_the_set_up_of_the_daemon() -> None:
+    text = README.read_text()
+
+    assert text.index("Consensus.open(") < text.index("raft-node init")
