@@ -27,7 +27,7 @@ async def apply_chosen(
 ) -> list[Any]:
     """Commit the data that ``choose`` returns for the commands that are not applied yet."""
     deadline = trio.current_time() + timeout_s
-    leading = driver.role_changed
+    leading = driver.published.role_changed
     _check_leading(driver, leading)
     with trio.move_on_at(deadline) as waiting:
         # A deposed leader must not choose. And a new one applies its backlog first, so that only the
@@ -69,10 +69,10 @@ async def propose_if(
 async def _wait_applied(driver: Driver, leading: RoleChanged, index: Index) -> None:
     _check_leading(driver, leading)
     while driver.applied_index < index:
-        await driver.changed()
+        await driver.published.changed()
         _check_leading(driver, leading)
 
 
 def _check_leading(driver: Driver, leading: RoleChanged) -> None:
-    if leading.role is not Role.LEADER or driver.role_changed != leading:
-        raise NotLeader(driver.leader)
+    if leading.role is not Role.LEADER or driver.published.role_changed != leading:
+        raise NotLeader(driver.published.leader)

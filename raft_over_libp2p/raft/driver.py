@@ -3,6 +3,9 @@
 The driver works in turns. A turn takes all events, proposals and reads that wait, hands them to the
 core, and carries out what the core asks for: one write to the log, one message queue per peer, one batch for
 the state machine. So the cost per entry stays small under load.
+
+``inbox`` has the events for the next turn, ``published`` the state that callers see, and ``disk_recovery``
+the reasons to make no turn.
 """
 
 from __future__ import annotations
@@ -35,7 +38,6 @@ from raft_over_libp2p.core.events import (
     SnapshotNotTaken,
     SnapshotRestored,
     SnapshotTaken,
-    SpaceFreed,
 )
 from raft_over_libp2p.core.forks import DISPUTED
 from raft_over_libp2p.core.interfaces import InitialState, Random
@@ -76,14 +78,16 @@ from raft_over_libp2p.gate.admission import FIRST_ENTRY, log_end
 from raft_over_libp2p.gate.gate import Gate
 from raft_over_libp2p.gate.standing import Standing
 from raft_over_libp2p.raft.conditions import Judge, unapplied_commands
+from raft_over_libp2p.raft.disk_recovery import DISK_IS_FULL, PROBE_INTERVAL_S, DiskRecovery
 from raft_over_libp2p.raft.disk_writer import PROBE, DiskWriter, DiskWriterThread
 from raft_over_libp2p.raft.forwarded import ForwardedBatches
 from raft_over_libp2p.raft.forwarding import Forwarder
+from raft_over_libp2p.raft.inbox import Inbox
 from raft_over_libp2p.raft.leader_commits import LeaderCommits
 from raft_over_libp2p.raft.leader_support import READ_INDEX, LeaderSupport
 from raft_over_libp2p.raft.metrics import Metrics
-from raft_over_libp2p.raft.observers import Observed, Observer, peer_changes
 from raft_over_libp2p.raft.pending import PendingProposals, PendingReads, Proposal, Waiter
+from raft_over_libp2p.raft.published import PublishedState
 from raft_over_libp2p.raft.request_ids import RequestTable
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.raft.snapshots import SnapshotManager
@@ -111,9 +115,6 @@ from raft_over_libp2p.wire.go_time import go_time
 from raft_over_libp2p.wire.log_entry import encode_entry
 
 _CODEC: Final = GoConfigurationCodec()
-_DISK_IS_FULL: Final = "the disk of this server is full"
-_DISK_PROBE_INTERVAL_S: Final = 1.0
-"""How often to try whether a full disk takes writes again."""
 
 
 @asynccontextmanager
@@ -149,7 +150,7 @@ async def _serve(
         if after is not None:
             with driver.recording_failure():
                 await after()
-        driver.obstacle = ""
+        driver.published.obstacle = ""
         await nursery.start(driver.run_transport)
         nursery.start_soon(driver.run)
 
@@ -181,10 +182,6 @@ class Driver:
     All methods run on the trio thread, between two turns or within one. So no state needs a lock.
     """
 
-    end_reason = ""
-    """Why the driver ended; empty while it runs."""
-    obstacle = ""
-    """Why this server can have no leader: a founder is missing, or it does not trust the leader."""
     is_served = False
     """Whether ``Raft.serve`` runs it: members need peer IDs, and :meth:`stop` hands over."""
     is_listed_as_founder = False
@@ -197,12 +194,6 @@ class Driver:
     """The term of the entry at ``applied_index``. It may be ``NO_TERM`` until an entry is applied."""
     judge: Judge | None = None
     """Checks the conditions of operations. Without it, this leader refuses such operations."""
-    _contradicted: Ready | None = None
-    """The output of a turn in which the leader contradicted this server. It waits until that is stored."""
-    _is_core_dropped = False
-    """Whether :attr:`core` is out of use: the disk was full, or the driver has ended."""
-    _has_lost_commits = False
-    """Whether a dropped core knew of committed entries that are not applied yet."""
 
     def __init__(
         self,
@@ -223,34 +214,22 @@ class Driver:
         self.folder = folder
         self._clock_ns = clock_ns
         self.config = config or RaftConfig()
-        self.role = Role.FOLLOWER
-        self.leader: ServerID | None = None
-        self.applied_index = Index(0)
-        self.latest_configuration = Configuration()
-        self.role_changed = RoleChanged(Role.FOLLOWER, Term(0))
-        self.leader_changed = LeaderChanged(None, Term(0))
-        self._observers: list[Observer] = []
+        self.published = PublishedState()
         self.metrics = Metrics()
         self.stop_requested = trio.Event()
         """Set when the driver is to stop."""
         self.stopped = trio.Event()
         """Set when all tasks and threads of the driver have ended."""
-        self._committed_configuration = Configuration()
-        self.members: set[ServerID] = set()
-        """The members of the latest and of the committed configuration."""
         self._fsm = fsm
         self._rng = rng or SystemRandom()
+        self.inbox = Inbox(self._send_errors)
+        self.worker = Worker(is_inline=sync_inline)
+        load = partial(load_initial_state, folder, _CODEC)
+        self.recovery = DiskRecovery(self.inbox, self.worker, load)
         writer = DiskWriter if sync_inline else DiskWriterThread
         self.disk_writer = writer(
-            folder.log, folder.stable, persisted=self._on_persisted, failed=self._on_storage_error
+            folder.log, folder.stable, persisted=self._on_persisted, failed=self.recovery.note_error
         )
-        self.worker = Worker(is_inline=sync_inline)
-        self._storage_error: StorageError | None = None
-        self._adopting: tuple[StoreSnapshot, Ready] | None = None
-        """A leader's snapshot, and the output of the core that waits for its adoption."""
-        self._next_disk_probe = math.inf
-        self._events: list[Event] = []
-        self._unanswered: set[CallID] = set()
         self._to_apply: deque[LogEntry] = deque()
         self._proposals = PendingProposals(self._check_conditions)
         self._forwarder = Forwarder()
@@ -263,14 +242,11 @@ class Driver:
         self._growth = LogGrowth()
         self.leader_commits = LeaderCommits()
         self.leader_support = LeaderSupport()
-        self._changed = trio.Event()
-        self._observed = trio.Event()
-        self._has_work = trio.Event()
         self.snapshots = SnapshotManager(
             folder.snapshots,
             fsm,
-            deliver=self.deliver,
-            fail=self._on_storage_error,
+            deliver=self.inbox.deliver,
+            fail=self.recovery.note_error,
             restored=self._on_restored,
             alarm=partial(self.alarm, None),
             is_worth_receiving=self._is_worth_receiving,
@@ -278,10 +254,9 @@ class Driver:
         )
         self.standing = Standing(self, getattr(transport, "greeting_key", b""), self.worker.run)
         self.transport = Gate(transport, self.standing, self.snapshots.drop)
-        self._load()
+        self._open(load())
 
-    def _load(self) -> None:
-        initial = load_initial_state(self.folder, _CODEC)
+    def _open(self, initial: InitialState) -> None:
         if self._persistent is None:
             self.snapshots.restore_newest(initial.snapshot)
         else:
@@ -314,12 +289,8 @@ class Driver:
         self.requests = RequestTable.of_log(self.folder.log)
         """The request IDs in the log."""
         status = core.status(now)
-        self.latest_configuration = self._committed_configuration = status.configuration
-        self.role_changed = RoleChanged(Role.FOLLOWER, status.term)
-        self.leader_changed = LeaderChanged(None, status.term)
-        self._update_members()
-        self._announce_observation()
-        self._announce_change()
+        self.published.restart(status.term, status.configuration)
+        self.transport.set_members(self.published.members)
 
     def bootstrap(self, configuration: Configuration) -> None:
         """Write the first configuration to the blank folder. The driver must not run yet."""
@@ -332,47 +303,47 @@ class Driver:
 
     def propose(self, proposal: Proposal, timeout_s: float) -> Awaitable[list[Any]]:
         """Have the operations of ``proposal`` committed; return their results (``Raft.apply``)."""
-        if self.end_reason or self.is_disk_full:
+        if self.published.end_reason or self.recovery.is_disk_full:
             self.check_running()
             raise ProposalRefused("the disk is full; free some space on this peer or ask another")
-        return self._proposals.propose(proposal, self.wake, timeout_s=timeout_s)
+        return self._proposals.propose(proposal, self.inbox.wake, timeout_s=timeout_s)
 
     async def append(self, proposal: Proposal, deadline: float) -> list[Any]:
         """As :meth:`propose`, but append before the first checkpoint, ahead of queued proposals."""
         self._check_core()
         now = trio.current_time()
         index, term = self.core.propose(proposal.data, now, appended_at=go_time(self._clock_ns()))
-        self.wake()
+        self.inbox.wake()
         return await self._proposals.await_appended(proposal, index, term, timeout_s=deadline - now)
 
     def check_running(self) -> None:
         """Raise ``ProposalRefused`` if the driver has ended."""
-        if self.end_reason:
-            raise ProposalRefused(f"this server is shut down: {self.end_reason}")
+        if self.published.end_reason:
+            raise ProposalRefused(f"this server is shut down: {self.published.end_reason}")
 
     def _check_core(self) -> None:
         """Refuse a leader's call after the core was dropped. That core may still claim to lead."""
         self.check_running()
-        if self._is_core_dropped:
+        if self.recovery.drop_reason:
             raise NotLeader(None)
 
     async def read_index(self) -> Index:
         """Return an index that a linearisable read must wait for (``Raft.read_index``)."""
-        return await self._reads.read_index(self.wake)
+        return await self._reads.read_index(self.inbox.wake)
 
     async def change_membership(
         self, change: MembershipChange, prev_index: Index, deadline: float
     ) -> Index:
         """Commit ``change`` and return its index (``Raft.change_membership``)."""
-        is_new_address = change.server_id not in self.members and "/p2p/" in change.server_id
-        if self.is_served or is_new_address:
+        is_new = change.server_id not in self.published.members
+        if self.is_served or (is_new and "/p2p/" in change.server_id):
             check_member_id(change.server_id)
         now = trio.current_time()
         if now >= deadline:
             raise ProposalRefused("no time was left to change the members; nothing was changed")
         self._check_core()
         index, term = self.core.change_membership(change, now, prev_index=prev_index)
-        self.wake()
+        self.inbox.wake()
         entry = Proposal((b"",), LogType.CONFIGURATION, b"")
         await self._proposals.await_appended(entry, index, term, timeout_s=deadline - now)
         return index
@@ -382,32 +353,29 @@ class Driver:
         self._check_core()
         self.core.transfer_leadership(target, trio.current_time())
         self._transfer = Waiter()
-        self.wake()
+        self.inbox.wake()
         return await self._transfer.wait()
 
     async def take_snapshot(self) -> Index:
         """Take a snapshot and return its index (``Raft.snapshot``)."""
-        if self._is_core_dropped:
-            raise ProposalRefused(f"no snapshot was taken: {self.end_reason or _DISK_IS_FULL}")
+        if self.recovery.drop_reason:
+            raise ProposalRefused(f"no snapshot was taken: {self.recovery.drop_reason}")
         if not self.core.snapshot_now(trio.current_time()):
             raise ProposalRefused("nothing new to snapshot")
-        self.wake()
+        self.inbox.wake()
         return await self.snapshots.taken(self.applied_index)
 
     def reload_config(self, config: RaftConfig) -> None:
         """Use ``config`` from now on."""
         self.config = config
         self.core.reload_config(config, trio.current_time())
-        self.wake()
-
-    @property
-    def is_disk_full(self) -> bool:
-        return self._next_disk_probe < math.inf
+        self.inbox.wake()
 
     @property
     def is_restoring(self) -> bool:
         """Whether the core has adopted a leader's snapshot that the state machine still lacks."""
-        return self._adopting is not None or self.snapshots.is_restoring
+        held = self.recovery.held
+        return (held is not None and not held.is_contradicted) or self.snapshots.is_restoring
 
     @property
     def is_loading(self) -> bool:
@@ -417,21 +385,24 @@ class Driver:
     def core_status(self) -> CoreStatus:
         """Return a picture of the core. A dropped core appears as a follower without a leader."""
         status = self.core.status(trio.current_time())
-        if self.is_restoring or self._is_core_dropped:
-            status = replace(status, applied_index=self.applied_index)
-        return replace(status, role=Role.FOLLOWER, leader=None) if self._is_core_dropped else status
+        if self.recovery.drop_reason:
+            status = replace(status, role=Role.FOLLOWER, leader=None)
+        elif not self.is_restoring:
+            return status
+        return replace(status, applied_index=self.applied_index)
 
     def status(self) -> RaftStatus:
         """Return a picture of this server and of its connections."""
         core, links = self.core_status(), self.transport.links()
+        obstacle = self.standing.obstacle or self.published.obstacle
         return RaftStatus(
             core=core,
             links=links,
             config=self.config,
-            is_disk_full=self.is_disk_full,
+            is_disk_full=self.recovery.is_disk_full,
             peers=peer_statuses(core, links, self._growth, trio.current_time()),
             cluster_id=self.standing.record.cluster_id,
-            obstacle=DISPUTED if self.core.is_disputed else self.standing.obstacle or self.obstacle,
+            obstacle=DISPUTED if self.core.is_disputed else obstacle,
             has_lost_state=bool(self.standing.loss),
             unusable=self.standing.unusable_members(),
             incoming_snapshot=self.snapshots.incoming,
@@ -451,39 +422,10 @@ class Driver:
         finally:
             self.end("its block was left")  # Shielded callers must not wait for a cancelled driver.
 
-    def deliver(self, event: Event) -> None:
-        """Queue an event for the next turn (``transport.interface.Deliver``)."""
-        if isinstance(event, RequestReceived):
-            self._unanswered.add(event.call)
-        self._events.append(event)
-        self.wake()
-
-    def wake(self) -> None:
-        """Make a turn soon."""
-        self._has_work.set()
-
-    async def changed(self) -> None:
-        """Return after the next change that callers may wait for; after the end, at once."""
-        await self._changed.wait()
-
-    async def observed(self) -> None:
-        """As :meth:`changed`, but sleep through applied entries: wait for a role, a leader or members."""
-        await self._observed.wait()
-
-    def _announce_observation(self) -> None:
-        self._observed.set()
-        if not self.end_reason:
-            self._observed = trio.Event()
-
-    def _announce_change(self) -> None:
-        self._changed.set()
-        if not self.end_reason:
-            self._changed = trio.Event()
-
     async def stop(self, why: str) -> None:
         """Call :meth:`end`, and return when all tasks and threads have ended."""
         try:
-            if self.is_served and self.role is Role.LEADER:
+            if self.is_served and self.published.role is Role.LEADER:
                 with trio.move_on_after(self.config.election_timeout_s), suppress(RaftError):
                     await self.transfer_leadership(None)
         finally:
@@ -495,28 +437,23 @@ class Driver:
 
         If :meth:`run` raised an error, that error is the reason.
         """
-        if self.end_reason:
+        if self.published.end_reason:
             return
-        self.end_reason = why = self.failure or why
-        self.role, self.leader = Role.FOLLOWER, None
-        self.role_changed = replace(self.role_changed, role=Role.FOLLOWER)
-        self.leader_changed = replace(self.leader_changed, leader=None)
+        why = self.failure or why
+        self.published.end(why)
         self.stop_requested.set()
-        self._announce_observation()
         self._fail_callers(why)
-        for observer in self._observers:
-            observer.end()
 
     def _fail_callers(self, why: str) -> None:
         """Take the core out of use, and end every call that waits for it."""
-        self._is_core_dropped = True
+        self.recovery.drop_reason = why
         self._forwarder.fail_all(why)
         self._proposals.fail_all(why)
         self._reads.fail_all(why)
         self.snapshots.fail_all(why)
         if self._transfer is not None:
             self._transfer.set_error(OutcomeUnknown(f"leadership may not be handed over: {why}"))
-        self._announce_change()
+        self.published.announce_change()
 
     async def run(self) -> None:
         """Make turns until the driver ends or is cancelled.
@@ -532,7 +469,7 @@ class Driver:
     async def run_transport(self, task_status: trio.TaskStatus[None]) -> None:
         """Run the transport until cancelled. Raises ``StateLost`` in a second cluster."""
         with self.recording_failure(), single_error():
-            await self.transport.run(self.deliver, self.snapshots, task_status=task_status)
+            await self.transport.run(self.inbox.deliver, self.snapshots, task_status=task_status)
 
     @contextmanager
     def recording_failure(self) -> Iterator[None]:
@@ -544,40 +481,37 @@ class Driver:
             raise
 
     async def _run(self) -> None:
-        while not self.end_reason:
-            self.wake()
-            if self._contradicted:
-                await self._store_contradiction(self._contradicted)
-            elif self._storage_error is not None:
-                await self._handle_storage_error()
-            elif self._adopting is not None:
-                await self._adopt_snapshot(*self._adopting)
+        while not self.published.end_reason:
+            self.inbox.wake()
+            held = self.recovery.held
+            if held and held.is_contradicted:
+                await self._store_contradiction(replace(held, is_contradicted=False))
+            elif self.recovery.error:
+                await self._replace_core()
+            elif held and held.adopt_snapshot:
+                await self._adopt_snapshot(held.adopt_snapshot, replace(held, adopt_snapshot=None))
             else:
                 # One cancel scope serves many turns. It may end before a timer is due, never after.
                 with trio.CancelScope() as timer:
                     await self._make_turns(timer)
-        if self._storage_error is not None and not isinstance(self._storage_error, DiskFull):
-            raise self._storage_error
-
-    def _may_turn(self) -> bool:
-        return not (self.end_reason or self._storage_error or self._adopting or self._contradicted)
+        self.recovery.raise_if_fatal()
 
     async def _make_turns(self, timer: trio.CancelScope) -> None:
         """Make turns until the driver ends, has to wait for the disk, or ``timer`` expires."""
-        wake_at = math.inf
-        while self._may_turn():
-            if self._has_work.is_set() or (self._to_apply and self._has_room()):
+        inbox, recovery, wake_at = self.inbox, self.recovery, math.inf
+        while not recovery.is_blocked():
+            if inbox.has_work.is_set() or (self._to_apply and self._has_room()):
                 await trio.lowlevel.checkpoint()
             else:
-                due = min(self.core.next_timer(), self._next_disk_probe, self._forwarder.resend_at)
-                if self._to_apply and not self.is_disk_full:
+                due = min(self.core.next_timer(), recovery.next_probe_at, self._forwarder.resend_at)
+                if self._to_apply and not recovery.is_disk_full:
                     due = min(due, trio.current_time() + limits.ROOM_CHECK_S)
                 if due < wake_at:
                     timer.deadline = wake_at = due
-                await self._has_work.wait()
+                await inbox.has_work.wait()
             # Apply last: a fast disk has finished by then, and the leader waits for our response.
             self._step(self._take_input)
-            if self._events:
+            if inbox.events:
                 self._step(self._take_input)
             if self._to_apply and self._has_room():
                 self._step(self._apply)
@@ -586,8 +520,8 @@ class Driver:
         try:
             return self._persistent is None or self._persistent.has_room()
         except DiskFull as error:
-            if not self.is_disk_full:
-                self._on_storage_error(error)
+            if not self.recovery.is_disk_full:
+                self.recovery.note_error(error)
             return False
 
     def _reach(self, index: Index, term: Term) -> None:
@@ -597,11 +531,11 @@ class Driver:
 
     def _step(self, work: Callable[[float], bool]) -> None:
         """Run a part of a turn, which returns whether it changed what callers wait for."""
-        if not self._may_turn():
+        if self.recovery.is_blocked():
             return
         begun = trio.current_time()
         if work(begun):
-            self._announce_change()
+            self.published.announce_change()
         self.metrics.turned(begun, trio.current_time())
         self.disk_writer.flush()
 
@@ -610,17 +544,13 @@ class Driver:
     def _take_input(self, now: float) -> bool:
         """Hand all events, timers, proposals and reads to the core, and do what it asks for."""
         core = self.core
-        self._has_work = trio.Event()
-        events, self._events = self._events, []
-        for event in events:
+        for event in self.inbox.take():
             self._handle(event, now)
         # Events come before timers: one of them may be a heartbeat of the leader (rule 22).
         if core.next_timer() <= now:
             core.handle_timer(now)
-        if self._next_disk_probe <= now:
-            self._next_disk_probe = now + _DISK_PROBE_INTERVAL_S
-            if self._has_room():
-                self.disk_writer.probe()
+        if self.recovery.take_probe(now) and self._has_room():
+            self.disk_writer.probe()
         self._forward(now)
         if self._forwarded.held:
             self.transport.send(self._forwarded.release(core, now))
@@ -629,7 +559,7 @@ class Driver:
             if self._proposals.has_requests:
                 # The table of request IDs must know what the events of this turn did to the log.
                 has_changed = self._process(core.take_ready(), now)
-                if not self._may_turn():
+                if self.recovery.is_blocked():
                     return has_changed
             self._proposals.submit(core, self.requests, now, go_time(self._clock_ns()))
         if self._reads.has_new:
@@ -657,10 +587,10 @@ class Driver:
             if isinstance(event.request, ReadIndexRequest):
                 self.core.send_commit_promptly(event.peer)
             elif isinstance(event.request, AppendEntriesRequest):
-                if self._has_lost_commits and event.request.is_heartbeat:
+                if self.recovery.has_lost_commits and event.request.is_heartbeat:
                     # An idle leader sends the commit index again only after a failure.
-                    self._has_lost_commits = False
-                    self._refuse([event.call], _DISK_IS_FULL)
+                    self.recovery.has_lost_commits = False
+                    self.inbox.refuse([event.call], DISK_IS_FULL)
                     return
                 self._note_append(event.peer, event.request, now)
         elif isinstance(event, (ResponseReceived, CallFailed)) and event.call < 0:
@@ -669,37 +599,38 @@ class Driver:
         elif isinstance(event, (SnapshotTaken, SnapshotNotTaken)):
             self.snapshots.answer_waiters(event)
         elif isinstance(event, SnapshotRestored):
-            self._announce_change()  # The core may stop loading.
+            self.published.announce_change()  # The core may stop loading.
         self.core.handle(event, now)
 
     def _note_append(self, peer: ServerID, request: AppendEntriesRequest, now: float) -> None:
-        if self.leader is None:
+        if self.published.leader is None:
             self._report_if_untrusted(peer)
         elif (
             self.leader_support.lacks(READ_INDEX, request.term)
-            and (peer, request.term) == (self.leader, self.leader_changed.term)
+            and (peer, request.term) == (self.published.leader, self.published.leader_changed.term)
             and not request.is_heartbeat
             and self.leader_commits.add(request.leader_commit_index, self.config, now)
         ):
-            self._announce_change()
+            self.published.announce_change()
 
     def _report_if_untrusted(self, peer: ServerID) -> None:
         """Say once why the core refuses ``peer``, which claims to lead."""
-        trusted = self.config.trusted_peers
-        if trusted is not None and peer not in trusted | self.members and not self.obstacle:
-            self.obstacle = (
-                f"{peer} claims to lead, but this server knows it neither as a member nor as trusted; "
-                "if it is a member, add it to trusted_peers, or to the founders of Raft.serve"
-            )
-            self.alarm(peer, self.obstacle)
+        trusted, published = self.config.trusted_peers, self.published
+        if trusted is None or peer in trusted | published.members or published.obstacle:
+            return
+        published.obstacle = (
+            f"{peer} claims to lead, but this server knows it neither as a member nor as trusted; "
+            "if it is a member, add it to trusted_peers, or to the founders of Raft.serve"
+        )
+        self.alarm(peer, published.obstacle)
 
     def alarm(self, peer: ServerID | None, message: str) -> None:
         """Report a fault that the operator must know about."""
         self._observe(Alarm(peer, message))
-        self._announce_change()
+        self.published.announce_change()
 
     def _answer_forward(self, event: RequestReceived, request: ForwardRequest, now: float) -> None:
-        self._unanswered.discard(event.call)  # A full disk must not refuse what was appended.
+        self.inbox.unanswered.discard(event.call)  # A full disk must not refuse what was appended.
         appended_at = go_time(self._clock_ns())
         response = self._forwarded.append(
             self.core, self.requests, event, request, now, appended_at
@@ -722,7 +653,7 @@ class Driver:
             self.core.learn_commit(forwarder.committed)
         if forwarder.resend_at <= now:
             self.transport.send(forwarder.resend())
-        if self.role is not Role.LEADER and self._proposals.has_new:
+        if self.published.role is not Role.LEADER and self._proposals.has_new:
             self.transport.send(forwarder.forward(self._proposals.take_forwardable(), self.core))
 
     def _process(self, ready: Ready, now: float) -> bool:
@@ -731,15 +662,14 @@ class Driver:
         After a storage error, nothing that this core asks for may be done (``core.machine``).
         """
         loses_applied = ready.write is not None and self.standing.is_contradicted_by(ready.write)
-        if ready.fork or ready.is_contradicted or loses_applied:
-            self._contradicted = replace(ready, is_contradicted=False)
-        elif ready.adopt_snapshot is not None:
-            self._adopting = (ready.adopt_snapshot, replace(ready, adopt_snapshot=None))
-        if not self._may_turn():
+        is_contradicted = bool(ready.fork or ready.is_contradicted or loses_applied)
+        if is_contradicted or ready.adopt_snapshot is not None:
+            self.recovery.held = replace(ready, is_contradicted=is_contradicted)
+        if self.recovery.is_blocked():
             return False
         if ready.send:
             self.transport.send(list(map(self.snapshots.with_size, ready.send)))
-            self._unanswered.difference_update(
+            self.inbox.unanswered.difference_update(
                 output.call for output in ready.send if isinstance(output, Reply)
             )
         size_bytes = 0
@@ -758,7 +688,7 @@ class Driver:
             self._reads.resolve(read)
         for observation in ready.observations:
             self._observe(observation)
-        if self.role is Role.LEADER and ready.write is not None and ready.write.append:
+        if self.published.role is Role.LEADER and ready.write is not None and ready.write.append:
             self._growth.grew(ready.write.append[-1].index, size_bytes, now)
         return bool(ready.observations)
 
@@ -777,13 +707,13 @@ class Driver:
 
     async def _adopt_snapshot(self, stored: StoreSnapshot, rest: Ready) -> None:
         """Adopt a leader's snapshot, and then do the ``rest`` of what the core asked for."""
-        async with self._refusing_requests("this server waits for its disk"):
+        async with self.inbox.refusing_requests("this server waits for its disk"):
             try:
                 await self.snapshots.adopt(stored)
             except StorageError as error:
-                self._on_storage_error(error)
+                self.recovery.note_error(error)
             else:
-                self._adopting = None
+                self.recovery.held = None
                 self._to_apply.clear()  # These entries are older than the snapshot.
                 if self.snapshots.is_restoring and self.applied_index >= stored.meta.index:
                     self.applied_index = NO_INDEX  # The old state was never committed (rule 11).
@@ -795,13 +725,13 @@ class Driver:
         if ready.fork:
             why = f"the cluster's log has forked: {ready.fork}"
             self._fail_callers(why)
-            self._observe(RoleChanged(Role.FOLLOWER, self.role_changed.term))
-            self._observe(LeaderChanged(None, self.leader_changed.term))
-            self.obstacle = why
-        async with self._refusing_requests(why):
+            self._observe(RoleChanged(Role.FOLLOWER, self.published.role_changed.term))
+            self._observe(LeaderChanged(None, self.published.leader_changed.term))
+            self.published.obstacle = why
+        async with self.inbox.refusing_requests(why):
             while not await self.standing.note_contradiction(ready.fork):  # noqa: ASYNC110 - no event tells
-                await trio.sleep(_DISK_PROBE_INTERVAL_S)
-        self._contradicted = None
+                await trio.sleep(PROBE_INTERVAL_S)
+        self.recovery.held = None
         self._step(partial(self._process, ready))
 
     def _on_restored(self, snapshot: SnapshotMeta) -> None:
@@ -812,7 +742,7 @@ class Driver:
         for changes in self.subscriptions:
             changes.add(None)
         self.metrics.totals.snapshots_adopted += 1
-        self._announce_change()
+        self.published.announce_change()
 
     def _apply_some(self, batch: list[LogEntry], commands: list[LogEntry], now: float) -> Index:
         """Apply the committed ``batch``, whose command entries are ``commands``. Return the last index."""
@@ -827,14 +757,14 @@ class Driver:
             if self._persistent is None:  # Its results are states, which hold rows on its disk.
                 self.requests.applied(commands, results)
             if self.subscriptions:
-                self._publish(commands, results)
+                self._notify_subscribers(commands, results)
         self.metrics.applied(len(commands), batch[-1].index, begun, ended)
         self._reach(batch[-1].index, batch[-1].term)
-        self._proposals.resolve(batch, results, self.leader)
+        self._proposals.resolve(batch, results, self.published.leader)
         self._forwarder.resolve(commands, results, batch[-1].term)
         return self.applied_index
 
-    def _publish(self, commands: Sequence[LogEntry], results: Sequence[Any]) -> None:
+    def _notify_subscribers(self, commands: Sequence[LogEntry], results: Sequence[Any]) -> None:
         # Decode again: the state machine may keep its operations, and modify them later.
         ops = [self.codec.decode(entry.data) for entry in commands]
         size_bytes = sum([len(entry.data) for entry in commands])
@@ -842,34 +772,22 @@ class Driver:
             changes.add(ops, results, size_bytes)
 
     def _observe(self, observation: Observation) -> None:
-        if self.end_reason:
+        if self.published.end_reason:
             return
         self.metrics.observed(observation)
-        self._announce_observation()
         if isinstance(observation, RoleChanged):
-            if self.role is Role.LEADER and observation.role is not Role.LEADER:
+            if self.published.role is Role.LEADER and observation.role is not Role.LEADER:
                 # Callers of committed entries keep waiting. The disk of a leader that removed itself
                 # may be the last to hold its removal, which is applied only then.
                 self._proposals.on_leadership_lost(self.core.commit_index)
-            self.role = observation.role
             self._growth.restart()
             self.transport.look_again()
-            self.role_changed = observation
-        elif isinstance(observation, LeaderChanged):
-            self.leader, self.obstacle = observation.leader, ""
-            self.leader_changed = observation
-        elif isinstance(observation, ConfigurationChanged):
-            changes = peer_changes(self.latest_configuration, observation.configuration)
-            self.latest_configuration = observation.configuration
-            if observation.committed:
-                self._committed_configuration = observation.configuration
-            self._update_members()
-            for change in changes:
-                self._notify_observers(change)
+        self.published.publish(observation)
+        if isinstance(observation, ConfigurationChanged):
+            self.transport.set_members(self.published.members)
         elif isinstance(observation, TransferEnded):
             self._on_transfer_ended(observation)
-        self._notify_observers(observation)
-        if isinstance(observation, Removed) and self.config.shutdown_on_remove:
+        elif isinstance(observation, Removed) and self.config.shutdown_on_remove:
             self.end(f"it was removed from the cluster by entry {observation.index}")
 
     def _on_transfer_ended(self, ended: TransferEnded) -> None:
@@ -887,120 +805,52 @@ class Driver:
             # Another server than the target may have won the election.
             waiter.set_value(status.leader or ended.target)
 
-    @contextmanager
-    def observed_by(self, observer: Observer) -> Iterator[Observer]:
-        """Notify ``observer`` of observations until the block ends."""
-        self._observers.append(observer)
-        if self.end_reason:
-            observer.end()
-        try:
-            yield observer
-        finally:
-            self._observers.remove(observer)
-            observer.end()
-
-    def _notify_observers(self, observation: Observed) -> None:
-        for observer in self._observers:
-            observer.notify(observation)
-
-    def _update_members(self) -> None:
-        self.members = {*self.latest_configuration.ids, *self._committed_configuration.ids}
-        self.transport.set_members(self.members)
-
     def _is_worth_receiving(self, peer: ServerID, request: InstallSnapshotRequest) -> bool:
         now = trio.current_time()
-        return not self._is_core_dropped and self.core.is_worth_receiving(peer, request, now)
+        return not self.recovery.drop_reason and self.core.is_worth_receiving(peer, request, now)
 
     # -- the disk
 
     def _on_persisted(self, write: WriteID) -> None:
         if write == PROBE:
-            self._next_disk_probe = math.inf
-            self.deliver(SpaceFreed())
+            self.recovery.note_space()
         else:
             self.metrics.persisted(write, trio.current_time())
-            self.deliver(Persisted(write))
+            self.inbox.deliver(Persisted(write))
 
-    def _on_storage_error(self, error: StorageError) -> None:
-        """Record ``error``. :meth:`run` handles it after this turn."""
-        if self._storage_error is None or isinstance(self._storage_error, DiskFull):
-            self._storage_error = error
-        self.wake()
-
-    async def _handle_storage_error(self) -> None:
-        """Raise the error, or after a full disk start a new core from what is durable (rule 9).
-
-        The old core may have sent an entry that it could not write. It must never write another
-        entry at that index in the same term, so it is dropped, and leadership with it.
-
-        A full disk may even lack the space to reset the log after a new snapshot. Then no core can
-        start, and this server refuses all requests until there is space.
-        """
-        self.metrics.write_failed()
-        durable = None
-        while not self.end_reason:
-            error, self._storage_error = self._storage_error, None
-            if error is not None and not isinstance(error, DiskFull):
-                raise error
-            self._drop_core()  # Again after each wait, for the events that arrived meanwhile.
-            if durable is not None:
-                self._replace_core(durable)
-                return
-            async with self._refusing_requests(_DISK_IS_FULL):
-                await self.worker.run(self.disk_writer.next_generation)
-                with suppress(DiskFull):
-                    durable = await self.worker.run(lambda: load_initial_state(self.folder, _CODEC))
-            if durable is None:
-                await trio.sleep(_DISK_PROBE_INTERVAL_S)
-
-    @asynccontextmanager
-    async def _refusing_requests(self, why: str) -> AsyncIterator[None]:
-        """Keep the requests of peers from piling up while the block waits for the disk."""
-
-        async def refuse() -> None:
-            while True:
-                await trio.sleep(limits.MAX_REQUEST_WAIT_S)
-                events = self._events
-                self._events = [e for e in events if not isinstance(e, RequestReceived)]
-                self._refuse([e.call for e in events if isinstance(e, RequestReceived)], why)
-
-        with single_error():
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(refuse)
-                yield
-                nursery.cancel_scope.cancel()
-
-    def _refuse(self, calls: Sequence[CallID], why: str) -> None:
+    def _send_errors(self, calls: list[CallID], why: str) -> None:
         self.transport.send([Reply(call, ErrorResponse(error=why)) for call in calls])
         for call in calls:
             self.snapshots.drop(call)
-        self._unanswered.difference_update(calls)
+
+    async def _replace_core(self) -> None:
+        """Raise the storage error, or after a full disk start a new core from what is durable."""
+        self.metrics.write_failed()
+        durable = None
+        while not self.published.end_reason:
+            self.recovery.raise_if_fatal()
+            self._drop_core()  # Again after each wait, for the events that arrived meanwhile.
+            if durable is not None:
+                restart = replace(
+                    durable,
+                    applied_index=self.applied_index,
+                    first_call=self.core.next_call,
+                    first_write=self.core.next_write,
+                    is_disk_full=True,
+                    is_restoring=self.snapshots.is_restoring,
+                )
+                self._start_core(restart, trio.current_time())
+                self.recovery.resume()
+                return
+            durable = await self.recovery.reload(self.disk_writer)
 
     def _drop_core(self) -> None:
         """Ignore everything that this core still asks for, and fail all that wait for it."""
-        self._fail_callers(_DISK_IS_FULL)
-        self._adopting = None
-        self._has_lost_commits |= bool(self._to_apply)
-        self._to_apply.clear()
-        self._next_disk_probe = trio.current_time() + _DISK_PROBE_INTERVAL_S
-        if self.role is not Role.FOLLOWER:
-            self._observe(RoleChanged(Role.FOLLOWER, self.role_changed.term))
-        if self.leader is not None:
-            self._observe(LeaderChanged(None, self.leader_changed.term))
-        # The next core must not get events that were meant for this one.
-        self._events.clear()
+        self._fail_callers(DISK_IS_FULL)
         self.transport.send(self._forwarded.release_all())
-        self._refuse(list(self._unanswered), _DISK_IS_FULL)
-
-    def _replace_core(self, durable: InitialState) -> None:
-        """Continue with a new core, which continues the numbering of the old one."""
-        restart = replace(
-            durable,
-            applied_index=self.applied_index,
-            first_call=self.core.next_call,
-            first_write=self.core.next_write,
-            is_disk_full=True,
-            is_restoring=self.snapshots.is_restoring,
-        )
-        self._start_core(restart, trio.current_time())
-        self._is_core_dropped = False
+        self.recovery.begin(loses_commits=bool(self._to_apply))
+        self._to_apply.clear()
+        if self.published.role is not Role.FOLLOWER:
+            self._observe(RoleChanged(Role.FOLLOWER, self.published.role_changed.term))
+        if self.published.leader is not None:
+            self._observe(LeaderChanged(None, self.published.leader_changed.term))

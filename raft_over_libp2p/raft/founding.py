@@ -69,7 +69,8 @@ class Founding:
         ask: Callable[[ServerID], Awaitable[FounderReport | str]],
     ) -> None:
         self._driver = driver
-        self._founders = driver.latest_configuration if driver.members else founders
+        stored = driver.published.latest_configuration
+        self._founders = stored if stored.servers else founders
         self._digest = hashlib.sha256(encode_configuration(self._founders)).digest()
         self._ask = ask
         driver.is_listed_as_founder = self._founders.has(driver.folder.server_id)
@@ -107,7 +108,9 @@ class Founding:
             for peer, answer in answers.items()
             if answer is Stage.BLANK
         ]
-        driver.obstacle = f"a new cluster needs all founders; waiting for {', '.join(waiting)}"
+        driver.published.obstacle = (
+            f"a new cluster needs all founders; waiting for {', '.join(waiting)}"
+        )
         return not waiting
 
     async def finish(self) -> None:
@@ -115,8 +118,8 @@ class Founding:
         logged = ""
         quiet_until = trio.current_time() + limits.ASK_FOUNDER_S
         while not await self.advance():
-            if trio.current_time() >= quiet_until and logged != self._driver.obstacle:
-                logged = self._driver.obstacle
+            if trio.current_time() >= quiet_until and logged != self._driver.published.obstacle:
+                logged = self._driver.published.obstacle
                 quiet_until = trio.current_time() + limits.ASK_FOUNDER_S
                 _log.warning("%s", logged)
             await trio.sleep(limits.ASK_FOUNDERS_INTERVAL_S)
@@ -299,11 +302,11 @@ class ListFounding:
 
     def hold(self, obstacle: str) -> None:
         """Show ``obstacle`` in the server's status until it starts."""
-        self._driver.obstacle = obstacle
+        self._driver.published.obstacle = obstacle
 
     def start(self) -> None:
         """Let Raft run. A server that is still blank never bootstraps after this."""
-        self._driver.obstacle = ""
+        self._driver.published.obstacle = ""
         self._driver.may_start.set()
 
 

@@ -22,7 +22,7 @@ async def check_new_member(driver: Driver, member: ServerID, timeout_s: float) -
         return
     if mismatch := driver.standing.mismatch(member):
         raise PeerNotAdded(f"{member} was not added: {mismatch}")
-    if greeting.has_lost_state and driver.latest_configuration.is_voter(member):
+    if greeting.has_lost_state and driver.published.latest_configuration.is_voter(member):
         raise PeerNotAdded(
             f"{member} was not added again: it has lost its Raft state, and is still a voter. Remove it "
             "first"
@@ -54,7 +54,7 @@ async def wait_for_promotion(
                 await trio.sleep(limits.RETRY_S)  # The mismatch was that of an earlier folder.
                 continue
             why = _link_error(driver, member)
-            await driver.changed()
+            await driver.published.changed()
     raise OutcomeUnknown(
         f"{member} is a member, and had not caught up in {timeout_s:g} s"
         f"{_link_error(driver, member)}"

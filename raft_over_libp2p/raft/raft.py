@@ -506,13 +506,13 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
 
         """
         self._check_open()
-        driver = self._driver
-        began_in = driver.role_changed
+        published = self._driver.published
+        began_in = published.role_changed
         with trio.move_on_after(max(timeout_s, 0)):
             if began_in.role is Role.LEADER:
-                await driver.read_index()
-            if driver.role is not Role.LEADER or driver.role_changed != began_in:
-                raise NotLeader(driver.leader)
+                await self._driver.read_index()
+            if published.role is not Role.LEADER or published.role_changed != began_in:
+                raise NotLeader(published.leader)
             return
         raise ProposalRefused(f"no majority confirmed this leader within {timeout_s} s")
 
@@ -537,7 +537,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
         """
         if self.is_leader:
             self._driver.core.send_commit_promptly(ServerID(server_id))
-            self._driver.wake()
+            self._driver.inbox.wake()
         return self.is_leader
 
     async def wait_for_sync(self, *, timeout_s: float = CALL_TIMEOUT_S) -> None:
@@ -831,7 +831,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
 
         """
         self._check_open()
-        await self._driver.changed()
+        await self._driver.published.changed()
         self._check_open()
 
     async def observed(self) -> None:
@@ -840,7 +840,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
         :meta private:
         """
         self._check_open()
-        await self._driver.observed()
+        await self._driver.published.observed()
         self._check_open()
 
     async def wait_for_leader(self, *, timeout_s: float = CALL_TIMEOUT_S) -> ServerID:
@@ -853,7 +853,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
         """
         self.check_caller()
         with trio.move_on_after(timeout_s):
-            while (leader := self._driver.leader) is None:
+            while (leader := self._driver.published.leader) is None:
                 await self.changed()
             return leader
         raise self.no_leader(f"no leader was elected within {timeout_s:g} s")
@@ -868,7 +868,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
         slow observer loses observations, see ``Observer``.
         """
         self.check_caller()
-        with self._driver.observed_by(Observer(is_wanted)) as observer:
+        with self._driver.published.observe(is_wanted) as observer:
             yield observer
 
     def leader_changes(self) -> AsyncGenerator[LeaderChanged, None]:
@@ -877,7 +877,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
         Between two steps of the iteration, only the newest change is kept. The last item describes the
         stopped server: a follower without a leader.
         """
-        return self._newest(lambda: self._driver.leader_changed)
+        return self._newest(lambda: self._driver.published.leader_changed)
 
     def state_changes(self) -> AsyncGenerator[RoleChanged, None]:
         """Yield this server's role and term, and then each change, as :meth:`leader_changes`.
@@ -885,16 +885,16 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
         If leadership was lost and won again between two steps, the term shows it. (hashicorp/raft's
         ``LeaderCh`` reports only leadership, without the term.)
         """
-        return self._newest(lambda: self._driver.role_changed)
+        return self._newest(lambda: self._driver.published.role_changed)
 
     async def _newest(self, current: Callable[[], T]) -> AsyncGenerator[T, None]:
         seen: T | None = None
-        while not self._driver.end_reason:
+        while not self._driver.published.end_reason:
             if (value := current()) != seen:
                 seen = value
                 yield value
             else:
-                await self._driver.observed()
+                await self._driver.published.observed()
         if seen is not None and seen != current():
             yield current()
 
@@ -906,26 +906,26 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
 
     def leader(self) -> ServerID | None:
         """Return the leader, or None if this server does not know it."""
-        return self._driver.leader
+        return self._driver.published.leader
 
     def leader_with_id(self) -> tuple[str, ServerID] | None:
         """Return the leader's address in the configuration and its ID, or None (``LeaderWithID``)."""
-        leader = self._driver.leader
+        leader = self._driver.published.leader
         return None if leader is None else (self.configuration().address(leader), leader)
 
     @property
     def state(self) -> Role:
         """The role of this server (``State``)."""
-        return self._driver.role
+        return self._driver.published.role
 
     @property
     def is_leader(self) -> bool:
-        return self._driver.role is Role.LEADER
+        return self._driver.published.role is Role.LEADER
 
     @property
     def is_disk_full(self) -> bool:
         """Whether this server takes no entries and no operations until its disk has space."""
-        return self._driver.is_disk_full
+        return self._driver.recovery.is_disk_full
 
     @property
     def applied_index(self) -> Index:
@@ -965,11 +965,11 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
 
     def configuration(self) -> Configuration:
         """Return the latest configuration, which may not be committed yet."""
-        return self._driver.latest_configuration
+        return self._driver.published.latest_configuration
 
     def is_member(self, server_id: ServerID) -> bool:
         """Return whether ``server_id`` is in the latest or in the committed configuration."""
-        return str(server_id) in self._driver.members
+        return str(server_id) in self._driver.published.members
 
     def status(self) -> RaftStatus:
         """Return the status of this server and of its connections to peers."""

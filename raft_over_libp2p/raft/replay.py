@@ -71,7 +71,7 @@ class Replay:
         with trio.move_on_at(driver.started_at + listens_s):
             while self._may_be_new:
                 driver.check_running()
-                await driver.changed()
+                await driver.published.changed()
         while not self.is_over:
             driver.check_running()
-            await driver.changed()
+            await driver.published.changed()

@@ -20,7 +20,7 @@ from raft_over_libp2p.errors import RaftError
 from raft_over_libp2p.gate.identity import was_always_alone
 from raft_over_libp2p.raft.driver import Driver, run_driver
 from raft_over_libp2p.raft.founding import Founding
-from raft_over_libp2p.raft.observers import Observer
+from raft_over_libp2p.raft.published import PublishedState
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.raft.state_machine import DecodingFSM
 from raft_over_libp2p.storage.data_folder import DataFolder
@@ -52,7 +52,7 @@ async def serve_driver(
         with scope:
             async with _open_driver(host, Path(folder), fsm, first, config) as driver:
                 task_status.started(driver)
-                await _log_alarms(driver)
+                await _log_alarms(driver.published)
 
     with single_error():
         async with trio.open_nursery() as nursery:
@@ -77,8 +77,8 @@ async def _open_driver(
     config: RaftConfig | None,
 ) -> AsyncIterator[Driver]:
     async def dial(peer: ServerID, timeout_s: float) -> None:
-        known = addresses_of(driver.latest_configuration, peer) + addresses_of(founders, peer)
-        await adapter.dial_at(peer, known, timeout_s)
+        known = addresses_of(driver.published.latest_configuration, peer)
+        await adapter.dial_at(peer, known + addresses_of(founders, peer), timeout_s)
 
     async with AsyncExitStack() as stack:
         if isinstance(host, AbstractAsyncContextManager):
@@ -106,7 +106,7 @@ def _explain_membership(driver: Driver, founders: Configuration) -> None:
     own_id = driver.folder.server_id
     if driver.standing.loss:
         _log.warning("%s", driver.standing.loss)
-    elif not driver.members and not founders.has(own_id):
+    elif not driver.published.members and not founders.has(own_id):
         _log.info("%s is not a founder, and waits until the leader calls join", own_id)
     elif was_always_alone(driver.core_status()) and founders.ids != (own_id,):
         _log.warning(
@@ -117,12 +117,12 @@ def _explain_membership(driver: Driver, founders: Configuration) -> None:
         )
 
 
-async def _log_alarms(driver: Driver) -> None:
+async def _log_alarms(published: PublishedState) -> None:
     """Log the faults that Raft reports, such as a failed snapshot, until the driver ends."""
-    with driver.observed_by(Observer(lambda observed: isinstance(observed, Alarm))) as alarms:
+    with published.observe(lambda observed: isinstance(observed, Alarm)) as alarms:
         async for alarm in alarms:
             # A leader still replicates to a removed server for a while, whose folder may be emptied.
             if isinstance(alarm, Alarm) and (
-                driver.role is not Role.LEADER or alarm.peer in {None, *driver.members}
+                published.role is not Role.LEADER or alarm.peer in {None, *published.members}
             ):
                 _log.warning("%s", alarm.message)

@@ -27,14 +27,14 @@ async def wait_for_sync(driver: Driver, timeout_s: float) -> None:
     with trio.move_on_after(max(timeout_s, 0)):
         while not (target := await _leader_commit_index(driver)):  # noqa: ASYNC110 - no event tells
             await trio.sleep(limits.RETRY_S)
-        leader = driver.leader_changed
+        leader = driver.published.leader_changed
         while driver.applied_index < target or driver.is_loading:
-            await driver.changed()
+            await driver.published.changed()
             driver.check_running()
         driver.synced_with = leader
         return
     message = f"this server was not in sync within {timeout_s:.3g} s"
-    if driver.leader is None:
+    if driver.published.leader is None:
         raise no_leader(driver, f"{message}, and knows no leader")
     if driver.is_loading:
         raise ProposalRefused(f"{message}: it is still loading a snapshot")
@@ -50,27 +50,28 @@ async def _leader_commit_index(driver: Driver) -> Index:
     try:
         return await with_retries(driver, lambda _left_s: driver.read_index(), math.inf)
     except ReadIndexUnsupported as error:
-        return await _go_commit_index(driver) if error.leader == driver.leader else NO_INDEX
+        is_current = error.leader == driver.published.leader
+        return await _go_commit_index(driver) if is_current else NO_INDEX
     except ProposalRefused:
         return NO_INDEX
 
 
 async def _go_commit_index(driver: Driver) -> Index:
     """Return a commit index that the Go leader had after this call began, or ``NO_INDEX``."""
-    leader = driver.leader_changed
+    leader = driver.published.leader_changed
     driver.leader_support.note_missing(READ_INDEX, leader.term)
     fresh = driver.leader_commits.expect_fresh()
-    while driver.leader_changed is leader:
+    while driver.published.leader_changed is leader:
         if driver.leader_commits.count >= fresh:
             return driver.core.leader_commit_index
-        await driver.changed()
+        await driver.published.changed()
     return NO_INDEX
 
 
 def is_in_sync(driver: Driver) -> bool:
     """Return whether the server got in sync with its leader, and a Go leader still replicates to it."""
-    leader = driver.leader_changed
-    if driver.leader is None or driver.synced_with is not leader:
+    leader = driver.published.leader_changed
+    if driver.published.leader is None or driver.synced_with is not leader:
         return False
     if driver.is_loading or driver.snapshots.holds_any or driver.core.is_disputed:
         return False

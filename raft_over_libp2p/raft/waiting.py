@@ -18,6 +18,7 @@ from raft_over_libp2p.errors import (
     TransferInProgress,
 )
 from raft_over_libp2p.raft.driver import Driver
+from raft_over_libp2p.raft.published import PublishedState
 from raft_over_libp2p.raft.request_ids import RequestID
 from raft_over_libp2p.types import Index
 
@@ -38,9 +39,9 @@ async def with_retries(
     rejected_at: dict[LeaderChanged, float] = {}
     why = ""
     while True:
-        tried = driver.leader_changed
+        tried = driver.published.leader_changed
         try:
-            if driver.leader is not None:
+            if driver.published.leader is not None:
                 return await attempt(left_s)
         except ForwardingUnsupported:
             raise
@@ -54,21 +55,21 @@ async def with_retries(
         except (NotLeader, TransferInProgress) as error:
             why = f": {error}"
         with trio.move_on_at(deadline):
-            await _wait_to_retry(driver, tried)
+            await _wait_to_retry(driver.published, tried)
         driver.check_running()
         left_s = deadline - trio.current_time()
         if left_s < limits.RETRY_S:  # An attempt that times out has an unknown outcome.
-            why = why if driver.leader else ""
+            why = why if driver.published.leader else ""
             raise no_leader(driver, f"no leader was available within {timeout_s:.3g} s{why}")
 
 
-async def _wait_to_retry(driver: Driver, tried: LeaderChanged) -> None:
+async def _wait_to_retry(published: PublishedState, tried: LeaderChanged) -> None:
     """Wait for another leader than ``tried``, or for ``RETRY_S`` while that one stays."""
     with trio.move_on_after(limits.RETRY_S):
-        while driver.leader_changed is tried and not driver.end_reason:
-            await driver.changed()
-    while driver.leader is None and not driver.end_reason:
-        await driver.changed()
+        while published.leader_changed is tried and not published.end_reason:
+            await published.changed()
+    while published.leader is None and not published.end_reason:
+        await published.changed()
 
 
 async def wait_for_request(
@@ -76,10 +77,10 @@ async def wait_for_request(
 ) -> None:
     """Wait until the entry of ``request`` at ``index`` is applied."""
     with trio.move_on_at(deadline):
-        while driver.requests.find(request) == index and not driver.end_reason:
+        while driver.requests.find(request) == index and not driver.published.end_reason:
             if driver.applied_index >= index:
                 return
-            await driver.changed()
+            await driver.published.changed()
         raise OutcomeUnknown(
             f"entry {index} of request {request} was not applied on this server: ask the leader"
         )
@@ -88,9 +89,9 @@ async def wait_for_request(
 
 def no_leader(driver: Driver, message: str) -> NoLeader:
     """Return a ``NoLeader`` error with the reason: no cluster, or voters that cannot be reached."""
-    if obstacle := driver.standing.obstacle or driver.obstacle:
+    if obstacle := driver.standing.obstacle or driver.published.obstacle:
         return NoLeader(f"{message}: {obstacle}")
-    configuration = driver.latest_configuration
+    configuration = driver.published.latest_configuration
     if not configuration.servers:
         message += (
             ": this server belongs to no cluster yet; bootstrap it, or have a member of a "

@@ -220,7 +220,7 @@ FAULTS = (
     ),
     _fault(
         "an observer waits after the shutdown",
-        "raft.driver:Driver.end",
+        "raft.published:PublishedState.end",
         "observer.end()",
         "pass",
         "every call ends",
@@ -368,7 +368,7 @@ FAULTS = (
         "a subscriber starts before the log is replayed",
         "raft.replay:Replay.wait",
         "while not self.is_over:",
-        "driver.synced_with = driver.leader_changed\n    while False:",
+        "driver.synced_with = driver.published.leader_changed\n    while False:",
         "a restart removes nothing",
         world=_world("crash"),
     ),

@@ -49,7 +49,7 @@ def send_snapshot(node: Node, leader: ServerID, cluster: Cluster) -> None:
     spool = driver.snapshots.spool(CallID(FIRST_CALL), leader, request)
     assert spool is not None
     spool.write(body)
-    driver.deliver(RequestReceived(CallID(FIRST_CALL), leader, request))
+    driver.inbox.deliver(RequestReceived(CallID(FIRST_CALL), leader, request))
 
 
 async def record(outcomes: list[object], call: Callable[[], Awaitable[object]]) -> None:

@@ -160,7 +160,7 @@ async def test_follower_that_cannot_apply_reports_the_commit(autojump_clock, fau
             nursery.start_soon(lambda: follower.raft.propose_if(b"a", b"0", timeout_s=9, apply_s=1))
             await trio.sleep(0.5)
             if fault == "has a full disk":
-                driver._on_storage_error(DiskFull("no room"))
+                driver.recovery.note_error(DiskFull("no room"))
 
         assert ([b"a"], []) == (leader.fsm.applied, follower.fsm.applied)
         assert trio.current_time() - began < 1.1

@@ -277,7 +277,7 @@ async def test_leader_appends_only_batches_of_members_for_its_own_term(
         )
         sender = follower.server_id if is_member else ServerID("stranger")
 
-        leader.raft._driver.deliver(RequestReceived(CallID(10**6), sender, request))
+        leader.raft._driver.inbox.deliver(RequestReceived(CallID(10**6), sender, request))
         await leader.raft.barrier()
 
         assert applied == leader.fsm.applied

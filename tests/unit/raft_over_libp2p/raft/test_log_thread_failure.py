@@ -90,8 +90,8 @@ async def test_a_failed_disk_is_not_hidden_by_a_full_one_that_is_reported_after_
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     def report(driver: Driver) -> None:
-        driver._on_storage_error(DurabilityLost("fsync failed"))
-        driver._on_storage_error(DiskFull("no space"))
+        driver.recovery.note_error(DurabilityLost("fsync failed"))
+        driver.recovery.note_error(DiskFull("no space"))
 
     with pytest.raises(DurabilityLost, match="fsync failed"):
         await stopped_by(report)

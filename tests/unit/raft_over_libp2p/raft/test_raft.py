@@ -573,7 +573,7 @@ async def test_a_leader_whose_own_disk_holds_its_removal_last_is_told_that_it_is
             while leader.raft.is_leader:
                 await leader.raft.changed()
         assert removed_at == []
-        driver.wake()  # its disk continues
+        driver.inbox.wake()  # its disk continues
 
     assert [leader.raft.status().core.configuration_index] == removed_at
 
@@ -597,7 +597,7 @@ async def test_a_write_that_a_majority_holds_is_done_though_its_leader_was_overt
                 await follower.raft.wait_applied(Index(3), timeout_s=5)
             await leader.raft.leadership_transfer(timeout_s=5)
         assert results == []
-        driver.wake()
+        driver.inbox.wake()
 
     assert [0] == results
 
@@ -628,7 +628,7 @@ async def test_a_transfer_names_the_server_that_won_the_election(
             while state.transfer is None or not state.transfer.is_sent:  # noqa: ASYNC110
                 await trio.sleep(0.01)
             state.notify(winner, TimeoutNowRequest())
-            leader.raft._driver.wake()
+            leader.raft._driver.inbox.wake()
 
     refusal = f"leadership went to {winner}, not to {target}"
     assert [refusal if is_named else winner] == outcomes

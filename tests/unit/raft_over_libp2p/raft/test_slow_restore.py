@@ -200,7 +200,7 @@ async def cut_off_in_sync(
 @pytest.mark.slow
 async def test_a_server_is_not_in_sync_while_it_restores(autojump_clock, monkeypatch) -> None:
     async with cut_off_in_sync(autojump_clock, monkeypatch) as (leader, late, decoding):
-        late.raft._driver.deliver(begin_snapshot(late, leader, 20, b"newer"))
+        late.raft._driver.inbox.deliver(begin_snapshot(late, leader, 20, b"newer"))
         await until_adopted(late, 20)
         assert (late.raft.leader(), late.raft.is_in_sync) == (leader.server_id, False)
 
@@ -221,12 +221,12 @@ async def test_a_repeated_decoding_does_not_replace_a_newer_snapshot(
         older = begin_snapshot(late, leader, 20, b"older")
         newer = begin_snapshot(late, leader, 30, b"newer")
         await trio.sleep(0.1)
-        late.raft._driver.deliver(older)
+        late.raft._driver.inbox.deliver(older)
         await until_adopted(late, 20)
         decoding.errors = [DiskFull("no space")] * 2
         decoding.may_end.set()
         await trio.sleep(0.5)
-        late.raft._driver.deliver(newer)
+        late.raft._driver.inbox.deliver(newer)
         await wait_until_equal([late], [b"newer"])
         await trio.sleep(2)
         assert (late.fsm.applied, late.raft.applied_index) == ([b"newer"], 30)

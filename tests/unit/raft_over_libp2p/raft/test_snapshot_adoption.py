@@ -32,7 +32,7 @@ async def test_a_snapshot_overtaken_by_a_new_leader_is_gone_after_a_restart(auto
                 term=Term(follower.raft.current_term + 1), leader=rival.server_id
             )
             call = CallID(FIRST_CALL + 1)
-            follower.raft._driver.deliver(RequestReceived(call, rival.server_id, heartbeat))
+            follower.raft._driver.inbox.deliver(RequestReceived(call, rival.server_id, heartbeat))
             return decode(chunks)
 
         follower.fsm.decode_snapshot = overtaken  # type: ignore[method-assign]

@@ -104,7 +104,7 @@ async def test_event_loop_runs_while_a_new_core_waits_for_the_disk(
             nursery.start_soon(record, [], partial(node.raft.apply, b"a"))
             if method == "write":
                 await begun.wait()
-            node.raft._driver._on_storage_error(DiskFull("no space"))
+            node.raft._driver.recovery.note_error(DiskFull("no space"))
             await begun.wait()
             await wait_all_tasks_blocked()
 
@@ -135,7 +135,7 @@ async def test_requests_are_refused_while_an_adoption_hangs(monkeypatch) -> None
             await begun.wait()
             monkeypatch.setattr(driver.transport, "send", send.send_nowait)
             heartbeat = AppendEntriesRequest(term=Term(1), leader=IDS[1])
-            driver.deliver(RequestReceived(CallID(7), IDS[1], heartbeat))
+            driver.inbox.deliver(RequestReceived(CallID(7), IDS[1], heartbeat))
 
             refusal = ErrorResponse(error="this server waits for its disk")
             assert [Reply(CallID(7), refusal)] == await sent.receive()

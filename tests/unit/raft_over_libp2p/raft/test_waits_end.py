@@ -48,7 +48,7 @@ async def test_call_ends_when_a_full_disk_drops_the_core(autojump_clock, method:
     async with running() as cluster:
         raft = (await cluster.leader()).raft
         await raft.barrier()
-        raft._driver._on_storage_error(DiskFull("no space"))
+        raft._driver.recovery.note_error(DiskFull("no space"))
 
         with pytest.raises(OutcomeUnknown, match="disk of this server is full"):
             await getattr(raft, method)()
@@ -62,7 +62,7 @@ async def test_dropped_core_takes_no_calls_while_no_new_one_can_start(
         raft = (await cluster.leader()).raft
         await raft.barrier()
         monkeypatch.setattr(raft._driver.folder.stable, "load", fill_disk)
-        raft._driver._on_storage_error(DiskFull("no space"))
+        raft._driver.recovery.note_error(DiskFull("no space"))
         await wait_all_tasks_blocked()
 
         assert raft.status().core.role is Role.FOLLOWER
