@@ -59,7 +59,7 @@ class FilesRoot:
                     await self._durability.sync()
                     await run_in_thread(replace_private_file, self._config.repository / _NAME, root)
                     self._saved = root
-                self._syncs = syncs
+                self._syncs = syncs if root else self._syncs
 
     async def _ask(self) -> str:
         answer = b""

@@ -1,6 +1,5 @@
 """A seeded simulation of the syncs of a managed Kubo: no caller returns before its blocks are durable."""
 
-import errno
 import random
 from contextlib import aclosing, asynccontextmanager, suppress
 
@@ -13,41 +12,7 @@ from node.kubo import durability as module
 from node.kubo.durability import Durability
 from pinstate.cid import raw_sha256_cid
 from tests.support.node.healing_rig import Kubo, daemon_of
-
-
-class Files:
-    """Stands for ``BlockFiles``. A sync covers what was written before it began."""
-
-    def __init__(self, sync_s=lambda: 1):
-        self.new, self.durable, self.syncs = set(), set(), []
-        self.sync_s, self.fails, self.was_synced = sync_s, False, None
-        self._written = trio.lowlevel.ParkingLot()
-
-    def write(self, block):
-        self.new.add(block)
-        self._written.unpark_all()
-
-    @property
-    def has_new(self):
-        assert self.was_synced is None, "the files are closed"
-        return bool(self.new)
-
-    async def wait_for_new(self):
-        if not self.has_new:
-            await self._written.park()
-
-    async def sync(self):
-        taken, self.new = self.new, set()
-        self.syncs.append(trio.current_time())
-        await trio.sleep(self.sync_s())
-        if self.fails:
-            self.fails = False  # Linux reports an error once.
-            raise OSError(errno.EIO, "Input/output error")
-        self.durable |= taken
-
-    async def close(self, *, is_synced):
-        assert not self._written, "a task waits for a closed descriptor"
-        self.was_synced = is_synced
+from tests.unit.node.kubo.fakes import Files
 
 
 @pytest.fixture(autouse=True)
