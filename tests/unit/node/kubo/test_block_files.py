@@ -19,7 +19,8 @@ from node.kubo.block_files import (
     BlockFiles,
     has_trusted_syncfs,
 )
-from node.kubo.durability import open_block_files
+from node.kubo.commands import sync_path
+from node.kubo.durability import can_sync, open_block_files
 from tests.unit.node.kubo.flatfs import write_block
 
 pytestmark = pytest.mark.linux
@@ -28,7 +29,7 @@ pytestmark = pytest.mark.linux
 @pytest.fixture
 def synced(monkeypatch):
     """The paths that were synced one by one, and the word "all" for each ``syncfs``."""
-    paths, sync_path = [], block_files.sync_path
+    paths = []
     monkeypatch.setattr(
         block_files, "sync_path", lambda path: (sync_path(path), paths.append(path))
     )
@@ -246,3 +247,32 @@ def test_many_large_blocks_are_not_flushed_at_once(
 
     is_known = known_files > len(paths)
     assert (paths | {path.parent for path in paths} if is_known else {"all"}) == set(synced)
+
+
+def test_sync_of_a_path_reaches_the_kernel(tmp_path, monkeypatch):
+    inodes, file = [], write_block(tmp_path, b"data")
+    monkeypatch.setattr(os, "fsync", lambda descriptor: inodes.append(os.fstat(descriptor).st_ino))
+
+    sync_path(file)
+    sync_path(file.parent)
+
+    assert [file.stat().st_ino, file.parent.stat().st_ino] == inodes
+
+
+@pytest.mark.parametrize("fault", ["none", "write error", "read-only"])
+def test_disk_works_again_only_if_it_takes_a_write_and_a_sync(tmp_path, monkeypatch, fault):
+    libc = SimpleNamespace(syncfs=lambda _: -1 if fault == "write error" else 0)
+    monkeypatch.setattr(block_files.ctypes, "CDLL", lambda *_, **__: libc)
+    if fault == "read-only":
+        monkeypatch.setattr(os, "utime", Mock(side_effect=OSError(errno.EROFS, "Read-only")))
+
+    assert (fault == "none") == can_sync(tmp_path)
+
+
+def test_system_without_syncfs_syncs_all_its_disks(tmp_path, monkeypatch):
+    monkeypatch.setattr(block_files, "sys", SimpleNamespace(platform="darwin"))
+    libc = SimpleNamespace(statfs=lambda _path, result: result.__setitem__(0, 0xEF53))
+    monkeypatch.setattr(block_files.ctypes, "CDLL", lambda *_, **__: libc)
+    monkeypatch.setattr(os, "sync", sync := Mock())
+
+    assert (False, True, 1) == (has_trusted_syncfs(tmp_path), can_sync(tmp_path), sync.call_count)

@@ -219,3 +219,34 @@ async def test_failed_sync_restarts_kubo_when_the_disk_works_again(
         await trio.sleep(30)
 
     assert (2, "its blocks cannot be synced") == (start.call_count, kubo.last_error)
+
+
+@pytest.mark.parametrize("end", ["", "it was killed by signal 9"], ids=["stop", "crash"])
+async def test_last_blocks_of_a_run_are_synced_after_kubo_has_ended(autojump_clock, kubo, end):
+    async with ManagedKubo.open(kubo.config):
+        files, kubo.end = kubo.files, end
+        await trio.sleep(10)
+
+    assert ("written while Kubo ends" in files.durable, files.was_synced) == (True, True)
+
+
+async def test_destroyed_config_is_renewed_before_kubo_starts(autojump_clock, kubo, monkeypatch):
+    monkeypatch.setattr(supervisor, "renew_config", lambda *_: "its config was renewed")
+
+    async with ManagedKubo.open(kubo.config) as managed:
+        assert (True, "its config was renewed") == (managed.is_ready, managed.last_error)
+
+
+async def test_no_block_file_is_removed_while_another_kubo_uses_the_repository(
+    tmp_path, monkeypatch, autojump_clock
+):
+    torn = write_block((config := config_of(tmp_path)).repository, b"data", stored=b"")
+    for name in (MARK_NAME, "repo.lock"):
+        (config.repository / name).touch()
+    monkeypatch.setattr(supervisor, "renew_config", lambda *_: "")
+    monkeypatch.setattr("node.kubo.repository.LOCK_WAIT_S", 0)
+
+    async with ManagedKubo.open(config) as kubo:
+        assert "another `ipfs` process" in kubo.last_error
+
+    assert torn.exists()

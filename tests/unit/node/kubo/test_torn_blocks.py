@@ -70,6 +70,7 @@ def test_file_that_got_its_name_long_after_its_data_is_new(tmp_path, monkeypatch
 def test_file_that_cannot_be_checked_stays(tmp_path, monkeypatch):
     unknown = write_block(tmp_path, b"data", multihash=b"\x7f\x20" + bytes(32))
     strangers = [unknown.with_name(name) for name in ("notes.txt", "1.data", "ä.data", ".data")]
+    strangers.append(write_block(tmp_path, b"damaged").with_suffix(".damaged"))
     for path in strangers:
         path.write_text("")
     (unreadable := write_block(tmp_path, b"folder")).unlink()
