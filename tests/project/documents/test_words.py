@@ -18,18 +18,12 @@ _WRONG_WORDS: Final = re.compile(
 _NOT_PROSE: Final = re.compile(r'(?ms)^```.*?^```|`[^`]*`|"[^"]*"|\]\([^)]*\)')
 """Code, quoted messages and the targets of links keep the words of the program."""
 _KEPT_HEADINGS: Final = re.compile(
-    r"(?m)^#+ (IPFS daemons that cannot reach each other|Checks that kill the IPFS daemon)$"
+    r"(?m)^#+ (IPFS daemons that cannot reach each other|Checks that kill the IPFS daemon"
+    r"|A full IPFS daemon|Clients of a Go daemon)$"
 )
 """Other words would change the anchors of these headings, and break links to them."""
 _UNCHECKED: Final[set[str]] = {
     "README.md",
-    "SECURITY.md",
-    "docs/embedding/cluster-peer.md",
-    "docs/embedding/consensus.md",
-    "docs/guide/access.md",
-    "docs/guide/beside-go.md",
-    "docs/guide/deploy.md",
-    "docs/guide/troubleshooting.md",
     "docs/internals/architecture.md",
     "docs/internals/divergences.md",
 }
