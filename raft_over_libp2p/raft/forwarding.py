@@ -46,9 +46,10 @@ from raft_over_libp2p.errors import (
     OutcomeUnknown,
     ProposalRefused,
 )
+from raft_over_libp2p.raft.leader_support import CONDITIONS, FORWARDING, LeaderSupport
 from raft_over_libp2p.raft.pending import Proposal, conditions_of
 from raft_over_libp2p.raft.request_ids import RequestID, frame_request
-from raft_over_libp2p.types import NO_TERM, CallID, LogEntry, LogPosition, ServerID, Term
+from raft_over_libp2p.types import CallID, LogEntry, LogPosition, ServerID, Term
 
 
 @dataclass(slots=True, eq=False)
@@ -72,7 +73,8 @@ class Forwarder:
     Its calls have negative numbers, and those of the core positive ones.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, support: LeaderSupport | None = None) -> None:
+        self._support = support or LeaderSupport()
         self.resend_at = math.inf
         """When to call :meth:`resend`."""
         self._batches: dict[bytes, _Batch] = {}
@@ -81,10 +83,6 @@ class Forwarder:
         self._to_resend: list[bytes] = []
         self._count = self._bytes = 0
         self._numbers = count(-1, -1)
-        self._rejected = (NO_TERM, 0.0)
-        """The last term whose leader rejected both versions of the protocol, and when it first did."""
-        self._old_term = NO_TERM
-        """The last term whose leader rejected the current version."""
         self.committed: LogPosition | None = None
         """The newest entry that a response has reported as committed, while batches wait."""
 
@@ -95,7 +93,8 @@ class Forwarder:
             for proposal in proposals:
                 proposal.set_error(NotLeader(leader))
             return []
-        is_old, is_unsupported = term == self._old_term, self._is_unsupported(core)
+        is_old = self._support.lacks(CONDITIONS, term, core.leader_contact)
+        is_unsupported = self._support.lacks(FORWARDING, term, core.leader_contact)
         plain: list[Proposal] = []
         conditional: list[Proposal] = []
         for proposal in proposals:
@@ -147,14 +146,6 @@ class Forwarder:
     def _drop(self, batch: _Batch) -> list[Proposal]:
         return [self._take_next(batch) for _ in range(len(batch.proposals))]
 
-    def _is_unsupported(self, core: Machine) -> bool:
-        """Return whether the leader rejected the protocol, and has been in contact since.
-
-        A Python leader rejects it only after it has stopped.
-        """
-        (term, rejected_at), contact = self._rejected, core.leader_contact
-        return term == core.term and contact is not None and contact > rejected_at
-
     def _call(self, batch: _Batch) -> Call:
         call = CallID(next(self._numbers))
         self._calls[call] = batch.request.extensions
@@ -194,19 +185,16 @@ class Forwarder:
     def _on_rejection(self, batch: _Batch, why: str, now: float) -> None:
         """The leader lacks this version of the protocol. Try the old one, if it can carry ``batch``."""
         request = batch.request
-        if isinstance(request, OldForwardRequest):
-            if self._rejected[0] < request.term:
-                self._rejected = (request.term, now)
-        else:
-            self._old_term = max(self._old_term, request.term)
-            if not request.conditions:
-                batch.request = OldForwardRequest(
-                    term=request.term, extensions=request.extensions, data=request.data
-                )
-                self._to_resend.append(request.extensions)
-                self.resend_at = now
-                return
-        self._on_refusal(batch, why, now)
+        is_old = isinstance(request, OldForwardRequest)
+        self._support.note_missing(FORWARDING if is_old else CONDITIONS, request.term, now)
+        if is_old or request.conditions:
+            self._on_refusal(batch, why, now)
+            return
+        batch.request = OldForwardRequest(
+            term=request.term, extensions=request.extensions, data=request.data
+        )
+        self._to_resend.append(request.extensions)
+        self.resend_at = now
 
     def _on_refusal(self, batch: _Batch, why: str, now: float, invalid: int | None = None) -> None:
         if batch.is_in_doubt and invalid is not None:  # Each further copy would be refused, too.

@@ -42,6 +42,7 @@ from raft_over_libp2p.limits import CALL_TIMEOUT_S
 from raft_over_libp2p.raft import choosing, deprecated_calls, joining, syncing, waiting
 from raft_over_libp2p.raft.conditions import Judge
 from raft_over_libp2p.raft.driver import Driver, run_driver
+from raft_over_libp2p.raft.leader_support import LeaderSupport
 from raft_over_libp2p.raft.metrics import RaftMetrics
 from raft_over_libp2p.raft.observers import Observed, Observer
 from raft_over_libp2p.raft.pending import Proposal
@@ -946,6 +947,11 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
     def current_term(self) -> Term:
         """The newest term that this server knows of (``CurrentTerm``)."""
         return self._driver.core.term
+
+    @property
+    def _leader_support(self) -> LeaderSupport:
+        """The record of what the leader lacks. ``node.consensus`` adds its RPC methods to it."""
+        return self._driver.leader_support
 
     def last_contact(self) -> float | None:
         """Return the seconds since the last contact with a leader; None if there was none.
