@@ -234,7 +234,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         """
         timeout_s = self._call_s(timeout_s)
         for query in ({},) if local else (_LINEARIZABLE, {}):
-            with reading(), _ignoring_go_leader():
+            with reading(), ignoring_go_leader():
                 async with aclosing(self._pins(query, timeout_s)) as pins:
                     async for pin in pins:
                         yield pin
@@ -462,7 +462,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         """Read with the leader's confirmation, unless ``is_local`` or the leader is a Go peer."""
         deadline = self._now() + timeout_s
         if not is_local:
-            with _ignoring_go_leader():
+            with ignoring_go_leader():
                 return await read(query | _LINEARIZABLE, timeout_s)
         return await read(query, self._left_s(deadline))
 
@@ -608,7 +608,7 @@ def _after_commit(pin: Pin, done: str) -> Iterator[None]:
 
 
 @contextmanager
-def _ignoring_go_leader() -> Iterator[None]:
+def ignoring_go_leader() -> Iterator[None]:
     """Leave the block if its read cannot be confirmed under a Go leader. It has read nothing then."""
     try:
         yield

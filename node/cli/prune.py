@@ -25,6 +25,7 @@ from urllib.parse import quote
 import click
 
 from node import limits
+from node.api.cluster import ignoring_go_leader
 from node.api.errors import ClusterError, NotDone
 from node.api.pin_lists import UNCHANGED_PATH, failure_in_list, is_not_pinned, line_of
 from node.api.pin_query import PinFields
@@ -39,7 +40,7 @@ from node.cli.options import Options
 from node.cli.pin_list import find_pin
 from node.cli.undo import undo_shown
 from node.content.placement.copy_rules import needed_to_be_safe
-from node.errors import Cause, ExitCode, NodeError
+from node.errors import ExitCode, NodeError
 from node.escaping import escape_controls
 from node.work.batches import batched
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
@@ -122,11 +123,8 @@ def _versions_of(client: JSONClient, name: str) -> list[_Version]:
 
 def _latest(ask: Callable[[dict[str, str]], _T], query: dict[str, str]) -> _T:
     """Make a linearisable read, or under a Go leader, a read of the peer's own copy."""
-    try:
+    with ignoring_go_leader():
         return ask(query | {"consistency": "linearizable"})
-    except ClusterError as error:
-        if Cause.GO_LEADER not in error.causes:
-            raise
     return ask(query)
 
 
