@@ -2,6 +2,7 @@
 
 - ``component``, ``arguments``, ``interface``: ``Consensus``, the counterpart of IPFS Cluster's component.
 - ``forwarding``: runs an operation on the leader, which may be a Go peer.
+- ``pin_writes``: reads, lets the caller decide, and chooses how a pin reaches the log.
 - ``conditional``, ``write_groups``, ``rollback``: changes of pins that depend on the current pinset.
 - ``membership``, ``voters``, ``member_addresses``: change the members and their addresses.
 - ``majority_rule``, ``voter_survey``, ``topology``: refuse a change of voters that would stop the writes.

@@ -1,7 +1,7 @@
 """IPFS Cluster's ``consensus/raft`` component: a cluster agrees on a pinset.
 
 Every peer holds the whole pinset. Operations may be called on any peer; they are forwarded to the
-leader. A Python leader gets pins through ``Raft.propose``, and everything else goes by gorpc.
+leader. ``pin_writes`` chooses the way for a pin, and everything else goes by gorpc.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from node.consensus.arguments import (
     peer_multiaddr,
 )
 from node.consensus.bare_member import BareMember
-from node.consensus.forwarding import Forwarder, call_to_commit
+from node.consensus.forwarding import Forwarder
 from node.consensus.history import History, history_of
 from node.consensus.interface import pinset_of
 from node.consensus.loading import NOT_LOADED
@@ -42,11 +42,11 @@ from node.consensus.member_addresses import keep_learning_addresses
 from node.consensus.membership import ClusterMembership
 from node.consensus.outcomes import raises_node_errors
 from node.consensus.own_writes import until_applied
+from node.consensus.pin_writes import PinSender
 from node.consensus.readiness import Readiness
 from node.consensus.rollback import roll_back
 from node.consensus.unstored_pins import UnstoredPins
 from node.consensus.voters import Voters
-from node.consensus.write_groups import WriteGroups
 from node.consensus_config import ConsensusConfig
 from node.pinset.database import damage_alone
 from node.pinset.machine import DatabaseFSM
@@ -66,7 +66,6 @@ from pinstate.state import PinState
 from raft_over_libp2p.changes import Changes
 from raft_over_libp2p.core.status import CoreStatus
 from raft_over_libp2p.errors import (
-    ForwardingUnsupported,
     NoState,
     NotReady,
     ProposalRefused,
@@ -249,7 +248,7 @@ class Consensus:
     ) -> None:
         self.peer_id = peer_id
         self._config = config
-        self._forwarder = Forwarder(config)
+        self._forwarder = Forwarder(config, lambda: self.raft)
         self._initial_state = state or PinState()
         self._sync_inline = sync_inline
         self._relay_report: Callable[[], RelayReport] = RelayReport
@@ -276,7 +275,7 @@ class Consensus:
             )
         self._peers: tuple[Configuration | None, list[PeerID]] = None, []
         """The members of a configuration. Each allocation asks for them several times."""
-        self._write_groups: WriteGroups
+        self._sender: PinSender
         self._unstored_pins = UnstoredPins()
         self._tasks: trio.Nursery
         self._open_folder = ExitStack()
@@ -323,8 +322,7 @@ class Consensus:
                         await nursery.start(self._peerstore.keep_saving)
                     judge = partial(conditional.surely_unchanged, self._oplog)
                     self._oplog.raft.judge_conditions_by(judge)
-                    send = partial(conditional.log_if_unchanged, self._oplog, self._forwarder)
-                    self._write_groups = WriteGroups(nursery, send)
+                    self._sender = PinSender(self._oplog, self._forwarder, self._config, nursery)
                     nursery.start_soon(self._membership.log_missing_addresses)
                     nursery.start_soon(self._keep_ready)
                     task_status.started()
@@ -438,7 +436,7 @@ class Consensus:
 
         """
         raft = self._running_oplog().raft
-        await self._commit(LogOp.pin(checked_pin(pin)), timeout_s, forwarded_by)
+        await self._running_sender().send(LogOp.pin(checked_pin(pin)), timeout_s, forwarded_by)
         if forwarded_by is None:
             self._unstored_pins.check(pin, raft.configuration().ids)
 
@@ -450,7 +448,7 @@ class Consensus:
 
         Arguments and errors are those of :meth:`log_pin`.
         """
-        await self._commit(LogOp.unpin(checked_pin(pin)), timeout_s, forwarded_by)
+        await self._running_sender().send(LogOp.unpin(checked_pin(pin)), timeout_s, forwarded_by)
 
     @raises_node_errors
     async def log_if_unchanged(
@@ -472,19 +470,8 @@ class Consensus:
             OutcomeUnknown: some or all changes may be applied.
 
         """
-        timeout_s = self._forwarder.default_timeout_s if timeout_s is None else timeout_s
-        oplog = self._running_oplog()
-        oplog.raft.check_caller()
         writes = [conditional.write_of(*change) for change in changes]
-        if len(writes) == 1 and len(writes[0].entry) <= conditional.MAX_REQUEST_BYTES:
-            deadline = trio.current_time() + timeout_s
-            first_s = min(
-                timeout_s, math.inf if oplog.raft.is_leader else self._config.network_timeout_s
-            )
-            if await conditional.try_at_once(oplog, writes[0], first_s):
-                return [True]
-            return [await self._write_groups.log(writes[0], deadline - trio.current_time())]
-        return await conditional.log_if_unchanged(oplog, self._forwarder, writes, timeout_s)
+        return await self._running_sender().send_if_unchanged(writes, timeout_s)
 
     async def until_applied(self, op: LogOp, deadline: float) -> None:
         """Wait until this peer has applied the committed ``op``; see ``node.consensus.own_writes``.
@@ -808,29 +795,9 @@ class Consensus:
             raise ProposalRefused("consensus is shut down")
         return self._oplog
 
-    async def _commit(
-        self, op: LogOp, timeout_s: float | None, forwarded_by: PeerID | None
-    ) -> None:
-        oplog, config = self._running_oplog(), self._config
-        raft = oplog.raft
-        raft.check_caller()
-        timeout_s = self._forwarder.default_timeout_s if timeout_s is None else timeout_s
-        deadline = trio.current_time() + timeout_s
-        # A peer with a full disk applies no entries, so only the leader can tell it the outcome.
-        if forwarded_by is None and not raft.is_disk_full:
-            if raft.leader() is None:
-                await raft.wait_for_leader(timeout_s=min(timeout_s, config.leader_timeout_s))
-            with suppress(ForwardingUnsupported):
-                left_s = min(deadline - trio.current_time(), config.network_timeout_s)
-                await oplog.propose(op, timeout_s=left_s)
-                return
-        await self._forwarder.run_at_leader(
-            raft,
-            lambda left_s: oplog.commit_op(op, timeout_s=left_s),
-            call_to_commit(op),
-            timeout_s=deadline - trio.current_time(),
-            forwarded_by=forwarded_by,
-        )
+    def _running_sender(self) -> PinSender:
+        self._running_oplog().raft.check_caller()
+        return self._sender
 
 
 def is_in_sync(core: CoreStatus, last_index: Index) -> bool:

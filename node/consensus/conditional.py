@@ -3,9 +3,12 @@
 The log has no conditional entry, because Go peers could not apply one. So the leader checks the
 condition, and appends an ordinary pin or unpin.
 
-A single change travels like any other pin, with the digest of the expected pin (:func:`try_at_once`). That
-way can only succeed. If it does not, and for several changes, the leader gets an RPC, and has a majority
-confirm it before it compares.
+This module has the three checks, and ``pin_writes`` chooses among them:
+
+- :func:`surely_unchanged` checks a single change that travels like any other pin, with the digest of the
+  expected pin. It can only confirm the condition.
+- :func:`commit_as_leader` has a majority confirm the leader before it compares, so it can also deny one.
+- :func:`compare_and_send` compares on a follower, for a leader that cannot.
 
 Invariants
 ----------
@@ -14,8 +17,6 @@ Invariants
   directly precedes it. A write that is still queued comes later in the log, and so it prevails.
 - True means that the change is committed. False means that nothing was appended for it, and that the
   committed pin differed at some time during the call.
-- A request is repeated only if none of its changes can be applied. After one change was done, every
-  failure of the call is ``OutcomeUnknown``.
 
 A Go leader, or a Python leader of an earlier release, checks nothing. Then the caller gets in sync,
 compares with its own pinset, and writes at once. That overwrites a write which reached the leader
@@ -26,9 +27,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
 from itertools import compress
 from typing import Annotated, Final, TypeAlias
 
@@ -37,10 +36,10 @@ import trio
 
 from keys.peer_id import PeerID
 from node.consensus.arguments import checked_pin
-from node.consensus.forwarding import Forwarder, RemoteCall, call_to_commit
+from node.consensus.forwarding import Forwarder, call_to_commit
 from node.pinset.stored_state import look_up, look_up_here
 from node.rpc.codecs import Codec
-from node.rpc.limits import MAX_CONCURRENT_CALLS_OUT, MAX_RPC_MESSAGE_BYTES
+from node.rpc.limits import MAX_RPC_MESSAGE_BYTES
 from node.rpc.methods import LOG_IF_UNCHANGED
 from pinstate.listable import without_false_holders
 from pinstate.log_op import LogOp, LogOpType, OpCodec
@@ -49,7 +48,6 @@ from pinstate.pin_protobuf import decode_pin, encode_pin
 from pinstate.state import PinState
 from raft_over_libp2p.errors import (
     InconsistentState,
-    NoLeader,
     NoState,
     NotLeader,
     OutcomeUnknown,
@@ -62,13 +60,8 @@ from raft_over_libp2p.types import LogEntry
 
 MAX_REQUEST_CHANGES: Final = 64
 """The maximum number of changes in one request."""
-MAX_GO_CHANGES: Final = MAX_CONCURRENT_CALLS_OUT // 2
-"""The maximum number of changes sent to a Go leader at once.
-Each change takes one RPC slot, and the other slots stay free for other requests."""
 MAX_REQUEST_BYTES: Final = MAX_RPC_MESSAGE_BYTES - 8 * 1024
 """Log entries in one request. The rest of the message is for its header and the digests."""
-OWN_STATE_S: Final = 2.0
-"""For a follower to apply the changes after the leader has responded."""
 
 _MAX_SEARCHED_BYTES: Final = 16 * 1024 * 1024
 """The size of the unapplied entries times the number of CIDs that the leader searches in them.
@@ -78,12 +71,12 @@ _OP_START: Final = LogOp.unpin(Pin()).encode()[:9]
 """The start of each operation that this release writes. Another entry may hide a CID from the search."""
 _PIN_TYPES: Final = frozenset({LogOpType.PIN, LogOpType.UNPIN})
 
-_PinLog: TypeAlias = OpLog[PinState, LogOp]
+PinLog: TypeAlias = OpLog[PinState, LogOp]
 _Request: TypeAlias = Annotated[
     list[tuple[bytes, bytes]], msgspec.Meta(max_length=MAX_REQUEST_CHANGES)
 ]
 """The argument of ``LogIfUnchanged``: expected digests with log entries. The reply is a list of booleans."""
-_LOG_CHANGES: Final = LOG_IF_UNCHANGED.with_codecs(
+LOG_CHANGES: Final = LOG_IF_UNCHANGED.with_codecs(
     Codec[_Request]("changes", msgspec.msgpack.encode, msgspec.msgpack.Decoder(_Request).decode),
     Codec[list[bool]]("reply", msgspec.msgpack.encode, msgspec.msgpack.Decoder(list[bool]).decode),
 )
@@ -101,26 +94,8 @@ class Write:
         return _digest(state.get(self.op.subject.cid)) == self.expected_digest
 
 
-async def try_at_once(oplog: _PinLog, write: Write, timeout_s: float) -> bool:
-    """Return True if ``write`` was committed, and False if nothing was appended for it.
-
-    Raises ``OutcomeUnknown``.
-    """
-    raft = oplog.raft
-    # A peer that loads a snapshot or has a full disk applies nothing, and might not learn the outcome.
-    if not raft.is_in_sync:
-        return False
-    try:
-        await raft.propose_if(
-            write.entry, write.expected_digest, timeout_s=timeout_s, apply_s=OWN_STATE_S
-        )
-    except (NotLeader, ProposalRefused):
-        return False
-    return True
-
-
 def surely_unchanged(
-    oplog: _PinLog,
+    oplog: PinLog,
     unapplied: Sequence[LogEntry],
     entries: Sequence[bytes],
     digests: Sequence[bytes],
@@ -147,7 +122,7 @@ def surely_unchanged(
         return False
 
 
-def _pinset_of(oplog: _PinLog) -> PinState:
+def _pinset_of(oplog: PinLog) -> PinState:
     """Return the applied pinset, which is the initial one at first. Raises ``InconsistentState``."""
     try:
         return oplog.log_head()
@@ -155,35 +130,14 @@ def _pinset_of(oplog: _PinLog) -> PinState:
         return oplog.local_state
 
 
-async def log_if_unchanged(
-    oplog: _PinLog, forwarder: Forwarder, changes: Sequence[Write], timeout_s: float
-) -> list[bool]:
-    """Send ``changes`` to the leader, in as many requests as they need."""
-    raft = oplog.raft
-    deadline = trio.current_time() + timeout_s
-    done: list[bool] = []
-    is_go = forwarder.is_missing(LOG_IF_UNCHANGED, raft.current_term)
-    for writes in _split(changes, MAX_GO_CHANGES if is_go else MAX_REQUEST_CHANGES):
-        try:
-            done += await _request(oplog, forwarder, writes, deadline - trio.current_time())
-        except (NoLeader, ProposalRefused) as error:
-            if any(done):
-                raise _partly_done(error) from error
-            raise
-    if done and not raft.is_leader and not raft.is_disk_full:
-        with suppress(NoLeader, ProposalRefused):  # The outcome is known all the same.
-            await raft.wait_for_sync(timeout_s=min(OWN_STATE_S, deadline - trio.current_time()))
-    return done
-
-
-async def serve_request(oplog: _PinLog, argument: bytes, timeout_s: float) -> bytes:
+async def serve_request(oplog: PinLog, argument: bytes, timeout_s: float) -> bytes:
     """Commit the request of a follower on the leader, and return the encoded reply."""
-    request = _LOG_CHANGES.argument.decode(argument)
+    request = LOG_CHANGES.argument.decode(argument)
     writes = [Write(digest, LogOp.decode(entry), entry) for digest, entry in request]
     cids = {w.op.subject.cid for w in writes if w.op.type in _PIN_TYPES}
     if len(cids) != len(writes):
         raise ValueError("the changes must be pins and unpins of different CIDs")
-    return _LOG_CHANGES.reply.encode(await _commit_as_leader(oplog, writes, timeout_s))
+    return LOG_CHANGES.reply.encode(await commit_as_leader(oplog, writes, timeout_s))
 
 
 def _digest(stored: Pin | None) -> bytes:
@@ -205,7 +159,7 @@ def write_of(expected: Pin | None, new: Pin | None) -> Write:
     return Write(_digest(stored), op, OpCodec().encode(op))
 
 
-def _split(writes: Iterable[Write], most: int) -> Iterator[list[Write]]:
+def split(writes: Iterable[Write], most: int) -> Iterator[list[Write]]:
     """Divide ``writes`` into requests of up to ``most``, which fit into a message and name no CID twice."""
     part: dict[bytes, Write] = {}
     size_bytes = 0
@@ -221,30 +175,7 @@ def _split(writes: Iterable[Write], most: int) -> Iterator[list[Write]]:
         yield list(part.values())
 
 
-async def _request(
-    oplog: _PinLog, forwarder: Forwarder, writes: Sequence[Write], timeout_s: float
-) -> list[bool]:
-    if len(writes[0].entry) > MAX_REQUEST_BYTES and not oplog.raft.is_leader:
-        raise ProposalRefused(
-            f"the pin {writes[0].op.subject.cid_text} has more than {MAX_REQUEST_BYTES} bytes, so "
-            "only the leader can change it"
-        )
-    done = await forwarder.run_at_leader(
-        oplog.raft,
-        partial(_commit_as_leader, oplog, writes),
-        RemoteCall(_LOG_CHANGES, [(write.expected_digest, write.entry) for write in writes]),
-        at_go_leader=partial(_compare_and_send, oplog, forwarder, writes),
-        timeout_s=timeout_s,
-        forwarded_by=None,
-    )
-    if len(done) == len(writes):
-        return done
-    raise OutcomeUnknown("the changes may be applied: the reply of the leader is malformed")
-
-
-async def _commit_as_leader(
-    oplog: _PinLog, writes: Sequence[Write], timeout_s: float
-) -> list[bool]:
+async def commit_as_leader(oplog: PinLog, writes: Sequence[Write], timeout_s: float) -> list[bool]:
     allowed: list[bool] = []
 
     def choose(state: PinState) -> list[LogOp]:
@@ -256,8 +187,8 @@ async def _commit_as_leader(
     return allowed
 
 
-async def _compare_and_send(
-    oplog: _PinLog, forwarder: Forwarder, writes: Sequence[Write], leader: PeerID, timeout_s: float
+async def compare_and_send(
+    oplog: PinLog, forwarder: Forwarder, writes: Sequence[Write], leader: PeerID, timeout_s: float
 ) -> list[bool]:
     """Check the conditions on this peer, for a ``leader`` that cannot."""
     deadline = trio.current_time() + timeout_s
@@ -284,9 +215,9 @@ async def _compare_and_send(
     if not errors:
         return allowed
     if len(errors) < sum(allowed) or any(isinstance(error, OutcomeUnknown) for error in errors):
-        raise _partly_done(errors[0]) from errors[0]
+        raise partly_done(errors[0]) from errors[0]
     raise errors[0]
 
 
-def _partly_done(error: RaftError) -> OutcomeUnknown:
+def partly_done(error: RaftError) -> OutcomeUnknown:
     return OutcomeUnknown(f"some of the changes may be applied; one failed: {error}")

@@ -6,7 +6,7 @@ the time of one election to replace a leader that did not answer, or that transf
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Hashable
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Generic, TypeAlias, TypeVar
@@ -21,7 +21,7 @@ from node.rpc.error_codes import decode_error
 from node.rpc.errors import CallNotSent, CallOutcomeUnknown, MethodMissing, RemoteError
 from node.rpc.methods import LOG_PIN, LOG_UNPIN
 from node.rpc.remote_method import RemoteMethod
-from node.rpc.wire import ErrorType, ServiceID
+from node.rpc.wire import ErrorType
 from pinstate.listable import listable
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.pin import Pin
@@ -35,7 +35,7 @@ from raft_over_libp2p.errors import (
 )
 from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.raft.single_error import single_error
-from raft_over_libp2p.types import ServerID, Term
+from raft_over_libp2p.types import ServerID
 
 T = TypeVar("T")
 A = TypeVar("A")
@@ -64,6 +64,11 @@ def call_to_commit(op: LogOp) -> RemoteCall[Pin, None]:
     return RemoteCall(LOG_PIN, pin.replace(expire_at=pin.expire_at or 0))
 
 
+def leader_lacks(raft: Raft[bytes, PinState], feature: Hashable) -> bool:
+    """Tell whether the current leader is known to lack ``feature``, such as an RPC method."""
+    return raft._leader_support.lacks(feature, raft.current_term)  # noqa: SLF001
+
+
 class _LeaderUnavailable(NoLeader):
     """The peer that was taken for the leader does not answer or does not lead. Retry."""
 
@@ -75,12 +80,11 @@ class _NoSuchMethod(ProposalRefused):
 class Forwarder:
     """Runs operations on the leader."""
 
-    def __init__(self, config: ConsensusConfig) -> None:
-        self.default_timeout_s = config.leader_timeout_s + config.network_timeout_s
+    def __init__(self, config: ConsensusConfig, raft: Callable[[], Raft[bytes, PinState]]) -> None:
+        """``raft()`` returns the running server, or raises ``ProposalRefused`` after a shutdown."""
+        self._raft = raft
         self._config = config
         self._client: RpcClient | None = None
-        self._missing_in: dict[ServiceID, Term] = {}
-        """The last term whose leader lacked each method. A Go peer logs an error for each such call."""
 
     @property
     def has_client(self) -> bool:
@@ -106,15 +110,11 @@ class Forwarder:
 
     def deadline_after(self, timeout_s: float | None) -> float:
         """Return the deadline of an operation that begins now. None stands for the default timeout."""
-        return trio.current_time() + (self.default_timeout_s if timeout_s is None else timeout_s)
-
-    def is_missing(self, method: ServiceID, term: Term) -> bool:
-        """Tell whether the leader of ``term`` is known to lack ``method``."""
-        return self._missing_in.get(method) == term
+        default_s = self._config.leader_timeout_s + self._config.network_timeout_s
+        return trio.current_time() + (default_s if timeout_s is None else timeout_s)
 
     async def run_at_leader(
         self,
-        raft: Raft[bytes, PinState],
         local: Callable[[float], Awaitable[T]],
         remote: RemoteCall[A, R],
         *,
@@ -135,16 +135,49 @@ class Forwarder:
             OutcomeUnknown: it may be done.
 
         """
+        raft = self._raft()
         raft.check_caller()
         deadline = self.deadline_after(timeout_s)
+
+        async def run_once() -> T | R:
+            leader = raft.leader() or await raft.wait_for_leader(
+                timeout_s=min(deadline - trio.current_time(), self._config.leader_timeout_s)
+            )
+            if leader == raft.server_id:
+                return await local(deadline - trio.current_time())
+            peer = PeerID.parse(leader)
+            if peer == forwarded_by:
+                # Either that peer has just lost its leadership, or this peer does not know the new one.
+                raise NotLeader(None)
+            # The leader may change during the next waits. Its answer must not count for its successor.
+            support, term = raft._leader_support, raft.current_term  # noqa: SLF001
+            if before_call is not None:
+                await before_call(deadline - trio.current_time())
+            if at_go_leader is None:
+                return await self._call_while_it_leads(raft, leader, remote, deadline)
+            if not support.lacks(
+                remote.method, term
+            ):  # A Go peer logs an error for each such call.
+                with suppress(_NoSuchMethod):
+                    return await self._call_while_it_leads(raft, leader, remote, deadline)
+                support.note_missing(remote.method, term)
+            return await at_go_leader(peer, deadline - trio.current_time())
+
+        return await self._retry(raft, run_once, deadline, forwarded_by)
+
+    async def _retry(
+        self,
+        raft: Raft[bytes, PinState],
+        run_once: Callable[[], Awaitable[T]],
+        deadline: float,
+        forwarded_by: PeerID | None,
+    ) -> T:
         attempt = 0
         while True:
             attempt += 1
             leader = raft.leader()
             try:
-                return await self._try(
-                    raft, local, remote, at_go_leader, before_call, deadline, forwarded_by
-                )
+                return await run_once()
             except (NotLeader, TransferInProgress, _LeaderUnavailable) as error:
                 if forwarded_by is not None and isinstance(error, TransferInProgress):
                     raise  # That peer tries again by itself. This one may stop after the transfer.
@@ -154,58 +187,20 @@ class Forwarder:
                     or left_s <= self._config.commit_retry_delay_s
                 ):
                     raise raft.no_leader(str(error)) from error
-                await self._wait_for_other_leader(raft, leader, deadline)
+                await trio.sleep(self._config.commit_retry_delay_s)
+                election_s = 2 * self._config.raft.heartbeat_timeout_s
+                with trio.move_on_at(min(deadline, trio.current_time() + election_s)):
+                    while raft.leader() == leader and leader != raft.server_id:
+                        await raft.observed()
                 if trio.current_time() >= deadline:
                     raise raft.no_leader(str(error)) from error
-
-    async def _wait_for_other_leader(
-        self, raft: Raft[bytes, PinState], leader: ServerID | None, deadline: float
-    ) -> None:
-        """Wait for another leader to be elected, for the longest time that an election takes."""
-        await trio.sleep(self._config.commit_retry_delay_s)
-        election_s = 2 * self._config.raft.heartbeat_timeout_s
-        with trio.move_on_at(min(deadline, trio.current_time() + election_s)):
-            while raft.leader() == leader and leader != raft.server_id:
-                await raft.observed()
-
-    async def _try(
-        self,
-        raft: Raft[bytes, PinState],
-        local: Callable[[float], Awaitable[T]],
-        remote: RemoteCall[A, R],
-        at_go_leader: RunAtGoLeader[T] | None,
-        before_call: Callable[[float], Awaitable[None]] | None,
-        deadline: float,
-        forwarded_by: PeerID | None,
-    ) -> T | R:
-        left_s = deadline - trio.current_time()
-        leader = raft.leader() or await raft.wait_for_leader(
-            timeout_s=min(left_s, self._config.leader_timeout_s)
-        )
-        left_s = deadline - trio.current_time()
-        if leader == raft.server_id:
-            return await local(left_s)
-        peer = PeerID.parse(leader)
-        if peer == forwarded_by:
-            # Either that peer has just lost its leadership, or this peer does not know the new one.
-            raise NotLeader(None)
-        if before_call is not None:
-            await before_call(left_s)
-            left_s = deadline - trio.current_time()
-        if at_go_leader is None:
-            return await self._call_while_it_leads(raft, leader, remote, left_s)
-        if not self.is_missing(remote.method, term := raft.current_term):
-            with suppress(_NoSuchMethod):
-                return await self._call_while_it_leads(raft, leader, remote, left_s)
-            self._missing_in[remote.method] = term
-        return await at_go_leader(peer, deadline - trio.current_time())
 
     async def _call_while_it_leads(
         self,
         raft: Raft[bytes, PinState],
         leader: ServerID,
         remote: RemoteCall[A, R],
-        timeout_s: float,
+        deadline: float,
     ) -> R:
         """Call ``leader``, which may hang, until ``REPLACED_LEADER_ANSWER_S`` after it was replaced."""
         is_sent, replies = trio.Event(), list[R]()
@@ -220,8 +215,8 @@ class Forwarder:
         with single_error():
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(stop_if_replaced)
-                peer = PeerID.parse(leader)
-                replies.append(await self.call(peer, remote, timeout_s=timeout_s, is_sent=is_sent))
+                peer, left_s = PeerID.parse(leader), deadline - trio.current_time()
+                replies.append(await self.call(peer, remote, timeout_s=left_s, is_sent=is_sent))
                 nursery.cancel_scope.cancel()
         if replies:
             return replies[0]

@@ -1,8 +1,8 @@
-"""The part of ``Consensus`` that its RPC methods use. ``Consensus`` imports them, and not the reverse."""
+"""The part of ``Consensus`` that its RPC methods and its writers use, which ``Consensus`` imports."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Sequence
 from typing import Protocol, TypeVar
 
 from keys.peer_id import PeerID
@@ -20,7 +20,7 @@ class Operation(Protocol[T_contra]):
     """A change that a follower forwards to the leader."""
 
     def __call__(
-        self, argument: T_contra, /, *, timeout_s: float | None, forwarded_by: PeerID | None
+        self, argument: T_contra, /, *, timeout_s: float | None, forwarded_by: PeerID | None = None
     ) -> Awaitable[None]: ...
 
 
@@ -58,9 +58,12 @@ class ServedConsensus(Protocol):
     def is_trusted(self, peer: PeerID) -> bool: ...
     def history(self) -> History: ...
     def state(self) -> PinState: ...
+    async def log_if_unchanged(
+        self, changes: Sequence[tuple[Pin | None, Pin | None]], *, timeout_s: float
+    ) -> list[bool]: ...
     async def serve_log_if_unchanged(self, argument: bytes, *, timeout_s: float) -> bytes: ...
     async def transfer_leadership(self, target: PeerID | None, *, timeout_s: float) -> PeerID: ...
-    async def wait_for_sync(self, *, timeout_s: float) -> None: ...
+    async def wait_for_sync(self, *, timeout_s: float | None = None) -> None: ...
 
 
 def pinset_of(consensus: ServedConsensus) -> PinState:

@@ -173,7 +173,6 @@ class ClusterMembership:
             await self.add_non_voter(multiaddr, timeout_s=timeout_s, forwarded_by=forwarded_by)
             return
         await self._forwarder.run_at_leader(
-            self._oplog().raft,
             lambda left_s: self._add_as_leader(peer, address, left_s),
             RemoteCall(methods.LOG_ADD_PEER, multiaddr),
             # A Go leader does not log the address. The next Python leader does.
@@ -188,7 +187,6 @@ class ClusterMembership:
         """As :meth:`add`, but a new member gets no vote."""
         peer, address = _parse(multiaddr)
         await self._forwarder.run_at_leader(
-            self._oplog().raft,
             lambda left_s: self._add_as_leader(peer, address, left_s, is_voter=False),
             RemoteCall(methods.ADD_NON_VOTER, multiaddr),
             at_go_leader=refuse_leader,
@@ -404,7 +402,6 @@ class ClusterMembership:
 
         try:
             await self._forwarder.run_at_leader(
-                raft,
                 as_leader,
                 RemoteCall(methods.CHECK_REMOVAL, peer),
                 at_go_leader=as_follower,
@@ -433,7 +430,6 @@ class ClusterMembership:
         deletes_address: bool,
     ) -> None:
         await self._forwarder.run_at_leader(
-            self._oplog().raft,
             lambda left_s: self._remove_as_leader(peer, left_s, deletes_address=deletes_address),
             RemoteCall(methods.LOG_RM_PEER if deletes_address else methods.RM_PEER, peer),
             at_go_leader=lambda leader, left_s: self._remove_at_go_leader(leader, peer, left_s),

@@ -111,7 +111,7 @@ def consensus_methods(consensus: ServedConsensus, served_s: float = SERVED_S) ->
     """
 
     async def rm_peer(
-        peer: PeerID, /, *, timeout_s: float | None, forwarded_by: PeerID | None
+        peer: PeerID, /, *, timeout_s: float | None, forwarded_by: PeerID | None = None
     ) -> None:
         # Go peers call this again when they missed the answer, and a Go leader then reports success.
         with suppress(NotAMember):

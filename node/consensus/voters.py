@@ -96,7 +96,6 @@ class Voters:
         while True:
             try:
                 await self._forwarder.run_at_leader(
-                    self._raft(),
                     lambda left_s: attempt(ServerID(str(peer)), trio.current_time() + left_s),
                     RemoteCall(method, peer),
                     at_go_leader=refuse_leader,

@@ -32,15 +32,15 @@ class WriteGroups:
     def __init__(
         self, nursery: trio.Nursery, send: Callable[[Sequence[Write], float], Awaitable[list[bool]]]
     ) -> None:
-        """``send`` takes changes and a timeout in seconds."""
+        """``send`` takes changes and a deadline."""
         self._nursery = nursery
         self._send = send
         self._latest: _Group | None = None
 
-    async def log(self, change: Write, timeout_s: float) -> bool:
+    async def log(self, change: Write, deadline: float) -> bool:
         """Return the result of ``change``, or raise the error of its group."""
         await trio.lowlevel.checkpoint_if_cancelled()
-        deadline, group = trio.current_time() + timeout_s, self._latest
+        group = self._latest
         if (
             group is None
             or group.is_sent
@@ -68,7 +68,7 @@ class WriteGroups:
                 with trio.move_on_at(min(group.deadline, trio.current_time() + _GATHER_S)):
                     await previous.has_ended.wait()
             group.is_sent = True
-            group.outcome = await self._send(group.changes, group.deadline - trio.current_time())
+            group.outcome = await self._send(group.changes, group.deadline)
         except RaftError as error:
             group.outcome = error
         finally:

@@ -1,7 +1,7 @@
 """The pins of the whole cluster: adds and removes them.
 
-``ClusterPins`` does the same as the methods about pins of IPFS Cluster's ``Cluster`` object. A peer that is
-not in sync decides no write from its own copy of the pinset. It waits, or lets the leader check that copy.
+``ClusterPins`` does the same as the methods about pins of IPFS Cluster's ``Cluster`` object. It decides
+what to write. ``PinWriter`` gives it the stored pin, and chooses how the decision reaches the log.
 """
 
 from __future__ import annotations
@@ -12,13 +12,13 @@ from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from typing import Final, TypeAlias
-from weakref import WeakValueDictionary
 
 import trio
 
 from node import limits
 from node.consensus import Consensus
 from node.consensus.interface import pinset_of
+from node.consensus.pin_writes import PinWriter
 from node.content.members.clocks import REUSE_S, Clocks
 from node.content.moves import Moves
 from node.content.placement.allocation import CannotAllocate, NotEnoughPeers
@@ -34,14 +34,7 @@ from node.tracker.ownership.temporary_pins import TemporaryPins
 from pinstate.log_op import LogOp
 from pinstate.pin import Pin, PinMode, PinType
 from pinstate.state import PinState
-from raft_over_libp2p.errors import (
-    NoLeader,
-    NotLeader,
-    OutcomeUnknown,
-    ProposalRefused,
-    RaftError,
-    ReadIndexUnsupported,
-)
+from raft_over_libp2p.errors import OutcomeUnknown, ProposalRefused, RaftError
 
 _AFTER_KEEPING_S: Final = 1.0
 """The end of a request's timeout, which is left for its answer or its next write."""
@@ -101,8 +94,7 @@ class ClusterPins:
     is_follower: bool
 
     def __post_init__(self) -> None:
-        self._is_go_in_term: dict[int, bool] = {}
-        self._turns: WeakValueDictionary[bytes, trio.Lock] = WeakValueDictionary()
+        self._writer = PinWriter(self._consensus)
 
     def check_may_write(self) -> None:
         """Raise ``FollowerMode`` if this peer must not change the pinset."""
@@ -134,7 +126,7 @@ class ClusterPins:
         if pin.pin_update and pin.pin_update != pin.cid:
             return await self.update(pin.pin_update, pin, timeout_s=timeout_s, amend=amend)
         deadline = self._begin_write(timeout_s)
-        await self._sync_for_write(deadline)
+        await self._writer.prepare(deadline)
         # A full member still has the blocks of a pin that was just removed, so an undo needs no room.
         named = {*(pin.allocations or ()), *(pin.user_allocations or ())}
         if named and not stocked:
@@ -171,13 +163,13 @@ class ClusterPins:
 
         """
         deadline = self._begin_write(timeout_s)
-        await self._sync(deadline)
+        await self._writer.sync(deadline)
         adopted = amend(pin, self.find(pin.cid)) if amend else pin
         try:
             async with owned_pins.adopting(adopted, deadline) as hand_over:
                 new = await self._commit(pin, self._allocate_here, deadline, amend)
                 try:
-                    await self._sync(deadline)
+                    await self._writer.sync(deadline)
                     reason = "" if await hand_over() else "another request has removed the pin"
                 except RaftError as error:
                     reason = str(error)
@@ -210,22 +202,19 @@ class ClusterPins:
     async def ensure(self, pin: Pin, *, timeout_s: float, listed: Pin | None = None) -> Pin:
         """Return the stored pin of the CID of ``pin``. If there is none, do as :meth:`pin`."""
         deadline = self._begin_write(timeout_s)
-        while True:
-            if self.find(pin.cid) or not self._consensus.raft.is_in_sync:
-                await self._sync(deadline)
-            if stored := self.find(pin.cid):
-                new = unmarked(stored)
-            else:
-                date_ns = date_of(pin, None, listed, await self.time_for_date(deadline))
-                allocations = self._moves.allocate(pin, None)
-                new = unmarked(pin).replace(allocations=allocations, timestamp=date_ns)
-            if new == stored:
-                await self.keep(new, deadline)
-                return new
-            if await self._log_if_unchanged(stored, new, deadline):
-                await self.finish_write(new, deadline)
-                return new
-            await self._sync(deadline)
+        await self._writer.prepare(deadline)
+        await self._clocks.pin_clock.check(deadline)
+
+        def decide(stored: Pin | None) -> Pin:
+            if stored:
+                return unmarked(stored)
+            date_ns = date_of(pin, None, listed, self._clocks.pin_clock())
+            allocations = self._moves.allocate(pin, None)
+            return unmarked(pin).replace(allocations=allocations, timestamp=date_ns)
+
+        stored, new = await self._writer.change(pin.cid, decide, deadline)
+        await (self.keep if new is stored else self.finish_write)(new, deadline)
+        return new
 
     async def update(
         self, old: bytes, pin: Pin, *, timeout_s: float, amend: Amend | None = None
@@ -246,7 +235,7 @@ class ClusterPins:
         return new
 
     async def _model(self, old: bytes, deadline: float) -> Pin:
-        await self._sync(deadline)
+        await self._writer.sync(deadline)
         model = self._get(old)
         if model.type in _SHARDED:
             raise PinConflict("this pin type cannot be updated")  # the text of IPFS Cluster
@@ -279,20 +268,20 @@ class ClusterPins:
         model = (self.find(pin.cid) or model).replace(
             type=pin.type, mode=pin.mode, max_depth=pin.max_depth, expire_at=None
         )
-        new = written = await self._update(model, old, pin, deadline)
+        new = await self._update(model, old, pin, deadline)
+        mark = None
         try:
-            while (stored := self.find(old)) and old != new.cid:
-                if await self._log_if_unchanged(stored, mark := marked(stored, new.cid), deadline):
-                    written = mark
-                    break
-                await self._sync(deadline)
+            if old != new.cid:
+                _, mark = await self._writer.change(
+                    old, lambda stored: stored and marked(stored, new.cid), deadline
+                )
         except RaftError as error:
             raise OutcomeUnknown(
                 f"{new.cid_text} was added, but the old pin may stay: {error}"
             ) from error
         finally:
             await self.keep(new, deadline)
-        await self._consensus.until_applied(LogOp.pin(written), deadline)
+        await self._consensus.until_applied(LogOp.pin(mark or new), deadline)
         return new
 
     async def unpin(
@@ -312,9 +301,9 @@ class ClusterPins:
         deadline = self._begin_write(timeout_s)
         await look_up(pinset_of(self._consensus), [cid])
         if self.find(cid) is None:
-            await self._sync(deadline)
+            await self._writer.sync(deadline)
         else:
-            await self._sync_for_write(deadline)
+            await self._writer.prepare(deadline)
         pin = self._get(cid)
         if pin.type in _PARTS and not force:  # It begins with the text of IPFS Cluster.
             raise PinConflict(
@@ -325,10 +314,8 @@ class ClusterPins:
             await self._unpin_rootless(pin, deadline)
         elif pin.type == PinType.META:
             await self._unpin_sharded(pin, deadline, force=force)
-        elif self._consensus.raft.is_disk_full:
-            await self._log_unsynced(pin, None, deadline)
         else:
-            await self._consensus.log_unpin(pin, timeout_s=deadline - trio.current_time())
+            await self._writer.write(pin, None, deadline)
         if waits:
             await self._consensus.until_applied(LogOp.unpin(pin), deadline)
         return pin
@@ -343,14 +330,14 @@ class ClusterPins:
         deadline = self._begin_write(timeout_s)
         if listed.type != PinType.DATA:
             raise PinConflict("the pin belongs to a sharded file; remove that file by its CID")
-        if not await self._log_if_unchanged(listed, None, deadline):
-            await self._sync(deadline)
+        if not await self._writer.write_if_unchanged(listed, None, deadline):
+            await self._writer.sync(deadline)
             self._get(listed.cid)
             raise PinConflict("the pin was written again after it was listed, and stays")
         await self._consensus.until_applied(LogOp.unpin(listed), deadline)
 
     async def _unpin_rootless(self, part: Pin, deadline: float) -> None:
-        await self._sync(deadline)
+        await self._writer.sync(deadline)
         index, kind = self._consensus.index, _PARTS[part.type]
         index.check_complete()
         if root := await root_of(part, pinset_of(self._consensus), index, self._ipfs):
@@ -361,13 +348,13 @@ class ClusterPins:
                 f"the upload of this {kind} may still run; repeat this when no upload with its name "
                 f"has pinned a part for {UPLOAD_PAUSE_S // 60} minutes"
             )
-        if not await self._log_if_unchanged(part, None, deadline):
+        if not await self._writer.write_if_unchanged(part, None, deadline):
             raise PinConflict(
                 f"the {kind} was written or removed meanwhile, and stays as it is now"
             )
 
     async def _unpin_sharded(self, root: Pin, deadline: float, *, force: bool) -> None:
-        await self._sync(deadline)
+        await self._writer.sync(deadline)
         index = self._consensus.index
         index.check_complete()  # A wait could outlast the deadline.
         parts = await parts_of(root, pinset_of(self._consensus), index, self._ipfs, force=force)
@@ -390,66 +377,23 @@ class ClusterPins:
         listed: Pin | None = None,
     ) -> Pin:
         """Commit ``wanted`` with the holders that ``allocate`` chooses for it and the stored pin."""
-        raft, cid = self._consensus.raft, wanted.cid
         clock = self._clocks.pin_clock
         await clock.check(deadline)
-        await look_up(pinset_of(self._consensus), [cid])
 
-        def decide() -> tuple[Pin | None, Pin]:
-            stored = self.find(cid)
+        def decide(stored: Pin | None) -> Pin:
             pin = amend(wanted, stored) if amend else wanted
             _check_repin(stored, pin)
             pin = unmarked(pin).replace(allocations=allocate(pin, stored))
-            return stored, pin.replace(timestamp=date_of(pin, stored, listed, clock()))
+            return pin.replace(timestamp=date_of(pin, stored, listed, clock()))
 
-        if raft.is_disk_full:
-            stored, pin = decide()
-            await self._log_unsynced(stored, pin, deadline)
-            return pin
-        may_take_away = not wanted.is_everywhere or wanted.mode != PinMode.RECURSIVE
-        needs_stored = may_take_away or amend is not None or listed is not None
-        is_checked = needs_stored and not await self._is_leader_go(deadline)
-        # A sync with a Go leader takes several of its ``commit_timeout``, so a new CID gets none.
-        if needs_stored and (self.find(cid) or (not is_checked and raft.may_apply_soon(cid))):
-            await self._sync(deadline)
-        if is_checked:
-            _, pin = await self._log_decided(cid, decide, deadline)
-        else:
-            _, pin = decide()
-            await self._consensus.log_pin(pin, timeout_s=deadline - trio.current_time())
+        # A recursive pin on all members takes no holder and no block away from a write that it replaces.
+        keeps_all = wanted.is_everywhere and wanted.mode == PinMode.RECURSIVE
+        is_blind = keeps_all and amend is None and listed is None
+        pin = await self._writer.pin(wanted.cid, decide, deadline, is_blind=is_blind)
         if has_surplus(pin):
             with suppress(RaftError), trio.move_on_after(limits.QUICK_MOVE_S):
                 return next(iter(await self._moves.finish([pin])), pin)
         return pin
-
-    async def _log_decided(
-        self, cid: bytes, decide: Callable[[], tuple[Pin | None, Pin]], deadline: float
-    ) -> tuple[Pin | None, Pin]:
-        """Decide again until no other write comes first. This peer's writes of a CID take turns."""
-        turn = self._turns.setdefault(cid, trio.Lock())
-        try:
-            turn.acquire_nowait()
-        except trio.WouldBlock:
-            with trio.move_on_at(deadline) as waiting:
-                await turn.acquire()
-            if waiting.cancelled_caught:
-                raise ProposalRefused("earlier writes of this CID did not end in time") from None
-        try:
-            while not await self._log_if_unchanged(*(change := decide()), deadline):
-                await self._sync(deadline)
-            return change
-        finally:
-            turn.release()
-
-    async def _log_if_unchanged(self, stored: Pin | None, new: Pin | None, deadline: float) -> bool:
-        timeout_s = deadline - trio.current_time()
-        return all(await self._consensus.log_if_unchanged([(stored, new)], timeout_s=timeout_s))
-
-    async def _log_unsynced(self, stored: Pin | None, new: Pin | None, deadline: float) -> None:
-        if not await self._log_if_unchanged(stored, new, deadline):
-            raise ProposalRefused(
-                "this peer's disk is full, and its copy of the pin is out of date; ask another member"
-            )
 
     def _begin_write(self, timeout_s: float) -> float:
         """Check that this peer may write, and return the deadline."""
@@ -466,7 +410,7 @@ class ClusterPins:
         deadline = self._begin_write(timeout_s)
         while trio.current_time() < deadline:
             # A peer that is not in sync may take itself for the only voter.
-            await self._sync_for_write(deadline)
+            await self._writer.prepare(deadline)
             with trio.move_on_at(deadline):
                 if (now := await self._clocks.now(expire_at)) is not None:
                     return now
@@ -481,38 +425,13 @@ class ClusterPins:
 
     async def latest_state(self, *, timeout_s: float = limits.BACKGROUND_OPERATION_S) -> PinState:
         """Return a pinset with all acknowledged writes, under any leader. Raises ``RaftError``."""
-        await self._sync(trio.current_time() + timeout_s)
+        await self._writer.sync(trio.current_time() + timeout_s)
         return pinset_of(self._consensus)
 
     def _get(self, cid: bytes) -> Pin:
         if (pin := self.find(cid)) is None:
             raise NotPinned
         return pin
-
-    async def _is_leader_go(self, deadline: float) -> bool:
-        raft = self._consensus.raft
-        term = raft.current_term
-        if term not in self._is_go_in_term:
-            try:
-                await raft.read_index(timeout_s=deadline - trio.current_time())
-                self._is_go_in_term = {term: False}
-            except ReadIndexUnsupported:
-                self._is_go_in_term = {term: True}
-            except (NotLeader, NoLeader, ProposalRefused):
-                return False  # A conditional write works under any leader.
-        return self._is_go_in_term[term]
-
-    async def _sync_for_write(self, deadline: float) -> None:
-        """Get in sync, unless the disk is full: then the leader checks the write."""
-        if not (self._consensus.raft.is_in_sync or self._consensus.raft.is_disk_full):
-            await self._sync(deadline)
-
-    async def _sync(self, deadline: float) -> None:
-        # Without a timeout of its own, the wait obeys ``leader_timeout_s``.
-        with trio.move_on_at(deadline):
-            return await self._consensus.wait_for_sync()
-        self._consensus.leader()
-        raise ProposalRefused("this peer is not in sync with the leader yet; repeat the request")
 
 
 def _check_repin(stored: Pin | None, pin: Pin) -> None:

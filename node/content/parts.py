@@ -9,11 +9,10 @@ from pathlib import Path
 
 import trio
 
-from keys.peer_id import PeerID
 from node.config.folder import Folder
 from node.config.settings import ClusterConfig
 from node.consensus import Consensus
-from node.consensus.services import VERSION
+from node.consensus.pin_writes import may_go_lead
 from node.content.cluster_pins import ClusterPins
 from node.content.counts.counter import CopyCounter
 from node.content.counts.repair_queue import RepairQueue
@@ -103,13 +102,7 @@ class ContentParts:
         self.outcomes = Outcomes(status, surveyor)
         queue = RepairQueue(consensus, config.repair_after_s, scratch) if may_write else None
 
-        def may_go_lead() -> bool:
-            leader = consensus.raft.leader()
-            if leader is None or consensus.raft.is_leader:
-                return leader is None
-            return directory.latest(PeerID.parse(leader)).version != VERSION
-
-        self.moves = moves = Moves(consensus, holders, candidates, may_go_lead)
+        self.moves = moves = Moves(consensus, holders, candidates, partial(may_go_lead, consensus))
         self.counter = CopyCounter(
             consensus,
             trackers,

@@ -272,7 +272,7 @@ FAULTS = (
     _fault(
         "a member that is behind denies a pin",
         "content.cluster_pins:ClusterPins.unpin",
-        "await self._sync(deadline)",
+        "await self._writer.sync(deadline)",
         "pass",
         "responses are true",
         world=_world("pin", "remove", faults=("crash", "partition")),

@@ -43,7 +43,8 @@ from pinstate.log_op import LogOp
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinType
 from pinstate.state import PinState
 from raft_over_libp2p.changes import Changes
-from raft_over_libp2p.errors import NoState, ReadIndexUnsupported
+from raft_over_libp2p.errors import NoState
+from raft_over_libp2p.raft.leader_support import READ_INDEX, LeaderSupport
 from raft_over_libp2p.raft.status import RaftStatus
 from raft_over_libp2p.types import Configuration
 from tests.support.node.fakes import A, B, C, FakeConsensus
@@ -100,12 +101,15 @@ class Consensus(FakeConsensus):
 
     @property
     def raft(self) -> object:
+        support = LeaderSupport()
+        if self.leader_is_go:
+            support.note_missing(READ_INDEX, 1)
         return SimpleNamespace(
             current_term=1,
             is_leader=not self.leader_is_go,
             leader=lambda: str(OTHER if self.leader_is_go else OWN),
             applied_index=self.applied,
-            read_index=self._read_index,
+            _leader_support=support,
             may_apply_soon=lambda cid: cid in (self.unseen or ()),
             changed=partial(trio.sleep, 0.01),
             is_in_sync=self.is_in_sync,
@@ -117,11 +121,6 @@ class Consensus(FakeConsensus):
                 *(str(p) for p in self.early_voters or self.members if p not in self.non_voters)
             ),
         )
-
-    async def _read_index(self, *, timeout_s: float) -> None:
-        if self.leader_is_go:
-            raise ReadIndexUnsupported(B)
-        await trio.lowlevel.checkpoint()
 
     def __post_init__(self) -> None:
         self._changes = Changes(lambda: self.pins, partial(trio.sleep, 1))

@@ -8,7 +8,7 @@ import pytest
 
 from keys.identity import Identity
 from node.blocks.admission import OFFER, Acceptance, Offer
-from node.consensus.conditional import _LOG_CHANGES
+from node.consensus.conditional import LOG_CHANGES
 from node.consensus.digests import PINSET_DIGESTS, PinsetDigests
 from node.content.counts.copy_counts import COPY_COUNTS, CopyCounts
 from node.content.members.pin_sizes import PIN_SIZE, PinSize
@@ -99,8 +99,8 @@ MESSAGES = [
     (PINSET, "argument", 300),
     (PINSET, "reply", Pin.of(ROOT, name="a")),
     (NON_VOTERS, "reply", Standing(["a"], "c", is_in_sync=True)),
-    (_LOG_CHANGES, "argument", [(b"digest", b"entry")]),
-    (_LOG_CHANGES, "reply", [True, False]),
+    (LOG_CHANGES, "argument", [(b"digest", b"entry")]),
+    (LOG_CHANGES, "reply", [True, False]),
     (LOG_ADD_PEER, "argument", ADDRESS),
     (ADD_NON_VOTER, "argument", f"/p2p/{MEMBER}"),
     (LOG_PEER_ADDRESS, "argument", LogOp.add_peer(ADDRESS).multiaddr),

@@ -1,0 +1,245 @@
+"""Chooses how a pin or an unpin reaches the log. No other module makes a part of that choice.
+
+:class:`PinWriter` reads the stored pin, lets its caller decide, and chooses whether the write gets a
+condition. :class:`PinSender` chooses the way to the leader, by what the leader of the term supports:
+
+==================  ==================================  ===================================
+Write               First choice                        Otherwise
+==================  ==================================  ===================================
+no condition        ``Raft.propose``                    the RPC ``LogPin`` or ``LogUnpin``
+one condition       ``Raft.propose_if``                 as several conditions
+several conditions  the RPC ``LogIfUnchanged``          ``conditional.compare_and_send``
+==================  ==================================  ===================================
+
+Invariants
+----------
+1. A write takes another way, or is decided again, only if it was definitely not done. After one change
+   of a call was committed, every failure of that call is ``OutcomeUnknown``.
+2. A decision that depends on the stored pin is committed only if that pin is unchanged. A Go leader cannot
+   check this, so under it a write that reaches the leader at the same time may be overwritten.
+3. Such a decision sees a stored pin only after a sync. An old pin could make the caller refuse a valid
+   request, and the leader checks no refusal. A new CID needs no sync, because the leader checks its absence.
+4. A peer with a full disk applies no entries, so it cannot get in sync. Each write of a ``PinWriter``
+   then has a condition, and only the leader's reply tells the outcome.
+5. No checkpoint lies between reading the stored pin and the decision.
+6. A leader counts as a Python leader until it has shown otherwise in its term. That is safe, because a
+   write with a condition works under any leader.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final, TypeVar
+from weakref import WeakValueDictionary
+
+import trio
+
+from keys.peer_id import PeerID
+from node.consensus import conditional
+from node.consensus.conditional import MAX_REQUEST_BYTES, MAX_REQUEST_CHANGES, PinLog, Write
+from node.consensus.forwarding import Forwarder, RemoteCall, call_to_commit, leader_lacks
+from node.consensus.interface import ServedConsensus, pinset_of
+from node.consensus.write_groups import WriteGroups
+from node.consensus_config import ConsensusConfig
+from node.pinset.stored_state import look_up
+from node.rpc.limits import MAX_CONCURRENT_CALLS_OUT
+from pinstate.log_op import LogOp
+from pinstate.pin import Pin
+from raft_over_libp2p.errors import (
+    ForwardingUnsupported,
+    NoLeader,
+    NotLeader,
+    OutcomeUnknown,
+    ProposalRefused,
+)
+from raft_over_libp2p.raft.leader_support import READ_INDEX
+
+_MAX_GO_CHANGES: Final = MAX_CONCURRENT_CALLS_OUT // 2
+"""The maximum number of changes sent to a Go leader at once.
+Each change takes one RPC slot, and the other slots stay free for other requests."""
+_OWN_STATE_S: Final = 2.0
+"""For a follower to apply the changes after the leader has responded."""
+
+_NewPin = TypeVar("_NewPin", bound=Pin | None)
+
+
+def may_go_lead(consensus: ServedConsensus) -> bool:
+    """Return False only if the leader is known to be a Python peer, of any release.
+
+    A follower asks each leader for a read index to get in sync, and only a Go leader has none.
+    """
+    raft = consensus.raft
+    return not raft.is_leader and (not raft.is_in_sync or leader_lacks(raft, READ_INDEX))
+
+
+class PinWriter:
+    """Writes what a caller decides from the stored pin of a CID.
+
+    ``decide`` takes the stored pin, or None, and returns the new one. It may raise an error to refuse the
+    write, and it may be called several times. The methods also raise the errors of ``Consensus.log_pin``.
+    """
+
+    def __init__(self, consensus: ServedConsensus) -> None:
+        self._consensus = consensus
+        self._locks: WeakValueDictionary[bytes, trio.Lock] = WeakValueDictionary()
+
+    async def pin(
+        self, cid: bytes, decide: Callable[[Pin | None], Pin], deadline: float, *, is_blind: bool
+    ) -> Pin:
+        """Commit and return a user's pin. ``is_blind`` means that it may replace any unseen write."""
+        consensus, raft = self._consensus, self._consensus.raft
+        await look_up(pinset_of(consensus), [cid])
+        if not (is_blind or raft.is_disk_full):
+            if not leader_lacks(raft, READ_INDEX):
+                return (await self.change(cid, decide, deadline))[1]
+            # A comparison needs a sync, which takes several of a Go leader's ``commit_timeout``. So a
+            # CID that is nowhere in this peer's log is written without either.
+            if cid in pinset_of(consensus) or raft.may_apply_soon(cid):
+                await self.sync(deadline)
+        new = decide(stored := pinset_of(consensus).get(cid))
+        await self.write(stored, new, deadline)
+        return new
+
+    async def write(self, stored: Pin | None, new: Pin | None, deadline: float) -> None:
+        """Replace the pin that the caller has just read by ``new``, or remove it for None."""
+        if self._consensus.raft.is_disk_full:
+            if not await self.write_if_unchanged(stored, new, deadline):
+                raise ProposalRefused(
+                    "this peer's disk is full, and its copy of the pin is out of date; ask another member"
+                )
+        elif new:
+            await self._consensus.log_pin(new, timeout_s=deadline - trio.current_time())
+        elif stored:
+            await self._consensus.log_unpin(stored, timeout_s=deadline - trio.current_time())
+
+    async def change(
+        self, cid: bytes, decide: Callable[[Pin | None], _NewPin], deadline: float
+    ) -> tuple[Pin | None, _NewPin]:
+        """Decide and write until no other write comes first. Return the stored pin and the new one.
+
+        Nothing is written if ``decide`` returns the very object that it got.
+        """
+        if cid in pinset_of(self._consensus):
+            await self.sync(deadline)
+        # Concurrent writes of one CID would make each other start again, so they wait for a lock.
+        lock = self._locks.setdefault(cid, trio.Lock())
+        try:
+            lock.acquire_nowait()
+        except trio.WouldBlock:
+            with trio.move_on_at(deadline) as waiting:
+                await lock.acquire()
+            if waiting.cancelled_caught:
+                raise ProposalRefused("earlier writes of this CID did not end in time") from None
+        try:
+            while True:
+                new = decide(stored := pinset_of(self._consensus).get(cid))
+                if new is stored or await self.write_if_unchanged(stored, new, deadline):
+                    return stored, new
+                await self.sync(deadline)
+        finally:
+            lock.release()
+
+    async def write_if_unchanged(self, old: Pin | None, new: Pin | None, deadline: float) -> bool:
+        """Make one attempt to replace ``old`` by ``new``. Return False if the pin is another by now."""
+        timeout_s = deadline - trio.current_time()
+        return all(await self._consensus.log_if_unchanged([(old, new)], timeout_s=timeout_s))
+
+    async def prepare(self, deadline: float) -> None:
+        """Get in sync unless this peer is, or its disk is full: then the leader checks the write."""
+        if not (self._consensus.raft.is_in_sync or self._consensus.raft.is_disk_full):
+            await self.sync(deadline)
+
+    async def sync(self, deadline: float) -> None:
+        """Wait until this peer's pinset has all acknowledged writes."""
+        # Without a timeout of its own, the wait obeys ``leader_timeout_s``.
+        with trio.move_on_at(deadline):
+            return await self._consensus.wait_for_sync()
+        self._consensus.leader()
+        raise ProposalRefused("this peer is not in sync with the leader yet; repeat the request")
+
+
+class PinSender:
+    """Takes the pins and unpins of ``Consensus`` to the leader."""
+
+    def __init__(
+        self, oplog: PinLog, forwarder: Forwarder, config: ConsensusConfig, nursery: trio.Nursery
+    ) -> None:
+        self._oplog, self._raft = oplog, oplog.raft
+        self._forwarder = forwarder
+        self._config = config
+        self._groups = WriteGroups(nursery, self._send_by_rpc)
+
+    async def send(self, op: LogOp, timeout_s: float | None, forwarded_by: PeerID | None) -> None:
+        """Commit ``op`` without a condition."""
+        raft, config = self._raft, self._config
+        deadline = self._forwarder.deadline_after(timeout_s)
+        if forwarded_by is None and not raft.is_disk_full:
+            if raft.leader() is None:
+                left_s = min(deadline - trio.current_time(), config.leader_timeout_s)
+                await raft.wait_for_leader(timeout_s=left_s)
+            with suppress(ForwardingUnsupported):
+                left_s = min(deadline - trio.current_time(), config.network_timeout_s)
+                return await self._oplog.propose(op, timeout_s=left_s)
+        return await self._forwarder.run_at_leader(
+            lambda left_s: self._oplog.commit_op(op, timeout_s=left_s),
+            call_to_commit(op),
+            timeout_s=deadline - trio.current_time(),
+            forwarded_by=forwarded_by,
+        )
+
+    async def send_if_unchanged(self, writes: list[Write], timeout_s: float | None) -> list[bool]:
+        """Commit each of ``writes`` whose condition holds, and return which were committed."""
+        raft = self._raft
+        deadline = self._forwarder.deadline_after(timeout_s)
+        if len(writes) != 1 or len(writes[0].entry) > MAX_REQUEST_BYTES:
+            return await self._send_by_rpc(writes, deadline)
+        [write] = writes
+        # A peer that loads a snapshot or has a full disk applies nothing, and might not learn the outcome.
+        if raft.is_in_sync:
+            most_s = math.inf if raft.is_leader else self._config.network_timeout_s
+            left_s = min(deadline - trio.current_time(), most_s)
+            with suppress(NotLeader, ProposalRefused):  # These say nothing about the condition.
+                await raft.propose_if(
+                    write.entry, write.expected_digest, timeout_s=left_s, apply_s=_OWN_STATE_S
+                )
+                return [True]
+        return [await self._groups.log(write, deadline)]
+
+    async def _send_by_rpc(self, writes: Sequence[Write], deadline: float) -> list[bool]:
+        raft = self._raft
+        done: list[bool] = []
+        is_old = leader_lacks(raft, conditional.LOG_CHANGES)
+        for part in conditional.split(writes, _MAX_GO_CHANGES if is_old else MAX_REQUEST_CHANGES):
+            try:
+                done += await self._request(part, deadline)
+            except (NoLeader, ProposalRefused) as error:
+                if any(done):
+                    raise conditional.partly_done(error) from error
+                raise
+        if done and not raft.is_leader and not raft.is_disk_full:
+            left_s = min(_OWN_STATE_S, deadline - trio.current_time())
+            with suppress(NoLeader, ProposalRefused):  # The outcome is known all the same.
+                await raft.wait_for_sync(timeout_s=left_s)
+        return done
+
+    async def _request(self, writes: Sequence[Write], deadline: float) -> list[bool]:
+        if len(writes[0].entry) > MAX_REQUEST_BYTES and not self._raft.is_leader:
+            raise ProposalRefused(
+                f"the pin {writes[0].op.subject.cid_text} has more than {MAX_REQUEST_BYTES} bytes, so "
+                "only the leader can change it"
+            )
+        done = await self._forwarder.run_at_leader(
+            partial(conditional.commit_as_leader, self._oplog, writes),
+            RemoteCall(conditional.LOG_CHANGES, [(w.expected_digest, w.entry) for w in writes]),
+            at_go_leader=partial(
+                conditional.compare_and_send, self._oplog, self._forwarder, writes
+            ),
+            timeout_s=deadline - trio.current_time(),
+            forwarded_by=None,
+        )
+        if len(done) == len(writes):
+            return done
+        raise OutcomeUnknown("the changes may be applied: the reply of the leader is malformed")

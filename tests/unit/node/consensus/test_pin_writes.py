@@ -1,0 +1,160 @@
+"""How a pin is written under each kind of leader, on real Raft servers."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+from node.consensus import Consensus
+from node.consensus.pin_writes import PinWriter, may_go_lead
+from node.consensus.services import consensus_methods
+from node.rpc.methods import LOG_IF_UNCHANGED
+from pinstate import Pin
+from raft_over_libp2p import ProposalRefused, RaftError
+from raft_over_libp2p.core.messages import ForwardRequest
+from tests.support.node.cluster_fakes import Member, MetricStore
+from tests.support.node.world import PEERS, World, pin, three_peers
+from tests.unit.node.consensus.test_conditional import serve
+
+A, B = pin("a"), pin("b")
+
+
+@asynccontextmanager
+async def led_by(kind: str) -> AsyncIterator[World]:
+    """Three peers in sync. The leader is ``current``, of release ``0.6``, or ``go``."""
+    async with three_peers() as world:
+        chosen = world.followers[0]
+        if kind == "go":
+            world.network.speak_only_go(chosen.raft.server_id)
+            serve(world, chosen, {LOG_IF_UNCHANGED: None})
+        elif kind == "0.6":
+            world.network.serves = lambda _, request: type(request) is not ForwardRequest
+        await hand_over(world, chosen)
+        yield world
+
+
+async def hand_over(world: World, leader: Consensus) -> None:
+    await world.leader.transfer_leadership(leader.peer_id)
+    await trio.sleep(2)
+    assert all(peer.raft.is_in_sync for peer in world.peers.values())
+
+
+def add_letter(stored: Pin | None) -> Pin:
+    return A.replace(name=(stored.name if stored else "") + "x")
+
+
+def soon() -> float:
+    return trio.current_time() + 20
+
+
+@pytest.mark.parametrize("kind", ["current", "0.6", "go"])
+async def test_only_a_go_leader_counts_as_go_and_only_in_its_term(autojump_clock, kind) -> None:
+    async with led_by(kind) as world:
+        successor, follower = world.followers
+        assert (kind == "go") == may_go_lead(follower)
+
+        await hand_over(world, successor)
+
+        assert [False, False] == [may_go_lead(follower), may_go_lead(successor)]
+
+
+async def test_go_may_lead_while_a_peer_knows_no_leader(autojump_clock) -> None:
+    async with three_peers() as world:
+        follower = world.followers[0]
+        world.cut_off(follower.peer_id)
+        await trio.sleep(5)
+
+        assert may_go_lead(follower)
+
+
+@pytest.mark.parametrize(("kind", "are_apart"), [("0.6", False), ("go", True)])
+async def test_moves_are_committed_together_under_another_python_release(
+    autojump_clock, kind, are_apart
+) -> None:
+    async with led_by(kind) as world:
+        member = Member(consensus=world.followers[0], monitor=MetricStore(dict.fromkeys(PEERS, 1)))
+        new = [
+            each.replace(allocations=(p.multihash,)) for each, p in [(A, PEERS[0]), (B, PEERS[1])]
+        ]
+        changes = world.leader.changes()
+        changes.take()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(member.content().moves.commit, [(None, each) for each in new])
+            first = await anext(changes)
+
+        assert (1 if are_apart else 2) == len(first.ops)
+
+
+async def test_failed_call_does_not_count_as_a_missing_method(autojump_clock) -> None:
+    calls = []
+
+    async def counted(caller, argument: bytes) -> bytes:
+        calls.append(argument)
+        return await consensus_methods(leader)[str(LOG_IF_UNCHANGED)](caller, argument)
+
+    async with three_peers() as world:
+        leader, follower = world.leader, world.followers[0]
+        serve(world, leader, {LOG_IF_UNCHANGED: counted})
+        world.swarm.down.add(leader.peer_id)
+        with pytest.raises(RaftError):
+            await follower.log_if_unchanged([(None, A), (None, B)], timeout_s=3)
+        world.swarm.down.clear()
+
+        assert [True, True] == await follower.log_if_unchanged([(None, A), (None, B)])
+        assert 1 == len(calls)
+
+
+@pytest.mark.parametrize("kind", ["current", "0.6"])
+async def test_concurrent_decisions_on_all_peers_lose_no_write(autojump_clock, kind) -> None:
+    async def write(writer: PinWriter) -> None:
+        await writer.pin(A.cid, add_letter, soon(), is_blind=False)
+
+    async with led_by(kind) as world:
+        async with trio.open_nursery() as nursery:
+            for writer in [*map(PinWriter, world.peers.values())] * 3:
+                nursery.start_soon(write, writer)
+
+        assert "x" * 9 == world.leader.state().get(A.cid).name
+
+
+@pytest.mark.parametrize("kind", ["current", "0.6", "go"])
+@pytest.mark.parametrize("is_known", [False, True])
+async def test_decision_builds_on_a_write_that_this_peer_has_not_applied(
+    autojump_clock, kind, is_known
+) -> None:
+    async with led_by(kind) as world:
+        follower = world.followers[0]
+        await world.leader.log_pin(A if is_known else B)
+        await trio.sleep(1)
+        await world.leader.log_pin(A.replace(name="late "))
+
+        new = await PinWriter(follower).pin(A.cid, add_letter, soon(), is_blind=False)
+
+        assert "late x" == new.name == world.leader.state().get(A.cid).name
+
+
+async def test_decision_never_sees_a_pin_that_was_removed_before_the_call(autojump_clock) -> None:
+    async with three_peers() as world:
+        follower = world.followers[0]
+        await follower.log_pin(A)
+        await world.leader.log_unpin(A)
+
+        found = await PinWriter(follower).change(A.cid, lambda stored: stored, soon())
+
+        assert (None, None) == found
+
+
+async def test_write_gives_up_behind_a_slow_write_of_the_same_cid(autojump_clock) -> None:
+    async with three_peers() as world, trio.open_nursery() as nursery:
+        follower = world.followers[0]
+        writer = PinWriter(follower)
+        world.network.set_delay(follower.raft.server_id, world.leader.raft.server_id, 0.2)
+        nursery.start_soon(writer.change, A.cid, add_letter, soon())
+        await trio.sleep(0.01)
+
+        with pytest.raises(ProposalRefused, match="earlier writes"):
+            await writer.change(A.cid, add_letter, trio.current_time() + 0.05)
