@@ -16,7 +16,8 @@ from node.cli import add, ignore_rules, prune, undo
 from node.client import connections
 from node.config import endpoint
 from node.config.durations import parse_duration
-from node.config.schema import COMPONENTS
+from node.config.schema import COMPONENTS, Component
+from node.config.sections.api import PINSVCAPI, RESTAPI
 from node.content.counts import tally
 from node.content.members import member_trackers
 from node.content.placement import balance
@@ -52,6 +53,11 @@ _HELIA_REQUESTS = 1024
 def _default_s(key: str) -> float:
     """Return the duration that ``init`` writes for a setting."""
     return parse_duration(_SETTINGS[key].of_new_peer or _SETTINGS[key].default)
+
+
+def _default_port(api: Component) -> int:
+    [[address]] = (each.default for each in api.settings if each.key == "http_listen_multiaddress")
+    return int(address.rpartition("/")[2])
 
 
 def _release(major: int, minor: int) -> float:
@@ -139,6 +145,7 @@ PINS = [
     ("`init` writes {};", _default_s("repair_after")),
     ("gets no block for {}", _default_s("pin_timeout")),
     ("holders retry every {}", _default_s("pin_recover_interval")),
+    ("Port {} serves", _default_port(PINSVCAPI)),
     ("a new name above {}", limits.MAX_PIN_NAME_BYTES),
     ("a line above {} characters", list_limits.MAX_LINE_CHARS),
     ("a pin above {} of JSON", limits.MAX_PIN_JSON_BYTES),
@@ -151,6 +158,7 @@ GUARANTEES = [
     ("a write waits up to {}", limits.CLOCK_WAIT_S),
 ]
 MONITOR = [
+    ("http://127.0.0.1:{}", _default_port(RESTAPI)),
     ("charts of the last {}", limits.HISTORY_S),
     ("takes {} connections", metrics_port.MAX_CONNECTIONS),
     ("a lack of a leader that lasts {}", condition_monitor._NO_LEADER_S),
