@@ -102,7 +102,7 @@ def _peak_mb(count: int, moves: int, results: Results) -> float | None:
         leader = cluster.wait_for_leader()
         holders = [Holder(port_of(each)) for each in ipfs]
         peers = sorted(daemons, key=lambda each: each is not leader)
-        ContentCluster(cluster, peers, holders, []).wait_for_metrics()
+        ContentCluster(cluster, peers, holders, [], has_stand_ins=True).wait_for_metrics()
         cluster.wait_until(leader, partial(_knows_copies, 2 * count))
 
         def move() -> None:
