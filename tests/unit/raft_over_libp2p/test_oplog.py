@@ -3,16 +3,16 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 
 import pytest
 import trio
 
-from raft_over_libp2p import limits
+from raft_over_libp2p import MemoryStores, bootstrap_cluster, limits
 from raft_over_libp2p.changes import Change, Changes
-from raft_over_libp2p.errors import InconsistentState, LocalProtocolError, NoState
+from raft_over_libp2p.errors import InconsistentState, LocalProtocolError, NoState, ProposalRefused
 from raft_over_libp2p.oplog import OpFSM, OpLog
 from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.transport.memory import MemoryNetwork
@@ -263,3 +263,48 @@ async def test_operations_from_asyncio_are_refused_and_not_logged(autojump_clock
                 await trio.to_thread.run_sync(lambda call=call: asyncio.run(call()))
 
         assert last == log.raft.last_index
+
+
+@asynccontextmanager
+async def leader_of_two() -> AsyncIterator[OpLog[Total, int]]:
+    """Run an operation log on two servers, so that a commit takes time. Yield the leader's."""
+    network, logs = MemoryNetwork(delay_s=0.001), {}
+    async with AsyncExitStack() as stack:
+        for server_id in IDS[:2]:
+            bootstrap_cluster(stores := MemoryStores(server_id), Configuration.of_voters(*IDS[:2]))
+            opening = OpLog.open(
+                folder=stores,
+                transport=network.transport(server_id),
+                state=Total(),
+                codec=Decimal(),
+                rng=random.Random(server_id),
+                sync_inline=True,
+            )
+            logs[server_id] = await stack.enter_async_context(opening)
+        leader = logs[await logs[IDS[0]].raft.wait_for_leader(timeout_s=30)]
+        await leader.commit_op(1, timeout_s=5)
+        yield leader
+
+
+async def commit_soon(log: OpLog[Total, int], op: int) -> None:
+    """Append ``op`` while the leader confirms its leadership for a choice."""
+    await trio.sleep(0.001)
+    with suppress(InconsistentState):
+        await log.commit_op(op, timeout_s=5)
+
+
+async def test_choice_gets_the_state_with_the_uncommitted_operations(autojump_clock) -> None:
+    async with leader_of_two() as log, trio.open_nursery() as nursery:
+        nursery.start_soon(commit_soon, log, 10)
+
+        await log.commit_chosen(lambda total: [100 * total.value], timeout_s=5)
+
+        assert Total(1111) == log.log_head()
+
+
+async def test_nothing_is_chosen_after_an_uncommitted_operation_that_fails(autojump_clock) -> None:
+    async with leader_of_two() as log, trio.open_nursery() as nursery:
+        nursery.start_soon(commit_soon, log, 13)
+
+        with pytest.raises(ProposalRefused, match="not consistent"):
+            await log.commit_chosen(pytest.fail, timeout_s=5)

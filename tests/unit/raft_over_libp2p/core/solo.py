@@ -149,6 +149,7 @@ class Solo:
         self.committed: list[LogEntry] = []
         self.reads: list[ReadState | ReadRefused] = []
         self.fork = ""
+        self.contradictions = 0
         self.observations: list[Observation] = []
         self.snapshot = snapshot
         self.taking: SnapshotMeta | None = None
@@ -190,6 +191,7 @@ class Solo:
         """Take one ``Ready``. Its write is pending until ``persist`` is called."""
         ready = self.machine.take_ready()
         self.fork = self.fork or ready.fork
+        self.contradictions += ready.is_contradicted
         if ready.write:
             self.waiting.append(ready.write)
         for output in ready.send:

@@ -5,9 +5,10 @@ from __future__ import annotations
 import pytest
 
 from raft_over_libp2p.core.messages import ErrorResponse
-from raft_over_libp2p.types import LogEntry
-from tests.support.raft.logs import entry
-from tests.unit.raft_over_libp2p.core.solo import Solo, append, snapshot
+from raft_over_libp2p.core.ready import SnapshotMeta
+from raft_over_libp2p.types import Configuration, LogEntry, LogPosition
+from tests.support.raft.logs import MemoryLog, configuration_entry, entry
+from tests.unit.raft_over_libp2p.core.solo import Solo, append, heartbeat, snapshot
 
 
 def follower() -> Solo:
@@ -43,6 +44,9 @@ def test_contradiction_proves_a_fork_and_changes_no_entry(request_) -> None:
     "request_",
     [
         pytest.param(append(5, (1, 1), [entry(2, 2), entry(3, 3)]), id="repeated entries"),
+        pytest.param(
+            append(5, (0, 0), [configuration_entry(1, 1, "c", "b", "a")]), id="founders reordered"
+        ),
         pytest.param(append(5, (3, 3), [entry(4, 5)]), id="uncommitted entry"),
         pytest.param(append(4, (2, 2), [entry(3, 4)]), id="deposed leader"),
         pytest.param(snapshot(5, (2, 2)), id="old snapshot"),
@@ -64,3 +68,61 @@ def test_second_leader_of_a_term_proves_a_fork_only_as_a_member(peer: str, is_pr
 
     assert not solo.answered(peer, append(5, (2, 2), [entry(3, 5)], leader=peer)).success
     assert is_proof == bool(solo.fork)
+
+
+@pytest.mark.parametrize(("peer", "contradictions"), [("c", 1), ("stranger", 0)])
+def test_second_leader_of_a_term_is_stored_once_as_a_contradiction_if_it_is_a_member(
+    peer: str, contradictions: int
+) -> None:
+    solo = follower()
+    solo.wait(10)
+
+    for _ in range(2):
+        solo.ask(peer, heartbeat(5, peer))
+
+    assert (contradictions, "") == (solo.contradictions, solo.fork)
+
+
+def restored() -> Solo:
+    """Return a follower of ``b`` in term 6. It has only a snapshot at entry 10 of term 5."""
+    members = Configuration.of_voters("a", "b", "c")
+    meta = SnapshotMeta(index=10, term=5, configuration=members, configuration_index=1)
+    solo = Solo(snapshot=meta, kept=MemoryLog([], first=11), term=6)
+    assert solo.answered("b", heartbeat(6)).success
+    return solo
+
+
+def test_disputed_snapshot_is_stored_once_as_a_contradiction() -> None:
+    solo = restored()
+
+    for _ in range(2):
+        assert not solo.answered("b", append(6, (10, 6))).success
+
+    assert (1, "") == (solo.contradictions, solo.fork)
+
+
+def test_second_leader_of_a_term_does_not_dispute_a_snapshot() -> None:
+    solo = restored()
+
+    solo.ask("c", append(6, (10, 6), leader="c"))
+
+    assert solo.answered("b", append(6, (10, 5), [entry(11, 6)])).success
+
+
+def test_server_with_a_disputed_snapshot_commits_no_entry_on_top_of_it() -> None:
+    solo = restored()
+    assert solo.answered("b", append(6, (10, 5), [entry(11, 6)])).success
+    solo.ask("b", append(6, (10, 6)))
+
+    solo.machine.learn_commit(LogPosition(6, 11))
+
+    assert 10 == solo.status.commit_index
+
+
+def test_server_with_a_disputed_snapshot_does_not_know_the_commit_index_of_its_leader() -> None:
+    solo = restored()
+    assert solo.installed("b", snapshot(6, (12, 6))).success
+
+    solo.ask("b", append(6, (12, 4), commit=12))
+
+    assert 0 == solo.machine.leader_commit_index

@@ -90,6 +90,37 @@ def test_merged_writes_keep_the_newest_hard_state_and_id(
     )
 
 
+def write_of(*indexes: int, term: int = 2, **changes: int) -> Write:
+    return Write(
+        id=WriteID(1), append=tuple(LogEntry(Index(i), Term(term)) for i in indexes), **changes
+    )
+
+
+@pytest.mark.parametrize(
+    "writes",
+    [
+        pytest.param([write_of(5), write_of(6)], id="appends"),
+        pytest.param([write_of(5, 6), write_of(6, term=3, truncate_from=6)], id="new entry cut"),
+        pytest.param([write_of(5), write_of(3, term=3, truncate_from=3)], id="old entry cut"),
+        pytest.param(
+            [write_of(4, truncate_from=4), write_of(2, term=3, truncate_from=2)], id="lower cut"
+        ),
+        pytest.param(
+            [write_of(2, 3, truncate_from=2), write_of(3, term=3, truncate_from=3)], id="higher cut"
+        ),
+        pytest.param([write_of(truncate_from=2), write_of(2), write_of(3)], id="cut and appends"),
+        pytest.param([write_of(5), write_of(9, reset_to=9), write_of(10)], id="reset"),
+        pytest.param(
+            [write_of(remove_prefix=1), write_of(remove_prefix=2), write_of(5)], id="compactions"
+        ),
+    ],
+)
+def test_one_group_of_writes_leaves_the_log_that_the_single_ones_would(writes: list[Write]) -> None:
+    disk = [LogEntry(Index(index), Term(1)) for index in (1, 2, 3, 4)]
+
+    assert applied_in_order(disk, writes) == applied_in_order(disk, [merge_writes(writes)])
+
+
 def test_newest_vote_of_one_group_of_writes_is_stored_before_the_group_is_reported() -> None:
     stable, reports = MemoryStable(), []
     writer = DiskWriter(

@@ -5,9 +5,12 @@ from __future__ import annotations
 import pytest
 import trio
 
+from raft_over_libp2p.config import RaftConfig
+from raft_over_libp2p.core.events import RequestReceived
 from raft_over_libp2p.core.messages import ForwardRequest, ForwardResponse
 from raft_over_libp2p.errors import DiskFull, NotLeader, OutcomeUnknown, ProposalRefused
-from raft_over_libp2p.types import LogPosition
+from raft_over_libp2p.raft.request_ids import RequestID, frame_request
+from raft_over_libp2p.types import CallID, LogPosition
 from tests.unit.raft_over_libp2p.raft.cluster import Node, running
 from tests.unit.raft_over_libp2p.raft.steps import lose_responses, record, three
 
@@ -188,3 +191,70 @@ async def test_leader_with_a_large_backlog_checks_no_condition(autojump_clock) -
 
         with pytest.raises(ProposalRefused, match="cannot tell"):
             await leader.raft.propose_if(b"a", b"", timeout_s=1, apply_s=1)
+
+
+async def test_leader_without_a_judge_refuses_each_condition(autojump_clock) -> None:
+    async with three() as (_, _, follower):
+        with pytest.raises(ProposalRefused, match="cannot tell"):
+            await follower.raft.propose_if(b"a", b"", timeout_s=1, apply_s=1)
+
+
+async def test_condition_is_not_dropped_for_a_leader_of_an_earlier_release(
+    autojump_clock, monkeypatch
+) -> None:
+    async with three() as (cluster, leader, follower):
+        monkeypatch.setattr(cluster.network, "serves", lambda _, r: type(r) is not ForwardRequest)
+
+        with pytest.raises(NotLeader):
+            await follower.raft.propose_if(b"a", b"7", timeout_s=1, apply_s=1)
+
+        assert [] == await leader.raft.read(lambda: leader.fsm.applied)
+
+
+async def test_judge_gets_each_forwarded_condition_with_its_own_operation(autojump_clock) -> None:
+    async with three() as (_, leader, follower):
+        raft, judged = follower.raft, []
+        leader.raft.judge_conditions_by(lambda _, *batch: judged.append(batch) is None)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(raft.propose, b"plain")
+            nursery.start_soon(lambda: raft.propose_if(b"a", b"if", timeout_s=1, apply_s=1))
+
+        assert [((b"a",), (b"if",))] == judged
+
+
+async def test_response_without_a_commit_does_not_end_a_conditional_write(autojump_clock) -> None:
+    async with running(4) as cluster:
+        leader = await cluster.leader()
+        follower, *others = cluster.followers(leader)
+        await follower.raft.read_index()
+        expect_count(leader)
+        for node in others:
+            cluster.network.isolate(node.server_id)
+
+        with pytest.raises(OutcomeUnknown):
+            await follower.raft.propose_if(b"a", b"0", timeout_s=0.4, apply_s=0.01)
+
+
+def deliver_batch(leader: Node, follower: Node, extensions: bytes, *, call: int) -> None:
+    request = ForwardRequest(term=leader.raft.current_term, extensions=extensions, data=(b"a",))
+    event = RequestReceived(CallID(10**6 + call), follower.server_id, request)
+    leader.raft._driver.inbox.deliver(event)
+
+
+@pytest.mark.parametrize("second_copy", ["at once", "after a compaction", "without its ID"])
+async def test_second_copy_of_a_batch_is_not_appended(autojump_clock, second_copy: str) -> None:
+    async with three(RaftConfig(trailing_logs=0)) as (_, leader, follower):
+        extensions = frame_request(RequestID.new(leader.raft.commit_index), b"")
+        deliver_batch(leader, follower, extensions, call=1)
+        if second_copy == "after a compaction":
+            await leader.raft.barrier()
+            await leader.raft.snapshot()
+            await leader.raft.barrier()
+
+        deliver_batch(
+            leader, follower, b"" if second_copy == "without its ID" else extensions, call=2
+        )
+        await trio.sleep(0.01)
+
+        assert [b"a"] == leader.fsm.applied

@@ -8,12 +8,15 @@ import pytest
 import trio
 
 from raft_over_libp2p import NoLeader, ProposalRefused, RaftConfig
+from raft_over_libp2p.core.events import RequestReceived
 from raft_over_libp2p.core.messages import AppendEntriesRequest
 from raft_over_libp2p.core.ready import Call
 from raft_over_libp2p.replicated import Add, Counters
 from raft_over_libp2p.testing import memory_cluster
+from raft_over_libp2p.types import CallID
 from tests.support.raft.logs import entry
-from tests.unit.raft_over_libp2p.core.solo import Solo, append, heartbeat
+from tests.unit.raft_over_libp2p.core.solo import Solo, append, heartbeat, snapshot
+from tests.unit.raft_over_libp2p.raft.steps import FIRST_CALL, three
 
 SLOW = RaftConfig(max_append_entries=1, max_inflight_appends=1)
 
@@ -142,3 +145,52 @@ async def test_server_is_not_in_sync_while_a_go_leader_sends_only_heartbeats(
                 assert not late.raft.is_in_sync
                 await late.raft.changed()
         assert late.raft.is_in_sync
+
+
+async def test_follower_waits_for_a_go_leader_whose_appends_pause(autojump_clock) -> None:
+    config = RaftConfig(heartbeat_timeout_s=0.2, election_timeout_s=0.2, leader_lease_timeout_s=0.2)
+    async with memory_cluster(2, state_machine=Counters, config=config) as cluster:
+        leader = await cluster.leader()
+        [follower] = cluster.others(leader)
+        lead_like_go(cluster, leader)
+        await follower.raft.wait_for_sync()
+        assert follower.raft.is_in_sync
+
+        back_off(cluster, follower)
+
+        with pytest.raises(ProposalRefused, match="does not know how many are committed"):
+            await follower.raft.wait_for_sync(timeout_s=0.35)
+        assert (leader.server_id, False) == (follower.raft.leader(), follower.raft.is_in_sync)
+
+
+async def test_sync_with_one_leader_does_not_count_for_the_next(autojump_clock) -> None:
+    async with three() as (cluster, leader, follower):
+        await follower.raft.wait_for_sync()
+        assert follower.raft.is_in_sync
+
+        await leader.raft.leadership_transfer(cluster.followers(leader)[1].server_id)
+        await cluster.leader()
+
+        assert not follower.raft.is_in_sync
+
+
+@pytest.mark.parametrize("event", ["sends a snapshot", "contradicts the snapshot"])
+async def test_server_is_not_in_sync_once_its_leader_wants_to_replace_its_state(
+    autojump_clock, event: str
+) -> None:
+    async with three() as (_, leader, follower):
+        await leader.raft.apply(b"a")
+        await follower.raft.wait_for_sync()
+        index, term = await follower.raft.snapshot(), leader.raft.current_term
+        driver, call, sender = follower.raft._driver, CallID(FIRST_CALL), leader.server_id
+        assert follower.raft.is_in_sync
+
+        if event == "sends a snapshot":
+            request = snapshot(term, (index + 5, term), "n1", "n2", "n3", leader=sender)
+            assert driver.snapshots.spool(call, sender, request)
+        else:
+            request = append(term, (index, term - 1), leader=sender)
+            driver.inbox.deliver(RequestReceived(call, sender, request))
+            await trio.sleep(0.0001)
+
+        assert not follower.raft.is_in_sync

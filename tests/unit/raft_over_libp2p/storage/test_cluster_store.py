@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from dataclasses import replace
+from random import Random
 
 import pytest
 
@@ -17,6 +18,7 @@ from raft_over_libp2p import (
     bootstrap_cluster,
 )
 from raft_over_libp2p.replicated import Add, Counters
+from raft_over_libp2p.storage.cluster_store import FOUNDER
 from raft_over_libp2p.storage.filesystem import RealFileSystem
 from raft_over_libp2p.storage.go.convert import export_to_go
 from raft_over_libp2p.testing import MemoryNetwork
@@ -142,3 +144,28 @@ def test_start_after_a_contradiction_leaves_no_change_of_the_fork_id_pending() -
 
     with DataFolder.open("/raft", "a", fs=files) as folder:
         assert new_id == folder.cluster.fork_id == folder.cluster.next_fork_id != ""
+
+
+def test_replaced_log_gets_a_new_id_that_survives_a_power_failure() -> None:
+    files = FakeFileSystem()
+    with DataFolder.open("/raft", "a", fs=files) as folder:
+        old = folder.cluster.log_identity
+        folder.cluster.begin_history()
+        new = folder.cluster.log_identity
+
+    with DataFolder.open("/raft", "a", fs=files.crash(Random(1))) as folder:
+        assert old.log_id != new.log_id
+        assert new == folder.cluster.log_identity
+
+
+@pytest.mark.parametrize("is_settled", [False, True])
+def test_member_that_has_lost_its_folder_founds_no_new_cluster(is_settled: bool) -> None:
+    files, cluster_id = FakeFileSystem(), "ab" * 16
+    with DataFolder.open("/raft", "a", fs=files) as folder:
+        folder.cluster.save(replace(FOUNDER, cluster_id=cluster_id, is_settled=is_settled))
+    files.rename("/raft", "/raft.old")
+
+    with DataFolder.open("/raft", "a", fs=files) as folder:
+        assert (cluster_id if is_settled else "") == folder.cluster.member_of
+        with pytest.raises(StateLost):
+            folder.cluster.check_may_found()
