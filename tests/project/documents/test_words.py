@@ -23,7 +23,6 @@ _KEPT_HEADINGS: Final = re.compile(
 )
 """Other words would change the anchors of these headings, and break links to them."""
 _UNCHECKED: Final[set[str]] = {
-    "README.md",
     "docs/internals/architecture.md",
     "docs/internals/divergences.md",
 }
