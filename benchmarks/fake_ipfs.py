@@ -46,6 +46,10 @@ class _StandIn(KuboModel):
         self.peers = [KuboModel(each, lambda: 0) for each in range(daemons)]
         self.pins, self.max_bytes = _Pins(prepared), 10**12
         self._prepared, self._dags, self._read_count = prepared, dags, 0
+        if prepared:
+            # If the repository seemed smaller than its pins, a rebalance would conclude that they
+            # share their blocks, and would move none.
+            self.overhead_bytes = prepared.pins * len(str(prepared.pins))  # A block is its number.
 
     def run(self, command: str, request: Request) -> Answers:
         match command:
