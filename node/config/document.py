@@ -18,7 +18,7 @@ from typing import Final
 from node import limits
 from node.config.findings import Findings
 from node.config.schema import COMPONENTS, SECTIONS, TOP_LEVEL, JSONValue
-from node.config.unknown_keys import GUARDS, full_name, sets_a_guard
+from node.config.unknown_keys import GUARDS, full_name, sets_a_guard, sets_any
 from node.errors import ConfigError
 from raft_over_libp2p.json_nesting import check_nesting
 
@@ -91,16 +91,9 @@ def _read(path: Path) -> tuple[bytes, int]:
         raise ConfigError(path, "", f"cannot be read: {error.strerror}") from error
 
 
-def has_secrets(value: JSONValue, depth: int = 3) -> bool:
+def has_secrets(value: JSONValue) -> bool:
     """Tell whether the document ``value`` contains a secret, a key or a password."""
-    return (
-        bool(depth)
-        and isinstance(value, dict)
-        and any(
-            (key.lower() in _SECRET_KEYS and bool(below)) or has_secrets(below, depth - 1)
-            for key, below in value.items()
-        )
-    )
+    return sets_any(value, _SECRET_KEYS, depth=3)
 
 
 def _has_duplicates(value: JSONValue, depth: int = 2) -> bool:

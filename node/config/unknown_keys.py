@@ -94,12 +94,17 @@ def protections_in(key: str, value: JSONValue, depth: int = 2) -> Iterator[str]:
             yield from protections_in(name, below, depth - 1)
 
 
-def sets_a_guard(value: JSONValue, depth: int = 2) -> bool:
+def sets_a_guard(value: JSONValue) -> bool:
     """Tell whether ``value`` is a section or a component in which a guard is set."""
+    return sets_any(value, GUARDS, depth=2)
+
+
+def sets_any(value: JSONValue, keys: Collection[str], depth: int) -> bool:
+    """Tell whether one of ``keys`` is set in the first ``depth`` levels of ``value``."""
     if not isinstance(value, dict) or not depth:
         return False
     return any(
-        (key.lower() in GUARDS and bool(below)) or sets_a_guard(below, depth - 1)
+        (key.lower() in keys and bool(below)) or sets_any(below, keys, depth - 1)
         for key, below in value.items()
     )
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from ipaddress import IPv4Address
-from typing import Final
+from typing import Final, TypeAlias
 
 from keys.errors import InvalidPeerID
 from keys.peer_id import PeerID
@@ -17,6 +18,8 @@ from node.config.schema import JSONValue, Kind, Setting
 from node.config.sections.content import MANAGED
 from node.config.users import User, users_from_text, users_of
 from pinstate.multiaddr_check import parse_multiaddr
+
+_Check: TypeAlias = Callable[[Setting, JSONValue], object]
 
 _MAX_PORT: Final = 65535
 _HEX_SECRET: Final = re.compile(r"[0-9a-fA-F]{64}")
@@ -47,7 +50,8 @@ def check(setting: Setting, value: JSONValue) -> object:
         ValueError: the value is not allowed. The message contains no secret or password.
 
     """
-    return _CHECKS[setting.kind](setting, setting.default if is_unset(setting, value) else value)
+    check_kind, _ = _KINDS[setting.kind]
+    return check_kind(setting, setting.default if is_unset(setting, value) else value)
 
 
 def is_unset(setting: Setting, value: JSONValue) -> bool:
@@ -68,7 +72,7 @@ def from_environment(setting: Setting, text: str) -> JSONValue:
         ValueError: ``text`` cannot be converted.
 
     """
-    parse = _FROM_ENVIRONMENT.get(setting.kind)
+    _, parse = _KINDS[setting.kind]
     if parse is None:
         raise ValueError("cannot be set by an environment variable")
     try:
@@ -101,33 +105,6 @@ def _pairs_from_text(text: str) -> JSONValue:
     """Convert ``user:password,...`` or ``name:tag,...``."""
     pairs = (pair.partition(":") for pair in text.split(",") if pair.strip())
     return {name: value for name, _, value in pairs}
-
-
-_FROM_ENVIRONMENT: Final[dict[Kind, Callable[[str], JSONValue]]] = {
-    Kind.TEXT: str,
-    Kind.SECRET: str,
-    Kind.AUTH_SECRET: str,
-    Kind.PRIVATE_KEY: str,
-    Kind.DURATION: str,
-    Kind.NUMBER: _number_from_text,
-    Kind.PERCENTAGE: str,
-    Kind.FLAG: _flag_from_text,
-    Kind.TEXTS: _list_from_text,
-    Kind.MULTIADDRS: _list_from_text,
-    Kind.OPTIONAL_MULTIADDR: str,
-    Kind.IPFS_ADDRESS: str,
-    Kind.IPFS_NETWORK: str,
-    Kind.HTTP_ADDRESS: str,
-    Kind.HTTP_ADDRESSES: _list_from_text,
-    Kind.DISK_METRIC: str,
-    Kind.LOG_LEVEL: str,
-    Kind.TAGS: _pairs_from_text,
-    Kind.PEER_IDS: _list_from_text,
-    Kind.OPTIONAL_PEER_IDS: _list_from_text,
-    Kind.CREDENTIALS: _pairs_from_text,
-    Kind.USERS: users_from_text,
-    Kind.HEADERS: _pairs_from_text,
-}
 
 
 def _not_allowed(setting: Setting, value: object, allowed: str | None = None) -> ValueError:
@@ -242,19 +219,7 @@ def _ipfs_address(setting: Setting, value: JSONValue) -> str:
     return MANAGED if value == MANAGED else _daemon_address(setting, value)
 
 
-def _ipfs_network(setting: Setting, value: JSONValue) -> str:
-    return _one_of(setting, value, "private", "public")
-
-
-def _disk_metric(setting: Setting, value: JSONValue) -> str:
-    return _one_of(setting, value, "freespace", "reposize")
-
-
-def _log_level(setting: Setting, value: JSONValue) -> str:
-    return _one_of(setting, value, "debug", "info", "warning", "error")
-
-
-def _one_of(setting: Setting, value: JSONValue, *allowed: str) -> str:
+def _one_of(allowed: tuple[str, ...], setting: Setting, value: JSONValue) -> str:
     if value not in allowed:
         raise _not_allowed(setting, value)
     return str(value)
@@ -340,29 +305,30 @@ def _headers(setting: Setting, value: JSONValue) -> dict[str, tuple[str, ...]]:
     return headers
 
 
-_CHECKS: Final[dict[Kind, Callable[[Setting, JSONValue], object]]] = {
-    Kind.TEXT: _check_type,
-    Kind.SECRET: _secret,
-    Kind.AUTH_SECRET: _auth_secret,
-    Kind.PRIVATE_KEY: _check_type,
-    Kind.TEXTS: _texts,
-    Kind.MULTIADDRS: _multiaddrs,
-    Kind.OPTIONAL_MULTIADDR: _daemon_address,
-    Kind.IPFS_ADDRESS: _ipfs_address,
-    Kind.IPFS_NETWORK: _ipfs_network,
-    Kind.HTTP_ADDRESS: _http_address,
-    Kind.HTTP_ADDRESSES: _http_addresses,
-    Kind.PEER_IDS: _peer_ids,
-    Kind.OPTIONAL_PEER_IDS: _optional_peer_ids,
-    Kind.FLAG: _check_type,
-    Kind.NUMBER: _number,
-    Kind.PERCENTAGE: _percentage,
-    Kind.DURATION: _duration,
-    Kind.CREDENTIALS: _credentials,
-    Kind.USERS: _users,
-    Kind.HEADERS: _headers,
-    Kind.OBJECT: _check_type,
-    Kind.TAGS: _tags,
-    Kind.DISK_METRIC: _disk_metric,
-    Kind.LOG_LEVEL: _log_level,
+_KINDS: Final[dict[Kind, tuple[_Check, Callable[[str], JSONValue] | None]]] = {
+    Kind.TEXT: (_check_type, str),
+    Kind.SECRET: (_secret, str),
+    Kind.AUTH_SECRET: (_auth_secret, str),
+    Kind.PRIVATE_KEY: (_check_type, str),
+    Kind.TEXTS: (_texts, _list_from_text),
+    Kind.MULTIADDRS: (_multiaddrs, _list_from_text),
+    Kind.OPTIONAL_MULTIADDR: (_daemon_address, str),
+    Kind.IPFS_ADDRESS: (_ipfs_address, str),
+    Kind.IPFS_NETWORK: (partial(_one_of, ("private", "public")), str),
+    Kind.HTTP_ADDRESS: (_http_address, str),
+    Kind.HTTP_ADDRESSES: (_http_addresses, _list_from_text),
+    Kind.PEER_IDS: (_peer_ids, _list_from_text),
+    Kind.OPTIONAL_PEER_IDS: (_optional_peer_ids, _list_from_text),
+    Kind.FLAG: (_check_type, _flag_from_text),
+    Kind.NUMBER: (_number, _number_from_text),
+    Kind.PERCENTAGE: (_percentage, str),
+    Kind.DURATION: (_duration, str),
+    Kind.CREDENTIALS: (_credentials, _pairs_from_text),
+    Kind.USERS: (_users, users_from_text),
+    Kind.HEADERS: (_headers, _pairs_from_text),
+    Kind.OBJECT: (_check_type, None),
+    Kind.TAGS: (_tags, _pairs_from_text),
+    Kind.DISK_METRIC: (partial(_one_of, ("freespace", "reposize")), str),
+    Kind.LOG_LEVEL: (partial(_one_of, ("debug", "info", "warning", "error")), str),
 }
+"""For each kind: the check of a value, and the parser of an environment variable, if one can set it."""
