@@ -71,7 +71,7 @@ def _migrate(
     from node.cli.recovery import progress_lines, storage_errors
     from node.config import Folder
     from node.errors import FolderError
-    from node.migration.from_go import migrate_from_go, plan_from_go
+    from node.migration.from_go import migrate_from_go
     from node.migration.go_settings import check_variables_for_go
     from node.migration.peer_folder import read_peer_folder
     from node.migration.steps import find_unfinished, resume
@@ -107,10 +107,8 @@ def _migrate(
             summary, migration = migrate_to_go(
                 RealFileSystem(), peer, target, stamp, is_rehearsal=dry_run
             )
-        elif dry_run:
-            summary, migration = plan_from_go(fs, peer, target, stamp)
         else:
-            summary, migration = migrate_from_go(fs, peer, target, stamp)
+            summary, migration = migrate_from_go(fs, peer, target, stamp, is_rehearsal=dry_run)
     took_s = time.monotonic() - started_s
     summary.notes.extend(warnings)
     _print_result(summary, migration, options, content, dry_run=dry_run, took_s=took_s)

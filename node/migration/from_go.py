@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 
 from keys.peer_id import PeerID
 from node.config.folder import PINNED_BY_GO
@@ -34,40 +34,21 @@ from raft_over_libp2p.storage.go.folder import GO_STORE_NAME, GoFolder
 from raft_over_libp2p.storage.progress import Progress
 
 
-def plan_from_go(
-    fs: FileSystem, peer: PeerFolder, target: str | None, stamp: str
-) -> tuple[FolderSummary, Migration]:
-    """Return what :func:`migrate_from_go` would do, without changing anything.
-
-    Raises:
-        FolderError: ``peer`` has no Go data, or ``target`` cannot be created.
-        StorageError: the Go peer is running, or its data cannot be converted.
-
-    """
-    migration = _plan(fs, peer, target, stamp)
-    with ExitStack() as stack:
-        stack.callback(fs.lock(f"{peer.raft}/{GO_STORE_NAME}").close)
-        lock_path = f"{peer.base}/cluster.lock"
-        if fs.exists(lock_path):
-            stack.callback(fs.lock(lock_path, across_programs=True).close)
-        go = stack.enter_context(GoFolder(fs, peer.raft))
-        summary, _ = stack.enter_context(_summarise(fs, go, peer, migration))
-    summary.notes.extend(files_from_go(peer.files)[1])
-    return summary, migration
-
-
 def migrate_from_go(
     fs: FileSystem,
     peer: PeerFolder,
     target: str | None,
     stamp: str,
     *,
+    is_rehearsal: bool = False,
     segment_bytes: int = limits.SEGMENT_BYTES,
 ) -> tuple[FolderSummary, Migration]:
     """Convert the Go peer ``peer`` in place, or into the new folder ``target``.
 
     On return the new data is durable and was compared with the old data. The old data is a backup
     whose name contains ``stamp``. Go cannot start on the old folder.
+
+    A rehearsal only returns what would be done. Give it a ``ReadOnlyFileSystem``, which creates no lock file.
 
     Raises:
         FolderError: ``peer`` has no Go data, or ``target`` cannot be created; nothing was changed.
@@ -84,6 +65,8 @@ def migrate_from_go(
     ):
         files, notes = files_from_go(peer.files)
         summary.notes.extend(notes)
+        if is_rehearsal:
+            return summary, migration
         pinned = held_cids(pinset, PeerID.parse(peer.peer_id).multihash)
         with staging(fs, migration, files) as path:
             import_go_folder(fs, go, path, peer.peer_id, segment_bytes=segment_bytes)
