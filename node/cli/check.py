@@ -300,4 +300,4 @@ def _print_difference(line: Mapping[str, Any]) -> None:
         click.echo("pinned only there" if here is None else "pinned only here")
         return
     rows = [(name, json_text(here[name]), json_text(there[name])) for name in line["fields"]]
-    print_table(("field", "here", "there"), rows, styles={})
+    print_table(("field", "here", "there"), rows)

@@ -11,7 +11,6 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from typing import TypeVar
 
 import click
 
@@ -26,8 +25,6 @@ from node.client.json_client import JSONClient
 from node.client.transport import run_now
 from node.errors import ExitCode, NodeError
 from node.escaping import escape_controls
-
-_T = TypeVar("_T")
 
 
 @click.command("cat")
@@ -140,15 +137,6 @@ class _Content(HTTPContent):
                 write(chunk)
                 done_bytes += len(chunk)
                 progress(done_bytes, head.body_bytes)
-
-    def _now(self) -> float:
-        return self._daemons.transport.now()
-
-    async def _sleep(self, seconds: float) -> None:
-        await self._daemons.transport.sleep(seconds)
-
-    async def _run_blocking(self, call: Callable[[], _T]) -> _T:
-        return call()
 
 
 class _Output:

@@ -109,7 +109,7 @@ def health_bandwidth(options: Options) -> None:
         for name, used in sorted(protocols.items())
     ]
     columns = ("protocol", "received", "sent", "in/s", "out/s")
-    print_table(columns, rows, right=columns[1:], styles={})
+    print_table(columns, rows, right=columns[1:])
 
 
 @click.group("ipfs")
@@ -145,10 +145,10 @@ def ipfs_gc(options: Options, *, local: bool, force: bool) -> None:
         print_json(answer)
     else:
         columns = ("peer", "blocks removed", "error")
-        print_table(columns, rows, right=("blocks removed",), styles={})
+        print_table(columns, rows, right=("blocks removed",))
         if pins:
             click.echo()
-            print_table(("pin", "reason"), list(pins.items()), styles={})
+            print_table(("pin", "reason"), list(pins.items()))
     if failed := sum(bool(errors) for _, _, errors in rows):
         advice = ". Repeat it when the pins are stored, or remove them" if pins else ""
         raise NodeError(f"garbage collection failed on {failed} of {len(rows)} peers{advice}")
@@ -190,7 +190,7 @@ def _print(
         for item in items:
             print_json(item)
     else:
-        print_table(columns, list(map(row_of, items)), styles={})
+        print_table(columns, list(map(row_of, items)))
 
 
 def _value(metric: dict[str, Any]) -> str:

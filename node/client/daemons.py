@@ -83,6 +83,16 @@ class Call:
     is_probe: bool = False
     """Whether the call only has the form of a change, and can change nothing."""
 
+    @staticmethod
+    def of(method: str, path: str, query: Mapping[str, str] | None, timeout_s: float) -> Call:
+        """Return a call that also gives the daemon ``timeout_s``, if the daemon needs a leader for it.
+
+        A daemon that waits for a leader must give up before the client does, and tell the cause.
+        """
+        query = query or {}
+        daemon_s = timeout_s if method != "GET" or "consistency" in query else None
+        return Call(method, path, query, timeout_s=timeout_s, daemon_s=daemon_s)
+
     @property
     def queue(self) -> Queue:
         """The queue in which the call waits."""

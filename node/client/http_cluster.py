@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 import os
 import ssl
-from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import replace
 from functools import partial
-from typing import Final, TypeAlias, TypeVar
+from typing import Final, TypeAlias
 
 from node import limits
 from node.api.cluster import Cluster
@@ -36,8 +36,6 @@ from node.client.pin_lists import ListRequests, object_of
 from node.client.transport import Transport
 from pinstate.pin import Pin
 from pinstate.pin_json import pin_from_json
-
-_T = TypeVar("_T")
 
 Certificate: TypeAlias = str | os.PathLike[str] | ssl.SSLContext
 
@@ -75,15 +73,17 @@ class HTTPCluster(HTTPContent, Cluster):
         await self._daemons.aclose()
 
     async def _pin(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
-        return await self._daemons.fetch(_call("POST", pin_path(path), query, timeout_s), _pin_of)
+        return await self._daemons.fetch(Call.of("POST", pin_path(path), query, timeout_s), _pin_of)
 
     async def _adopt(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
-        call = replace(_call("POST", adopt_path(path), query, timeout_s), is_for_first=True)
+        call = replace(Call.of("POST", adopt_path(path), query, timeout_s), is_for_first=True)
         return await self._daemons.fetch(call, _pin_of)
 
     async def _unpin(self, path: str, timeout_s: float, *, force: bool = False) -> Pin:
         query = {"force": "true"} if force else {}
-        return await self._daemons.fetch(_call("DELETE", pin_path(path), query, timeout_s), _pin_of)
+        return await self._daemons.fetch(
+            Call.of("DELETE", pin_path(path), query, timeout_s), _pin_of
+        )
 
     async def _change_group(
         self, method: str, group: Sequence[PinFields], timeout_s: float
@@ -92,7 +92,7 @@ class HTTPCluster(HTTPContent, Cluster):
 
     async def _add(self, query: Mapping[str, str], body: Upload, timeout_s: float) -> str:
         # A streamed answer would have its error in a trailer, which httpx drops.
-        call = _call("POST", "/add", {**query, "stream-channels": "false"}, timeout_s)
+        call = Call.of("POST", "/add", {**query, "stream-channels": "false"}, timeout_s)
         daemon_s = min(self._timeout_s, limits.MAX_OPERATION_TIMEOUT_S)
         call = replace(
             call, body=body, content_type=body.content_type, headers=body.headers, daemon_s=daemon_s
@@ -100,11 +100,11 @@ class HTTPCluster(HTTPContent, Cluster):
         return await self._daemons.fetch(call, _root_of)
 
     async def _get(self, cid: str, query: Mapping[str, str], timeout_s: float) -> Pin:
-        call = _call("GET", f"/allocations/{cid}", query, timeout_s)
+        call = Call.of("GET", f"/allocations/{cid}", query, timeout_s)
         return await self._daemons.fetch(call, _pin_of)
 
     async def _pins(self, query: Mapping[str, str], timeout_s: float) -> AsyncGenerator[Pin, None]:
-        call = _call("GET", "/allocations", {"filter": "all", **query}, timeout_s)
+        call = Call.of("GET", "/allocations", {"filter": "all", **query}, timeout_s)
         call = replace(call, pause_s=timeout_s)
         batches = self._daemons.stream(call, lambda answer: answer.batches(_pin_of))
         async with aclosing(batches):
@@ -113,15 +113,15 @@ class HTTPCluster(HTTPContent, Cluster):
                     yield pin
 
     async def _search(self, query: Mapping[str, str], timeout_s: float) -> SearchPage:
-        call = _call("GET", SEARCH_PATH, query, timeout_s)
+        call = Call.of("GET", SEARCH_PATH, query, timeout_s)
         return await self._daemons.fetch(call, search_page_from_json)
 
     async def _status(self, cid: str, timeout_s: float, *, with_size: bool = False) -> PinStatus:
-        call = _call("GET", pin_path(cid), {"size": "true"} if with_size else {}, timeout_s)
+        call = Call.of("GET", pin_path(cid), {"size": "true"} if with_size else {}, timeout_s)
         return await self._daemons.fetch(call, _status_of)
 
     def _statuses(self, wanted: str, timeout_s: float) -> AsyncGenerator[PinStatus, None]:
-        call = replace(_call("GET", "/pins", {"filter": wanted}, timeout_s), pause_s=timeout_s)
+        call = replace(Call.of("GET", "/pins", {"filter": wanted}, timeout_s), pause_s=timeout_s)
         return self._daemons.stream(call, lambda answer: answer.objects(_status_of))
 
     async def _peers(self, timeout_s: float) -> list[PeerInfo]:
@@ -129,18 +129,18 @@ class HTTPCluster(HTTPContent, Cluster):
             # The list is one item, so that the next daemon is asked if it breaks off.
             yield [peer async for peer in answer.objects(_peer_of)]
 
-        call = _call("GET", "/peers", {}, timeout_s)
+        call = Call.of("GET", "/peers", {}, timeout_s)
         [peers] = [peers async for peers in self._daemons.stream(call, read)]
         return peers
 
     async def _usage(self, timeout_s: float) -> Usage:
-        call = _call("GET", "/raft/usage", {}, timeout_s)
+        call = Call.of("GET", "/raft/usage", {}, timeout_s)
         return await self._daemons.fetch(call, partial(result_from_json, kind=Usage))
 
     async def _add_peer(self, address: str, timeout_s: float) -> PeerInfo:
         is_multiaddr = address.startswith("/")
         call = replace(
-            _call("POST", "/peers", {}, timeout_s),
+            Call.of("POST", "/peers", {}, timeout_s),
             body=json.dumps({"peer_multiaddress" if is_multiaddr else "peer_id": address}).encode(),
             content_type="application/json",
             # The ID alone is not sent instead: Go would add a voter that it cannot reach.
@@ -149,27 +149,20 @@ class HTTPCluster(HTTPContent, Cluster):
         return await self._daemons.fetch(call, _peer_of)
 
     async def _remove_peer(self, peer_id: str, timeout_s: float) -> None:
-        await self._daemons.fetch(_call("DELETE", f"/peers/{peer_id}", {}, timeout_s), _nothing)
+        await self._daemons.fetch(Call.of("DELETE", f"/peers/{peer_id}", {}, timeout_s), _nothing)
 
     async def _set_vote(self, peer_id: str, timeout_s: float, *, is_voter: bool) -> None:
-        call = _call("POST" if is_voter else "DELETE", f"/raft/voters/{peer_id}", {}, timeout_s)
+        call = Call.of("POST" if is_voter else "DELETE", f"/raft/voters/{peer_id}", {}, timeout_s)
         await self._daemons.fetch(call, _nothing)
 
     async def _transfer_leadership(self, peer_id: str | None, timeout_s: float) -> str:
-        call = _call("POST", "/raft/leader/transfer", {"to": peer_id} if peer_id else {}, timeout_s)
+        call = Call.of(
+            "POST", "/raft/leader/transfer", {"to": peer_id} if peer_id else {}, timeout_s
+        )
         return await self._daemons.fetch(call, _leader_of)
 
     def _watch(self) -> AsyncGenerator[Event, None]:
         return watch(self._daemons, self._timeout_s)
-
-    def _now(self) -> float:
-        return self._daemons.transport.now()
-
-    async def _sleep(self, seconds: float) -> None:
-        await self._daemons.transport.sleep(seconds)
-
-    async def _run_blocking(self, call: Callable[[], _T]) -> _T:
-        return await self._daemons.transport.run_blocking(call)
 
     # -- drain, repair, rebalance and verify
 
@@ -196,15 +189,8 @@ class HTTPCluster(HTTPContent, Cluster):
                 yield line
 
     async def _cancel_drain(self, peer_id: str, timeout_s: float) -> None:
-        call = Call("DELETE", f"/raft/drain/{peer_id}", timeout_s=timeout_s, daemon_s=timeout_s)
+        call = Call.of("DELETE", f"/raft/drain/{peer_id}", {}, timeout_s)
         await self._daemons.fetch(call, lambda _: None)
-
-
-def _call(method: str, path: str, query: Mapping[str, str], timeout_s: float) -> Call:
-    needs_leader = method != "GET" or "consistency" in query
-    return Call(
-        method, path, query, timeout_s=timeout_s, daemon_s=timeout_s if needs_leader else None
-    )
 
 
 def _pin_of(fields: object) -> Pin:

@@ -14,10 +14,10 @@ from __future__ import annotations
 
 import re
 import zlib
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from http import HTTPStatus
-from typing import Final
+from typing import Final, TypeVar
 
 from node import limits
 from node.api.content_calls import ContentCalls, no_turn
@@ -34,13 +34,23 @@ from node.client.connections import Queue
 from node.client.daemons import Call, Daemons
 from node.errors import Cause
 
+_T = TypeVar("_T")
 _CAR_TYPE: Final = "application/vnd.ipld.car"
 
 
 class HTTPContent(ContentCalls):
-    """The primitive of ``ContentCalls`` for a client."""
+    """The primitives of ``ContentCalls`` for a client."""
 
     _daemons: Daemons
+
+    def _now(self) -> float:
+        return self._daemons.transport.now()
+
+    async def _sleep(self, seconds: float) -> None:
+        await self._daemons.transport.sleep(seconds)
+
+    async def _run_blocking(self, call: Callable[[], _T]) -> _T:
+        return await self._daemons.transport.run_blocking(call)
 
     async def _content(
         self, request: ContentRequest, turn_s: float, head_s: float, pause_s: float

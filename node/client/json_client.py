@@ -120,11 +120,7 @@ class JSONClient:
         return self._fetch(call, list)
 
     def _call(self, method: str, path: str, params: Mapping[str, str] | None) -> Call:
-        query = params or {}
-        # A daemon that waits for a leader must give up before the client does, and tell the cause.
-        is_limited = method != "GET" or "consistency" in query
-        daemon_s = self.timeout_s if is_limited else None
-        return Call(method, path, query, timeout_s=self.timeout_s, daemon_s=daemon_s)
+        return Call.of(method, path, params, self.timeout_s)
 
     def _fetch(self, call: Call, kind: type[_T]) -> _T:
         return run_now(self.daemons.fetch(call, partial(_of_kind, kind)))

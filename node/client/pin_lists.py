@@ -68,8 +68,7 @@ class ListRequests:
             is_merged = self.method == "POST" and not is_path(pin)
             if wanted := await self._with_stored_options(pin) if is_merged else pin:
                 wanted = await with_factors_for_go(self.daemons, wanted, self.timeout_s)
-                path, query, time_s = pin_path(pin["cid"]), query_of(wanted), self.timeout_s
-                call = Call(self.method, path, query, timeout_s=time_s, daemon_s=time_s)
+                call = Call.of(self.method, pin_path(pin["cid"]), query_of(wanted), self.timeout_s)
                 await self.daemons.fetch(call, object_of)
         except Unreachable:
             raise
@@ -133,11 +132,8 @@ async def find_pin(
     daemons: Daemons, cid: str, timeout_s: float, query: Mapping[str, str] | None = None
 ) -> PinFields | None:
     """Return the stored pin of ``cid``, or None."""
-    # A daemon that waits for a leader must give up before the client does, and tell the cause.
-    daemon_s = timeout_s if query else None
-    path = f"/allocations/{quote(cid, safe='')}"
+    call = Call.of("GET", f"/allocations/{quote(cid, safe='')}", query, timeout_s)
     try:
-        call = Call("GET", path, query or {}, timeout_s=timeout_s, daemon_s=daemon_s)
         return await daemons.fetch(call, object_of)
     except ClusterError as error:
         if error.status != HTTPStatus.NOT_FOUND:
