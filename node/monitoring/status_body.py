@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import TypedDict
 
-from keys.peer_id import PeerID
 from node.monitoring.task_status import TaskStatus
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.core.status import CoreStatus
@@ -46,8 +45,8 @@ class MemberStatus(TypedDict):
     is_loading: bool | None
 
 
-class StatusBody(TypedDict):
-    """The response.
+class RaftFields(TypedDict):
+    """The fields of the response that describe the Raft server.
 
     ``standing`` is this peer's membership:
 
@@ -58,13 +57,6 @@ class StatusBody(TypedDict):
     - ``not-a-member``: it is not in the latest configuration that it knows, and has no leader.
 
     ``cluster_id`` is null until a Python peer has led the cluster.
-
-    ``pins`` and ``digest`` are null if the state is inconsistent or still loads (see ``state_error``).
-    ``ipfs_peers`` are the members that can store content; null until that is known.
-    ``ipfs_error`` tells why this peer's IPFS daemon cannot be used, and ``queued_pins`` is the number of pins
-    that wait to be stored there.
-    ``failed_pins`` could not be stored or removed, the latest because of ``pin_error``.
-    ``search_error`` tells why this peer refuses searches for now.
     """
 
     id: str
@@ -89,6 +81,19 @@ class StatusBody(TypedDict):
     voters_connected: int
     disk_full: bool
     members: list[MemberStatus]
+
+
+class StatusBody(RaftFields):
+    """The response.
+
+    ``pins`` and ``digest`` are null if the state is inconsistent or still loads (see ``state_error``).
+    ``ipfs_peers`` are the members that can store content; null until that is known.
+    ``ipfs_error`` tells why this peer's IPFS daemon cannot be used, and ``queued_pins`` is the number of pins
+    that wait to be stored there.
+    ``failed_pins`` could not be stored or removed, the latest because of ``pin_error``.
+    ``search_error`` tells why this peer refuses searches for now.
+    """
+
     pins: int | None
     digest: str | None
     state_error: str
@@ -101,25 +106,11 @@ class StatusBody(TypedDict):
     tasks: list[TaskStatus]
 
 
-def status_body(
-    status: RaftStatus,
-    *,
-    peername: str,
-    is_removed: bool,
-    pins: int | None,
-    digest: str | None,
-    state_error: str,
-    ipfs_peers: list[PeerID] | None,
-    ipfs_error: str,
-    queued_pins: int,
-    failed_pins: tuple[int, str],
-    search_error: str,
-    tasks: list[TaskStatus],
-) -> StatusBody:
-    """Return the body of the response."""
+def raft_fields(status: RaftStatus, *, peername: str, is_removed: bool) -> RaftFields:
+    """Return the fields that follow from the status of the Raft server."""
     core = status.core
     members = [_member(server, status) for server in core.configuration.servers]
-    return StatusBody(
+    return RaftFields(
         id=core.server_id,
         cluster_id=status.cluster_id or None,
         peername=peername,
@@ -142,16 +133,6 @@ def status_body(
         voters_connected=sum(m["is_connected"] and m["suffrage"] == "voter" for m in members),
         disk_full=status.is_disk_full,
         members=members,
-        pins=pins,
-        digest=digest,
-        state_error=state_error,
-        ipfs_peers=None if ipfs_peers is None else list(map(str, ipfs_peers)),
-        ipfs_error=ipfs_error,
-        queued_pins=queued_pins,
-        failed_pins=failed_pins[0],
-        pin_error=failed_pins[1],
-        search_error=search_error,
-        tasks=tasks,
     )
 
 

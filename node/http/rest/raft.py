@@ -17,7 +17,7 @@ from node.consensus.loading import NOT_LOADED
 from node.http.backend import Backend
 from node.http.json_objects import json_response
 from node.http.rest.pins import freshness_headers
-from node.monitoring.status_body import status_body
+from node.monitoring.status_body import StatusBody, raft_fields
 from node.monitoring.task_status import task_status
 from node.monitoring.usage import gather_usage
 from node.pinset.completion import IndexesUnfinished
@@ -66,17 +66,21 @@ class RaftHandlers:
             backend.consensus.index.check_complete()
         except IndexesUnfinished as error:
             search_error = str(error)
-        body = status_body(
-            replace(backend.consensus.status(), is_disk_full=backend.overview.disk().is_full),
-            peername=own.peername,
-            is_removed=backend.raft_monitor.is_removed,
+        status = replace(backend.consensus.status(), is_disk_full=backend.overview.disk().is_full)
+        ipfs_peers = backend.directory.ipfs_peers()
+        failed_pins, pin_error = backend.tracker.failures
+        body = StatusBody(
+            **raft_fields(
+                status, peername=own.peername, is_removed=backend.raft_monitor.is_removed
+            ),
             pins=pins,
             digest=digest,
             state_error=problem,
-            ipfs_peers=backend.directory.ipfs_peers(),
+            ipfs_peers=None if ipfs_peers is None else list(map(str, ipfs_peers)),
             ipfs_error=own.ipfs.error or backend.tracker.outage,
             queued_pins=backend.tracker.queue_length,
-            failed_pins=backend.tracker.failures,
+            failed_pins=failed_pins,
+            pin_error=pin_error,
             search_error=search_error,
             tasks=list(map(task_status, backend.overview.member_tasks())),
         )
