@@ -104,8 +104,6 @@ class MetricStore:
         """The time of the last check."""
         self._resumed = 0.0
         """When this peer started, or when it ran again after a suspension."""
-        self.ignored = 0
-        """Received metrics that were ignored: malformed, or about another peer."""
         self.tasks = (
             Worker("metric-expiry", self._check, interval_s=self._config.check_interval_s),
         )
@@ -160,7 +158,6 @@ class MetricStore:
         try:
             metric = decode_metric(data, publisher, now=self.clock())
         except ValueError as error:
-            self.ignored += 1
             _log.debug("ignored a metric of %s: %s", publisher, error)
         else:
             self._keep(metric, self._lifetime_s(metric))

@@ -9,6 +9,7 @@ from typing import Final
 
 import trio
 
+from node.api.upkeep_results import MemberShare
 from node.content.placement.planner import Plan
 from node.content.replication.budget import Budget
 from node.content.status.cluster_status import ClusterStatus
@@ -44,17 +45,6 @@ class Unfinished:
     count: int = 0
     examples: dict[str, str] = field(default_factory=dict)
     """Some of their CIDs, each with the status on the holders that lack the content."""
-
-
-@dataclass(frozen=True, slots=True)
-class MemberShare:
-    """The most that the pins of a member take on its disk, before and after a rebalance."""
-
-    id: str
-    name: str
-    limit_bytes: int
-    before_bytes: int
-    after_bytes: int
 
 
 @dataclass(slots=True)

@@ -20,6 +20,7 @@ from typing import Final, NamedTuple
 import trio
 
 from keys.peer_id import PeerID
+from node.api.upkeep_results import MemberShare
 from node.consensus import Consensus
 from node.content.cluster_pins import ClusterPins
 from node.content.members.member_trackers import MemberTrackers
@@ -31,7 +32,6 @@ from node.content.placement.planner import Plan
 from node.content.replication.progress import (
     BATCH_PINS,
     NOT_STORED,
-    MemberShare,
     Progress,
     Unfinished,
 )
@@ -145,7 +145,15 @@ class Rebalance:
         for member, repo in repos.items():
             peer, (before, after) = PeerID(member), plan.shares[member]
             name = self._directory.name_of(peer)
-            progress.shares.append(MemberShare(str(peer), name, repo.max_bytes, before, after))
+            progress.shares.append(
+                MemberShare(
+                    id=str(peer),
+                    name=name,
+                    limit_bytes=repo.max_bytes,
+                    before_bytes=before,
+                    after_bytes=after,
+                )
+            )
         await progress.complete(self._status)
         yield progress
 

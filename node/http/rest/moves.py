@@ -15,10 +15,10 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import aclosing
-from dataclasses import asdict
 from functools import partial
 from typing import Literal, TypeAlias
 
+import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
@@ -110,4 +110,5 @@ def _count_to_json(progress: Progress) -> JSONObject:
 
 
 def _to_json(progress: Progress) -> JSONObject:
-    return asdict(progress) | {"is_done": progress.is_done}
+    fields: JSONObject = msgspec.to_builtins(progress)
+    return fields | {"is_done": progress.is_done}

@@ -105,25 +105,27 @@ RIGHT = {
         pytest.param({"v": {}}, id="a map as the value"),
     ],
 )
-async def test_wrong_metric_is_ignored_and_counted(
-    autojump_clock, world: World, changes: dict[str, object]
+async def test_wrong_metric_is_ignored_and_logged(
+    autojump_clock, caplog, world: World, changes: dict[str, object]
 ) -> None:
+    caplog.set_level("DEBUG", "node.content")
     for fields in (RIGHT | {"v": "4"}, RIGHT | changes):
         world.floodsub.deliver(B, msgpack.packb(fields, use_bin_type=False))
     await trio.testing.wait_all_tasks_blocked()
 
-    assert 1 == world.monitor.ignored
+    assert 1 == caplog.text.count("ignored a metric")
     assert "4" == world.monitor.latest("freespace")[B].value
 
 
 @pytest.mark.parametrize("data", [b"", b"\x81", b"\xc1", b"\x05", b"\x91" * 2000])
-async def test_malformed_metric_is_ignored_and_counted(
-    autojump_clock, world: World, data: bytes
+async def test_malformed_metric_is_ignored_and_logged(
+    autojump_clock, caplog, world: World, data: bytes
 ) -> None:
+    caplog.set_level("DEBUG", "node.content")
     world.floodsub.deliver(B, data)
     await trio.testing.wait_all_tasks_blocked()
 
-    assert 1 == world.monitor.ignored
+    assert 1 == caplog.text.count("ignored a metric")
 
 
 def test_bytes_that_are_no_text_are_replaced() -> None:
