@@ -31,7 +31,7 @@ from node.config.schema import COMPONENTS, JSONValue
 from node.config.sections.content import IPFSHTTP, MANAGED
 from node.config.sections.proxy import IPFSPROXY, PROXY_LISTEN
 from node.config.service_json import ServiceJSON
-from node.config.settings import IPFS_NETWORK, KuboConfig
+from node.config.settings import IPFS_NETWORK
 from node.config.values import from_environment, is_unset
 from node.errors import ConfigError, FolderError, NodeError
 from node.kubo.repository import set_up
@@ -130,7 +130,8 @@ def create_folder(
             created = _write(new, peer, identity, founders, to_join, earlier)
             # CLUSTER_PEERSTOREFILE may name another file.
             config = load_config(new, {})
-            _set_up_kubo(config.ipfs.managed, folder, tell)
+            if config.ipfs.managed:
+                set_up(replace(config.ipfs.managed, folder=folder), tell)
             peerstore = str(config.values["cluster.peerstore_file"])
             founders.merged(to_join).write(folder.path / (peerstore or folder.peerstore))
             # The identity exists only in the old service.json, which is replaced next.
@@ -165,11 +166,6 @@ def _staging(folder: Folder) -> Iterator[Folder]:
         with suppress(OSError):
             for path in missing:
                 path.rmdir()
-
-
-def _set_up_kubo(staged: KuboConfig | None, folder: Folder, tell: Callable[[str], None]) -> None:
-    if staged:
-        set_up(replace(staged, folder=folder), tell)
 
 
 def remove_interrupted_inits(folder: Folder) -> None:

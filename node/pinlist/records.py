@@ -18,7 +18,6 @@ class PinListError(NodeError):
     exit_code = ExitCode.USAGE
 
     def __init__(self, line: int, problem: object) -> None:
-        self.line = line
         super().__init__(escape_controls(f"line {line}: {problem}. Nothing was changed."))
 
 

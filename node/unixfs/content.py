@@ -11,6 +11,7 @@ from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
+from node.api.content_request import is_name
 from node.unixfs import tar
 from node.unixfs.blocks import Blocks
 from node.unixfs.dag import Dag, ItemKind
@@ -105,7 +106,7 @@ async def open_content(
     dag = Dag(blocks)
     path = await resolve(dag, root, names, has_proof=selection.is_trustless)
     item = path.item
-    name = names[-1] if names and tar.is_plain_name(names[-1]) else cid_text(item.cid).encode()
+    name = names[-1] if names and is_name(names[-1]) else cid_text(item.cid).encode()
     async with aclosing(tar.Archive(blocks, item, name)) as archive:
         length_bytes = None
         if form not in {"car", "raw"}:

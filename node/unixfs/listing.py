@@ -7,6 +7,7 @@ from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from typing import Final
 
+from node.api.content_request import name_text
 from node.ipfs.blocks import codec_and_multihash
 from node.ipfs.dag_pb import Link
 from node.ipfs.links import RAW
@@ -39,7 +40,7 @@ async def listing(dag: Dag, item: Item, *, has_entries: bool) -> AsyncGenerator[
                         await dag.step()
                     else:
                         fields = _fields(await dag.next_item(cursor))
-                    yield separator + _encode({"name": _text(link.name), **fields})
+                    yield separator + _encode({"name": name_text(link.name), **fields})
                     separator = b",\n"
                 dag.release(cursor)
     yield b"]}\n"
@@ -51,12 +52,8 @@ def _tells_size(link: Link) -> bool:
 
 
 def _fields(item: Item) -> dict[str, object]:
-    target = {"target": _text(item.data)} if item.kind == "symlink" else {}
+    target = {"target": name_text(item.data)} if item.kind == "symlink" else {}
     return {"cid": cid_text(item.cid), "kind": item.kind, "size": item.size_bytes, **target}
-
-
-def _text(name: bytes) -> str:
-    return name.decode(errors="surrogateescape")
 
 
 def _encode(fields: dict[str, object]) -> bytes:

@@ -24,6 +24,7 @@ from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
 from typing import Final, NamedTuple, TypeAlias, TypeVar, cast
 
+from node.api.content_request import is_name
 from node.ipfs.dag_pb import Link, Node
 from node.unixfs.blocks import Blocks
 from node.unixfs.dag import Dag, Item, memory_of
@@ -311,17 +312,12 @@ async def _children(dag: Dag, folder: Item) -> AsyncGenerator[tuple[Link, bytes]
 async def _check_names(dag: Dag, folder: Item, names: list[bytes]) -> None:
     seen = set()
     for name in names:
-        if not is_plain_name(name):
+        if not is_name(name):
             raise BadDag(folder.cid, f"has an entry {shown(name)}, which no file can be called")
         if name in seen:
             raise BadDag(folder.cid, f"has several entries with the name {shown(name)}")
         seen.add(name)
         await dag.step()
-
-
-def is_plain_name(name: bytes) -> bool:
-    """Tell whether ``name`` can be the name of a file in a folder."""
-    return name not in {b"", b".", b".."} and b"/" not in name and b"\0" not in name
 
 
 def _check(entry: _Entry) -> None:
