@@ -102,7 +102,7 @@ class Cause(Flag):
     COLLECTING = auto()
     """The member accepts blocks again after its garbage collection."""
     PROMISED = auto()
-    """A managed Kubo keeps its room for uploads that are still running."""
+    """A managed Kubo has reserved its free space for content that is still arriving."""
     NO_ROOM = auto()
     """The content does not fit within the limit of a managed Kubo, or above the floor of its disk."""
     TAKES_NO_BLOCKS = auto()

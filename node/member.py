@@ -67,7 +67,7 @@ from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
 from node.space.disk_space import DiskSpace
-from node.space.ipfs_space import IPFSSpace
+from node.space.ipfs_space import IPFSSpace, account_for
 from node.swarm.addresses import SwarmAddresses
 from node.swarm.dht import DHT
 from node.swarm.floodsub import Floodsub
@@ -147,15 +147,16 @@ class Member:
             )
 
         # What this peer stores, and how much space it has.
+        account = account_for(ipfs)
         sources = BlockSources(own, consensus.peers, client)
         record = folder.store_pins if ipfs.is_store else folder.ipfs_pins
         tracker = tracker or IPFSTracker(
-            consensus, ipfs, sources, config.tracker, peername=peername, record=record
+            consensus, ipfs, account, sources, config.tracker, peername=peername, record=record
         )
         parts = parts_of(tracker)
-        space = IPFSSpace(ipfs, parts, folder.path / _FULL_DISK_FILE)
-        managed = config.ipfs.managed if ipfs.headroom.is_enforced else None
-        kubo = (managed.repository, ipfs.headroom) if managed else None
+        space = IPFSSpace(ipfs, account, parts, folder.path / _FULL_DISK_FILE)
+        managed = config.ipfs.managed if ipfs.is_managed else None
+        kubo = (managed.repository, account) if managed else None
         disk = DiskSpace(consensus, (folder.path, config.data_folder), kubo)
 
         # Which members can take a pin.
@@ -211,7 +212,7 @@ class Member:
             temporary_pins=temporary_pins,
             scratch=folder.path,
         )
-        held_blocks = HeldBlocks(consensus, ipfs, sources, trackers, directory.name_of)
+        held_blocks = HeldBlocks(consensus, ipfs, account, sources, trackers, directory.name_of)
 
         # How this peer and its cluster are doing.
         absence = AbsenceNote(RealFileSystem(), config.data_folder)
@@ -262,6 +263,7 @@ class Member:
             owned_pins=owned_pins,
             cordon=cordon,
             ipfs=ipfs,
+            account=account,
             held_blocks=held_blocks,
             monitor=monitor,
             overview=overview,
@@ -279,7 +281,7 @@ class Member:
             | directory.methods()
             | services.methods()
             | block_methods(ipfs, parts.guard)
-            | Admission(ipfs, sources, folder.path).methods()
+            | Admission(ipfs, account, sources, folder.path).methods()
             | status_methods(consensus, tracker)
             | verify_method(tracker)
             | cordon.methods()

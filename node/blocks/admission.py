@@ -6,8 +6,8 @@
 4. While room is tight, each decision reads the size of the repository anew.
 5. If the floor ends the fetch of a pin repeatedly, that pin waits for more room than it had, or for a growing
    pause. Otherwise content that is larger on disk than it states would be fetched and collected for ever.
-6. While room is tight, it is *promised* to the accepted uploads. One that does not fit beside them waits, and
-   asks for no collection. Otherwise all would send a part, fail, and have their parts collected, repeatedly.
+6. Admitted content has a reservation in the ``SpaceAccount``. An upload that does not fit beside the others
+   waits, and asks for no collection. Otherwise all would send a part, fail, and have their parts collected.
 """
 
 from __future__ import annotations
@@ -16,22 +16,24 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Final, NamedTuple, TypeAlias
+from typing import Annotated, Final, NamedTuple, TypeAlias, cast
 
 import trio
 from msgspec import Meta, Struct
 
 from keys.peer_id import PeerID
 from node import limits
+from node.account.garbage import GarbageHint
+from node.account.reservations import Purpose, Reservation
+from node.account.space import NO_ROOM, TIGHT_BYTES, NoRoom, SpaceAccount
 from node.blocks.dag_repair import may_have_links
 from node.blocks.lacking import lacking_bytes
 from node.blocks.sources import BlockSearch, BlockSources
-from node.errors import Cause, IPFSError
+from node.errors import Cause
 from node.ipfs.commands import suppress_unless_outage
 from node.ipfs.daemon import IPFSDaemon
-from node.ipfs.headroom import NO_ROOM, TIGHT_BYTES, NoRoom
 from node.ipfs.integrity import stated_bytes
-from node.ipfs.pin_gate import COLLECTING, PUSH_WAIT_S, Leavings
+from node.ipfs.pin_gate import COLLECTING, PUSH_WAIT_S
 from node.rpc.codecs import message
 from node.rpc.peer_report import MAX_BYTES
 from node.rpc.remote_method import Method, RemoteMethod
@@ -46,14 +48,12 @@ ANSWER_S: Final = 3.0
 """A holder that cannot decide about an upload in this time asks for its blocks, and decides about each."""
 _RIVAL_UPLOADS: Final = 8
 """A holder fetches an upload after its commit only if this many of that size would fit."""
-_PROMISE_S: Final = 30.0
-_SLOW_BYTES_PER_S: Final = 1e6
-"""A promise lasts at most ``_PROMISE_S``, plus the time that its content needs at this speed."""
 _CUT_PAUSES: Final = Backoff(600.0, 86_400.0, growth=4)
 _PAUSED: Final = (
     f"{NO_ROOM}, or had none: its disk filled up during two fetches. "
     "The next one follows a pause, more room, or `raft-node pin recover`"
 )
+_RESERVED: Final = f"{NO_ROOM} until other uploads have ended, or other pins have arrived"
 _MORE_ROOM: Final = 1.25
 _MAX_CUT_PINS: Final = 4096
 _SMALL_BYTES: Final = 256 * 1024
@@ -90,13 +90,6 @@ OFFER: Final = RemoteMethod(
 )
 
 
-class _Promise(NamedTuple):
-    """The room of an accepted upload."""
-
-    size_bytes: int
-    ends_at: float
-
-
 class _Cut(NamedTuple):
     """A fetch that the floor has ended."""
 
@@ -106,55 +99,69 @@ class _Cut(NamedTuple):
     """The room that ends the pause."""
 
 
-async def refresh_if_tight(ipfs: IPFSDaemon, size_bytes: int = 0) -> None:
+async def refresh_if_tight(ipfs: IPFSDaemon, account: SpaceAccount, size_bytes: int = 0) -> None:
     """Read the size of the repository, unless the last one leaves ample room for ``size_bytes``."""
-    headroom = ipfs.headroom
-    if headroom.is_enforced and (headroom.is_tight(size_bytes) or not headroom.size_bytes):
+    if account.is_tight(size_bytes) or (account.is_enforced and not account.size_bytes):
         await ipfs.repo_stat()
 
 
-def ask_for_room(ipfs: IPFSDaemon, needed_bytes: int, room_bytes: float) -> IPFSError:
-    """Ask for a collection, and return the refusal. If one comes, the refusal makes its reader wait."""
-    refusal = ipfs.headroom.refusal(needed_bytes)
-    if ipfs.room_requests.ask(int(needed_bytes - room_bytes)):
+def ask_for_room(account: SpaceAccount, needed_bytes: int, room_bytes: float) -> NoRoom:
+    """Return the refusal of content that got no reservation. Its causes tell the sender whether to wait.
+
+    If the content would fit without the other reservations, the sender waits for them. Otherwise this asks
+    for a collection.
+    """
+    if needed_bytes <= room_bytes:
+        return NoRoom(_RESERVED, Cause.NO_ROOM | Cause.PROMISED)
+    refusal = account.refusal(needed_bytes)
+    if account.requests.ask(int(needed_bytes - room_bytes)):
         return NoRoom(f"{refusal}; {COLLECTING}", Cause.NO_ROOM | Cause.COLLECTING)
     return refusal
 
 
 async def admit_blocks(
-    ipfs: IPFSDaemon, blocks: _Blocks, *, has_begun: bool, garbage_bytes: float = 0
-) -> None:
-    """Raise ``NoRoom`` unless the daemon may store the (CID, data) pairs that another member has sent."""
-    headroom, size_bytes = ipfs.headroom, sum(len(data) for _, data in blocks)
-    await refresh_if_tight(ipfs)
-    has_begun = has_begun or headroom.is_push_running
-    push_bytes = partial(headroom.push_bytes, has_begun=has_begun, garbage_bytes=garbage_bytes)
-    if size_bytes >= push_bytes():
+    ipfs: IPFSDaemon,
+    account: SpaceAccount,
+    blocks: _Blocks,
+    *,
+    has_begun: bool,
+    garbage_bytes: float = 0,
+) -> Reservation:
+    """Reserve space for the (CID, data) pairs that another member has sent, or raise ``NoRoom``.
+
+    The caller releases the reservation when it has stored the blocks.
+    """
+    reservations, size_bytes = account.reservations, sum(len(data) for _, data in blocks)
+    await refresh_if_tight(ipfs, account)
+    has_begun = has_begun or reservations.is_push_running
+    push_bytes = partial(account.push_bytes, has_begun=has_begun, garbage_bytes=garbage_bytes)
+    if size_bytes >= push_bytes() - reservations.pending_bytes():
         if not (absent := await ipfs.absent_among([cid for cid, _ in blocks])):
-            return
+            return Reservation(Purpose.PUSH, 0)
         size_bytes = sum(len(data) for cid, data in blocks if cid in absent)
-    if size_bytes > (room_bytes := push_bytes()):
-        raise ask_for_room(ipfs, size_bytes, room_bytes)
-    headroom.check_write()
-    if headroom.is_push_running:
-        headroom.note_push()
+    found = reservations.reserve_push(size_bytes, has_begun=has_begun, garbage_bytes=garbage_bytes)
+    if found is None:
+        raise ask_for_room(account, size_bytes, push_bytes())
+    account.check_write()  # Only an empty reservation is granted at the floor, so an error loses none.
+    if reservations.is_push_running:
+        reservations.note_push()
+    return found
 
 
-async def admit_go_upload(ipfs: IPFSDaemon, first_blocks: _Blocks) -> float:
-    """Do as :func:`admit_blocks`, but wait for a collection. Return the garbage that may remain.
+async def admit_go_upload(
+    ipfs: IPFSDaemon, account: SpaceAccount, first_blocks: _Blocks
+) -> Reservation:
+    """Do as :func:`admit_blocks`, but wait for a collection, or for other content to arrive.
 
-    Go sends an upload only once, and a private Kubo cannot fetch from Go. A collection during the stream
-    would delete its first blocks. So the rest of the stream may pass the limit by the returned bytes.
+    Go sends an upload only once, and a private Kubo cannot fetch from Go. So a refusal costs a copy.
     """
     give_up_at = trio.current_time() + PUSH_WAIT_S
     while True:
         try:
-            await admit_blocks(ipfs, first_blocks, has_begun=False)
+            return await admit_blocks(ipfs, account, first_blocks, has_begun=False)
         except NoRoom as error:
-            if Cause.COLLECTING not in error.causes or trio.current_time() >= give_up_at:
+            if not error.causes & PASSING or trio.current_time() >= give_up_at:
                 raise
-        else:
-            return ipfs.room_requests.offered_bytes
         await trio.sleep(_GO_PAUSE_S)
 
 
@@ -163,13 +170,13 @@ class Admission:
     """Compares whole DAGs with the room of this member."""
 
     _ipfs: IPFSDaemon
+    _account: SpaceAccount
     _sources: BlockSources
     _scratch: Path
 
     def __post_init__(self) -> None:
-        self._headroom = self._ipfs.headroom
+        self._reservations = self._account.reservations
         self._cuts: dict[bytes, _Cut] = {}
-        self._promises: dict[bytes, _Promise] = {}
 
     # -- uploads
 
@@ -178,44 +185,44 @@ class Admission:
         return OFFER.handler(self._answer)
 
     async def _answer(self, _sender: PeerID, offer: Offer) -> Acceptance:
-        headroom, needed_bytes = self._headroom, offer.size_bytes if offer.cid else 1
+        account, needed_bytes = self._account, offer.size_bytes if offer.cid else 1
         with trio.move_on_after(ANSWER_S) as counting:
-            await self._end_promises()
-            await refresh_if_tight(self._ipfs, needed_bytes)
-            free_bytes = headroom.push_bytes(has_begun=False) - self._rival_bytes(offer)
-            if offer.cid and needed_bytes > free_bytes:
+            await refresh_if_tight(self._ipfs, account, needed_bytes)
+            if needed_bytes > self._upload_bytes(offer.cid):
+                await self._release_pinned_uploads()
+            if offer.cid and needed_bytes > self._upload_bytes(offer.cid):
                 needed_bytes = await self._lacking_bytes(Pin.of(offer.cid))
-        room_bytes, rival_bytes = headroom.push_bytes(has_begun=False), self._rival_bytes(offer)
+        room_bytes = account.push_bytes(has_begun=False)
         if counting.cancelled_caught:
             needed_bytes = int(min(needed_bytes, max(room_bytes, 0)))
-        if needed_bytes > max(room_bytes - rival_bytes, 0):
-            if not (offer.may_collect and (offer.cid or headroom.could_hold(offer.size_bytes))):
-                raise headroom.refusal(needed_bytes)
-            if rival_bytes and needed_bytes <= room_bytes + headroom.size_bytes:
-                text = f"{NO_ROOM} until other uploads have ended"
-                raise NoRoom(text, Cause.NO_ROOM | Cause.PROMISED)
-            raise ask_for_room(self._ipfs, needed_bytes, room_bytes)
-        is_tight = headroom.is_tight(_RIVAL_UPLOADS * offer.size_bytes)
-        if offer.cid and not headroom.is_full:
-            headroom.note_push()
-            if is_tight:
-                ends_at = trio.current_time() + _PROMISE_S + needed_bytes / _SLOW_BYTES_PER_S
-                self._promises[offer.cid] = _Promise(needed_bytes, ends_at)
+        is_tight = account.is_tight(_RIVAL_UPLOADS * offer.size_bytes)
+        if offer.cid:
+            fits = self._reservations.reserve_upload(offer.cid, needed_bytes) is not None
+        else:
+            fits = needed_bytes <= max(room_bytes, 0)
+        if not fits:
+            if not (offer.may_collect and (offer.cid or account.could_hold(offer.size_bytes))):
+                raise account.refusal(needed_bytes)
+            has_rival = any(each.key != offer.cid for each in self._reservations.of(Purpose.UPLOAD))
+            if has_rival and needed_bytes <= room_bytes + account.size_bytes:
+                raise NoRoom(_RESERVED, Cause.NO_ROOM | Cause.PROMISED)
+            raise ask_for_room(account, needed_bytes, room_bytes)
+        if offer.cid and account.free_bytes > 0:
+            self._reservations.note_push()
         return Acceptance(
-            wants_push=is_tight or self._ipfs.disk.is_full, is_managed=headroom.is_enforced
+            wants_push=is_tight or account.is_disk_full, is_managed=account.is_enforced
         )
 
-    def _rival_bytes(self, offer: Offer) -> int:
-        return sum(each.size_bytes for cid, each in self._promises.items() if cid != offer.cid)
+    def _upload_bytes(self, cid: bytes) -> float:
+        """Return how much the upload of ``cid`` may take beside the other reservations."""
+        pending_bytes = self._reservations.pending_bytes(without=cid)
+        return self._account.push_bytes(has_begun=False) - pending_bytes
 
-    async def _end_promises(self) -> None:
-        """Forget the uploads that are pinned here, or that seem to have failed."""
-        if self._promises:
-            pinned = await self._ipfs.pinned_among(list(self._promises))
-            for cid, promise in list(self._promises.items()):
-                is_alive = self._headroom.is_push_running and trio.current_time() < promise.ends_at
-                if cid in pinned or not is_alive:
-                    del self._promises[cid]
+    async def _release_pinned_uploads(self) -> None:
+        """Release the uploads that were pinned here already. The tracker has no operation that ends them."""
+        if cids := [cast("bytes", each.key) for each in self._reservations.of(Purpose.UPLOAD)]:
+            for cid in await self._ipfs.pinned_among(cids):
+                self._reservations.release_upload(cid)
 
     # -- pins
 
@@ -223,24 +230,25 @@ class Admission:
         """Return the result of ``attempt``, which makes ``pin``, or False if the root block does not arrive.
 
         Raises:
-            NoRoom: the pin must wait. ``Headroom.retry_at`` tells when to call this again.
+            NoRoom: the pin must wait. ``WaitingPins.retry_at`` tells when to call this again.
 
         """
-        headroom = self._headroom
-        if not headroom.is_enforced:
+        account = self._account
+        if not account.is_enforced:
             return await attempt()
         while needed_bytes := await self._needed_bytes(pin):
-            if needed_bytes > headroom.unbooked_bytes:
-                refusal = headroom.make_wait(pin.cid, needed_bytes)
-                raise NoRoom(_PAUSED, Cause.NO_ROOM) if self._paused_bytes(pin.cid) else refusal
-            headroom.forget_waiting(pin.cid)
-            room_bytes = headroom.free_bytes
+            if not (reservation := self._reservations.reserve_fetch(pin.cid, needed_bytes)):
+                account.waiting.add(pin.cid, needed_bytes)
+                is_paused = self._paused_bytes(pin.cid)
+                raise NoRoom(_PAUSED, Cause.NO_ROOM) if is_paused else account.refusal(needed_bytes)
+            account.waiting.discard(pin.cid)
+            room_bytes = account.free_bytes
             try:
-                with headroom.booking(needed_bytes):
-                    with headroom.writing():
+                with account.holding(reservation), reservation.fetching:
+                    with account.writing():
                         has_root = await attempt()
-                    # The end of the booking would otherwise free the bytes that have just arrived.
-                    await refresh_if_tight(self._ipfs)
+                    # With an old size, the release would free the bytes that have just arrived.
+                    await refresh_if_tight(self._ipfs, account)
                     return has_root
             except NoRoom:
                 self._note_cut(pin.cid, room_bytes)
@@ -249,10 +257,12 @@ class Admission:
     def forget(self, cid: bytes) -> None:
         """Forget the attempts of a pin that is stored or removed, or that a user wants tried again."""
         self._cuts.pop(cid, None)
-        self._headroom.forget_waiting(cid)
+        self._account.waiting.discard(cid)
+        self._reservations.release_upload(cid)
 
     def _note_cut(self, cid: bytes, room_bytes: float) -> None:
-        self._ipfs.gate.leavings |= Leavings.FAILED_UPLOAD  # Its collection needs no pause.
+        # The blocks that have arrived are garbage now. With this hint, their collection needs no pause.
+        self._account.garbage.hints |= GarbageHint.FAILED_UPLOAD
         # Another program, or other content, may have taken the room. So the first cut causes no pause.
         earlier = self._cuts.pop(cid, None)
         pause_s = _CUT_PAUSES.after(earlier.pause_s) if earlier else 0
@@ -267,18 +277,19 @@ class Admission:
 
     async def _needed_bytes(self, pin: Pin) -> int | None:
         """Return the room that ``pin`` needs, or None if its root block does not arrive."""
-        ipfs, headroom = self._ipfs, self._headroom
+        ipfs, account = self._ipfs, self._account
         least_bytes = self._paused_bytes(pin.cid) or 1
-        await refresh_if_tight(ipfs)
-        size_bytes = 0 if headroom.is_full else await self._stated_bytes(pin)
-        if size_bytes is not None and max(size_bytes, least_bytes) <= headroom.unbooked_bytes:
+        await refresh_if_tight(ipfs, account)
+        size_bytes = 0 if account.free_bytes <= 0 else await self._stated_bytes(pin)
+        room_bytes = account.unreserved_bytes(pin.cid)
+        if size_bytes is not None and max(size_bytes, least_bytes) <= room_bytes:
             return max(size_bytes, least_bytes)
         if await ipfs.pin_mode(pin.cid) in {PinMode.RECURSIVE, pin.mode}:
             return 0
         if size_bytes is None:
             return None
-        if 0 < headroom.waiting_bytes <= _SMALL_BYTES and await ipfs.absent_among([pin.cid]):
-            return max(least_bytes, headroom.waiting_bytes)
+        if 0 < account.waiting.needed_bytes <= _SMALL_BYTES and await ipfs.absent_among([pin.cid]):
+            return max(least_bytes, account.waiting.needed_bytes)
         size_bytes = await self._lacking_bytes(pin)
         return size_bytes and max(size_bytes, least_bytes)
 
@@ -287,7 +298,7 @@ class Admission:
         ipfs = self._ipfs
         if pin.max_depth and may_have_links(pin.cid):
             with suppress_unless_outage():  # The pin that follows reports the error.
-                self._headroom.check_write()
+                self._account.check_write()
                 with trio.move_on_after(limits.FIRST_BLOCK_S):
                     async with ipfs.connecting(pin.origins or ()):
                         return stated_bytes(await ipfs.find_block(pin.cid))
@@ -303,7 +314,7 @@ class Admission:
             BlockSearch(self._sources, self._ipfs, pin),
             pin.cid,
             is_recursive=bool(pin.max_depth),
-            enough_bytes=int(2 * max(self._headroom.push_bytes(has_begun=True), 0)) + TIGHT_BYTES,
+            enough_bytes=int(2 * max(self._account.push_bytes(has_begun=True), 0)) + TIGHT_BYTES,
             scratch=self._scratch,
         )
         return 1 if size_bytes is None else size_bytes

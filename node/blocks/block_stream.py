@@ -7,10 +7,13 @@ pin that waits for an imported block would not notice that block.
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator, Sequence
-from contextlib import aclosing, nullcontext
+from contextlib import ExitStack, aclosing, nullcontext
+from functools import partial
 from typing import Final, NamedTuple
 
 from keys.peer_id import PeerID
+from node.account.garbage import GarbageHint
+from node.account.space import SpaceAccount
 from node.blocks.admission import admit_blocks, admit_go_upload
 from node.ipfs.daemon import IPFSDaemon
 from node.rpc.client import RpcClient
@@ -80,7 +83,11 @@ def _pieces(blocks: Iterable[bytes]) -> Iterator[bytes]:
 
 
 async def store_blocks(
-    ipfs: IPFSDaemon, arguments: AsyncIterator[bytes], *, go_sender: PeerID | None = None
+    ipfs: IPFSDaemon,
+    account: SpaceAccount,
+    arguments: AsyncIterator[bytes],
+    *,
+    go_sender: PeerID | None = None,
 ) -> None:
     """Store the blocks of content that is added at another peer.
 
@@ -89,26 +96,35 @@ async def store_blocks(
     """
     # Go's importer sends the root as one of its last two blocks. A CAR usually has it first or last.
     possible_roots: list[bytes] = []
-    garbage_bytes = 0.0
     durably = ipfs.durably() if go_sender else nullcontext()
-    with ipfs.activity.putting():
+    with ipfs.activity.putting(), ExitStack() as reserved:
         async with durably, aclosing(_batches_of_blocks(arguments)) as batches:
-            # The gate expects garbage after each stream that passes it. One that is refused here leaves none.
-            if (blocks := await anext(batches, None)) and go_sender:
-                garbage_bytes = await admit_go_upload(ipfs, blocks)
-            elif blocks:
-                await admit_blocks(ipfs, blocks, has_begun=False)
+            if not (blocks := await anext(batches, None)):
+                return
+            admit = partial(admit_blocks, ipfs, account)
+            if go_sender:
+                reservation = await admit_go_upload(ipfs, account, blocks)
+            else:
+                reservation = await admit(blocks, has_begun=False)
+            reserved.enter_context(account.holding(reservation))
+            # Go cannot repeat a stream, and a collection during the stream would delete its first blocks.
+            # So the stream may pass the limit by the garbage that a later collection frees.
+            garbage_bytes = account.requests.offered_bytes if go_sender else 0
             async with ipfs.gate.receiving():
-                while blocks:
-                    await ipfs.put_blocks(blocks)
-                    ipfs.activity.stored(len(blocks), sum(len(data) for _, data in blocks))
-                    possible_roots += (cid for cid, _ in blocks)
-                    del possible_roots[1:-2]
-                    if blocks := await anext(batches, None):
-                        await admit_blocks(
-                            ipfs, blocks, has_begun=True, garbage_bytes=garbage_bytes
-                        )
-                if go_sender and possible_roots:
+                account.garbage.hints |= GarbageHint.PUSH
+                with account.garbage.on_failure():
+                    while blocks:
+                        await ipfs.put_blocks(blocks)
+                        reserved.close()
+                        ipfs.activity.stored(len(blocks), sum(len(data) for _, data in blocks))
+                        possible_roots += (cid for cid, _ in blocks)
+                        del possible_roots[1:-2]
+                        if blocks := await anext(batches, None):
+                            reservation = await admit(
+                                blocks, has_begun=True, garbage_bytes=garbage_bytes
+                            )
+                            reserved.enter_context(account.holding(reservation))
+                if go_sender:
                     ipfs.gate.awaited_pins.note_upload(go_sender, possible_roots)
 
 

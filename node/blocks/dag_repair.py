@@ -23,6 +23,7 @@ from typing import Final
 
 import trio
 
+from node.account.space import SpaceAccount
 from node.blocks.sources import MAX_CALLS, BlockSearch
 from node.errors import IPFSError
 from node.ipfs.block_list import BlockList
@@ -69,6 +70,7 @@ class DagRepair:
     """One walk. :meth:`run` raises ``IPFSError`` and ``StorageError``."""
 
     _ipfs: IPFSDaemon
+    _account: SpaceAccount
     _search: BlockSearch
     _blocks: BlockList
     _: KW_ONLY
@@ -131,7 +133,7 @@ class DagRepair:
 
     async def _store(self, blocks: Sequence[Block], flaws: dict[bytes, Flaw]) -> None:
         if new := [block for block in blocks if flaws[block.cid] is Flaw.MISSING]:
-            self._ipfs.headroom.check_write(is_spared=self.heals)
+            self._account.check_write(is_exempt=self.heals)
             await self._ipfs.put_blocks(new)
         self.stored_count += len(new)
         for block in blocks:
@@ -139,7 +141,7 @@ class DagRepair:
                 self.altered_count += 1
                 self.on_altered(block)
             elif flaw is Flaw.UNREADABLE:
-                self._ipfs.headroom.check_write(is_spared=self.heals)
+                self._account.check_write(is_exempt=self.heals)
                 await self._ipfs.replace_unreadable(*block)
             # The daemon lists the links of an unknown codec only from an intact copy of its own. The next
             # verification finds the faults below such a block.
@@ -157,5 +159,5 @@ class DagRepair:
             await self._ipfs.fetch_block(cid)
             waiting.deadline = trio.current_time() + _FETCH_S
 
-        with self._ipfs.headroom.writing(is_spared=True), trio.move_on_after(_FETCH_S) as waiting:
+        with self._account.writing(is_exempt=True), trio.move_on_after(_FETCH_S) as waiting:
             await ask_all(cids, fetch)

@@ -19,6 +19,7 @@ from typing import Final, cast
 import trio
 
 from keys.peer_id import PeerID
+from node.account.space import SpaceAccount
 from node.blocks.sources import BlockSources, Miss, Purpose
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import PRIVATE_NETWORK, IPFSDaemon
@@ -40,6 +41,7 @@ class ReadSearch:
 
     _sources: BlockSources
     _ipfs: IPFSDaemon
+    _account: SpaceAccount
     _pins: Sequence[Pin]
     _network_searches: trio.CapacityLimiter
     _name_of: Callable[[PeerID], str]
@@ -108,7 +110,7 @@ class ReadSearch:
             with trio.move_on_after(_SEARCH_S):
                 for cid in cids:
                     try:
-                        self._ipfs.headroom.check_write(is_spared=True)
+                        self._account.check_write(is_exempt=True)
                         data = await self._ipfs.find_block(cid)
                     except IPFSError:
                         break

@@ -114,7 +114,7 @@ class ContentParts:
         )
 
         self.upload_room = room = UploadRoom(
-            consensus.peer_id, ipfs, client, candidates, directory.name_of
+            consensus.peer_id, ipfs, space.account, client, candidates, directory.name_of
         )
         self.pins = pins = ClusterPins(
             consensus,
@@ -122,10 +122,12 @@ class ContentParts:
             self.clocks,
             ipfs,
             temporary_pins,
-            room.stocked_members,
+            room.members_with_blocks,
             is_follower=not may_write,
         )
-        self.garbage = GarbageCollection(consensus, directory, client, ipfs, surveyor, trackers)
+        self.garbage = GarbageCollection(
+            consensus, directory, client, ipfs, space.account, surveyor, trackers
+        )
         self.collector = AutomaticCollection(
             consensus,
             directory,
@@ -141,7 +143,16 @@ class ContentParts:
         delivery = partial(Delivery, consensus.peer_id, trackers, ipfs, client, directory, groups)
         self.early_pins = early_pins = EarlyPins(consensus, client, ipfs, owned_pins)
         self.uploads = Uploads(
-            consensus, pins, moves, trackers, owned_pins, ipfs, groups, delivery, early_pins
+            consensus,
+            pins,
+            moves,
+            trackers,
+            owned_pins,
+            ipfs,
+            space.account,
+            groups,
+            delivery,
+            early_pins,
         )
         pushes = BlockPushes(
             consensus,

@@ -18,6 +18,7 @@ from raft_over_libp2p.errors import NoState
 if TYPE_CHECKING:
     from starlette.datastructures import QueryParams
 
+    from node.account.space import SpaceAccount
     from node.consensus import Consensus
     from node.content.cluster_pins import ClusterPins
     from node.content.members.member_trackers import MemberTrackers
@@ -54,6 +55,7 @@ class Backend:
     """None if a program stores the content with its own tracker."""
     cordon: Cordon
     ipfs: IPFSDaemon
+    account: SpaceAccount
     held_blocks: HeldBlocks
     monitor: MetricStore
     overview: Overview

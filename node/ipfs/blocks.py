@@ -284,7 +284,7 @@ class BlockCommands(Commands):
             {"size-only": "true"},
             lambda a: RepoStat(size_bytes=int(a["RepoSize"]), max_bytes=int(a["StorageMax"])),
         )
-        self.headroom.note_size(stat.size_bytes, stat.max_bytes)
+        self.disk.measured.send(stat.size_bytes, stat.max_bytes)
         return stat
 
     async def probe_disk(self) -> list[bytes]:

@@ -19,8 +19,7 @@ from node.config.auth_secret import authorization_of
 from node.config.settings import IPFSConfig
 from node.errors import Cause, IPFSError, IPFSUnavailable
 from node.ipfs.dialer import route_to
-from node.ipfs.disk import Disk, WatchedClient
-from node.ipfs.headroom import Headroom
+from node.ipfs.disk import DiskWatch, WatchedClient
 from node.ipfs.http_client import HTTPClient, Query
 from node.kubo.health import Health
 from node.kubo.supervisor import ManagedKubo
@@ -111,8 +110,9 @@ class Commands:
         """The supervisor of the daemon, if this peer runs it."""
         self.durability = kubo.durability if kubo else None
         self.health = kubo.health if kubo else Health()
-        self.disk = Disk(self.health)
-        self.headroom = Headroom(is_enforced=bool(config.managed) and not self.is_store)
+        self.disk = DiskWatch(self.health)
+        self.is_managed = bool(config.managed) and not self.is_store
+        """Whether the pins are on a Kubo that this peer runs."""
         self.sized = Notice[[bytes, int]]()
         """Sent with the root and the size in bytes of each whole DAG that was checked or pinned."""
         self.address = config.node_multiaddr

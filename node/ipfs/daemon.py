@@ -29,12 +29,10 @@ from node.errors import Cause, IPFSError, IPFSUnavailable
 from node.ipfs.blocks import RemovedBlock, RepoStat, codec_and_multihash
 from node.ipfs.commands import checked, http_client, ignore, short_question
 from node.ipfs.dag_pb import DAG_PB, Kind, Link, Node, UnixFS, encode_node
-from node.ipfs.disk import DISK_IS_FULL
 from node.ipfs.http_client import HTTPClient, Query
 from node.ipfs.integrity import Flaw, IntegrityCommands
 from node.ipfs.pin_gate import PinGate
 from node.ipfs.recent import RecentAnswers
-from node.ipfs.room_requests import RoomRequests
 from node.kubo.block_files import remove_block_file
 from node.kubo.health import Health
 from node.kubo.supervisor import ManagedKubo
@@ -134,7 +132,6 @@ class IPFSDaemon(IntegrityCommands):
         self.repogc_timeout_s = config.repogc_timeout_s
         self.gate = PinGate(self._pass_pin_lock, self._request_timeout_s)
         """Must be closed during ``collect_garbage`` and ``remove_block``."""
-        self.room_requests = RoomRequests()
         # The check of a store says nothing about the Kubo beside it, so it must not cause a restart.
         self.recent = RecentAnswers(self, Health() if self.is_store else self.health)
         """The daemon's cached responses, which the periodic checks share."""
@@ -309,14 +306,10 @@ class IPFSDaemon(IntegrityCommands):
             if current:
                 whole(current)
 
-    def why_stalled(self) -> str:
-        """Explain a pin that made no progress for ``pin_timeout_s``."""
-        reason = f"no block arrived for {self.pin_timeout_s:g} s; "
-        if self.disk.is_full:
-            return f"{reason}{DISK_IS_FULL}, or {self._no_provider()}"
-        if self.disk.is_at_limit:
-            reason += "the IPFS daemon is full, or "
-        return reason + self._no_provider()
+    def why_stalled(self, suspicion: str = "", /) -> str:
+        """Explain a pin that made no progress for ``pin_timeout_s``. ``suspicion`` is a further cause."""
+        causes = ", or ".join(filter(None, [suspicion, self._no_provider()]))
+        return f"no block arrived for {self.pin_timeout_s:g} s; {causes}"
 
     def _no_provider(self) -> str:
         if self.is_private:
@@ -351,8 +344,6 @@ class IPFSDaemon(IntegrityCommands):
                 raise
         else:
             self.activity.unpinned(len(cids))
-        finally:
-            self.room_requests.unpinned.send(cids)
 
     async def held(self, cid: bytes) -> HeldPin | None:
         """Return the pin of ``cid``; None if it is not pinned, or only as a part of other content."""

@@ -24,23 +24,19 @@ DISK_IS_FULL: Final = "the IPFS disk is full"
 _WRITES: Final = frozenset({"add", "block/put", "dag/import", "dag/put", "pin/add", "pin/update"})
 
 
-class Disk:
-    """What the commands have shown about the disk of one daemon or store. ``IPFSSpace`` acts on it."""
+class DiskWatch:
+    """Reports what the commands show about the disk of one daemon or store. It keeps no state."""
 
     def __init__(self, health: Health) -> None:
         self._health = health
-        self.is_full = False
-        """Set by a refused write. Only a successful probe clears it."""
-        self.has_grown = False
-        """Whether a command may have stored blocks since the latest measurement."""
-        self.wants_probe = False
-        self.collections = 0
-        """The number of garbage collections that have ended."""
-        self.changed = Notice[[]]()
-        """Sent when a measurement or a probe may have become due, or the disk has room again."""
-        self.is_at_limit = False
-        """Whether the latest measurement has found the repository at its limit."""
-        health.started.listen(self.hurry)
+        self.refused = Notice[[]]()
+        """Sent when the disk has refused a write for lack of space."""
+        self.written = Notice[[]]()
+        """Sent after each command that may have stored blocks."""
+        self.collected = Notice[[]]()
+        """Sent after each garbage collection, also one that has failed."""
+        self.measured = Notice[[int, int]]()
+        """Sent with the size and the limit in each answer of ``repo/stat``."""
 
     def note_error(self, error: str, request: str = "") -> bool:
         """Note the ``error`` of a command, and tell whether it is a refusal for lack of space."""
@@ -49,31 +45,8 @@ class Disk:
         if Cause.NO_SPACE not in causes or causes_in(request, Cause.NO_SPACE):
             return False
         self._health.needs_restart |= Cause.JOURNAL_FAILED in causes
-        self.set_full(is_full=True)
+        self.refused.send()
         return True
-
-    def set_full(self, *, is_full: bool) -> None:
-        """Note a refused write, or a successful probe."""
-        self.is_full = is_full
-        self.changed.send()
-
-    def begin_measurement(self) -> None:
-        """Note that the size is being asked for. The answer may lack any later write."""
-        self.has_grown = False
-
-    def end_measurement(self, *, is_at_limit: bool) -> None:
-        """Note whether the repository is at its limit. The member is then full, and a stalled pin says so."""
-        self.is_at_limit = is_at_limit
-
-    def begin_probe(self) -> None:
-        """Note that the probe for which :meth:`hurry` has asked is being made."""
-        self.wants_probe = False
-
-    def hurry(self) -> None:
-        """Have a full disk probed soon, because somebody may have freed space."""
-        if self.is_full:
-            self.wants_probe = True
-            self.changed.send()
 
     @contextmanager
     def watching(self, command: str, query: Query) -> Iterator[None]:
@@ -92,17 +65,15 @@ class Disk:
                 self._health.needs_restart = False
         finally:
             if command == "repo/gc":
-                self.collections += 1
-                self.changed.send()
-            elif command in _WRITES and not self.has_grown:
-                self.has_grown = True
-                self.changed.send()
+                self.collected.send()
+            elif command in _WRITES:
+                self.written.send()
 
 
 class WatchedClient:
-    """Has the methods of ``HTTPClient``, and shows ``Disk`` each command that can store a block."""
+    """Has the methods of ``HTTPClient``, and shows ``DiskWatch`` each command that can store a block."""
 
-    def __init__(self, http: HTTPClient, disk: Disk) -> None:
+    def __init__(self, http: HTTPClient, disk: DiskWatch) -> None:
         self._http = http
         self._disk = disk
         # These only read.

@@ -12,7 +12,7 @@ behind it, even after its request is cancelled. ``repo/verify`` takes no lock. I
    ``unfinished`` after the gate has closed, and must wait for the uploads.
 5. The gate also opens if a removal is cancelled. The daemon then runs the resumed pins after that removal.
 
-The gate also knows what an automatic collection must wait for, and whether it would find garbage:
+The gate also knows what an automatic collection must wait for:
 
 6. While ``uploads_held`` runs its block, no upload runs, and no block from another member is stored.
 7. While ``keeps_copies`` is true, this peer begins to unpin no moved copy.
@@ -28,9 +28,7 @@ from contextlib import (
     ExitStack,
     asynccontextmanager,
     contextmanager,
-    nullcontext,
 )
-from enum import Flag, auto
 from itertools import chain
 from typing import Final, Generic, TypeVar
 
@@ -38,7 +36,6 @@ import trio
 
 from node.errors import NO_CAUSE, Cause, IPFSError
 from node.ipfs.awaited_pins import AwaitedPins
-from node.work.notice import Notice
 
 T = TypeVar("T")
 
@@ -62,17 +59,6 @@ _EARLIER_REMOVAL: Final = "the IPFS daemon has not finished an earlier `repo gc`
 
 class DaemonBusy(IPFSError):
     """A removal or an upload was not started, because other work is in its way."""
-
-
-class Leavings(Flag):
-    """The events that may leave blocks without a pin."""
-
-    UNPIN = auto()
-    PASSED_UPLOAD = auto()
-    """This peer has unpinned its temporary copy of an upload for other holders."""
-    FAILED_UPLOAD = auto()
-    PUSH = auto()
-    """Another member has sent blocks. Usually a pin follows."""
 
 
 class _Lane(Generic[T]):
@@ -140,10 +126,6 @@ class PinGate:
         self._pass_lock = pass_lock
         self.upload_wait_s = upload_wait_s
         """How long an upload waits for a collection."""
-        self.leavings = Leavings(0)
-        """What may have left garbage since the last collection."""
-        self.unpins = Notice[[]]()
-        """Sent before and after this peer removes pins."""
         self.awaited_pins = AwaitedPins()
         self.planned: Callable[[], Sequence[bytes]] = tuple
         """Returns the CIDs of the new pins, also before their call begins. The tracker sets this."""
@@ -197,7 +179,7 @@ class PinGate:
     async def uploading(self) -> AsyncIterator[None]:
         """Protect the unpinned blocks of an upload during the block. Raises ``DaemonBusy``."""
         await self.until_uploads_may_run()
-        with self._uploads.running(object()), self._on_failure(Leavings.FAILED_UPLOAD):
+        with self._uploads.running(object()):
             yield
 
     def upload_aside(self) -> AbstractContextManager[None]:
@@ -215,8 +197,7 @@ class PinGate:
         wait_s = PUSH_WAIT_S if len(self._waiting_pushes.calls) < MAX_WAITING_PUSHES else 0
         with self._waiting_pushes.running(object()), _in_time(wait_s, COLLECTING, Cause.COLLECTING):
             await self._pushes.until_open()
-        self.leavings |= Leavings.PUSH
-        with self._pushes.running(object()), self._on_failure(Leavings.FAILED_UPLOAD):
+        with self._pushes.running(object()):
             yield
 
     @asynccontextmanager
@@ -244,36 +225,11 @@ class PinGate:
                 await trio.sleep_until(self._pushes.ended_at + commit_s)
                 yield
 
-    @contextmanager
-    def collecting(self) -> Iterator[None]:
-        """Wrap a garbage collection: clear ``leavings``, and restore them if the collection fails."""
-        before, self.leavings = self.leavings, Leavings(0)
-        with self._on_failure(before):
-            yield
-
-    @contextmanager
-    def _on_failure(self, leavings: Leavings) -> Iterator[None]:
-        try:
-            yield
-        except BaseException:
-            self.leavings |= leavings
-            raise
-
     # -- unpins
 
-    @contextmanager
-    def unpinning(self, leavings: Leavings, *, is_moved: bool) -> Iterator[None]:
-        """Note the unpins of the block, even if it fails. With ``is_moved``, check ``keeps_copies`` first."""
-        self._note_unpin(leavings)
-        try:
-            with self._releases.running(object()) if is_moved else nullcontext():
-                yield
-        finally:
-            self._note_unpin(leavings)  # A collection may have begun meanwhile.
-
-    def _note_unpin(self, leavings: Leavings) -> None:
-        self.leavings |= leavings
-        self.unpins.send()
+    def releasing(self) -> AbstractContextManager[None]:
+        """Let the block unpin moved copies. The caller checks ``keeps_copies`` first."""
+        return self._releases.running(object())
 
     @property
     def keeps_copies(self) -> bool:

@@ -148,7 +148,7 @@ class StoreConnector(IPFSDaemon):
     def is_changing(self, cid: bytes) -> bool:
         return cid in self._changes
 
-    def why_stalled(self) -> str:
+    def why_stalled(self, _suspicion: str = "", /) -> str:
         return f"the store has not finished the pin in {self.pin_timeout_s:g} s, and still tries"
 
     async def _change(self, cid: bytes, *, is_pin: bool, tick: Callable[[], None]) -> None:
@@ -263,7 +263,9 @@ class StoreConnector(IPFSDaemon):
         async def read() -> int:
             return min(max(0, int(await self._store.free_bytes())), 2**63 - 1)
 
-        return RepoStat(size_bytes=0, max_bytes=await self._answer(read))
+        free_bytes = await self._answer(read)
+        self.disk.measured.send(0, free_bytes)
+        return RepoStat(size_bytes=0, max_bytes=free_bytes)
 
     async def probe_disk(self) -> list[bytes]:
         # A store takes no blocks, so its own count of the free space decides.

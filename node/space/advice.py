@@ -9,9 +9,8 @@ from __future__ import annotations
 from itertools import islice
 from typing import Final
 
+from node.account.space import SpaceAccount
 from node.ipfs.disk import DISK_IS_FULL
-from node.ipfs.headroom import Headroom
-from node.rpc.peer_report import SpaceReport
 from node.space.collection_rules import Obstacle, Reason
 from pinstate.cid import cid_text
 
@@ -38,18 +37,19 @@ _RECORDS_BYTES: Final = 1_000_000
 """Kubo's own records and folders look like garbage in a repository that is nearly empty."""
 
 
-def garbage_estimate(space: SpaceReport, unstored_pins: int = 0) -> int | None:
-    """Return the bytes without a pin if they are worth a collection, or else 0. None means unknown."""
-    # A failed or running pin has no size, and its blocks are not pinned.
-    if space.unsized_pins is None or space.unsized_pins > unstored_pins:
-        return None
-    used_bytes = space.used_bytes or 0
-    unpinned_bytes = used_bytes - (space.pinned_bytes or 0)
-    return unpinned_bytes if unpinned_bytes > _MUCH_UNPINNED * used_bytes else 0
+def advice(account: SpaceAccount, unstored_pins: int = 0, *, collects: bool) -> str:
+    """Return the problem of a member that is full, or whose pins wait for room.
 
-
-def advice(garbage_bytes: int | None, *, is_disk_full: bool, collects: bool) -> str:
-    """Return the problem of a full member. ``collects`` tells that its automatic collection is due."""
+    ``unstored_pins`` have failed or are running. ``collects`` tells that the automatic collection is due.
+    """
+    garbage_bytes, is_disk_full = (
+        account.garbage.estimate(unstored_pins).least_bytes,
+        account.is_disk_full,
+    )
+    if garbage_bytes and garbage_bytes <= _MUCH_UNPINNED * account.size_bytes:
+        garbage_bytes = 0
+    if account.is_enforced:
+        return _managed_advice(account, garbage_bytes or 0, collects=collects)
     if collects and garbage_bytes is None and not is_disk_full:
         return "IPFS is full; wait for the automatic collection, or run `raft-node ipfs gc`"
     if not garbage_bytes:
@@ -60,23 +60,20 @@ def advice(garbage_bytes: int | None, *, is_disk_full: bool, collects: bool) -> 
     return f"IPFS is full, {_UNPINNED}; {wait}run `raft-node ipfs gc`; see `raft-node usage`"
 
 
-def managed_advice(
-    headroom: Headroom, garbage_bytes: int | None, *, is_disk_full: bool, collects: bool
-) -> str:
-    """Return the problem of a member whose managed Kubo is full, or whose pins wait for room."""
-    needed_bytes, limit_room_bytes = 1, headroom.limit_bytes - headroom.size_bytes
-    if is_disk_full:
+def _managed_advice(account: SpaceAccount, garbage_bytes: int, *, collects: bool) -> str:
+    needed_bytes, limit_room_bytes = 1, account.limit_bytes - account.size_bytes
+    if account.is_disk_full:
         state = DISK_IS_FULL
-    elif headroom.is_at_floor and limit_room_bytes > 0:
+    elif account.is_at_floor and limit_room_bytes > 0:
         state = "IPFS is full, as Raft needs the rest of the disk"
-    elif headroom.is_full:
+    elif account.is_full:
         state = "IPFS is full"
     else:
-        state, needed_bytes = "pins wait for room", headroom.waiting_bytes
-    if (garbage_bytes or 0) >= max(needed_bytes - headroom.free_bytes, _RECORDS_BYTES):
+        state, needed_bytes = "pins wait for room", account.waiting.needed_bytes
+    if garbage_bytes >= max(needed_bytes - account.free_bytes, _RECORDS_BYTES):
         step = "wait for the automatic collection" if collects else "run `raft-node ipfs gc`"
         return f"{state}, but much of the content is not pinned; {step}"
-    lacks_disk = is_disk_full or headroom.above_floor_bytes < needed_bytes
+    lacks_disk = account.is_disk_full or account.above_floor_bytes < needed_bytes
     steps = ["free disk space"] if lacks_disk else []
     if not steps or limit_room_bytes < needed_bytes:
         steps.append("raise StorageMax")

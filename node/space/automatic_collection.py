@@ -18,9 +18,9 @@ Invariants:
    of them is at risk any more. The pauses between unsuccessful attempts grow.
 7. A member that shares its IPFS daemon does not collect. It could not pause the other member's pins.
 8. No collection runs while an upload through a Go member awaits its pin: see ``AwaitedPins``.
-9. The collection of a managed Kubo is also due when it is *needed*: see ``RoomNeeds``. A user may be waiting
-   then. So there is no random delay, no pause between two collections, and only a short one before a retry.
-   The time after a start passes only if a moved copy or an upload through Go may have preceded the start.
+9. The collection of a managed Kubo is also due when it is *needed*: see ``node.account.needs``. A user may be
+   waiting then. So there is no random delay, no pause between two collections, and only a short one before a
+   retry. The time after a start passes only if a moved copy or an upload through Go may have preceded it.
 10. The pins that wait for room fetch their root blocks again after each collection. A pin beyond a disk quota
     fetches even more. Without a request or other garbage, the growing pauses of invariant 2 therefore apply.
 """
@@ -39,11 +39,11 @@ from typing import Final, Protocol
 import trio
 
 from keys.peer_id import PeerID
+from node.account.garbage import GarbageHint
 from node.config.file_status import exists
 from node.consensus import Consensus
 from node.errors import IPFSError
-from node.ipfs.daemon import IPFSDaemon, RepoStat
-from node.ipfs.pin_gate import Leavings
+from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.repo_info import PeerGarbage, Refusal
 from node.peers.directory import Directory
 from node.rpc.errors import CALL_FAILED
@@ -51,7 +51,6 @@ from node.rpc.limits import MAX_LISTED_GARBAGE
 from node.space.advice import HELD_BACK, why_held_back
 from node.space.collection_rules import Facts, Reason, obstacle_to
 from node.space.ipfs_space import IPFSSpace
-from node.space.room_needs import RoomNeeds
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.work.backoff import Backoff
 from node.work.task import TaskFailed
@@ -102,7 +101,7 @@ _UNPINNED_SHARE: Final = 0.05
 """Pushes count as garbage if the repository exceeds the size of its pins by this share."""
 _NEW_BLOCKS: Final = 1
 """The blocks of a new repository, which has only the empty folder."""
-_UNPINS: Final = Leavings.UNPIN | Leavings.PASSED_UPLOAD
+_UNPINS: Final = GarbageHint.UNPIN | GarbageHint.PASSED_UPLOAD
 
 
 class Collector(Protocol):
@@ -124,7 +123,7 @@ class AutomaticCollection:
     _space: IPFSSpace
     _owned_pins: OwnedPins | None
     _ipfs: IPFSDaemon
-    _garbage: Collector
+    _collector: Collector
     _: KW_ONLY
     watermark: float | None
     """A percentage of the daemon's ``StorageMax``; 0 for off; None for needed collections only."""
@@ -135,13 +134,12 @@ class AutomaticCollection:
         self.obstacle = ""
         """Why a collection that is due does not run, for the operator."""
         self.tasks: tuple[Worker, ...] = ()
-        self._needs: RoomNeeds | None = None
-        self._gate = self._ipfs.gate
+        self._account = account = self._space.account
+        self._garbage = account.garbage
         self._blocking: Mapping[bytes, str] = {}
         self._has_failed = False
         self._unprompted_at, self._unprompted_s = -math.inf, 0.0
         """When a collection may be due although no pin was removed, and the latest pause until then."""
-        self._stat = RepoStat(size_bytes=0, max_bytes=0)
         self._uploaded_bytes = (0, 0)
         """``Activity.block_bytes`` at the last two collections. The last one kept the recent uploads."""
         self._blocked_attempts, self._last_blocker = 0, b""
@@ -155,7 +153,9 @@ class AutomaticCollection:
         """When this task began, or its last collection ended."""
         self._is_marked = True
         """Whether ``marker`` may exist."""
-        self._gate.unpins.listen(self._unmark)  # The setting may be on again after the next start.
+        self._garbage.unpins.listen(
+            self._unmark
+        )  # The setting may be on again after the next start.
         if (
             self.watermark != 0
             and self._owned_pins
@@ -170,11 +170,11 @@ class AutomaticCollection:
                 has_failed_work=lambda: self._has_failed,
             )
             self.tasks = (worker,)
-            if self._ipfs.headroom.is_enforced:
-                self._needs = RoomNeeds(self._ipfs, self._space, self._owned_pins)
-                self._ipfs.room_requests.asked.listen(self._note_request)
-                self._ipfs.room_requests.removed.listen(self._note_removal)
-                self._ipfs.headroom.changed.listen(worker.wake)
+            if account.is_enforced:
+                account.requests.asked.listen(self._note_request)
+                account.pin_removed.listen(self._note_removal)
+                account.changed.listen(worker.wake)
+                self._offer()
         elif self.watermark:
             logger.warning("gc_watermark has no effect, because this peer does not pin on Kubo")
 
@@ -187,42 +187,41 @@ class AutomaticCollection:
     def will_collect(self) -> bool:
         """Whether this peer is about to collect, provided that it is above its watermark."""
         can_run = self.is_enabled and not (self.obstacle or self._has_failed)
-        return can_run and (self._is_needed() or self._expects_garbage(self._leavings))
+        return can_run and (self._is_needed() or self._expects_garbage(self._hints))
 
     def _note_request(self, missing_bytes: int) -> None:
-        if self._needs and self._needs.request(missing_bytes):
+        self._garbage.totals = self._space.totals
+        if missing_bytes <= self._garbage.estimate().most_bytes:
             self.tasks[0].wake()
-        self._offer()
 
     def _note_removal(self, cid: bytes) -> None:
         if cid in self._blocking:  # The next upload must not be refused because of this pin.
             self.tasks[0].wake()
 
     def _offer(self) -> None:
-        """Bring the answer to requests for room up to date."""
-        if self._needs:
-            is_stuck = self.obstacle or trio.current_time() > self._failing_since + _HOPEFUL_S
-            self._ipfs.room_requests.offered_bytes = 0 if is_stuck else self._needs.garbage_bytes()
-            self._ipfs.room_requests.is_changing = self._needs.is_changing
+        """Tell the account until when senders without room may wait for this task."""
+        if self._account.is_enforced:
+            until = -math.inf if self.obstacle else self._failing_since + _HOPEFUL_S
+            self._account.requests.served_until = until
 
     async def _step(self) -> float | None:
         if self._quiet_from is None:
             await self._recall_unpins()
-        self._offer()
         if not await self._is_due():
             self._forget_attempts()
             return None
         if not (sharer := self._sharer()):
-            self._note_blocking(await self._garbage.still_blocking(self._blocking))
+            self._note_blocking(await self._collector.still_blocking(self._blocking))
         facts = Facts(
-            sharer=sharer, blocking=self._blocking, late_upload=self._garbage.late_upload()
+            sharer=sharer, blocking=self._blocking, late_upload=self._collector.late_upload()
         )
         if obstacle := obstacle_to(facts):
             self.obstacle = why_held_back(obstacle)
+            self._offer()
             return None if obstacle.reason is Reason.LATE_UPLOAD else _BLOCKED_CHECK_S
         if trio.current_time() >= (self._needed_retry_at if self._is_needed() else self._retry_at):
             await self._linger(_random_s(_GATHER_S))
-            async with self._gate.copies_kept() as moved_at:
+            async with self._ipfs.gate.copies_kept() as moved_at:
                 await trio.sleep_until(max(moved_at, self._risky_start_at()) + QUIET_S)
                 rested_s = trio.current_time() - (self._quiet_from or 0)
                 await self._linger(max(0, QUIET_S - rested_s) + _random_s(_SPREAD_S))
@@ -234,7 +233,7 @@ class AutomaticCollection:
         """Wait for ``delay_s``, which guards no data, or until the collection is needed."""
         with trio.move_on_after(delay_s):
             while not self._is_needed():  # noqa: ASYNC110 - a need has several sources
-                await trio.sleep(1 if self._needs else math.inf)
+                await trio.sleep(1 if self._account.is_enforced else math.inf)
 
     def _risky_start_at(self) -> float:
         """Return the time of this task's start, if that may have hidden a move or an upload through Go."""
@@ -251,52 +250,58 @@ class AutomaticCollection:
     # -- whether to collect
 
     def _is_needed(self) -> bool:
-        if self._needs is None:
+        """Tell whether a request, a waiting pin, the floor or a quota needs the space of the garbage."""
+        account, hints = self._account, self._garbage.hints
+        if not account.is_enforced:
             return False
-        leavings = self._gate.leavings
-        has_rested = trio.current_time() >= (self._quiet_from or 0) + self._unprompted_s
-        if self._needs.is_unmet(only_requests=not (has_rested or leavings & ~Leavings.PUSH)):
+        self._garbage.totals = self._space.totals
+        if account.requests.needs_collection():
             return True
-        is_over_quota = self._ipfs.disk.is_full and (has_rested or bool(leavings & _UNPINS))
-        return is_over_quota and self._needs.garbage_bytes() > 0
+        most_bytes = self._garbage.estimate().most_bytes
+        has_rested = trio.current_time() >= (self._quiet_from or 0) + self._unprompted_s
+        short_bytes = 1 if account.is_at_floor else account.waiting.shortage_bytes
+        if short_bytes <= most_bytes and (has_rested or hints & ~GarbageHint.PUSH):
+            return True
+        return account.is_disk_full and most_bytes > 0 and (has_rested or bool(hints & _UNPINS))
 
     @property
-    def _leavings(self) -> Leavings:
+    def _hints(self) -> GarbageHint:
         """The events that may have left garbage. During the backoff after a collection, only unpins count."""
-        leavings = self._gate.leavings if self.watermark else Leavings(0)
-        return leavings if trio.current_time() >= self._unprompted_at else leavings & _UNPINS
+        hints = self._garbage.hints if self.watermark else GarbageHint(0)
+        return hints if trio.current_time() >= self._unprompted_at else hints & _UNPINS
 
     async def _is_due(self) -> bool:
         if self._is_needed():
-            self._stat = await self._ipfs.repo_stat()
+            await self._ipfs.repo_stat()
             return self._is_needed()
-        if not (self.watermark and (leavings := self._leavings)):
+        if not (self.watermark and (hints := self._hints)):
             return False
         if trio.current_time() >= self._measure_at:
-            self._stat = await self._space.repo_stat()
+            await self._space.repo_stat()
             self._measure_at = trio.current_time() + MEASURE_S
-        if not self._expects_garbage(leavings):
+        if not self._expects_garbage(hints):
             return False
-        is_above = 0 < self._stat.max_bytes * self.watermark <= self._stat.size_bytes * 100
+        is_above = (
+            0 < self._account.capacity_bytes * self.watermark <= self._account.size_bytes * 100
+        )
         return is_above or self._consensus.peer_id in self._full_peers()
 
-    def _expects_garbage(self, leavings: Leavings) -> bool:
+    def _expects_garbage(self, hints: GarbageHint) -> bool:
         if self._ipfs.health.needs_restart and self._unprompted_at == math.inf:
             return False  # The unpins since the last collection have failed.
         if not self._have_uploads_added_up():
-            leavings &= ~Leavings.PASSED_UPLOAD
-        return self._has_unpinned_bytes() if leavings == Leavings.PUSH else bool(leavings)
+            hints &= ~GarbageHint.PASSED_UPLOAD
+        if hints != GarbageHint.PUSH:
+            return bool(hints)
+        self._garbage.totals = self._space.totals
+        return (
+            self._garbage.estimate().least_bytes or 0
+        ) > _UNPINNED_SHARE * self._account.size_bytes
 
     def _have_uploads_added_up(self) -> bool:
         size_bytes = self._ipfs.activity.block_bytes - self._uploaded_bytes[0]
         waited_s = trio.current_time() - (self._quiet_from or 0)
-        return size_bytes > _LITTLE * self._stat.size_bytes or waited_s >= _SMALL_UPLOADS_S
-
-    def _has_unpinned_bytes(self) -> bool:
-        totals = self._space.totals
-        if totals is None or totals.unsized_pins:
-            return False
-        return totals.pinned_bytes < (1 - _UNPINNED_SHARE) * self._stat.size_bytes
+        return size_bytes > _LITTLE * self._account.size_bytes or waited_s >= _SMALL_UPLOADS_S
 
     def _sharer(self) -> str:
         """Return the name of another member that uses this peer's IPFS daemon, or nothing."""
@@ -310,7 +315,7 @@ class AutomaticCollection:
 
     async def _recall_unpins(self) -> None:
         began, is_empty = trio.current_time(), False
-        if self._needs:
+        if self._account.is_enforced:
             # A lost record also lists no copy, so only the repository proves that a member is new.
             with suppress(IPFSError):
                 is_empty = len(await self._ipfs.some_blocks(_NEW_BLOCKS + 1)) <= _NEW_BLOCKS
@@ -319,14 +324,14 @@ class AutomaticCollection:
             self._is_marked = bool(self.marker and exists(self.marker))
             self._may_have_moved = not self._is_marked
         if has_unpinned and not self._is_marked:
-            self._gate.leavings |= Leavings.UNPIN
+            self._garbage.hints |= GarbageHint.UNPIN
         elif is_empty:
             self._may_have_moved = False
             self._mark()
         self._quiet_from = self._started_at = began
 
     def _mark(self) -> None:
-        if self.marker and not self._gate.leavings & _UNPINS:
+        if self.marker and not self._garbage.hints & _UNPINS:
             self._is_marked = True
             with suppress(OSError):  # Without the file, the next start collects once more.
                 self.marker.touch(mode=0o600)
@@ -343,40 +348,40 @@ class AutomaticCollection:
         """Collect, or note why that was refused. Raises ``TaskFailed`` and ``CALL_FAILED``."""
         began, self._has_failed = trio.current_time(), True
         self._pause_s, patience_s = _PAUSES.after(self._pause_s), _PATIENCE.after(self._pause_s)
+        size_bytes = self._account.size_bytes
         try:
-            if began >= self._verify_at and self._stat.size_bytes <= _MAX_VERIFIED_BYTES:
-                await self._garbage.verify_own_copies()
+            if began >= self._verify_at and size_bytes <= _MAX_VERIFIED_BYTES:
+                await self._collector.verify_own_copies()
                 self._verify_at = began + _VERIFY_PAUSE_S
-            follows_unpin = bool(self._gate.leavings & _UNPINS)
-            result = await self._garbage.collect_unattended(patience_s)
-            if isinstance(result, Refusal) and (result.pins or self._garbage.late_upload()):
+            follows_unpin = bool(self._garbage.hints & _UNPINS)
+            result = await self._collector.collect_unattended(patience_s)
+            if isinstance(result, Refusal) and (result.pins or self._collector.late_upload()):
                 self._has_failed = False
                 self._blocked_attempts += bool(result.pins)
                 self._note_blocking(result.pins)
             elif result.error:
                 raise TaskFailed(result.error)
             else:
-                self._note_collected(len(result.removed), follows_unpin=follows_unpin)
+                self._note_collected(len(result.removed), size_bytes, follows_unpin=follows_unpin)
         finally:
             took_s = trio.current_time() - began
             rest_s = _REST_FACTOR * took_s if took_s > QUIET_S else 0
             self._retry_at = trio.current_time() + max(self._pause_s, rest_s)
             self._needed_retry_at = trio.current_time() + min(self._pause_s, _NEEDED_PAUSE_S)
             self._failing_since = min(self._failing_since, began) if self._has_failed else math.inf
+            self._offer()
 
-    def _note_collected(self, blocks: int, *, follows_unpin: bool) -> None:
+    def _note_collected(self, blocks: int, size_bytes: int, *, follows_unpin: bool) -> None:
         is_counted = blocks < MAX_LISTED_GARBAGE
         count = f"{blocks}" if is_counted else f"at least {MAX_LISTED_GARBAGE}"
         logger.info("the automatic garbage collection has removed %s blocks", count)
-        little_bytes = _LITTLE * self._stat.size_bytes
-        has_freed_little = is_counted and blocks * _BLOCK_BYTES <= little_bytes
+        has_freed_little = is_counted and blocks * _BLOCK_BYTES <= _LITTLE * size_bytes
         self._uploaded_bytes = self._uploaded_bytes[1], self._ipfs.activity.block_bytes
         self._unprompted_s = 0 if follows_unpin else _UNPROMPTED_PAUSES.after(self._unprompted_s)
         self._quiet_from = now = trio.current_time()
         self._unprompted_at = math.inf if has_freed_little else now + self._unprompted_s
         self._forget_attempts()
         self._mark()
-        self._offer()
 
     def _forget_attempts(self) -> None:
         self._has_failed, self._pause_s, self._blocked_attempts = False, 0.0, 0
@@ -393,6 +398,7 @@ class AutomaticCollection:
                 f"{HELD_BACK} its last {self._blocked_attempts} attempts found unfinished pins, such as "
                 f"{cid_text(self._last_blocker)}; add no pins until it has run"
             )
+        self._offer()
 
 
 def _random_s(longest_s: float) -> float:

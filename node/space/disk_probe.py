@@ -18,6 +18,7 @@ from typing import Final
 
 import trio
 
+from node.account.space import SpaceAccount
 from node.config.file_status import exists
 from node.errors import Cause, IPFSError
 from node.ipfs.daemon import IPFSDaemon
@@ -36,12 +37,14 @@ _FREE_PROBES: Final = 4
 class DiskProbe:
     """The schedule of the probes, and a file that remembers a full disk across a restart of this peer."""
 
-    def __init__(self, ipfs: IPFSDaemon, flag: Path | None) -> None:
+    def __init__(self, ipfs: IPFSDaemon, account: SpaceAccount, flag: Path | None) -> None:
         self._ipfs = ipfs
+        self._account = account
+        self._is_hurried = False
         self._flag = flag
         self._was_full = bool(flag and ipfs.is_configured and exists(flag))
         if self._was_full:
-            ipfs.disk.set_full(is_full=True)
+            account.set_disk_full()
         self._pause_s = 0.0
         self._paused_at = self._succeeded_at = -math.inf
         self._restarts = 0
@@ -54,15 +57,17 @@ class DiskProbe:
     @property
     def due_at(self) -> float:
         """When :meth:`run` is to be called next."""
-        if not self._was_full or self._ipfs.headroom.is_at_floor:
+        if not self._was_full or self._account.is_at_floor:
             return math.inf
-        return self._paused_at + (
-            _HURRIED_PAUSE_S if self._ipfs.disk.wants_probe else self._pause_s
-        )
+        return self._paused_at + (_HURRIED_PAUSE_S if self._is_hurried else self._pause_s)
+
+    def hurry(self) -> None:
+        """Probe a full disk soon, because somebody may have freed space."""
+        self._is_hurried = self._account.is_disk_full
 
     def follow_disk(self) -> None:
-        """Begin or end the probes if ``Disk.is_full`` has changed."""
-        if self._ipfs.disk.is_full == self._was_full:
+        """Begin or end the probes if ``SpaceAccount.is_disk_full`` has changed."""
+        if self._account.is_disk_full == self._was_full:
             return
         self._was_full, now = not self._was_full, trio.current_time()
         if self._was_full:
@@ -83,7 +88,7 @@ class DiskProbe:
 
     async def run(self) -> bool:
         """Probe the disk, and tell whether it has room. Raises ``IPFSError`` for any other failure."""
-        self._ipfs.disk.begin_probe()
+        self._is_hurried = False
         try:
             with trio.move_on_after(_PROBE_S):
                 return await self._may_write() and await self._write()

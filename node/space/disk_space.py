@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from node.ipfs.headroom import Headroom
+from node.account.space import SpaceAccount
 from node.rpc.peer_report import DiskReport
 from node.work.backoff import Backoff
 from node.work.task import TaskFailed
@@ -90,9 +90,9 @@ class DiskSpace:
         self,
         consensus: Consensus,
         folders: Sequence[Path],
-        kubo: tuple[Path, Headroom] | None = None,
+        kubo: tuple[Path, SpaceAccount] | None = None,
     ) -> None:
-        """The folder of the database is measured, too. ``kubo`` is a managed repository and its headroom."""
+        """The folder of the database is measured, too. ``kubo`` is a managed repository and its account."""
         self._kubo = kubo
         self._consensus = consensus
         self._folders = folders
@@ -124,20 +124,17 @@ class DiskSpace:
         )
         pause_s = CHECK_S
         if self._kubo and found:
-            repository, headroom = self._kubo
-            headroom.note_disk(*found)
-            if (
-                trio.current_time() >= self._sample_at
-                and headroom.size_bytes != self._sampled_bytes
-            ):
+            repository, account = self._kubo
+            account.note_disk(*found)
+            if trio.current_time() >= self._sample_at and account.size_bytes != self._sampled_bytes:
                 self._sample_at = trio.current_time() + _SAMPLE_S
-                size_bytes = headroom.size_bytes
-                headroom.slack_bytes = await trio.to_thread.run_sync(
+                size_bytes = account.size_bytes
+                account.slack_bytes = await trio.to_thread.run_sync(
                     slack_bytes, repository, abandon_on_cancel=True, limiter=self._one_thread
                 )
-                if headroom.slack_bytes:  # A sample that has failed is 0, and must be repeated.
+                if account.slack_bytes:  # A sample that has failed is 0, and must be repeated.
                     self._sampled_bytes = size_bytes
-            pause_s = min(pause_s, headroom.watch_pause_s)
+            pause_s = min(pause_s, account.watch_pause_s)
         if self._error:
             raise TaskFailed(self._error)
         return pause_s

@@ -1,12 +1,10 @@
-"""Finds out how much space this peer's IPFS daemon uses, and whether it is full.
+"""Measures this peer's IPFS repository for its ``SpaceAccount``, and reports the result. Invariants:
 
-Kubo goes on storing beyond ``StorageMax``, but the cluster allocates no more pins to it. Invariants:
-
-1. One task asks this peer's daemon for its size. Callers of ``IPFSSpace.repo_stat`` wake that task, and
-   share its result. A caller that gives up cancels no measurement.
+1. One task asks for the size regularly. Callers of ``IPFSSpace.repo_stat`` wake that task, and share its
+   result. A caller that gives up cancels no measurement. Only a managed Kubo, which answers at once, is also
+   asked directly: before it admits content near its limit, and around a garbage collection.
 2. A slow daemon is asked rarely, and callers get its latest size. They still get an error if it is down.
 3. This peer's disk is full from a refused write (``node.ipfs.disk``) until a successful probe.
-4. A managed Kubo offers the smaller of what its limit and its disk allow (``node.ipfs.headroom``).
 """
 
 from __future__ import annotations
@@ -18,21 +16,15 @@ from typing import Final
 
 import trio
 
+from node.account.garbage import SizeTotals
+from node.account.space import SpaceAccount
 from node.errors import Cause, IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon, RepoStat
 from node.ipfs.disk import PROBE_BYTES
 from node.rpc.errors import CALL_FAILED
 from node.rpc.peer_report import MAX_BYTES, SpaceReport
-from node.space.advice import (
-    NEEDS_RESTART,
-    STORE_FULL,
-    WILL_RESTART,
-    advice,
-    garbage_estimate,
-    managed_advice,
-)
+from node.space.advice import NEEDS_RESTART, STORE_FULL, WILL_RESTART, advice
 from node.space.disk_probe import DiskProbe
-from node.tracker.ownership.size_record import SizeTotals
 from node.tracker.parts import TrackerParts
 from node.work.backoff import Backoff
 from node.work.notice import Notice
@@ -53,13 +45,23 @@ _FIRST_SIZE_S: Final = 60.0
 """How long a caller waits if no earlier size can be used: after a start, an error or a collection."""
 
 
+def account_for(ipfs: IPFSDaemon) -> SpaceAccount:
+    """Return a new account, which learns each size that ``ipfs`` tells, and each write that it refuses."""
+    account = SpaceAccount(is_enforced=ipfs.is_managed)
+    ipfs.disk.measured.listen(account.note_size)
+    ipfs.disk.refused.listen(account.set_disk_full)
+    return account
+
+
 class IPFSSpace:
     """Measures this peer's IPFS daemon regularly."""
 
-    def __init__(self, ipfs: IPFSDaemon, parts: TrackerParts, flag: Path | None = None) -> None:
+    def __init__(
+        self, ipfs: IPFSDaemon, account: SpaceAccount, parts: TrackerParts, flag: Path | None = None
+    ) -> None:
         """The file ``flag`` exists while the IPFS disk is full."""
         self._ipfs = ipfs
-        self._disk, self._headroom = ipfs.disk, ipfs.headroom
+        self.account = account
         self._parts = parts
         self.changed = Notice[[]]()
         """Sent when this peer may have become full."""
@@ -67,31 +69,23 @@ class IPFSSpace:
         self._error: IPFSError | None = None
         """Why the latest measurement of this peer's daemon has failed."""
         self._asked_at, self._took_s, self._pause_s = -math.inf, math.inf, 0.0
-        self._collections = 0
-        """``Disk.collections`` when the latest measurement began."""
-        self._is_wanted = self._was_at_floor = False
+        self._collections = self._measured_collections = 0
+        """The garbage collections that have ended, and how many had when the latest measurement began."""
+        self._is_wanted = self._was_at_floor = self._has_grown = False
         self._woken, self._answered = trio.Event(), trio.Event()
-        self._probe = DiskProbe(ipfs, flag)
+        self._probe = DiskProbe(ipfs, account, flag)
         self.tasks: tuple[Worker, ...] = ()
         if self._ipfs.is_configured:
-            ipfs.disk.changed.listen(self._note_change)
-            ipfs.headroom.changed.listen(self._note_change)
+            account.changed.listen(self._note_change)
+            account.probe_wanted.listen(self._hurry_probe)
+            ipfs.health.started.listen(self._hurry_probe)
+            ipfs.disk.written.listen(self._note_write)
+            ipfs.disk.collected.listen(self._note_collection)
             # The step waits for its own work, so that a caller need not wait for a pause after a failure.
             worker = Worker(
                 "ipfs-space", self._step, errors=CALL_FAILED, interval_s=0, retry=Backoff(0, 0)
             )
             self.tasks = (worker,)
-
-    @property
-    def is_disk_full(self) -> bool:
-        """Whether this peer's disk has refused a write, and has passed no probe since."""
-        return bool(self.tasks) and self._disk.is_full
-
-    @property
-    def is_full(self) -> bool:
-        """Whether this peer has reached its limit or its floor, or its disk is full."""
-        stat = self._stat and self._within_disk(self._stat)
-        return self.is_disk_full or bool(stat and stat.is_at_limit)
 
     @property
     def is_measured(self) -> bool:
@@ -108,7 +102,7 @@ class IPFSSpace:
 
         ``collects`` tells that an automatic collection is about to run, so that waiting may be enough.
         """
-        if not self.is_full:
+        if not self.account.is_full:
             return ""
         if self._ipfs.is_store:
             return STORE_FULL
@@ -118,36 +112,30 @@ class IPFSSpace:
 
     def why_waiting(self, *, collects: bool = False) -> str:
         """Return advice if pins wait for room although this member is not full, or else an empty text."""
-        is_short = not self.is_full and self._headroom.waiting_bytes > self._headroom.free_bytes
+        account = self.account
+        is_short = not account.is_full and account.waiting.needed_bytes > account.free_bytes
         return self._advice(collects=collects) if is_short else ""
 
     def _advice(self, *, collects: bool) -> str:
         unstored = self._parts.tracker.failures[0] + len(self._parts.tracker.pinning)
-        # What a collection has kept is no garbage. It may be leftovers, or the operator's pins.
-        is_collected = self._disk.collections and not self._ipfs.gate.leavings
-        garbage_bytes = 0 if is_collected else garbage_estimate(self.report(), unstored)
-        if self._headroom.is_enforced:
-            return managed_advice(
-                self._headroom, garbage_bytes, is_disk_full=self.is_disk_full, collects=collects
-            )
-        return advice(garbage_bytes, is_disk_full=self.is_disk_full, collects=collects)
+        self.account.garbage.totals = self.totals
+        return advice(self.account, unstored, collects=collects)
 
     def report(self) -> SpaceReport:
         """Return the latest measurement, unless it has failed."""
         if self._stat is None or self._error:
             return SpaceReport()
-        stat, is_store = self._within_disk(self._stat), self._ipfs.is_store
-        report = space_report(stat, self.totals, is_store=is_store, is_disk_full=self.is_disk_full)
+        stat, is_store = self._within_disk(), self._ipfs.is_store
+        report = space_report(
+            stat, self.totals, is_store=is_store, is_disk_full=self.account.is_disk_full
+        )
         return report if is_store else replace(report, limit_bytes=_in_range(self._stat.max_bytes))
 
-    def _within_disk(self, stat: RepoStat) -> RepoStat:
-        """Return ``stat``. For a managed Kubo, return its latest size, and the size that it may reach."""
-        if not self._headroom.is_enforced:
-            return stat
-        room = self._headroom
-        # The room below the floor is negative. If it counted, a rebalance would show a fill far above 100 %.
-        max_bytes = min(room.limit_bytes, room.size_bytes + max(room.above_floor_bytes, 0))
-        return RepoStat(size_bytes=room.size_bytes, max_bytes=max(int(max_bytes), 1))
+    def _within_disk(self) -> RepoStat:
+        """Return the latest size, and the size that the repository may reach."""
+        # A maximum of 0 would look like a missing limit, although the disk of an empty Kubo is at its floor.
+        max_bytes = max(int(self.account.capacity_bytes), int(self.account.is_enforced))
+        return RepoStat(size_bytes=self.account.size_bytes, max_bytes=max_bytes)
 
     async def repo_stat(self, wait_s: float | None = None) -> RepoStat:
         """Return the size of this peer's repository, after at most ``wait_s``. Raises ``IPFSError``."""
@@ -165,7 +153,7 @@ class IPFSSpace:
             self._ipfs.recent.forget()
         if is_cached or is_overdue:  # Callers take the answer as a sign of life.
             await self._ipfs.recent.identity()
-        return self._within_disk(self._stat)
+        return self._within_disk()
 
     async def refresh(self) -> None:
         """Have this peer's daemon measured unless that was done within ``CHECK_S``, and wait briefly."""
@@ -175,7 +163,7 @@ class IPFSSpace:
         """Tell whether the latest size is good enough for a caller that accepts ``age_s``."""
         return (
             self.is_measured
-            and self._collections == self._disk.collections
+            and self._collections == self._measured_collections
             and trio.current_time() - self._asked_at <= max(age_s, self._pause_s)
         )
 
@@ -192,20 +180,33 @@ class IPFSSpace:
 
     def _note_change(self) -> None:
         self._probe.follow_disk()
-        self._was_at_floor |= self._headroom.is_at_floor
+        self._was_at_floor |= self.account.is_at_floor
         self._woken.set()
         self.changed.send()
 
+    def _note_write(self) -> None:
+        if not self._has_grown:
+            self._has_grown = True
+            self._woken.set()
+
+    def _note_collection(self) -> None:
+        self._collections += 1
+        self._note_change()
+
+    def _hurry_probe(self) -> None:
+        self._probe.hurry()
+        self._woken.set()
+
     def _measurement_due_at(self) -> float:
-        if self._is_wanted or self._collections != self._disk.collections:
+        if self._is_wanted or self._collections != self._measured_collections:
             return -math.inf
         if self._error:
             return self._asked_at + CHECK_S
-        interval_s = CHECK_S if self._disk.has_grown or self.is_full else CURRENT_S
+        interval_s = CHECK_S if self._has_grown or self.account.is_full else CURRENT_S
         return self._asked_at + max(interval_s, self._pause_s)
 
     def _due_at(self) -> float:
-        return min(self._measurement_due_at(), self._probe.due_at, self._headroom.retry_at)
+        return min(self._measurement_due_at(), self._probe.due_at, self.account.waiting.retry_at)
 
     async def _step(self) -> None:
         """Wait until a measurement, a probe or a retry of the waiting pins is due, and make it."""
@@ -213,22 +214,22 @@ class IPFSSpace:
             self._woken = trio.Event()
             with trio.move_on_at(due_at):
                 await self._woken.wait()
-        if self._was_at_floor and not self._headroom.is_at_floor:
+        if self._was_at_floor and not self.account.is_at_floor:
             # A full disk may have failed the record of pins, and not Kubo. No probe retries those pins.
             self._was_at_floor = False
             await self._parts.retry_refused(Cause.NO_SPACE)
-        if self._headroom.retry_at <= trio.current_time():
-            self._headroom.begin_retry()
+        if self.account.waiting.retry_at <= trio.current_time():
+            self.account.waiting.begin_retry()
             await self._parts.retry_refused(Cause.NO_ROOM)
         if self._probe.due_at > trio.current_time() or self._is_wanted:
             await self._measure()
         if self._probe.due_at <= trio.current_time() and await self._probe.run():
-            self._disk.set_full(is_full=False)
+            self.account.set_disk_full(is_full=False)
             await self._parts.retry_refused(Cause.NO_SPACE)
 
     async def _measure(self) -> None:
-        collections, began_at = self._disk.collections, trio.current_time()
-        self._disk.begin_measurement()
+        collections, began_at = self._collections, trio.current_time()
+        self._has_grown = False  # The answer may lack any write from now on.
         try:
             stat = await self._ipfs.repo_stat()
         except IPFSError as error:
@@ -240,13 +241,12 @@ class IPFSSpace:
             # One slow answer, as from a daemon that was suspended, causes no long pause.
             self._pause_s = min(PAUSE_FACTOR * min(self._took_s, now - began_at), _MAX_PAUSE_S)
             self._stat, self._error, self._took_s = stat, None, now - began_at
-            self._disk.end_measurement(is_at_limit=stat.is_at_limit)
             self._ipfs.recent.note_answer()
-            if collections != self._collections or freed_bytes >= PROBE_BYTES:
-                self._disk.hurry()
+            if collections != self._measured_collections or freed_bytes >= PROBE_BYTES:
+                self._probe.hurry()
             self.changed.send()
         finally:
-            self._asked_at, self._collections = trio.current_time(), collections
+            self._asked_at, self._measured_collections = trio.current_time(), collections
             self._is_wanted = False
             self._answered.set()
             self._answered = trio.Event()

@@ -23,6 +23,7 @@ from typing import Final
 import trio
 
 from node import limits
+from node.account.garbage import SizeTotals
 from node.errors import IPFSError
 from node.ipfs.checked_reads import Flaw
 from node.ipfs.commands import suppress_unless_outage
@@ -33,7 +34,7 @@ from node.tracker.daemon_state import DaemonState
 from node.tracker.integrity.crash_guard import CrashGuard
 from node.tracker.integrity.verifier import Result
 from node.tracker.ownership.owned_pins import OwnedPins
-from node.tracker.ownership.size_record import COPY_TABLES, Size, SizeTotals
+from node.tracker.ownership.size_record import COPY_TABLES, Size
 from node.tracker.pinning.operation_queue import Operations
 from node.tracker.share import Share
 from node.work.batches import batched

@@ -11,6 +11,7 @@ from typing import Final
 import trio
 
 from node import limits
+from node.account.space import SpaceAccount
 from node.blocks.sources import BlockSources
 from node.config.settings import TrackerConfig
 from node.consensus import Consensus
@@ -50,6 +51,8 @@ _RECOVERABLE: Final = (
 _RECOVER_S: Final = 3.0
 """How long ``recover`` waits for a verification. A caller on another member waits for 5 s or more."""
 _PIN_TYPES: Final = frozenset({LogOpType.PIN, LogOpType.UNPIN})
+_AWAITED_UNPINS: Final = 16
+"""An upload without room waits for the unpins of this many of the latest removals. Each costs a lookup."""
 
 
 class IPFSTracker:
@@ -59,6 +62,7 @@ class IPFSTracker:
         self,
         consensus: Consensus,
         ipfs: IPFSDaemon,
+        account: SpaceAccount,
         sources: BlockSources,
         config: TrackerConfig,
         *,
@@ -70,6 +74,7 @@ class IPFSTracker:
         """``record`` and ``inline`` are for ``PinRecord.open``."""
         self._consensus = consensus
         self._ipfs = ipfs
+        self._account = account
         self._record_path = record
         self._is_inline = inline
         scratch = record.parent
@@ -83,10 +88,16 @@ class IPFSTracker:
         )
         self.absences = Absences(consensus, histories, share, daemon, clock, pin_clock)
         self.owned_pins = owned = OwnedPins(
-            histories, self.damage, ipfs, share.catch_up, self.absences.review_kept, scratch
+            histories,
+            self.damage,
+            ipfs,
+            account,
+            share.catch_up,
+            self.absences.review_kept,
+            scratch,
         )
         self._scheduler = scheduler = Scheduler(
-            owned, ipfs, config, share, operations, daemon, sources, scratch, pin_clock
+            owned, ipfs, account, config, share, operations, daemon, sources, scratch, pin_clock
         )
         self.moved_pins = scheduler.moved_pins
         self._comparisons = comparisons = DaemonComparisons(
@@ -101,7 +112,17 @@ class IPFSTracker:
         self.retry_refused = scheduler.retry_refused
         self.guard = verifier.guard
         self._healer = healer = Healer(
-            owned, ipfs, share, verifier, operations, daemon, sources, scratch, scheduler, clock
+            owned,
+            ipfs,
+            account,
+            share,
+            verifier,
+            operations,
+            daemon,
+            sources,
+            scratch,
+            scheduler,
+            clock,
         )
         self.scrub = Scrub(
             healer,
@@ -357,8 +378,12 @@ class IPFSTracker:
                 is_wanted = op.type == LogOpType.PIN and self._share.contains(op.subject)
                 self.owned_pins.note_write(op.subject.cid)
                 wanted[op.subject.cid] = op.subject if is_wanted else None
-            if op.type == LogOpType.UNPIN:
-                self._ipfs.room_requests.removed.send(op.subject.cid)
+        if self._account.is_enforced:
+            removed = [op.subject.cid for op in ops if op.type == LogOpType.UNPIN]
+            newest = filter(self.owned_pins.is_recorded, removed[-_AWAITED_UNPINS:])
+            self._account.requests.expect_unpins(set(newest))
+            for cid in removed:
+                self._account.pin_removed.send(cid)
         self._scheduler.plan_changed(wanted)
         pinned = (op.subject.cid for op in ops if op.type == LogOpType.PIN)
         self._ipfs.gate.awaited_pins.note_pins(pinned)

@@ -76,7 +76,9 @@ class ContentServices:
 
     async def _store_blocks(self, sender: PeerID, blocks: AsyncIterator[bytes]) -> None:
         may_be_go = not self._directory.keeps_uploads(sender)
-        await store_blocks(self._ipfs, blocks, go_sender=sender if may_be_go else None)
+        await store_blocks(
+            self._ipfs, self._space.account, blocks, go_sender=sender if may_be_go else None
+        )
 
     async def _status(self, cid: bytes) -> PinInfo:
         return await self._tracker.status(cid)

@@ -127,10 +127,10 @@ class Receivers:
         return BlockCids([cid for cid in asked.cids if cid in absent])
 
     async def _own_room(self) -> PossibleRoom:
-        if not self._ipfs.headroom.is_enforced:
+        account = self._space.account
+        if not account.is_enforced:
             return PossibleRoom()
         # In this order, a collection that ends meanwhile counts twice instead of not at all.
-        garbage_bytes = self._ipfs.room_requests.offered_bytes
-        repo = await self._space.repo_stat()
-        free_bytes = min(repo.free_bytes, self._ipfs.headroom.above_floor_bytes)
-        return PossibleRoom(int(max(0, min(free_bytes + garbage_bytes, 2**53))))
+        garbage_bytes = account.requests.offered_bytes
+        await self._space.repo_stat()
+        return PossibleRoom(int(max(0, min(account.free_bytes + garbage_bytes, 2**53))))

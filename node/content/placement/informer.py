@@ -79,11 +79,13 @@ class Informer:
         self._cordon.closed.listen(self._close)
 
     def _is_closed(self) -> bool:
-        return self._space.is_disk_full or self._cordon.is_draining
+        return self._space.account.is_disk_full or self._cordon.is_draining
 
     def _is_full(self) -> bool:
         """Tell whether only a lack of space keeps new pins away. The ping then says ``ipfs_full``."""
-        return self._space.is_full and not (self._cordon.is_draining or self._recent.health.error)
+        return self._space.account.is_full and not (
+            self._cordon.is_draining or self._recent.health.error
+        )
 
     async def _publish_when_due(self) -> None:
         """Publish after the interval, for a new subscriber, or when the state of this peer changes."""

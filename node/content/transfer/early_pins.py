@@ -60,14 +60,14 @@ class EarlyPins:
         """Return the RPC method that other members call. It does not wait for the pin."""
 
         async def serve(_caller: PeerID, cid: bytes) -> None:
-            if self._ipfs.headroom.is_enforced and not self._ipfs.is_unpin_disabled:
+            if self._ipfs.is_managed and not self._ipfs.is_unpin_disabled:
                 self._queue.add(cid)
 
         return PIN_EARLY.handler(serve)
 
     async def ask(self, holders: Sequence[PeerID], cid: bytes) -> None:
         """Tell ``holders``, which have the blocks, that a pin of ``cid`` follows. Failures do not matter."""
-        owned_pins = self._owned_pins if self._ipfs.headroom.is_enforced else None
+        owned_pins = self._owned_pins if self._ipfs.is_managed else None
         if owned_pins and len(owned_pins.histories.holds.running) == 1:  # No other upload runs.
             call = partial(PIN_EARLY.call, self._client, argument=cid, timeout_s=COMMIT_WAIT_S)
             await ask_all([peer for peer in holders if peer != self._consensus.peer_id], call)

@@ -19,6 +19,7 @@ from typing import Final
 import trio
 
 from keys.peer_id import PeerID
+from node.account.space import SpaceAccount
 from node.blocks.read_search import ReadSearch
 from node.blocks.sources import BlockSources
 from node.consensus import Consensus
@@ -66,6 +67,7 @@ class HeldBlocks:
 
     _consensus: Consensus
     _ipfs: IPFSDaemon
+    _account: SpaceAccount
     _sources: BlockSources
     _trackers: MemberTrackers
     _name_of: Callable[[PeerID], str]
@@ -119,7 +121,13 @@ class HeldBlocks:
         self, pins: Sequence[Pin], check: Callable[[bytes], None] = lambda _cid: None
     ) -> Iterator[Blocks]:
         search = ReadSearch(
-            self._sources, self._ipfs, pins, self._searches, self._name_of, self._report
+            self._sources,
+            self._ipfs,
+            self._account,
+            pins,
+            self._searches,
+            self._name_of,
+            self._report,
         )
         with (
             closing(Share(self.budget)) as memory,

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -15,17 +15,18 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.account.needs import NEW_ROOM_S
+from node.account.reservations import Purpose, Reservation
+from node.account.space import NoRoom, SpaceAccount
 from node.blocks.admission import OFFER, PASSING, Offer, ask_for_room, refresh_if_tight
 from node.content.placement.allocation import NotEnoughPeers, choose_allocations
 from node.content.placement.planner import Candidates
-from node.errors import Cause
+from node.errors import Cause, IPFSError
 from node.ipfs.daemon import IPFSDaemon
-from node.ipfs.headroom import NoRoom
 from node.rpc.asking import ask_all
 from node.rpc.client import RpcClient
 from node.rpc.errors import causes_of, reason_of
 from node.rpc.peer_report import MAX_BYTES
-from node.space.room_needs import NEW_ROOM_S
 from pinstate.pin import Pin
 
 _NEW_ROOM_S: Final = 5.0
@@ -44,6 +45,7 @@ class UploadRoom:
 
     _own: PeerID
     _ipfs: IPFSDaemon
+    _account: SpaceAccount
     _client: RpcClient
     _candidates: Callable[[], Candidates]
     _name_of: Callable[[PeerID], str]
@@ -74,42 +76,57 @@ class UploadRoom:
                 raise NotEnoughPeers(problem)
             await trio.sleep(_PAUSE_S)
 
-    async def make_room(self, size_bytes: int) -> None:
-        """Wait for a collection if an import of ``size_bytes`` would reach the floor because of garbage.
+    async def make_room(self, size_bytes: int) -> Reservation:
+        """Return the reservation for an import of ``size_bytes``, after any wait that can make it fit.
 
-        A collection during the import would delete its blocks. The size refuses nothing, because the daemon
-        may have most of the blocks already.
+        The import waits for a collection if garbage is in its way, because a collection during the import
+        would delete its blocks. It also waits if garbage keeps this member more than a tenth above its limit.
+        Uploads for other holders leave such garbage, which would otherwise grow to the floor. It then waits
+        for other content whose reservations are in its way.
 
-        The import also waits if garbage keeps this member more than a tenth above its limit. Uploads for
-        other holders leave such garbage, which would otherwise grow to the floor.
+        The size refuses nothing, because the daemon may have most of the blocks already. An import that does
+        not fit gets an empty reservation, and ends if it reaches the floor.
         """
-        ipfs = self._ipfs
-        last_count = ipfs.room_requests.collection_count + _AWAITED_COLLECTIONS
-        with trio.move_on_after(ipfs.gate.upload_wait_s):
-            while ipfs.room_requests.collection_count < last_count:
-                for_floor = size_bytes - ipfs.headroom.above_floor_bytes
-                for_limit = -ipfs.headroom.push_bytes(has_begun=True)
-                if not any(
-                    n > 0 and ipfs.room_requests.ask(int(n)) for n in (for_floor, for_limit)
-                ):
-                    return
+        account = self._account
+        last_count = account.garbage.collection_count + _AWAITED_COLLECTIONS
+        with trio.move_on_after(self._ipfs.gate.upload_wait_s):
+            while account.garbage.collection_count < last_count:
+                for_floor = size_bytes - account.above_floor_bytes
+                for_limit = -account.push_bytes(has_begun=True)
+                if not any(n > 0 and account.requests.ask(int(n)) for n in (for_floor, for_limit)):
+                    break
                 await trio.sleep(_PAUSE_S)
-            await trio.sleep(NEW_ROOM_S)
+            else:
+                await trio.sleep(NEW_ROOM_S)
+            while size_bytes <= account.above_floor_bytes:
+                with suppress(IPFSError):  # The import reports an outage.
+                    await refresh_if_tight(self._ipfs, account, size_bytes)
+                if reservation := account.reservations.reserve_import(size_bytes):
+                    return reservation
+                await trio.sleep(_PAUSE_S)
+        return Reservation(Purpose.IMPORT, 0)
 
     @asynccontextmanager
-    async def uploading(self) -> AsyncIterator[None]:
-        """Do as ``PinGate.uploading``. If the floor ends the upload, have its blocks collected."""
+    async def uploading(self, reservation: Reservation | None = None) -> AsyncIterator[None]:
+        """Do as ``PinGate.uploading``, and then release ``reservation``.
+
+        If the floor ends the upload, this asks for a collection of its blocks.
+        """
         try:
             async with self._ipfs.gate.uploading():
-                yield
+                with self._account.garbage.on_failure():
+                    yield
         except NoRoom as error:
-            await refresh_if_tight(self._ipfs)
+            await refresh_if_tight(self._ipfs, self._account)
             text = f"{self._name_of(self._own)}: {error}"
-            if self._ipfs.room_requests.ask(1):
+            if self._account.requests.ask(1):
                 text += "; `raft-node status` shows when a garbage collection has freed the space"
             raise NoRoom(text, error.causes) from error
+        finally:
+            if reservation:
+                self._account.reservations.release(reservation)
 
-    async def stocked_members(self, cid: bytes, named: Collection[bytes]) -> set[bytes]:
+    async def members_with_blocks(self, cid: bytes, named: Collection[bytes]) -> set[bytes]:
         """Return the multihashes of the full members whose managed Kubos can hold ``cid`` all the same.
 
         If members are ``named``, only these are asked. The pin may undo one of several removals, and a
@@ -117,15 +134,15 @@ class UploadRoom:
         content. The caller limits the wait for these collections.
         """
 
-        async def is_stocked(peer: PeerID) -> bool:
+        async def can_hold(peer: PeerID) -> bool:
             if peer == self._own:  # If other blocks are absent, the pin waits for room.
-                return self._ipfs.headroom.is_enforced and await self._ipfs.has_blocks([cid])
+                return self._account.is_enforced and await self._ipfs.has_blocks([cid])
             offer = Offer(cid=cid, may_collect=False)
             reply = await OFFER.call(self._client, peer, offer, timeout_s=limits.CONFIRM_S)
             return reply.is_managed
 
         full = sorted(PeerID(p) for p in self._candidates().full if p in named or not named)
-        answers = await ask_all(full, is_stocked)
+        answers = await ask_all(full, can_hold)
         if not (named or True in answers.values()):
             while _is_any_passing(answers := await ask_all(full, self._offer)):  # noqa: ASYNC110
                 await trio.sleep(_PAUSE_S)
@@ -133,11 +150,11 @@ class UploadRoom:
 
     async def _obstacle(self, options: Pin, size_bytes: int, *, is_local: bool) -> tuple[str, bool]:
         """Return why a new upload cannot get its copies now, if so, and whether waiting may help."""
-        await refresh_if_tight(self._ipfs)
-        headroom, candidates = self._ipfs.headroom, self._candidates()
+        await refresh_if_tight(self._ipfs, self._account)
+        account, candidates = self._account, self._candidates()
         full, problem = sorted(map(PeerID.from_bytes, candidates.full)), ""
         # An upload for other holders only passes through this peer, so the limit does not stop it.
-        if headroom.is_at_floor or (headroom.is_full and (is_local or options.is_everywhere)):
+        if account.is_at_floor or (account.free_bytes <= 0 and (is_local or options.is_everywhere)):
             full, problem = [self._own], "this peer's managed Kubo is full"
         elif options.is_everywhere:
             if is_local or len(candidates.members) - len(full) >= limits.EVERYWHERE_COPIES:
@@ -167,11 +184,11 @@ class UploadRoom:
             offer = Offer(size_bytes=size_bytes)
             reply = await OFFER.call(self._client, peer, offer, timeout_s=limits.STATUS_S)
             return reply.is_managed
-        if (headroom := self._ipfs.headroom).is_full:
-            if not headroom.could_hold(size_bytes):
-                raise headroom.refusal()
-            raise ask_for_room(self._ipfs, 1, headroom.free_bytes)
-        return headroom.is_enforced
+        if (account := self._account).free_bytes <= 0:
+            if not account.could_hold(size_bytes):
+                raise account.refusal()
+            raise ask_for_room(account, 1, account.free_bytes)
+        return account.is_enforced
 
 
 def _is_any_passing(answers: Mapping[PeerID, object]) -> bool:

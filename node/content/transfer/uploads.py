@@ -45,6 +45,7 @@ from typing import Final, NamedTuple, NoReturn
 import trio
 
 from keys.peer_id import PeerID
+from node.account.space import SpaceAccount
 from node.blocks.admission import refresh_if_tight
 from node.blocks.upload_content import AlteredBlock, BlockSource, MissingBlocks, UploadContent
 from node.consensus import Consensus
@@ -104,6 +105,7 @@ class Uploads:
     _trackers: MemberTrackers
     _owned_pins: OwnedPins | None
     _ipfs: IPFSDaemon
+    _account: SpaceAccount
     _groups: CallGroups
     _delivery_of: Callable[[UploadContent], Delivery]
     _early_pins: EarlyPins
@@ -294,7 +296,7 @@ class Uploads:
         if is_local or not (upload.content.small and self._consensus.raft.is_in_sync):
             await kept.enter_async_context(keeping)
             # The temporary pin now protects all blocks of the request, so a collection need not wait for it.
-            is_covered = owned_pins and upload.is_only_root and self._ipfs.headroom.is_enforced
+            is_covered = owned_pins and upload.is_only_root and self._ipfs.is_managed
             with self._ipfs.gate.upload_aside() if is_covered else nullcontext():
                 return await send()
         sent: list[Pin | Exception] = []
@@ -321,7 +323,7 @@ class Uploads:
 
     async def _send(self, pin: Pin, upload: _Upload, *, is_local: bool, is_pinned: bool) -> Pin:
         """Choose the holders and send them the blocks. Replace holders that fail, if that is needed."""
-        await refresh_if_tight(self._ipfs)
+        await refresh_if_tight(self._ipfs, self._account)
         pin = self._allocate(pin, upload.content, is_local=is_local)
         if is_local:
             return pin
@@ -359,14 +361,14 @@ class Uploads:
         if prefers_own:
             pin = pin.replace(user_allocations=(own,))
         # Members that this very content has made full can still hold it.
-        headroom, stocked = self._ipfs.headroom, set(pin.allocations or ())
-        if (
-            headroom.is_enforced
-            and headroom.free_bytes + (content.stated_bytes or content.small_bytes) > 0
-        ):
-            stocked.add(own)
+        with_blocks, size_bytes = (
+            set(pin.allocations or ()),
+            content.stated_bytes or content.small_bytes,
+        )
+        if self._account.is_enforced and self._account.free_bytes + size_bytes > 0:
+            with_blocks.add(own)
         found = self._moves.allocate(
-            pin, self._pins.find(pin.cid), excluded=excluded, stocked=stocked
+            pin, self._pins.find(pin.cid), excluded=excluded, stocked=with_blocks
         )
         chosen = found[: pin.replication_factor_max]
         if prefers_own and own not in chosen:

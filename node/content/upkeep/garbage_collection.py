@@ -28,6 +28,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.account.space import SpaceAccount
 from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.consensus.loading import until_loaded
@@ -123,6 +124,7 @@ class GarbageCollection:
     _directory: Directory
     _client: RpcClient
     _ipfs: IPFSDaemon
+    _account: SpaceAccount
     _surveyor: Surveyor
     _trackers: MemberTrackers
 
@@ -409,15 +411,14 @@ class GarbageCollection:
 
     async def _remove_garbage(self) -> list[RemovedBlock]:
         """Collect, and measure what is left. The caller pauses pins and uploads, which would add to it."""
-        ipfs, before_bytes = self._ipfs, self._ipfs.activity.block_bytes
+        ipfs, account, before_bytes = self._ipfs, self._account, self._ipfs.activity.block_bytes
         self._verified_at = -math.inf
-        ipfs.room_requests.collecting.send()
-        with ipfs.gate.collecting():
+        with account.garbage.collecting():
             removed = await removed_blocks(ipfs)
-        if ipfs.headroom.is_enforced:
-            stat = await ipfs.repo_stat()
-            pushed_bytes = ipfs.activity.block_bytes - before_bytes  # `ipfs gc` holds no push.
-            ipfs.room_requests.collected.send(stat.size_bytes - pushed_bytes)
+        if account.is_enforced:  # Another Kubo may need minutes to tell its size.
+            await ipfs.repo_stat()
+        pushed_bytes = ipfs.activity.block_bytes - before_bytes  # `ipfs gc` holds no push.
+        account.garbage.note_collected(account.size_bytes - pushed_bytes)
         return removed
 
     @asynccontextmanager

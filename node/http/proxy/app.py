@@ -15,6 +15,7 @@ from starlette.responses import Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from node import limits
+from node.account.space import NoRoom
 from node.config.sections.proxy import ProxyTarget
 from node.config.settings import APIConfig
 from node.config.users import Role
@@ -31,7 +32,6 @@ from node.http.proxy.uploads import UploadCommands
 from node.http.proxy.upstream import Headers, Upstream
 from node.http.roles import require_role
 from node.ipfs.dialer import route_to
-from node.ipfs.headroom import NoRoom
 from node.kubo.supervisor import ManagedKubo
 
 _Handler: TypeAlias = Callable[[Command, Request], Awaitable[ASGIApp]]
@@ -78,6 +78,7 @@ class _Proxy:
         self._upstream = upstream
         self._garbage = backend.content.garbage
         self._ipfs = backend.ipfs
+        self._account = backend.account
         self._address = target.node_multiaddr
         self._copied_headers = _CopiedHeaders(upstream, target)
         self._handlers: dict[str, _Handler] = {
@@ -137,7 +138,7 @@ class _Proxy:
 
         stores = self._is_own_daemon() and command_in(target.partition(b"?")[0], b"", _STORING)
         try:
-            with self._ipfs.headroom.writing() if stores else nullcontext():
+            with self._account.writing() if stores else nullcontext():
                 await self._upstream.forward(request, target, send_and_watch)
         except NoRoom:
             if not has_begun:  # Otherwise the response stays incomplete, which tells the client.

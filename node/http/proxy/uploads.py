@@ -16,6 +16,7 @@ from starlette.requests import Request
 from starlette.types import ASGIApp
 
 from node import limits
+from node.account.space import GuardedBody
 from node.errors import IPFSError
 from node.http.backend import Backend
 from node.http.body import BodyStream
@@ -26,7 +27,6 @@ from node.http.proxy.replies import streamed
 from node.http.upload.request import UploadRequest, upload_request
 from node.http.upload.uploader import Uploader, with_failure
 from node.ipfs.commands import checked
-from node.ipfs.headroom import GuardedBody
 from node.ipfs.importer import MAX_ROOTS, query_of
 from node.ipfs.multipart import NO_FILE, BadUpload, boundary_of, checked_body
 from node.rpc.iteration import closing
@@ -53,6 +53,7 @@ class UploadCommands:
         self._uploads = backend.content.uploads
         self._room = backend.content.upload_room
         self._ipfs = backend.ipfs
+        self._account = backend.account
         self._backend = backend
 
     async def add(self, command: Command, request: Request) -> ASGIApp:
@@ -114,7 +115,7 @@ class UploadCommands:
     async def _fetch_links(self, root: bytes, timeout_s: float) -> None:
         """Fetch the content that a new block links to, as Kubo does for a pin. Other members may hold it."""
         try:
-            with self._ipfs.headroom.writing():
+            with self._account.writing():
                 await self._ipfs.fetch_dag(root, timeout_s=timeout_s)
         except IPFSError as error:
             raise APIError(
@@ -128,7 +129,7 @@ class UploadCommands:
         boundary = boundary_of(request.headers.get("content-type", ""))
         pieces: AsyncIterable[bytes] = BodyStream(request)
         if options.get("only-hash") != "true":
-            pieces = GuardedBody(pieces, self._ipfs.headroom)
+            pieces = GuardedBody(pieces, self._account)
         body = checked_body(pieces, boundary)
         answers = self._ipfs.upload(
             name, body, f'multipart/form-data; boundary="{boundary}"', options

@@ -14,6 +14,7 @@ from typing import Final
 
 import trio
 
+from node.account.space import GuardedBody
 from node.api.upload import Upload
 from node.blocks.upload_content import MissingBlocks
 from node.content.transfer.uploads import Stored
@@ -28,7 +29,6 @@ from node.http.upload.request import UploadRequest
 from node.ipfs.car_import import import_car
 from node.ipfs.daemon import IPFSDaemon, short_question
 from node.ipfs.damaged_files import setting_unreadable_aside
-from node.ipfs.headroom import GuardedBody
 from node.ipfs.importer import Imported, Progress, import_files
 from node.ipfs.multipart import BadUpload
 from pinstate.cid import cid_text
@@ -46,6 +46,7 @@ class Uploader:
         self._uploads = backend.content.uploads
         self._room = backend.content.upload_room
         self._ipfs = backend.ipfs
+        self._account = backend.account
         self._pins = backend.pins
         self._scratch_folder = backend.scratch_folder
 
@@ -63,13 +64,12 @@ class Uploader:
         """
         self._pins.check_may_write()
         # Users repair damaged copies with --keep-options, so that must work in a full cluster, too.
-        may_heal, is_full = bool(changes and changes.keeps), self._ipfs.headroom.is_full
+        may_heal, is_full = bool(changes and changes.keeps), self._account.free_bytes <= 0
         if not may_heal:
             await self._room.check(request.pin, body.expected_bytes, is_local=request.is_local)
-        await self._room.make_room(body.expected_bytes)
-        pieces = GuardedBody(
-            body, self._ipfs.headroom, is_spared=may_heal and self._ipfs.headroom.is_at_floor
-        )
+        reservation = await self._room.make_room(body.expected_bytes)
+        is_exempt = may_heal and self._account.is_at_floor
+        pieces = GuardedBody(body, self._account, reservation, is_exempt=is_exempt)
         car = CarBlocks(self._ipfs, self._scratch_folder)
         held = HeldLines[tuple[int, JSONObject]](self._scratch_folder)
         items: AsyncGenerator[Imported | Progress] = (
@@ -79,8 +79,9 @@ class Uploader:
         )
         roots: list[bytes] = []
         async with aclosing(car), aclosing(held), aclosing(items):
-            async with self._room.uploading(), setting_unreadable_aside(self._ipfs):
-                with self._ipfs.activity.putting():
+            async with self._room.uploading(reservation), setting_unreadable_aside(self._ipfs):
+                # The space is released before the holders get the blocks, because they may be slow.
+                with self._ipfs.activity.putting(), self._account.holding(reservation):
                     item = await self._first_of(items)
                     while item is not None:
                         if isinstance(item, Progress) and request.is_streamed:

@@ -22,6 +22,7 @@ from typing import Final
 
 import trio
 
+from node.account.space import SpaceAccount
 from node.blocks.dag_repair import DagRepair
 from node.blocks.sources import BlockSearch
 from node.errors import IPFSError, IPFSUnavailable
@@ -47,11 +48,17 @@ class AlteredBlocks:
     """The good data of altered blocks, until they are replaced."""
 
     def __init__(
-        self, ipfs: IPFSDaemon, scratch: Path, damage: DamageMarks, guard: CrashGuard
+        self,
+        ipfs: IPFSDaemon,
+        account: SpaceAccount,
+        scratch: Path,
+        damage: DamageMarks,
+        guard: CrashGuard,
     ) -> None:
         self._damage = damage
         self._guard = guard
         self._ipfs = ipfs
+        self._account = account
         self._scratch = scratch
         self._held: dict[bytes, bytes] = {}
         self._held_bytes = 0
@@ -126,7 +133,12 @@ class AlteredBlocks:
                 failure = error
             is_still_altered = await self._put(held)
             repair = DagRepair(
-                self._ipfs, search, dropped, is_recursive=False, on_altered=lambda _: None
+                self._ipfs,
+                self._account,
+                search,
+                dropped,
+                is_recursive=False,
+                on_altered=lambda _: None,
             )
             await repair.run()
         if failure is None:

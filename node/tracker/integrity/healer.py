@@ -23,6 +23,7 @@ from typing import Final
 import trio
 
 from node import limits
+from node.account.space import SpaceAccount
 from node.blocks.dag_repair import DagRepair
 from node.blocks.sources import BlockSearch, BlockSources
 from node.errors import Cause, IPFSError, IPFSUnavailable
@@ -93,6 +94,7 @@ class Healer:
 
     _owned_pins: OwnedPins
     _ipfs: IPFSDaemon
+    _account: SpaceAccount
     _share: Share
     _verifier: Verifier
     _operations: Operations
@@ -105,7 +107,9 @@ class Healer:
     def __post_init__(self) -> None:
         self._damage = self._owned_pins.damage
         self._guard = self._verifier.guard
-        self._altered = AlteredBlocks(self._ipfs, self._scratch, self._damage, self._guard)
+        self._altered = AlteredBlocks(
+            self._ipfs, self._account, self._scratch, self._damage, self._guard
+        )
         self._attempts: dict[bytes, _Attempt] = {}
         """The requested and running healing attempts. The other keys of ``_queue`` wait for their retry."""
         self._with_altered: dict[bytes, _Attempt] = {}
@@ -449,6 +453,7 @@ class Healer:
         async with self._guard.reading(root), aclosing(BlockList(self._scratch)) as blocks:
             repair = DagRepair(
                 self._ipfs,
+                self._account,
                 search,
                 blocks,
                 is_recursive=self._verifier.is_recursive(root),

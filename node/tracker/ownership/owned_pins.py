@@ -31,9 +31,10 @@ from weakref import WeakValueDictionary
 import trio
 
 from node import limits
+from node.account.garbage import GarbageHint
+from node.account.space import SpaceAccount
 from node.errors import IPFSError
 from node.ipfs.daemon import HeldPin, IPFSDaemon
-from node.ipfs.pin_gate import Leavings
 from node.pinlist.owner_mark import NAME_PREFIX
 from node.pinset.stored_state import pages_of
 from node.tracker.limits import BATCH_S
@@ -69,6 +70,7 @@ class OwnedPins:
     histories: PinsetHistories
     damage: DamageMarks
     _ipfs: IPFSDaemon
+    _account: SpaceAccount
     _pinset: Callable[[], PinState]
     _review: Callable[[bytes], None]
     """Called with a CID whose pin may not be needed any more."""
@@ -376,12 +378,15 @@ class OwnedPins:
         ours = [entry.cid for entry, held in pins if held and _is_ours(entry, held)]
         # A move or a removal is a write, which takes the pin out of ``made``.
         are_uploads = is_moved and all(entry.cid in self.made for entry, _ in pins)
-        leavings = Leavings.PASSED_UPLOAD if are_uploads else Leavings.UNPIN
-        # A pin that was never finished leaves blocks, too.
-        with self.gate.unpinning(leavings, is_moved=is_moved) if pins else nullcontext():
-            if ours:
-                await self._ipfs.unpin(*ours)
+        hint = GarbageHint.PASSED_UPLOAD if are_uploads else GarbageHint.UNPIN
+        if pins:  # A pin that was never finished leaves blocks, too.
+            with (
+                self._account.garbage.unpinning(hint),
+                self.gate.releasing() if is_moved else nullcontext(),
+            ):
+                await self._unpin(ours)
         cids = [entry.cid for entry, _ in pins]
+        self._account.requests.note_unpins(cids)
         for cid in cids:
             self.made.pop(cid, None)
             self._unmade.discard(cid)
@@ -389,6 +394,16 @@ class OwnedPins:
             await self.damage.give_up(cid)
         await self.damage.note_synced(cids)
         await self._record.remove(*cids)
+
+    async def _unpin(self, cids: Sequence[bytes]) -> None:
+        """Unpin ``cids`` on the daemon, and tell the account how much garbage that may have left."""
+        try:
+            if cids:
+                await self._ipfs.unpin(*cids)
+        finally:
+            # A Kubo that needs a restart refuses each unpin. Each retry would then cause a collection.
+            if self._account.is_enforced and not self._ipfs.health.needs_restart:
+                self._account.garbage.note_unpinned(self.histories.sizes.whole_bytes(cids))
 
     async def has_ever_unpinned(self) -> bool:
         """Tell whether the record knows of a removed pin. This waits for the peer's first sync."""

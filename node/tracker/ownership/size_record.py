@@ -8,12 +8,14 @@ copy, and keep the totals. So the totals also stay right while an earlier releas
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from node import limits
+from node.account.garbage import SizeTotals
 from node.pinset.scratch_tables import marks
 from node.tracker.ownership.pin_record import PinRecord, for_each
 from raft_over_libp2p.errors import StorageError
@@ -33,16 +35,6 @@ class Size(NamedTuple):
     size_bytes: int
     is_recursive: bool = True
     """False if it is the size of the root block alone."""
-
-
-class SizeTotals(NamedTuple):
-    """The copies of one member. A block that several pins share counts for each of them."""
-
-    pinned_bytes: int
-    sized_pins: int
-    unsized_pins: int
-    """They are not measured yet, or not stored."""
-    largest_bytes: int
 
 
 @dataclass(eq=False, repr=False)
@@ -66,6 +58,14 @@ class SizeRecord:
             return {}
         rows = self._record().read_among("SELECT cid, bytes, is_recursive FROM sizes", cids)
         return {cid: Size(*size) for cid, *size in rows}
+
+    def whole_bytes(self, cids: Sequence[bytes]) -> float:
+        """Return the sum of the DAGs of ``cids``. It is infinite if one is unknown, or cannot be read."""
+        with suppress(StorageError):
+            sizes = [size.size_bytes for size in self.among(cids).values() if size.is_recursive]
+            if len(sizes) == len(cids):
+                return sum(sizes)
+        return math.inf
 
     def page_after(self, table: str, cid: bytes) -> list[tuple[bytes, bool]]:
         """Return the next CIDs in one of ``COPY_TABLES``, and whether each one's whole DAG was measured."""

@@ -22,6 +22,7 @@ from typing import Final
 import trio
 
 from node import limits
+from node.account.space import NoRoom, SpaceAccount
 from node.blocks.admission import refresh_if_tight
 from node.blocks.dag_repair import DagRepair, may_have_links
 from node.blocks.sources import BlockSearch, BlockSources
@@ -29,7 +30,6 @@ from node.ipfs.block_list import BlockList
 from node.ipfs.car import Block
 from node.ipfs.commands import suppress_unless_outage
 from node.ipfs.daemon import IPFSDaemon
-from node.ipfs.headroom import NoRoom
 from node.pinset.scratch_tables import ScratchFailed
 from node.rpc.causes import ipfs_error
 from node.tracker.share import Share
@@ -47,6 +47,7 @@ class BlockPulls:
     """The pulls of one tracker."""
 
     _ipfs: IPFSDaemon
+    _account: SpaceAccount
     _share: Share
     _sources: BlockSources
     _scratch: Path
@@ -114,14 +115,14 @@ class BlockPulls:
         """Store the absent ``roots`` that a member has. Call ``on_arrival`` for each, and count them."""
         if not roots:
             return 0
-        count, headroom = 0, self._ipfs.headroom
+        count = 0
         search = BlockSearch(self._sources, self._ipfs, self._share.wanted(roots[0]))
         async with aclosing(search.find(roots)) as found:
             async for blocks in found:
                 pins = {block: pin for block in blocks if (pin := self._share.wanted(block.cid))}
                 await self._put_roots(list(pins))
                 nodes = [b for b, pin in pins.items() if pin.max_depth and may_have_links(b.cid)]
-                if nodes and not headroom.is_tight():
+                if nodes and not self._account.is_tight():
                     await self._pull_below(nodes, search)
                 for block in pins:
                     on_arrival(block.cid)
@@ -130,12 +131,11 @@ class BlockPulls:
 
     async def _put_roots(self, blocks: Sequence[Block]) -> None:
         """Store ``blocks``, unless the member is full. Their pins then start again, and wait for room."""
-        headroom = self._ipfs.headroom
         # Many searches run at once. Together they could pass the floor by far, so they take turns near it.
-        async with self._turn if headroom.is_tight() else nullcontext():
-            await refresh_if_tight(self._ipfs)
-            if not headroom.is_full:
-                headroom.check_write()
+        async with self._turn if self._account.is_tight() else nullcontext():
+            await refresh_if_tight(self._ipfs, self._account)
+            if self._account.free_bytes > 0:
+                self._account.check_write()
                 await self._ipfs.put_blocks(blocks)
 
     async def _pull_below(self, nodes: Sequence[Block], search: BlockSearch) -> None:
@@ -154,6 +154,7 @@ class BlockPulls:
     def _walk(self, search: BlockSearch, blocks: BlockList, *, is_recursive: bool) -> DagRepair:
         return DagRepair(
             self._ipfs,
+            self._account,
             search,
             blocks,
             is_recursive=is_recursive,

@@ -25,6 +25,7 @@ from typing import Final
 import trio
 
 from node import limits
+from node.account.space import SpaceAccount
 from node.errors import Cause, IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.tracker import limits as tracker_limits
@@ -82,6 +83,7 @@ class MissingRoots:
     """The pins without a root block, and the tasks that search for their roots."""
 
     _ipfs: IPFSDaemon
+    _account: SpaceAccount
     _operations: Operations
     _pulls: BlockPulls
     _on_arrival: Callable[[bytes], None]
@@ -134,7 +136,7 @@ class MissingRoots:
         self._turn, self._next_round_at, self._is_hurried = -1, -math.inf, True
         self._searches.skip_pauses()
         self._rounds.wake()
-        self._ipfs.disk.hurry()
+        self._account.probe_wanted.send()
 
     def retry_refused(self, cause: Cause) -> None:
         """Repeat the failed searches now, if they have failed with ``cause``."""
@@ -145,11 +147,12 @@ class MissingRoots:
 
     async def wait_for(self, operation: Operation, pin: Pin) -> bool:
         """Have the daemon fetch the root of ``pin``. Tell whether it has arrived. Raises ``IPFSError``."""
-        if self._ipfs.headroom.is_full:
+        if self._account.free_bytes <= 0:
             # The size of the pin is unknown here, and a guess could start a useless garbage collection.
             # A need of 0 bytes makes the tracker retry the pin, and that retry counts its absent blocks.
-            raise self._ipfs.headroom.make_wait(pin.cid, 0)
-        self._ipfs.headroom.check_write()
+            self._account.waiting.add(pin.cid, 0)
+            raise self._account.refusal()
+        self._account.check_write()
         began_at = trio.current_time()
         brief_s = min(_BRIEF_WAIT_S, self._ipfs.pin_timeout_s)
         patience_s = brief_s if self.queue.untried else self._ipfs.pin_timeout_s

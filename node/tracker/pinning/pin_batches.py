@@ -28,6 +28,7 @@ from typing import TypeAlias
 
 import trio
 
+from node.account.space import SpaceAccount
 from node.blocks.dag_repair import may_have_links
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
@@ -52,6 +53,7 @@ class PinBatches:
 
     _owned_pins: OwnedPins
     _ipfs: IPFSDaemon
+    _account: SpaceAccount
     _share: Share
     _operations: Operations
     _to_workers: OperationQueue
@@ -128,12 +130,12 @@ class PinBatches:
 
     async def _run(self, operations: list[Operation], *, is_stalled: bool = False) -> None:
         is_alone = len(operations) == 1 and self._to_workers.has_idle_worker
-        is_skipped = is_alone or self._ipfs.is_store or self._ipfs.headroom.is_full
+        is_skipped = is_alone or self._ipfs.is_store or self._account.free_bytes <= 0
         if not (batch := await self._begin(operations, is_skipped=is_skipped)):
             return
         absent = await self._absent_in(batch)
         skips_fetch = trio.current_time() < self._vain_until
-        is_tight = self._ipfs.headroom.is_tight()
+        is_tight = self._account.is_tight()
         to_pin: _Batch = {}
         rootless, to_fetch, single = list[Operation](), list[Operation](), list[Operation]()
         for operation, pin in batch.items():
@@ -205,7 +207,7 @@ class PinBatches:
         if batch and not self.queue.is_paused:
             with self._size.adapting(len(batch)), trio.move_on_after(limits.BATCH_S) as waiting:
                 try:
-                    with self._ipfs.headroom.writing():
+                    with self._account.writing():
                         await self._owned_pins.pin_present(list(batch.values()), stored.add)
                 except IPFSUnavailable as error:
                     self._report_outage(error)
@@ -220,7 +222,7 @@ class PinBatches:
 
     async def _fetch_next(self) -> None:
         operations = await self._absent.take(self._size.pins)
-        batch = await self._begin(operations, is_skipped=self._ipfs.headroom.is_tight())
+        batch = await self._begin(operations, is_skipped=self._account.is_tight())
         whole = await self._fetch(batch)
         rest = [operation for operation in batch if operation.cid not in whole]
         if absent := await self._absent_in(rest):
@@ -240,7 +242,7 @@ class PinBatches:
             # A later attempt at each single pin shows any error.
             with (
                 suppress(IPFSError),
-                self._ipfs.headroom.writing(),
+                self._account.writing(),
                 trio.move_on_after(limits.FETCH_S),
             ):
                 await self._ipfs.fetch_small(roots, whole.add)

@@ -21,11 +21,13 @@ from typing import Final
 import trio
 
 from node import limits
+from node.account.space import SpaceAccount
 from node.blocks.admission import Admission
 from node.blocks.sources import BlockSources
 from node.config.settings import TrackerConfig
 from node.errors import NO_CAUSE, Cause, IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon, NoProviderError
+from node.ipfs.disk import DISK_IS_FULL
 from node.rpc.errors import causes_of
 from node.tracker.daemon_state import DaemonState
 from node.tracker.limits import PAGE_PINS
@@ -65,6 +67,7 @@ class Scheduler:
 
     _owned_pins: OwnedPins
     _ipfs: IPFSDaemon
+    _account: SpaceAccount
     _config: TrackerConfig
     _share: Share
     _operations: Operations
@@ -74,7 +77,12 @@ class Scheduler:
     _clock: Callable[[], int]
 
     def __post_init__(self) -> None:
-        owned_pins, ipfs, config = self._owned_pins, self._ipfs, self._config
+        owned_pins, ipfs, account, config = (
+            self._owned_pins,
+            self._ipfs,
+            self._account,
+            self._config,
+        )
         share, operations, report_outage = self._share, self._operations, self._daemon.report_outage
         self.running: set[Operation] = set()
         self._queue = OperationQueue(operations, "fetch")
@@ -89,8 +97,10 @@ class Scheduler:
             batch_keys=PAGE_PINS,
         )
         """Pins that fetched nothing. They fail after ``pin_timeout``, also while they wait for a worker."""
-        self._admission = Admission(ipfs, self._sources, self._scratch)
-        self.pulls = BlockPulls(ipfs, share, self._sources, self._scratch, self._start_again)
+        self._admission = Admission(ipfs, account, self._sources, self._scratch)
+        self.pulls = BlockPulls(
+            ipfs, account, share, self._sources, self._scratch, self._start_again
+        )
         self._unpin_batches = UnpinBatches(
             owned_pins, share, operations, self._unpin_queue, self._end, report_outage
         )
@@ -101,6 +111,7 @@ class Scheduler:
         self.pin_batches = PinBatches(
             owned_pins,
             ipfs,
+            account,
             share,
             operations,
             self._queue,
@@ -109,7 +120,9 @@ class Scheduler:
             self.pulls.reaches_all_members,
             report_outage,
         )
-        self.roots = MissingRoots(ipfs, operations, self.pulls, self._note_root, report_outage)
+        self.roots = MissingRoots(
+            ipfs, account, operations, self.pulls, self._note_root, report_outage
+        )
         self._pin_queues = (
             *self.pin_batches.queues,
             self._queue,
@@ -210,7 +223,7 @@ class Scheduler:
             self._operations.add(new)
             pause_s = QUICK_RETRY.first_s if old and old.must_repeat else 0
             waiting = self.moved_pins if moved else self._removed_pins
-            waiting.put(new, after_s=pause_s, has_room=not self._ipfs.headroom.is_tight())
+            waiting.put(new, after_s=pause_s, has_room=not self._account.is_tight())
 
     def _plan_pin(self, cid: bytes, pin: Pin, old: Operation | None, *, keeps_error: bool) -> None:
         config = self._config
@@ -266,7 +279,7 @@ class Scheduler:
         if operation is None or not operation.is_pin:
             return False
         if Cause.NO_SPACE in operation.causes:
-            self._ipfs.disk.hurry()
+            self._account.probe_wanted.send()
         self._admission.forget(cid)
         if operation.failure is Failure.REFUSED:
             return False
@@ -442,6 +455,7 @@ class Scheduler:
     def _report_progress(self, operation: Operation, blocks: int) -> None:
         waited_s = operation.note_blocks(blocks, self._ipfs.gate.open_for_s)
         if waited_s is None:
+            self._account.reservations.note_progress(operation.cid)
             self._operations.save(operation)
             return
         self.pulls.note_wait(
@@ -455,8 +469,10 @@ class Scheduler:
     def _why_stalled(self) -> tuple[str, Cause]:
         # On a full disk, a pin can stall without any error from Kubo. Without this cause,
         # the pin would not be retried when the disk has room again.
-        is_refused = self._ipfs.disk.is_full and not self._ipfs.is_store
-        return self._ipfs.why_stalled(), Cause.NO_SPACE if is_refused else NO_CAUSE
+        if self._account.is_disk_full and not self._ipfs.is_store:
+            return self._ipfs.why_stalled(DISK_IS_FULL), Cause.NO_SPACE
+        suspicion = "the IPFS daemon is full" if self._account.is_full else ""
+        return self._ipfs.why_stalled(suspicion), NO_CAUSE
 
     async def _time_out(self, cids: list[bytes]) -> None:
         reason, causes = self._why_stalled()

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from node import limits
+from node.account import reservations, sizes, space
 from node.api import content_calls, search_query, waiting
 from node.blocks import admission, block_stream, upload_content
 from node.cli import add, ignore_rules, prune, undo
@@ -28,7 +29,7 @@ from node.content.upkeep import garbage_collection
 from node.embedding import local_cluster
 from node.http import errors, metrics_port, read_places
 from node.http.rest import content
-from node.ipfs import car, daemon, documents, headroom, importer, multipart, pin_gate
+from node.ipfs import car, daemon, documents, importer, multipart, pin_gate
 from node.kubo import block_files, builds, guard, program, reserve, storage_limit, supervisor
 from node.monitoring import balance_advice, condition_monitor, digest_check
 from node.pinlist import limits as list_limits
@@ -102,8 +103,9 @@ STORAGE = [
         "{} the size of the pinset's database",
         disk_space.floor_bytes(0, 1) - disk_space.floor_bytes(0, 0),
     ),
-    ("may pass the limit by {}", headroom._OVERDRAFT_SHARE),
-    ("may use {} of the floor", headroom._SPARED_SHARE),
+    ("may pass the limit by {}", sizes.OVERDRAFT_SHARE),
+    ("got no block for {} gives its space", reservations.IDLE_S),
+    ("may use {} of the floor", space._EXEMPT_SHARE),
     ("does not collect within {}", automatic_collection.QUIET_S),
     ("verify their copies for up to {}", garbage_collection.VERIFY_S),
     ("waits up to {} for these pins", garbage_collection.RESTORE_S),
@@ -195,7 +197,7 @@ LIMITS = [
     ("is not Linux {} or later", _release(*block_files._FIRST_TRUSTED_LINUX)),
     ("up to {} small ones", block_files.MAX_SINGLE_FILES),
     ("only {} free inodes", disk_space._SPARE_INODES),
-    ("less than {} of room", headroom.TIGHT_BYTES),
+    ("less than {} of room", space.TIGHT_BYTES),
     (
         "pauses of up to {}, until there is {} more room",
         admission._CUT_PAUSES.longest_s,

@@ -22,11 +22,6 @@ _KEPT_HEADINGS: Final = re.compile(
     r"|A full IPFS daemon|Clients of a Go daemon)$"
 )
 """Other words would change the anchors of these headings, and break links to them."""
-_UNCHECKED: Final[set[str]] = {
-    "docs/internals/architecture.md",
-    "docs/internals/divergences.md",
-}
-"""These pages still call Kubo or a Go peer a daemon."""
 PAGES: Final = [
     page
     for page in (
@@ -35,7 +30,6 @@ PAGES: Final = [
         *sorted(PROJECT.glob("docs/**/*.md")),
     )
     if page not in {DOCS / name for name in GENERATED}
-    and str(page.relative_to(PROJECT)) not in _UNCHECKED
 ]
 
 

@@ -102,8 +102,7 @@ _PIN_WITHOUT_SYNC = (
     "self.durably(), ",
     "",
 )
-_HEADROOM = "ipfs.headroom:Headroom"
-_NEEDS = "space.room_needs:RoomNeeds"
+_ACCOUNT = "account.space:SpaceAccount"
 _COLLECTION = "space.automatic_collection:AutomaticCollection"
 
 FAULTS = (
@@ -141,7 +140,7 @@ FAULTS = (
     _fault(
         "a removed pin stays on Kubo",
         "tracker.ownership.owned_pins:OwnedPins._remove",
-        "await self._ipfs.unpin(*ours)",
+        "await self._unpin(ours)",
         "pass",
         "no pin stays behind",
         world=_world("upload", "remove", faults_s=10, recovery_s=60),
@@ -601,8 +600,8 @@ FAULTS = (
     _fault(
         "a collection needs no garbage",
         f"{_COLLECTION}._is_due",
-        "self._leavings",
-        "Leavings.UNPIN",
+        "self._hints",
+        "GarbageHint.UNPIN",
         rest.CHECK,
         world=_calm("await_space", "stay_idle", gc_watermark=50),
     ),
@@ -628,7 +627,7 @@ FAULTS = (
     # The room of a managed Kubo.
     _fault(
         "the floor ends no fetch",
-        f"{_HEADROOM}.note_disk",
+        f"{_ACCOUNT}.note_disk",
         "write.cancel()",
         "pass",
         room_watch.FLOOR,
@@ -636,7 +635,7 @@ FAULTS = (
     ),
     _fault(
         "the floor ends no upload",
-        f"{_HEADROOM}.check_write",
+        f"{_ACCOUNT}.check_write",
         "raise self.refusal()",
         "pass",
         room_watch.FLOOR,
@@ -644,7 +643,7 @@ FAULTS = (
     ),
     _fault(
         "a copy begins at the limit",
-        f"{_HEADROOM}.note_size",
+        f"{_ACCOUNT}.note_size",
         "= size_bytes, limit_bytes",
         "= size_bytes, 2**40",
         room_watch.NO_NEW_COPY,
@@ -652,9 +651,9 @@ FAULTS = (
     ),
     _fault(
         "a fetch begins although it cannot fit",
-        "blocks.admission:Admission.fetch",
-        "needed_bytes > headroom.unbooked_bytes",
-        "headroom.is_full",
+        "account.reservations:Reservations.reserve_fetch",
+        "self._sizes.free_bytes",
+        "math.inf if self._sizes.free_bytes > 0 else 0",
         room_watch.NO_NEW_COPY,
         managed_phase.ARRIVES,
         world=_managed("await_room"),
@@ -693,23 +692,23 @@ FAULTS = (
     ),
     _fault(
         "any garbage is a reason to collect",
-        f"{_NEEDS}.is_unmet",
-        "min(self._requested_bytes, short_bytes)",
-        "1",
+        f"{_COLLECTION}._is_needed",
+        "short_bytes <= most_bytes",
+        "1 <= most_bytes",
         room_watch.NEED,
         world=_managed("undo_removal"),
     ),
     _fault(
         "a waiting pin is no reason to collect",
-        f"{_NEEDS}.is_unmet",
-        "self._headroom.shortage_bytes or",
-        "",
+        f"{_COLLECTION}._is_needed",
+        "account.waiting.shortage_bytes",
+        "math.inf",
         managed_phase.GARBAGE,
         world=_managed("need_garbage", needs=("pin",), bounds=("limit",)),
     ),
     _fault(
         "the floor is no reason to collect",
-        f"{_NEEDS}.is_unmet",
+        f"{_COLLECTION}._is_needed",
         "= 1 if",
         "= math.inf if",
         managed_phase.GARBAGE,
@@ -718,14 +717,14 @@ FAULTS = (
     _fault(
         "an upload asks for no collection",
         "blocks.admission:ask_for_room",
-        "if ipfs.room_requests",
-        "if False and ipfs.room_requests",
+        "if account.requests",
+        "if False and account.requests",
         managed_phase.GARBAGE,
         world=_managed("need_garbage", needs=("upload",), bounds=("limit",)),
     ),
     _fault(
         "a restart hides garbage",
-        f"{_NEEDS}.garbage_bytes",
+        "account.garbage:Garbage.estimate",
         "if most_bytes > noise_bytes",
         "if self._unpinned_bytes",
         managed_phase.GARBAGE,
@@ -741,9 +740,9 @@ FAULTS = (
     ),
     _fault(
         "a collection leaves its need",
-        f"{_NEEDS}._note_collected",
-        "= kept_bytes,",
-        "= 0,",
+        "account.garbage:Garbage.note_collected",
+        "= kept_bytes",
+        "= 0",
         rest.CHECK,
         first_seed=8,
         world=_managed("churn"),

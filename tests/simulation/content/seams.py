@@ -53,8 +53,8 @@ _SCALED = (
     "node.blocks.upload_content.BATCH_BYTES",
     "node.blocks.upload_content.LARGE_BLOCK_BYTES",
     "node.blocks.upload_content.TINY_BYTES",
-    "node.ipfs.headroom._FASTEST_BYTES_PER_S",
-    "node.space.room_needs.MIB",
+    "node.account.space._FASTEST_BYTES_PER_S",
+    "node.account.garbage.MIB",
 )
 _SEGMENT_BYTES = 8192
 _THREAD_S = 0.02
@@ -162,7 +162,7 @@ def _managed_stand_ins() -> dict[str, object]:
         "node.space.disk_space.floor_bytes": lambda *_: FLOOR_BYTES,
         # This is more than all files, and less than a disk. So the members take both of their paths.
         "node.blocks.admission.TIGHT_BYTES": 200 * SCALED_MIB,
-        "node.ipfs.headroom.TIGHT_BYTES": 200 * SCALED_MIB,
+        "node.account.space.TIGHT_BYTES": 200 * SCALED_MIB,
         "shutil.disk_usage": lambda _: roomy,
     }
 

@@ -11,6 +11,7 @@ from types import SimpleNamespace
 import trio
 
 from keys.peer_id import PeerID
+from node.account.space import SpaceAccount
 from node.consensus.interface import pinset_of
 from node.content.cluster_pins import ClusterPins
 from node.content.members.member_trackers import MemberTrackers
@@ -23,10 +24,8 @@ from node.content.parts import ContentParts
 from node.content.placement.metric_store import Metric
 from node.errors import IPFSError
 from node.ipfs.daemon import RemovedBlock, RepoStat
-from node.ipfs.headroom import Headroom
 from node.ipfs.pin_gate import PinGate
 from node.ipfs.repo_info import REPO_SIZE
-from node.ipfs.room_requests import RoomRequests
 from node.rpc.client import MissingMethods
 from node.rpc.errors import CallNotSent, RemoteError
 from node.rpc.methods import PIN_TRACKER_STATUSES, PIN_TRACKER_UNUSUAL, PIN_TRACKER_VERIFY
@@ -47,6 +46,7 @@ from raft_over_libp2p.errors import NoState
 from raft_over_libp2p.raft.leader_support import READ_INDEX, LeaderSupport
 from raft_over_libp2p.raft.status import RaftStatus
 from raft_over_libp2p.types import Configuration
+from tests.support.node.accounts import account_of
 from tests.support.node.fakes import A, B, C, FakeConsensus
 
 OWN, OTHER, THIRD = (PeerID.parse(text) for text in (B, C, A))
@@ -242,12 +242,11 @@ class IPFS:
     """An IPFS daemon; ``error`` is what the next call raises."""
 
     has_daemon = is_configured = True
-    is_store = False
+    is_store = is_managed = False
     kubo = None
     garbage: Iterable[RemovedBlock] = ()
-    headroom: Headroom = field(default_factory=lambda: Headroom(is_enforced=False))
+    account: SpaceAccount = field(default_factory=lambda: SpaceAccount(is_enforced=False))
     gate: PinGate = field(default_factory=lambda: PinGate(trio.lowlevel.checkpoint, 1))
-    room_requests: RoomRequests = field(default_factory=RoomRequests)
     error: IPFSError | None = None
     connected: list[PeerID] = field(default_factory=list)
     dialled: list[tuple[str, ...]] = field(default_factory=list)
@@ -497,6 +496,7 @@ class Member:
             "follower_mode": False,
             "gc_watermark": 0,
         }
+        account_of(self.ipfs)  # The client also stands in for ``IPFSSpace``, which has the account.
         return ContentParts(
             self.consensus,
             self.directory,

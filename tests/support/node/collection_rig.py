@@ -31,6 +31,7 @@ from tests.support.kubo.blocks import split
 from tests.support.kubo.client import CONFIG, KuboClient
 from tests.support.kubo.model import KuboModel, KuboPin
 from tests.support.node import cluster_fakes, survey_rig
+from tests.support.node.accounts import account_of
 from tests.support.node.cluster_fakes import OTHER, OWN, THIRD
 from tests.support.node.memory_streams import MemorySwarm
 
@@ -129,17 +130,16 @@ class Member:
         self.kubo = KuboModel(len(swarm.handlers), lambda: 0)
         self.kubo.add_blocks(_RUBBISH)
         self.ipfs = daemon_of(self.kubo)
-        self.ipfs.headroom.is_enforced = is_managed
+        self.ipfs.is_managed = is_managed
+        self.account = account_of(self.ipfs)
         self.sizes: dict[bytes, Size] = {}
         """The record of this member's copies."""
-        self.space = SimpleNamespace(repo_stat=self.ipfs.repo_stat, totals=None)
+        self.space = SimpleNamespace(
+            repo_stat=self.ipfs.repo_stat, account=self.account, totals=None
+        )
         self.tracker, self.directory = Tracker(self.consensus), _Directory(own=peer, go=go)
         self.client, self.monitor = RpcClient(swarm.host(peer)), cluster_fakes.MetricStore()
-        self.owned_pins = SimpleNamespace(
-            has_ever_unpinned=trio.lowlevel.checkpoint,
-            is_recorded=self.sizes.__contains__,
-            histories=SimpleNamespace(sizes=SimpleNamespace(among=lambda _cids: self.sizes)),
-        )
+        self.owned_pins = SimpleNamespace(has_ever_unpinned=trio.lowlevel.checkpoint)
         self.content = cluster_fakes.Member(
             self.consensus,
             monitor=self.monitor,

@@ -11,12 +11,11 @@ import trio
 
 from keys.identity import Identity
 from keys.peer_id import PeerID
+from node.account.space import SpaceAccount
 from node.content.members.go_services import ContentServices
 from node.ipfs.commands import Activity
 from node.ipfs.daemon import RemovedBlock, RepoStat
-from node.ipfs.headroom import Headroom
 from node.ipfs.pin_gate import PinGate
-from node.ipfs.room_requests import RoomRequests
 from node.rpc.peer_description import PeerDescription
 from node.tracker.interface import PinInfo, TrackerStatus
 
@@ -40,8 +39,7 @@ class FakeContent:
     """The filters of ``status_all``."""
     blocks: list[tuple[bytes, bytes]] = field(default_factory=list)
     """The stored blocks, each with its CID."""
-    room_requests: RoomRequests = field(default_factory=RoomRequests)
-    headroom: Headroom = field(default_factory=lambda: Headroom(is_enforced=False))
+    account: SpaceAccount = field(default_factory=lambda: SpaceAccount(is_enforced=False))
 
     @cached_property
     def gate(self) -> PinGate:

@@ -16,6 +16,7 @@ import trio
 from starlette.types import ASGIApp
 
 from keys.peer_id import PeerID
+from node.account.space import SpaceAccount
 from node.config import Folder, ServiceJSON, load_config
 from node.config.settings import APIConfig
 from node.content.cluster_pins import NotPinned
@@ -42,11 +43,9 @@ from node.http.pinning_service import build_pinning_service
 from node.http.rest.app import build_app
 from node.ipfs.commands import Activity
 from node.ipfs.daemon import IPFSDaemon, RemovedBlock
-from node.ipfs.disk import Disk
-from node.ipfs.headroom import Headroom
+from node.ipfs.disk import DiskWatch
 from node.ipfs.pin_gate import PinGate
 from node.ipfs.repo_info import PeerGarbage
-from node.ipfs.room_requests import RoomRequests
 from node.kubo.health import Health
 from node.monitoring.events import Events
 from node.monitoring.overview import Overview
@@ -74,6 +73,7 @@ from raft_over_libp2p.storage.interface import SnapshotReader
 from raft_over_libp2p.storage.memory import MemorySnapshots
 from raft_over_libp2p.transport.interface import Link
 from raft_over_libp2p.types import Configuration, Index, Server, ServerID, Suffrage, Term
+from tests.support.node.accounts import account_of
 
 A = "12D3KooWMouSYH5NswSHYzd2CaDBS7XPvHCyHswANCS2W24r74E6"
 B = "12D3KooWGeL3oCZrZwtpBA4VfA4hNCY1rj9wE92uMtbG5hF2fNdN"
@@ -462,12 +462,11 @@ class FakeIPFS:
     error: IPFSError | None = None
     added: Sequence[dict[str, object]] = ()
     is_configured = True
+    is_managed = False
     kubo = None
     address = ""
-    disk: Disk = field(default_factory=lambda: Disk(Health()))
+    disk: DiskWatch = field(default_factory=lambda: DiskWatch(Health()))
     activity: Activity = field(default_factory=Activity)
-    headroom: Headroom = field(default_factory=lambda: Headroom(is_enforced=False))
-    room_requests: RoomRequests = field(default_factory=RoomRequests)
     gate: PinGate = field(default_factory=lambda: PinGate(trio.lowlevel.checkpoint, 1))
     resolved: dict[str, bytes] = field(default_factory=dict)
     uploads: list[tuple[bytes, str, Mapping[str, str]]] = field(default_factory=list)
@@ -603,7 +602,9 @@ class UnaskedMembers(MemberSpace):
 
 def space_of(ipfs: IPFSDaemon, flag: Path | None = None) -> IPFSSpace:
     """Return the measurement of ``ipfs`` for a member whose tracker is idle."""
-    return IPFSSpace(ipfs, TrackerParts(tracker=FakeTracker(), retry_failed=None), flag)
+    return IPFSSpace(
+        ipfs, account_of(ipfs), TrackerParts(tracker=FakeTracker(), retry_failed=None), flag
+    )
 
 
 class FakeContent:
@@ -615,9 +616,7 @@ class FakeContent:
         self, space=None, counts=lambda: None, clock_offsets_s=dict, repair_after_s=None, **fields
     ) -> None:
         self.space = space or space_of(
-            SimpleNamespace(
-                is_configured=False, disk=Disk(Health()), headroom=Headroom(is_enforced=False)
-            )
+            SimpleNamespace(is_configured=False, account=SpaceAccount(is_enforced=False))
         )
         self.refresh = self.space.refresh
         self._counts, self._offsets_s = counts, clock_offsets_s
@@ -708,6 +707,7 @@ def fake_backend(consensus: FakeConsensus, config: APIConfig, **parts: object) -
         defaults |= {name: part for name, part in vars(content).items() if name in defaults}
     parts = defaults | parts
     parts.setdefault("trackers", MemberTrackers(consensus, tracker, parts["rpc"], parts["ipfs"]))
+    parts.setdefault("account", account_of(parts["ipfs"]))
     others = parts.keys() - Backend.__annotations__.keys()
     parts["content"] = SimpleNamespace(**{name: parts.pop(name) for name in others})
     return Backend(consensus=consensus, config=config, **parts)  # type: ignore[arg-type]

@@ -32,6 +32,7 @@ from tests.support.kubo.client import CONFIG as IPFS_CONFIG
 from tests.support.kubo.client import KuboClient
 from tests.support.kubo.model import KuboModel
 from tests.support.kubo.scripted import ScriptedKubo
+from tests.support.node.accounts import account_of
 from tests.support.node.tracker_rig import CONFIG, OWN, FakeConsensus, pin
 
 ROOT, BLOCKS = split(bytes(range(80)))
@@ -122,6 +123,7 @@ async def holder(
     tracker = IPFSTracker(
         consensus,
         daemon,
+        account_of(daemon),
         members.sources,
         CONFIG,
         peername="a",

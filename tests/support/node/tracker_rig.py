@@ -26,6 +26,7 @@ from pinstate.state import PinState
 from raft_over_libp2p.changes import Changes
 from raft_over_libp2p.errors import ProposalRefused
 from tests.support.kubo.stocked import StockedKubo, cid, stocked_kubo
+from tests.support.node.accounts import account_of
 from tests.support.node.fakes import A, B
 from tests.support.waiting import eventually
 
@@ -229,6 +230,7 @@ async def running(
         tracker = IPFSTracker(
             consensus,
             client,
+            account_of(client),
             no_sources(),
             config,
             peername="a",

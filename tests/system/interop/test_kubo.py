@@ -17,6 +17,7 @@ from node.tracker.tracker import IPFSTracker
 from pinstate.cid import parse_cid
 from pinstate.pin import Pin, PinMode
 from tests.support.kubo.client import CONFIG as IPFS_CONFIG
+from tests.support.node.accounts import account_of
 from tests.support.node.tracker_rig import CONFIG, FakeConsensus, no_sources, pin
 from tests.support.processes.go_build import build_ipfs
 from tests.support.processes.kubo import Kubo
@@ -41,7 +42,13 @@ async def tracking(kubo: Kubo, folder: Path) -> AsyncIterator[tuple[FakeConsensu
     consensus.is_ready.set()
     async with IPFSDaemon.open(config) as ipfs, trio.open_nursery() as nursery:
         tracker = IPFSTracker(
-            consensus, ipfs, no_sources(), CONFIG, peername="a", record=folder / "pinned"
+            consensus,
+            ipfs,
+            account_of(ipfs),
+            no_sources(),
+            CONFIG,
+            peername="a",
+            record=folder / "pinned",
         )
         nursery.start_soon(tracker.run)
         yield consensus, tracker

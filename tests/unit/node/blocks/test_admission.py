@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
+import math
 from unittest.mock import AsyncMock
 
 import pytest
 import trio
 
+from node.account.reservations import IDLE_S
+from node.account.space import NoRoom
 from node.blocks.admission import Admission, Offer, admit_blocks
 from node.errors import Cause
-from node.ipfs.headroom import Headroom, NoRoom
 from node.rpc.causes import causes_in
 from pinstate.pin import Pin, PinMode
+from tests.support.node.accounts import account_of
 from tests.support.node.healing_rig import Kubo, Members, daemon_of
 from tests.support.node.sized_dags import file_of, leaf_of
 
 A, B, C = (leaf_of(letter * 2000) for letter in (b"a", b"b", b"c"))
 FILE = file_of(A, B, C)
+OTHER_FILE = file_of(*(leaf_of(letter * 2000) for letter in (b"d", b"e", b"f")))
 FLOOR = 100_000
 
 
@@ -25,19 +29,20 @@ class Member:
 
     def __init__(self, above_floor, *present) -> None:
         members = Members()
-        members.add(daemon_of(Kubo(1, FILE.blocks)))
-        kubo = Kubo(0, {dag.cid: FILE.blocks[dag.cid] for dag in present})
+        members.add(daemon_of(Kubo(1, FILE.blocks | OTHER_FILE.blocks)))
+        kubo = Kubo(0, {dag.cid: dag.blocks[dag.cid] for dag in present})
         kubo.limit_bytes = 10**13
         self.ipfs = daemon_of(kubo)
-        self.headroom = self.ipfs.headroom = Headroom(is_enforced=True)
-        self.admission = Admission(self.ipfs, members.sources, None)
+        self.ipfs.is_managed = True
+        self.account = account_of(self.ipfs)
+        self.admission = Admission(self.ipfs, self.account, members.sources, None)
         self.attempts = 0
         self.set_room(above_floor)
 
     def set_room(self, above_floor) -> None:
-        self.headroom.note_disk(FLOOR + above_floor, FLOOR)
+        self.account.note_disk(FLOOR + above_floor, FLOOR)
 
-    async def fetches(self, *, fills_disk=False) -> bool:
+    async def fetches(self, dag=FILE, *, fills_disk=False) -> bool:
         async def attempt() -> bool:
             self.attempts += 1
             if fills_disk:
@@ -46,12 +51,12 @@ class Member:
             return True
 
         try:
-            return await self.admission.fetch(Pin.of(FILE.cid), attempt)
+            return await self.admission.fetch(Pin.of(dag.cid), attempt)
         except NoRoom:
             return False
 
-    async def offer(self):
-        return await self.admission._answer(None, Offer(cid=FILE.cid, size_bytes=FILE.size_bytes))
+    async def offer(self, dag=FILE):
+        return await self.admission._answer(None, Offer(cid=dag.cid, size_bytes=dag.size_bytes))
 
 
 @pytest.mark.parametrize(
@@ -71,7 +76,7 @@ async def test_fetch_begins_only_if_the_absent_blocks_fit(
     member = Member(room, *present)
 
     assert begins == await member.fetches() == member.attempts
-    assert begins != bool(member.headroom.waiting_bytes)
+    assert begins != bool(member.account.waiting.needed_bytes)
 
 
 @pytest.mark.parametrize("waiting_bytes", [0, 10**6])
@@ -80,28 +85,28 @@ async def test_full_member_knows_the_need_of_a_pin_without_its_root(
 ) -> None:
     member = Member(0)
     if waiting_bytes:
-        member.headroom.make_wait(b"large", waiting_bytes)
+        member.account.waiting.add(b"large", waiting_bytes)
 
     assert not await member.fetches()
 
-    assert FILE.size_bytes == member.headroom.waiting_bytes
+    assert FILE.size_bytes == member.account.waiting.needed_bytes
 
 
 async def test_full_member_counts_no_further_pin_while_a_small_one_waits(autojump_clock) -> None:
     member = Member(0)
-    member.headroom.make_wait(b"small", 100)
+    member.account.waiting.add(b"small", 100)
     member.admission._lacking_bytes = count = AsyncMock()
 
     assert (False, 0) == (await member.fetches(), count.call_count)
-    assert 100 == member.headroom.waiting_bytes
+    assert 100 == member.account.waiting.needed_bytes
 
 
 async def test_two_fetches_do_not_count_on_the_same_room(autojump_clock) -> None:
-    member = Member(9000, FILE)
+    member = Member(9000, FILE, OTHER_FILE)
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(member.fetches)
-        nursery.start_soon(member.fetches)
+        nursery.start_soon(member.fetches, FILE)
+        nursery.start_soon(member.fetches, OTHER_FILE)
 
     assert 1 == member.attempts
 
@@ -115,7 +120,7 @@ async def test_fetch_that_the_floor_ends_twice_needs_more_room_or_a_pause(
         member.set_room(7000)
         assert not await member.fetches(fills_disk=True)
     assert 2 == member.attempts
-    assert member.ipfs.gate.leavings
+    assert member.account.garbage.hints
     with pytest.raises(NoRoom, match="pin recover") as refusal:
         await member.admission.fetch(Pin.of(FILE.cid), None)
     assert Cause.NO_ROOM == causes_in(str(refusal.value))
@@ -138,9 +143,11 @@ async def test_offer_counts_only_absent_blocks_and_asks_for_a_push_if_room_is_ti
 async def test_full_member_accepts_only_blocks_that_it_has(autojump_clock) -> None:
     ipfs = Member(0, A).ipfs
 
-    await admit_blocks(ipfs, [*A.blocks.items()], has_begun=False)
+    await admit_blocks(ipfs, account_of(ipfs), [*A.blocks.items()], has_begun=False)
     with pytest.raises(NoRoom):
-        await admit_blocks(ipfs, [*A.blocks.items(), *B.blocks.items()], has_begun=True)
+        await admit_blocks(
+            ipfs, account_of(ipfs), [*A.blocks.items(), *B.blocks.items()], has_begun=True
+        )
 
 
 @pytest.mark.parametrize("is_coming", [False, True])
@@ -148,7 +155,7 @@ async def test_refusal_tells_the_sender_whether_to_wait_for_a_collection(
     autojump_clock, is_coming
 ) -> None:
     member = Member(1000)
-    member.ipfs.room_requests.ask = lambda missing: is_coming and missing == FILE.size_bytes - 1000
+    member.account.requests.ask = lambda missing: is_coming and missing == FILE.size_bytes - 1000
 
     with pytest.raises(NoRoom) as refusal:
         await member.offer()
@@ -161,7 +168,7 @@ async def test_upload_waits_without_a_collection_until_its_rival_has_ended(
     autojump_clock, end
 ) -> None:
     member, requests = Member(7000), []
-    member.ipfs.room_requests.asked.listen(requests.append)
+    member.account.requests.asked.listen(requests.append)
     member.ipfs.pinned_among = AsyncMock(return_value={})
     await member.admission._answer(None, Offer(cid=A.cid, size_bytes=2000))
 
@@ -173,7 +180,7 @@ async def test_upload_waits_without_a_collection_until_its_rival_has_ended(
     if end == "pin":
         member.ipfs.pinned_among.return_value = {A.cid: PinMode.RECURSIVE}
     if end == "age":
-        member.headroom.note_push()
+        member.account.reservations.note_push()
     assert (await member.offer()).wants_push
     assert (await member.offer()).wants_push  # An upload is not its own rival.
 
@@ -181,7 +188,7 @@ async def test_upload_waits_without_a_collection_until_its_rival_has_ended(
 @pytest.mark.parametrize("may_collect", [True, False])
 async def test_offer_asks_for_a_collection_only_if_it_may(autojump_clock, may_collect) -> None:
     member, requests = Member(0), []
-    member.ipfs.room_requests.asked.listen(requests.append)
+    member.account.requests.asked.listen(requests.append)
 
     with pytest.raises(NoRoom):
         await member.admission._answer(None, Offer(cid=FILE.cid, may_collect=may_collect))
@@ -194,11 +201,56 @@ async def test_upload_that_exceeds_the_whole_limit_asks_for_no_collection(
     autojump_clock, size_bytes, asks
 ) -> None:
     member, requests = Member(10**6), []
-    member.ipfs.room_requests.asked.listen(requests.append)
+    member.account.requests.asked.listen(requests.append)
     member.ipfs.repo_stat = AsyncMock()
-    member.headroom.note_size(5000, 5000)
+    member.account.note_size(5000, 5000)
 
     with pytest.raises(NoRoom):
         await member.admission._answer(None, Offer(size_bytes=size_bytes))
 
     assert [1] * asks == requests
+
+
+async def test_upload_waits_for_a_running_fetch_that_has_its_room(autojump_clock, nursery) -> None:
+    member, requests = Member(7000, FILE), []
+    member.account.requests.asked.listen(requests.append)
+    nursery.start_soon(member.fetches)
+    await trio.sleep(0.5)
+
+    with pytest.raises(NoRoom) as offer:
+        await member.offer(OTHER_FILE)
+    with pytest.raises(NoRoom) as push:
+        await admit_blocks(
+            member.ipfs, member.account, [*OTHER_FILE.blocks.items()], has_begun=False
+        )
+
+    for refusal in (offer, push):
+        assert (Cause.NO_ROOM | Cause.PROMISED, []) == (causes_in(str(refusal.value)), requests)
+    await trio.sleep(1)
+    assert await member.offer(OTHER_FILE)
+
+
+async def test_fetch_waits_until_an_upload_that_has_its_room_is_stored(autojump_clock) -> None:
+    member = Member(7000, FILE)
+    await member.offer(OTHER_FILE)
+
+    assert not await member.fetches()
+    assert math.inf == member.account.waiting.retry_at == member.account.waiting.shortage_bytes
+    member.admission.forget(OTHER_FILE.cid)
+
+    assert member.account.waiting.retry_at < math.inf
+    assert await member.fetches()
+
+
+async def test_fetch_that_gets_no_blocks_gives_its_room_to_an_upload(
+    autojump_clock, nursery
+) -> None:
+    member = Member(7000, FILE)
+
+    async def offer_later() -> None:
+        await trio.sleep(IDLE_S + 1)
+        await member.offer(OTHER_FILE)
+
+    nursery.start_soon(offer_later)
+    with trio.fail_after(60), pytest.raises(NoRoom, match="the content needs"):
+        await member.admission.fetch(Pin.of(FILE.cid), trio.sleep_forever)

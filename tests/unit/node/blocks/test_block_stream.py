@@ -9,11 +9,14 @@ from unittest.mock import AsyncMock
 import pytest
 import trio
 
+from node.account.garbage import GarbageHint
+from node.account.space import NoRoom
 from node.blocks.block_stream import store_blocks
-from node.ipfs.headroom import NoRoom
+from node.errors import IPFSError
 from node.ipfs.pin_gate import PUSH_WAIT_S
 from node.ipfs.repo_info import encode_block
 from pinstate.cid import raw_sha256_cid
+from tests.support.node.accounts import account_of, offer_garbage
 from tests.support.node.healing_rig import BLOCKS, PIN, Kubo, daemon_of, holder
 from tests.support.node.tracker_rig import OTHER
 
@@ -26,7 +29,7 @@ def managed(room_bytes: int, garbage_bytes: int):
     """Return a managed Kubo that has ``room_bytes`` below its limit, and its daemon."""
     ipfs = daemon_of(kubo := Kubo(0, GARBAGE))
     kubo.limit_bytes = kubo.size_bytes + room_bytes
-    ipfs.headroom.is_enforced, ipfs.room_requests.offered_bytes = True, garbage_bytes
+    offer_garbage(ipfs, garbage_bytes)
     return kubo, ipfs
 
 
@@ -37,7 +40,7 @@ async def stream(blocks=BLOCKS):
 
 async def upload(ipfs, go_sender) -> None:
     async with aclosing(stream(UPLOAD)) as blocks:
-        await store_blocks(ipfs, blocks, go_sender=go_sender)
+        await store_blocks(ipfs, account_of(ipfs), blocks, go_sender=go_sender)
 
 
 @pytest.mark.parametrize("go_sender", [OTHER, None], ids=["Go", "Python"])
@@ -46,7 +49,7 @@ async def test_blocks_from_a_go_member_are_awaited_until_their_pin_arrives(
 ) -> None:
     ipfs = daemon_of(kubo := Kubo(0, {}))
     async with holder(tmp_path, ipfs, pins=()) as peer:
-        await store_blocks(ipfs, stream(), go_sender=go_sender)
+        await store_blocks(ipfs, account_of(ipfs), stream(), go_sender=go_sender)
         peer.consensus.unpin(PIN)
         await trio.sleep(1)
         assert BLOCKS == kubo.blocks
@@ -104,3 +107,37 @@ async def test_go_member_gets_its_answer_only_when_the_blocks_are_durable(autoju
     await upload(ipfs, OTHER)
 
     assert UPLOAD == synced
+
+
+async def test_each_batch_has_a_reservation_only_while_it_is_stored(autojump_clock) -> None:
+    _, ipfs = managed(10_000, 0)
+    reservations, reserved = account_of(ipfs).reservations, []
+
+    async def put_blocks(_blocks) -> None:
+        reserved.append(reservations.pending_bytes())
+        if len(reserved) == 2:
+            raise IPFSError("refused")
+
+    ipfs.put_blocks = put_blocks
+    with pytest.raises(IPFSError):
+        await upload(ipfs, None)
+
+    assert ([1024, 176], 0) == (reserved, reservations.pending_bytes())
+    assert GarbageHint.PUSH | GarbageHint.FAILED_UPLOAD == account_of(ipfs).garbage.hints
+
+
+async def test_upload_of_go_waits_for_a_fetch_that_has_its_room(autojump_clock, nursery) -> None:
+    kubo, ipfs = managed(10**6, 0)
+    await ipfs.repo_stat()
+    (account := account_of(ipfs)).note_disk(2000, 0)
+
+    async def fetch() -> None:
+        with account.holding(account.reservations.reserve_fetch(b"cid", 1000)):
+            await trio.sleep(5)
+
+    nursery.start_soon(fetch)
+    await trio.sleep(1)
+    await upload(ipfs, OTHER)
+
+    assert UPLOAD.keys() <= kubo.blocks.keys()
+    assert 5 < trio.current_time() < 6

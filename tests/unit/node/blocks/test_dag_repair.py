@@ -14,6 +14,7 @@ from node.blocks.sources import MAX_CALLS, BlockSearch
 from node.ipfs.block_list import BlockList
 from node.rpc.blocks import BlocksRequest
 from pinstate.cid import raw_sha256_cid
+from tests.support.node.accounts import account_of
 from tests.support.node.healing_rig import Kubo, Members, daemon_of
 
 BLOCKS = {raw_sha256_cid(data): data for data in (bytes([n]) * 2**18 for n in range(64))}
@@ -44,7 +45,9 @@ async def test_walk_makes_concurrent_calls_only_over_a_fast_link(
     members.add(daemon_of(Kubo(1, BLOCKS)))
     search = BlockSearch(members.sources, ipfs, None)
     async with aclosing(BlockList(None)) as blocks:
-        walk = DagRepair(ipfs, search, blocks, is_recursive=True, on_altered=print, heals=False)
+        walk = DagRepair(
+            ipfs, account_of(ipfs), search, blocks, is_recursive=True, on_altered=print, heals=False
+        )
         kubo.add_blocks({cids[1]: BLOCKS[cids[1]]})
         for page in (cids[:1], [*cids, lost := raw_sha256_cid(b"lost")]):  # as a healing does
             await blocks.add(page)

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import math
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import partial
 
 import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from node.ipfs.pin_gate import GRACE_S, MAX_WAITING_PUSHES, DaemonBusy, Leavings, PinGate
+from node.ipfs.pin_gate import GRACE_S, MAX_WAITING_PUSHES, DaemonBusy, PinGate
 
 
 def removal(gate: PinGate):
@@ -28,7 +28,7 @@ def uploads_held(gate: PinGate):
 @asynccontextmanager
 async def unpin_of_moved_copy(gate: PinGate):
     await gate.until_copies_may_go()
-    with gate.unpinning(Leavings.UNPIN, is_moved=True):
+    with gate.releasing():
         yield
 
 
@@ -137,7 +137,7 @@ async def test_push_is_refused_at_once_if_too_many_wait_for_a_collection(
 async def test_gate_tells_when_the_unpin_of_a_moved_copy_ended(
     autojump_clock, gate, is_moved
 ) -> None:
-    with gate.unpinning(Leavings.UNPIN, is_moved=is_moved):
+    with gate.releasing() if is_moved else nullcontext():
         await trio.sleep(3)
 
     async with gate.copies_kept() as moved_at:

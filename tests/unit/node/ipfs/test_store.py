@@ -24,6 +24,7 @@ from node.tracker.tracker import IPFSTracker
 from node.tracker.verification import UNHEALABLE, Finding, Verification
 from pinstate import PinMode, PinState, cid_text
 from tests.support.kubo.client import CONFIG as IPFS_CONFIG
+from tests.support.node.accounts import account_of
 from tests.support.node.embedded_peers import SetStore
 from tests.support.node.tracker_rig import (
     CONFIG,
@@ -89,6 +90,7 @@ async def running(folder: Path, store: SlowStore) -> AsyncIterator[Peer]:
         tracker = IPFSTracker(
             consensus,
             connector,
+            account_of(connector),
             no_sources(),
             CONFIG,
             peername="a",

@@ -167,6 +167,8 @@ async def test_supervisor_restarts_kubo_once_for_what_its_client_has_seen(
     monkeypatch.setattr(supervisor, "SILENCE_S", 20)
     config = replace(CONFIG, node_multiaddr="managed")
     async with ManagedKubo.open(config_of(tmp_path)) as kubo, IPFSDaemon.open(config, kubo) as ipfs:
+        starts = []
+        ipfs.health.started.listen(lambda: starts.append(trio.current_time()))
         if fault == "silence":
             with pytest.raises(IPFSUnavailable):
                 await ipfs.recent.identity()
@@ -174,7 +176,8 @@ async def test_supervisor_restarts_kubo_once_for_what_its_client_has_seen(
             ipfs.disk.note_error("write /ipfs/datastore/000003.log: no space left on device")
         await trio.sleep(30)
 
-    assert (2, fault == "journal") == (start.call_count, ipfs.disk.wants_probe)
+    assert 2 == start.call_count
+    assert starts, "without this notice, a full disk is not probed after the restart"
 
 
 @pytest.mark.parametrize(("search_s", "opens_at"), [(0.5, 5.5), (600, SHORT_SEARCH_S)])

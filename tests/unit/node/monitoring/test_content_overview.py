@@ -34,6 +34,7 @@ from node.space.advice import DISK_FULL, INFERRED_DISK_FULL, LIMIT_REACHED
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import raw_sha256_cid
 from tests.support.kubo.stocked import stocked_kubo
+from tests.support.node.accounts import account_of
 from tests.support.node.cluster_fakes import Client
 from tests.support.node.fakes import (
     A,
@@ -131,7 +132,11 @@ async def test_own_full_ipfs_daemon_is_shown(
     tmp_path: Path, size_bytes: int, is_disk_full: bool, problem: str
 ) -> None:
     async with stocked_kubo() as (kubo, ipfs), trio.open_nursery() as nursery:
-        kubo.overhead_bytes, kubo.limit_bytes, ipfs.disk.is_full = size_bytes, 10, is_disk_full
+        kubo.overhead_bytes, kubo.limit_bytes, account_of(ipfs).is_disk_full = (
+            size_bytes,
+            10,
+            is_disk_full,
+        )
         space = space_of(ipfs)
         nursery.start_soon(space.tasks[0].run)
         await space.repo_stat()

@@ -4,9 +4,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.ipfs.pin_gate import Leavings
+from node.account.garbage import GarbageHint
 from node.space.ipfs_space import IPFSSpace
 from tests.support.kubo.stocked import stocked_kubo
+from tests.support.node.accounts import account_of
 from tests.support.node.fakes import space_of
 
 MB = 1_000_000
@@ -22,9 +23,9 @@ async def member(monkeypatch):
             totals = SimpleNamespace(pinned_bytes=pinned * MB, unsized_pins=0, largest_bytes=0)
             monkeypatch.setattr(IPFSSpace, "totals", totals)
             kubo.overhead_bytes, kubo.limit_bytes = int(used * MB), 100 * MB
-            ipfs.headroom.is_enforced = True
-            ipfs.headroom.note_disk((64 + above_floor) * MB, 64 * MB)
-            ipfs.headroom.make_wait(b"cid", waiting * MB)
+            account_of(ipfs).is_enforced = True
+            account_of(ipfs).note_disk((64 + above_floor) * MB, 64 * MB)
+            account_of(ipfs).waiting.add(b"cid", waiting * MB)
             await (space := space_of(ipfs))._measure()
             return ipfs, space
 
@@ -59,10 +60,10 @@ async def test_managed_member_names_only_the_step_that_makes_room(member, sizes,
 
 async def test_collection_is_not_advised_again_until_there_may_be_new_garbage(member):
     ipfs, space = await member(100, 20, 50, 0)
-    ipfs.disk.collections += 1
+    account_of(ipfs).garbage.note_collected(100 * MB)
     assert "ipfs gc" not in space.why_full()
 
-    ipfs.gate.leavings |= Leavings.UNPIN
+    account_of(ipfs).garbage.hints |= GarbageHint.UNPIN
     assert "ipfs gc" in space.why_full()
 
 

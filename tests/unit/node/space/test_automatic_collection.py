@@ -12,13 +12,13 @@ import trio
 
 from node.content.upkeep.garbage_collection import COMMIT_S
 from node.ipfs.awaited_pins import MAX_UPLOADS
-from node.ipfs.pin_gate import Leavings
 from node.peers.directory import Directory
 from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.space.automatic_collection import QUIET_S, AutomaticCollection
 from node.tracker.interface import TrackerStatus
 from pinstate.cid import raw_sha256_cid
 from raft_over_libp2p import Configuration
+from tests.support.node.accounts import unpinning
 from tests.support.node.cluster_fakes import OTHER, OWN, THIRD, Member
 from tests.support.node.collection_rig import FILE, FILE_BLOCKS, Cluster, collecting
 
@@ -28,7 +28,7 @@ BLOCK = raw_sha256_cid(b"block")
 
 
 def unpin(cluster: Cluster, *, is_moved: bool = False) -> None:
-    with cluster.own.ipfs.gate.unpinning(Leavings.UNPIN, is_moved=is_moved):
+    with unpinning(cluster.own.ipfs, is_moved=is_moved):
         pass
 
 

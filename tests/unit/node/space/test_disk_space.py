@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.ipfs.headroom import Headroom
+from node.account.space import SpaceAccount
 from node.space.disk_space import DiskSpace, content_disk, floor_bytes, slack_bytes
 from node.work.task import TaskFailed
 
@@ -133,18 +133,18 @@ def test_slack_covers_a_page_for_each_block_and_for_no_other_file(tmp_path, fold
 async def test_check_tells_the_slack_to_a_managed_kubo(tmp_path) -> None:
     (tmp_path / "blocks/AA").mkdir(parents=True)
     (tmp_path / "blocks/AA/block.data").touch()
-    headroom = Headroom(is_enforced=True)
+    account = SpaceAccount(is_enforced=True)
 
-    await DiskSpace(SimpleNamespace(database=None), [], (tmp_path, headroom))._check()
+    await DiskSpace(SimpleNamespace(database=None), [], (tmp_path, account))._check()
 
-    assert 0 < headroom.slack_bytes == slack_bytes(tmp_path)
+    assert 0 < account.slack_bytes == slack_bytes(tmp_path)
 
 
 async def test_slack_is_sampled_again_only_after_the_repository_has_changed(
     tmp_path, mock_clock
 ) -> None:
-    headroom = Headroom(is_enforced=True)
-    space = DiskSpace(SimpleNamespace(database=None), [], (tmp_path, headroom))
+    account = SpaceAccount(is_enforced=True)
+    space = DiskSpace(SimpleNamespace(database=None), [], (tmp_path, account))
     await space._check()  # This sample fails, because the folder of blocks is missing.
     (tmp_path / "blocks/AA").mkdir(parents=True)
     samples = []
@@ -152,9 +152,9 @@ async def test_slack_is_sampled_again_only_after_the_repository_has_changed(
     for name in "abc":
         (tmp_path / f"blocks/AA/{name}.data").touch()
         if name == "c":
-            headroom.note_size(1, 10**9)
+            account.note_size(1, 10**9)
         mock_clock.jump(60)
         await space._check()
-        samples.append(headroom.slack_bytes)
+        samples.append(account.slack_bytes)
 
     assert 0 < samples[0] == samples[1] < samples[2]

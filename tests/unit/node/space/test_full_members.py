@@ -174,7 +174,7 @@ async def test_upload_without_room_stores_no_block(cluster: Cluster, options: st
 
     assert b"not enough peers" in reply.body
     assert 0 == asked.kubo.size_bytes
-    assert not asked.backend.ipfs.gate.leavings
+    assert not asked.backend.account.garbage.hints
 
 
 @scenario()

@@ -14,12 +14,14 @@ import pytest
 import trio
 
 from keys.peer_id import PeerID
+from node.account.garbage import SizeTotals
+from node.account.space import SpaceAccount
 from node.errors import Cause, IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.disk import DISK_IS_FULL, PROBE_BYTES
 from node.ipfs.store import StoreConnector
 from node.rpc.peer_report import SpaceReport
-from node.space.advice import DISK_FULL, LIMIT_REACHED, STORE_FULL, advice, garbage_estimate
+from node.space.advice import DISK_FULL, LIMIT_REACHED, STORE_FULL, advice
 from node.space.disk_probe import PAUSES
 from node.space.ipfs_space import CHECK_S, FRESH_S, PAUSE_FACTOR, IPFSSpace
 from node.tracker.ownership.pin_record import PinRecord
@@ -30,6 +32,7 @@ from tests.support.kubo import stocked
 from tests.support.kubo.client import CONFIG
 from tests.support.kubo.scripted import canned
 from tests.support.kubo.stocked import StockedKubo, stocked_kubo
+from tests.support.node.accounts import account_of
 from tests.support.node.fakes import A, space_of
 from tests.support.node.tracker_rig import pin, running
 
@@ -109,7 +112,7 @@ async def test_refusal_inside_a_streamed_answer_makes_the_member_full(autojump_c
         with pytest.raises(IPFSError):
             await ipfs.fetch_small([CID], print)
 
-        assert space.is_full
+        assert space.account.is_full
 
 
 @pytest.mark.slow
@@ -125,7 +128,7 @@ async def test_kubo_whose_journal_has_failed_is_full_until_its_restart(autojump_
         kubo.start()
         await ipfs.identity()
         await trio.sleep(PAUSES.longest_s + 1)
-        assert not space.is_full
+        assert not space.account.is_full
 
 
 async def test_successful_pin_shows_a_restart_that_a_proxy_has_hidden(autojump_clock) -> None:
@@ -133,11 +136,11 @@ async def test_successful_pin_shows_a_restart_that_a_proxy_has_hidden(autojump_c
         await ipfs.identity()
         ipfs.disk.note_error(JOURNAL_FAILED)
         await trio.sleep(PAUSES.longest_s + 1)
-        assert space.is_full
+        assert space.account.is_full
 
         await ipfs.pin(CID, max_depth=-1)
         await trio.sleep(PAUSES.longest_s + 1)
-        assert not space.is_full
+        assert not space.account.is_full
 
 
 async def test_error_that_quotes_a_path_is_no_refusal(autojump_clock) -> None:
@@ -146,7 +149,7 @@ async def test_error_that_quotes_a_path_is_no_refusal(autojump_clock) -> None:
         with pytest.raises(IPFSError):
             await ipfs.resolve("/ipns/a/no space left on device")
 
-        assert not space.is_full
+        assert not space.account.is_full
 
 
 @pytest.mark.long
@@ -156,7 +159,7 @@ async def test_full_disk_is_noticed_beside_a_thousand_dead_pins(tmp_path, autoju
     async with running(tmp_path, *dead) as peer:
         kubo, ipfs = peer.ipfs, peer.tracker._ipfs
         kubo.missing = {each.cid for each in dead}
-        space = IPFSSpace(ipfs, replace(parts_of(peer.tracker), sizes=None))
+        space = IPFSSpace(ipfs, account_of(ipfs), replace(parts_of(peer.tracker), sizes=None))
         peer.nursery.start_soon(run_all, space.tasks)
         await trio.sleep(5)
         kubo.is_full = True
@@ -196,7 +199,10 @@ async def test_room_retries_only_the_refused_pins(tmp_path, autojump_clock) -> N
     async with running(tmp_path) as peer:
         kubo = peer.ipfs
         peer.nursery.start_soon(
-            run_all, IPFSSpace(peer.tracker._ipfs, parts_of(peer.tracker)).tasks
+            run_all,
+            IPFSSpace(
+                peer.tracker._ipfs, account_of(peer.tracker._ipfs), parts_of(peer.tracker)
+            ).tasks,
         )
         kubo.is_full, kubo.unpinnable = True, {malformed.cid}
         peer.consensus.pin(refused, malformed)
@@ -243,7 +249,9 @@ async def test_exit_of_a_managed_kubo_on_a_full_disk_is_a_refusal(autojump_clock
 @pytest.mark.slow
 async def test_probe_runs_soon_after_the_recovery_of_one_pin(tmp_path, autojump_clock) -> None:
     async with running(tmp_path) as peer:
-        space = IPFSSpace(peer.tracker._ipfs, parts_of(peer.tracker))
+        space = IPFSSpace(
+            peer.tracker._ipfs, account_of(peer.tracker._ipfs), parts_of(peer.tracker)
+        )
         peer.nursery.start_soon(run_all, space.tasks)
         peer.ipfs.is_full = True
         peer.consensus.pin(refused := pin("refused"))
@@ -253,7 +261,7 @@ async def test_probe_runs_soon_after_the_recovery_of_one_pin(tmp_path, autojump_
         await peer.tracker.recover(refused.cid)
         await trio.sleep(1)
 
-        assert not space.is_full
+        assert not space.account.is_full
 
 
 @pytest.mark.slow
@@ -279,7 +287,7 @@ async def test_probe_runs_soon_after_a_collection(autojump_clock, cause: str) ->
             kubo.overhead_bytes = 0
         await trio.sleep(0.1 if cause == "collection" else CHECK_S + 0.1)
 
-        assert not space.is_full
+        assert not space.account.is_full
 
 
 @pytest.mark.slow
@@ -290,13 +298,13 @@ async def test_successful_probes_leave_little_garbage_if_writes_keep_failing(
         for _ in range(120):
             ipfs.disk.note_error(NO_SPACE)
             await trio.sleep(30)
-        assert space.is_full
+        assert space.account.is_full
         assert len(kubo.blocks) <= 10
 
         assert [block async for block in ipfs.collect_garbage()]
         await trio.sleep(3)
 
-        assert not space.is_full
+        assert not space.account.is_full
 
 
 async def test_full_disk_is_remembered_across_a_restart(autojump_clock, tmp_path: Path) -> None:
@@ -307,11 +315,11 @@ async def test_full_disk_is_remembered_across_a_restart(autojump_clock, tmp_path
     async with measured(flag) as (kubo, _, space):
         kubo.is_full = True
         await trio.sleep(1)
-        assert space.is_full
+        assert space.account.is_full
 
         kubo.is_full = False
         await trio.sleep(PAUSES.first_s)
-        assert (False, False) == (space.is_full, flag.exists())
+        assert (False, False) == (space.account.is_full, flag.exists())
 
 
 async def test_store_is_full_from_a_refused_pin_until_it_has_free_space(
@@ -335,7 +343,7 @@ async def test_store_is_full_from_a_refused_pin_until_it_has_free_space(
 
         store.free = 100
         await trio.sleep(PAUSES.longest_s)
-        assert not space.is_full
+        assert not space.account.is_full
 
 
 @pytest.mark.slow
@@ -348,7 +356,7 @@ async def test_store_that_refuses_the_same_pin_gets_it_ever_more_rarely(
         nursery.start_soon(run_all, space_of(ipfs).tasks)
         with trio.move_on_after(3600):
             while True:
-                if not ipfs.disk.is_full:
+                if not account_of(ipfs).is_disk_full:
                     with pytest.raises(IPFSError):
                         await ipfs.pin(CID, max_depth=-1)
                 await trio.sleep(1)
@@ -435,7 +443,21 @@ async def test_limit_is_noticed_soon_after_a_write(autojump_clock) -> None:
         await trio.sleep(CHECK_S)
 
         assert LIMIT_REACHED == space.why_full()
-        assert "the IPFS daemon is full" in ipfs.why_stalled()
+
+
+@pytest.mark.parametrize("is_full", [True, False])
+async def test_stalled_pin_names_the_limit_as_a_possible_cause(
+    tmp_path, autojump_clock, is_full
+) -> None:
+    async with running(tmp_path) as peer:
+        peer.tracker._account.note_size(10, 11 - is_full)
+        peer.ipfs.incomplete = {CID}
+        peer.consensus.pin(pin("data"))
+        await peer.until(lambda: peer.tracker.failures[0])
+
+        assert is_full == (
+            "the IPFS daemon is full, or no" in (await peer.tracker.status(CID)).error
+        )
 
 
 # -- advice
@@ -461,9 +483,12 @@ def test_advice_names_the_step_that_helps(
     collects: bool,
     step: str,
 ) -> None:
-    space = SpaceReport(used_bytes=100, pinned_bytes=pinned_bytes, unsized_pins=unsized_pins)
+    account = SpaceAccount(is_enforced=False)
+    account.size_bytes, account.is_disk_full = 100, is_disk_full
+    if pinned_bytes is not None:
+        account.garbage.totals = SizeTotals(pinned_bytes, 1, unsized_pins, 0)
 
-    text = advice(garbage_estimate(space), is_disk_full=is_disk_full, collects=collects)
+    text = advice(account, collects=collects)
 
     assert step in text
     assert "`raft-node ipfs gc`" in text
@@ -477,11 +502,13 @@ async def test_pins_that_a_full_disk_has_failed_are_retried_above_the_floor(auto
         retried.append(cause)
 
     async with stocked_kubo() as (_, ipfs), trio.open_nursery() as nursery:
-        ipfs.headroom.is_enforced = True
-        space = IPFSSpace(ipfs, SimpleNamespace(retry_refused=retry_refused, sizes=None))
+        account_of(ipfs).is_enforced = True
+        space = IPFSSpace(
+            ipfs, account_of(ipfs), SimpleNamespace(retry_refused=retry_refused, sizes=None)
+        )
         nursery.start_soon(run_all, space.tasks)
         for free_bytes, expected in ((0, []), (150, [Cause.NO_SPACE])):
-            ipfs.headroom.note_disk(free_bytes, 100)
+            account_of(ipfs).note_disk(free_bytes, 100)
             await trio.sleep(60)
             assert expected == retried
         assert 50 == space.report().free_bytes

@@ -9,6 +9,7 @@ from trio.testing import wait_all_tasks_blocked
 from node.tracker.interface import TrackerStatus
 from node.work.bursts import PAUSE_S
 from raft_over_libp2p.limits import MAX_CHANGE_OPS
+from tests.support.node.accounts import account_of
 from tests.support.node.healing_rig import BLOCKS, PIN
 from tests.support.node.tracker_rig import Peer, cid, on_other_peer, pin, running
 
@@ -117,7 +118,8 @@ async def test_moved_pins_of_a_stream_are_released_together_unless_room_is_tight
 ) -> None:
     async with running(tmp_path, *map(pin, range(18))) as peer:
         await _batches_of(peer)
-        peer.tracker._ipfs.headroom.limit_bytes = free_bytes
+        account = account_of(peer.tracker._ipfs)
+        account.is_enforced, account.above_floor_bytes = True, free_bytes
 
         for name in range(18):
             await _write(peer, name)
@@ -131,7 +133,8 @@ async def test_only_raw_blocks_share_a_call_while_room_is_tight(tmp_path, autoju
     async with running(tmp_path) as peer:
         await _batches_of(peer)
         peer.ipfs.add_blocks(BLOCKS)
-        peer.tracker._ipfs.headroom.limit_bytes = 2**20
+        account = account_of(peer.tracker._ipfs)
+        account.is_enforced, account.above_floor_bytes = True, 2**20
 
         peer.consensus.pin(pin("a"), pin("b"), PIN)
         await peer.until_idle()

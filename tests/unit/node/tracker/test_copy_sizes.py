@@ -11,9 +11,10 @@ import pytest
 import trio
 import trio.testing
 
+from node.account.garbage import SizeTotals
 from node.content.members.stored_sizes import StoredSizes
 from node.tracker import copy_sizes
-from node.tracker.ownership.size_record import SizeRecord, SizeTotals
+from node.tracker.ownership.size_record import SizeRecord
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import PinMode
 from raft_over_libp2p.errors import DiskFull

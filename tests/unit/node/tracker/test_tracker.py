@@ -24,6 +24,7 @@ from pinstate.state import PinState
 from raft_over_libp2p.errors import DiskFull, StorageError
 from tests.support.kubo.model import KuboPin
 from tests.support.kubo.stocked import MALFORMED, PEER_IDS, stocked_kubo
+from tests.support.node.accounts import account_of
 from tests.support.node.tracker_rig import (
     CONFIG,
     OWN,
@@ -627,7 +628,13 @@ async def test_record_that_cannot_be_opened_ends_the_tracker(tmp_path: Path) -> 
     (tmp_path / "pinned").mkdir()
     async with stocked_kubo() as (_, client):
         tracker = IPFSTracker(
-            FakeConsensus(), client, no_sources(), CONFIG, peername="a", record=tmp_path / "pinned"
+            FakeConsensus(),
+            client,
+            account_of(client),
+            no_sources(),
+            CONFIG,
+            peername="a",
+            record=tmp_path / "pinned",
         )
 
         with pytest.raises(StorageError, match="cannot read"):

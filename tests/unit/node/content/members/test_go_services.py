@@ -82,7 +82,9 @@ class _CollectionWithoutPins(GarbageCollection):
 def _streams(content: FakeContent) -> dict[str, object]:
     consensus = SimpleNamespace(peer_id=PeerID.parse(content.descriptions[0].id))
     trackers = SimpleNamespace(own_tracker=SimpleNamespace(pinning=()))
-    collection = _CollectionWithoutPins(consensus, content, None, content, None, trackers)
+    collection = _CollectionWithoutPins(
+        consensus, content, None, content, content.account, None, trackers
+    )
     return content.services().streams() | collection.streams()
 
 

@@ -36,6 +36,7 @@ class World:
         self.ipfs = IPFSDaemon(KuboClient(kubo), CONFIG)
         self.queue_length = 0
         self.is_draining = self.is_full = self.is_disk_full = self.is_measured = False
+        self.account = self
         self.changed, self.closed = Notice(), Notice()
         self.published: list[Metric] = []
 

@@ -12,12 +12,12 @@ import pytest
 import trio
 
 from keys.peer_id import PeerID
+from node.account.space import NO_ROOM
 from node.consensus import Consensus
 from node.consensus.services import consensus_methods
 from node.content.members.go_services import ContentServices
 from node.content.members.member_trackers import MemberTrackers
 from node.content.parts import ContentParts
-from node.ipfs.headroom import NO_ROOM
 from node.monitoring.balance_advice import room_notes
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer

@@ -10,16 +10,17 @@ import pytest
 import trio
 
 from keys.identity import Identity
+from node.account import space
 from node.blocks.serving import block_methods
 from node.content.members.receivers import ABSENT_BLOCKS, Receivers
 from node.content.replication.progress import MEMBER_FULL, NO_ROOM
 from node.content.replication.shared_blocks import BATCH_COUNTS_S
-from node.ipfs import headroom
 from node.ipfs.blocks import RepoStat
 from node.rpc.errors import RemoteError
 from node.rpc.wire import ErrorType
 from node.tracker.interface import TrackerStatus
 from pinstate.state import PinState
+from tests.support.node.accounts import account_of, offer_garbage
 from tests.support.node.cluster_fakes import OTHER, OWN, THIRD
 from tests.support.node.healing_rig import Kubo, daemon_of
 from tests.support.node.sized_dags import file_of, folder_of, leaf_of
@@ -65,10 +66,13 @@ class Cluster:
 
     def _start(self, peer, kubo) -> None:
         async def repo_stat() -> RepoStat:
-            return self.member.repos[peer]
+            stat = self.member.repos[peer]
+            ipfs.disk.measured.send(stat.size_bytes, stat.max_bytes)
+            return stat
 
         self.daemons[peer] = ipfs = daemon_of(kubo)
         ipfs.repo_stat = repo_stat
+        account_of(ipfs)  # The client also stands in for ``IPFSSpace``, which has the account.
         self.methods[peer] = (
             block_methods(ipfs) | Receivers(None, None, ipfs, ipfs, None, None).methods()
         )
@@ -82,16 +86,14 @@ class Cluster:
     def offer(self, garbage_bytes: int) -> None:
         """Make the receiver a managed member, whose next collection frees this much."""
         ipfs = self.daemons[self.receiver]
-        ipfs.headroom.is_enforced, ipfs.room_requests.offered_bytes = True, garbage_bytes
+        offer_garbage(ipfs, garbage_bytes)
 
     def refuse(self) -> None:
         """Let ``OWN`` report that it has no room for its pins."""
         status = self.member.tracker.status
 
         async def refused(cid: bytes):
-            return replace(
-                await status(cid), status=TrackerStatus.PIN_ERROR, error=headroom.NO_ROOM
-            )
+            return replace(await status(cid), status=TrackerStatus.PIN_ERROR, error=space.NO_ROOM)
 
         self.member.tracker.status = refused
 
@@ -212,7 +214,7 @@ async def test_restored_pin_goes_only_to_the_full_member_that_has_its_blocks(
     member.repos[receiver] = RepoStat(size_bytes=LIMIT_BYTES, max_bytes=LIMIT_BYTES + free_bytes)
     member.repos[other] = RepoStat(size_bytes=LIMIT_BYTES, max_bytes=LIMIT_BYTES)
     ipfs = cluster.daemons[other]
-    ipfs.headroom.is_enforced, ipfs.room_requests.offered_bytes = True, LIMIT_BYTES
+    offer_garbage(ipfs, LIMIT_BYTES)
 
     await repair(member)
 

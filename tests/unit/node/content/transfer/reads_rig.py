@@ -31,6 +31,7 @@ from raft_over_libp2p.errors import NoLeader
 from tests.support.kubo.client import CONFIG as IPFS_CONFIG
 from tests.support.kubo.client import KuboClient
 from tests.support.kubo.model import KuboModel
+from tests.support.node.accounts import account_of
 
 OWN, *OTHERS = (Identity(bytes([n]) * 32).peer_id for n in range(5))
 BLOCKS = {raw_sha256_cid(b"%d" % n): b"%d" % n for n in range(60)}
@@ -94,7 +95,7 @@ class World:
         config = IPFS_CONFIG if has_kubo else replace(IPFS_CONFIG, node_multiaddr="")
         ipfs = self.ipfs = IPFSDaemon(KuboClient(KuboModel(0, lambda: 0.001)), config)
         ipfs.find_block = self.find_block
-        held = HeldBlocks(self, ipfs, self.sources, self, str)
+        held = HeldBlocks(self, ipfs, account_of(ipfs), self.sources, self, str)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(held.run)
             yield held

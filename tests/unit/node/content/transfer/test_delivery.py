@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 import trio
 
+from node.account.space import NO_ROOM
 from node.blocks import upload_content
 from node.blocks.admission import OFFER
 from node.blocks.upload_content import TINY_BLOCKS
 from node.content.members.receivers import ABSENT_BLOCKS
 from node.content.transfer.delivery import TooFewCopies
-from node.ipfs.headroom import NO_ROOM
 from node.ipfs.pin_gate import COLLECTING
 from node.ipfs.repo_info import encode_block
 from pinstate.cid import raw_sha256_cid

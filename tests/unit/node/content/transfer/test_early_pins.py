@@ -19,7 +19,7 @@ from tests.support.node.upload_fakes import Cluster
 @asynccontextmanager
 async def asked(folder, kubo, *, is_managed=True, may_unpin=True):
     ipfs = daemon_of(kubo)
-    ipfs.headroom.is_enforced, ipfs.is_unpin_disabled = is_managed, not may_unpin
+    ipfs.is_managed, ipfs.is_unpin_disabled = is_managed, not may_unpin
     async with holder(folder, ipfs, pins=()) as peer, trio.open_nursery() as nursery:
         early_pins = EarlyPins(peer.consensus, None, ipfs, peer.tracker.owned_pins)
         nursery.start_soon(run_all, early_pins.tasks)

@@ -9,14 +9,15 @@ import pytest
 import trio
 
 from keys.identity import Identity
+from node.account.space import NO_ROOM, NoRoom
 from node.content.placement.allocation import NotEnoughPeers
 from node.content.transfer.upload_room import UploadRoom
-from node.ipfs.headroom import NO_ROOM, Headroom, NoRoom
 from node.ipfs.pin_gate import COLLECTING
 from node.rpc.errors import RemoteError
 from node.rpc.wire import ErrorType
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
+from tests.support.node.accounts import account_of, offer_garbage
 from tests.support.node.healing_rig import Kubo, daemon_of
 
 PEERS = {name: Identity(name.encode() * 32).peer_id for name in "abc"}
@@ -31,10 +32,12 @@ class Cluster:
 
     def __init__(self, above_floor=1000, **full) -> None:
         self.full, self.ipfs = full, daemon_of(Kubo(0))
-        self.ipfs.headroom = Headroom(is_enforced=True)
-        self.ipfs.headroom.note_disk(above_floor, 0)
+        self.ipfs.is_managed = True
+        account_of(self.ipfs).note_disk(above_floor, 0)
         self.names = {peer: name for name, peer in PEERS.items()}
-        self.room = UploadRoom(PEERS["a"], self.ipfs, self, self.candidates, self.names.get)
+        self.room = UploadRoom(
+            PEERS["a"], self.ipfs, account_of(self.ipfs), self, self.candidates, self.names.get
+        )
 
     def candidates(self):
         return SimpleNamespace(members=[*PEERS], full={PEERS[name].multihash for name in self.full})
@@ -72,24 +75,25 @@ async def test_wait_for_a_collection_has_a_limit(autojump_clock) -> None:
 
 async def test_import_waits_only_while_a_collection_can_make_its_room(autojump_clock) -> None:
     cluster = Cluster()
-    cluster.ipfs.room_requests.ask = lambda missing: missing == 500 and trio.current_time() < 3
+    account_of(cluster.ipfs).requests.ask = lambda missing: (
+        missing == 500 and trio.current_time() < 3
+    )
 
     await cluster.room.make_room(1000)
     await cluster.room.make_room(9000)
-    assert 0 == trio.current_time()
+    assert trio.current_time() < 0.01
     await cluster.room.make_room(1500)
-    assert 3 == trio.current_time()
+    assert 3 < trio.current_time() < 3.01
 
 
 async def test_import_waits_for_at_most_two_collections(autojump_clock) -> None:
     cluster = Cluster()
-    requests = cluster.ipfs.room_requests
-    requests.offered_bytes = 10**9
+    offer_garbage(cluster.ipfs, 10**9)
 
     async def collect() -> None:
         while True:
             await trio.sleep(60)
-            requests.collected.send(0)
+            account_of(cluster.ipfs).garbage.note_collected(0)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(collect)
@@ -104,15 +108,17 @@ async def test_upload_that_the_floor_ends_names_this_member(autojump_clock) -> N
 
     with pytest.raises(NoRoom, match=f"^a: {NO_ROOM}"):
         async with cluster.room.uploading():
-            cluster.ipfs.headroom.check_write()
+            account_of(cluster.ipfs).check_write()
 
 
 @pytest.mark.parametrize("named", ["", "a"])
 async def test_pin_that_may_be_an_undo_asks_for_no_collection(autojump_clock, named) -> None:
     cluster, requests = Cluster(above_floor=0, a=NO_ROOM), []
-    cluster.ipfs.room_requests.asked.listen(requests.append)
+    account_of(cluster.ipfs).requests.asked.listen(requests.append)
 
-    found = await cluster.room.stocked_members(EVERYWHERE.cid, {PEERS[n].multihash for n in named})
+    found = await cluster.room.members_with_blocks(
+        EVERYWHERE.cid, {PEERS[n].multihash for n in named}
+    )
 
     assert (set(), not named) == (found, bool(requests))
 
@@ -122,9 +128,24 @@ async def test_full_member_does_not_collect_for_an_upload_above_its_whole_limit(
     autojump_clock, size_bytes, asks
 ) -> None:
     cluster, requests = Cluster(above_floor=10**6), []
-    cluster.ipfs.room_requests.asked.listen(requests.append)
+    account_of(cluster.ipfs).requests.asked.listen(requests.append)
     cluster.ipfs.repo_stat = AsyncMock()
-    cluster.ipfs.headroom.note_size(5000, 5000)
+    account_of(cluster.ipfs).note_size(5000, 5000)
 
     assert NO_ROOM in await cluster.refusal(size_bytes=size_bytes)
     assert asks == bool(requests)
+
+
+async def test_import_waits_for_content_that_has_reserved_its_room(autojump_clock, nursery) -> None:
+    cluster = Cluster()
+    reservations = account_of(cluster.ipfs).reservations
+
+    async def import_first() -> None:
+        async with cluster.room.uploading(await cluster.room.make_room(600)):
+            await trio.sleep(3)
+
+    nursery.start_soon(import_first)
+    await trio.sleep(1)
+    await cluster.room.make_room(600)
+
+    assert (3, 600) == (pytest.approx(trio.current_time(), abs=0.3), reservations.pending_bytes())

@@ -325,7 +325,9 @@ async def test_stat_says_how_many_members_are_in_its_sum(
     async def repo_details() -> tuple[int, str]:
         return 3, "fs-repo@18"
 
-    rig.parts["ipfs"] = SimpleNamespace(repo_stat=repo_stat, repo_details=repo_details)
+    rig.parts["ipfs"] = SimpleNamespace(
+        repo_stat=repo_stat, repo_details=repo_details, account=None
+    )
     rig.member.holders[THIRD].is_hanging = True
 
     [stat] = lines_of(await rig.ask("repo/stat"))

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 import trio
 
-from node.ipfs.headroom import NO_ROOM
-from node.ipfs.room_requests import RoomRequests
+from node.account.space import NO_ROOM
+from tests.support.node.accounts import account_of
 from tests.support.node.proxy_rig import Rig
 
 ADDRESS = "/ip4/127.0.0.1/tcp/5001"
@@ -16,12 +16,12 @@ FORWARDED = ["block/put", "dag/put?pin=false", "dag/import", "files/write?arg=/a
 @pytest.fixture
 def rig() -> Rig:
     made = Rig(settings={"node_multiaddress": ADDRESS})
-    made.member.address, made.member.room_requests = ADDRESS, RoomRequests()
+    made.member.address = ADDRESS
     return made
 
 
 def reach_floor(rig: Rig) -> None:
-    rig.member.headroom.note_disk(1000, 1000)
+    account_of(rig.member).note_disk(1000, 1000)
 
 
 @pytest.mark.parametrize("target", [*FORWARDED, "add", "block/put?pin=true"])

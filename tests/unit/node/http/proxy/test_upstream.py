@@ -10,6 +10,7 @@ from trio.testing import MockClock
 
 from node import limits
 from node.http.proxy.limits import MAX_FRAMING_BYTES
+from tests.support.node.accounts import account_of
 from tests.support.node.fakes import FakeIPFS
 from tests.support.node.http_wire import parse, read_all
 from tests.support.node.proxy_rig import OK, Rig, lines_of, request_bytes
@@ -73,7 +74,7 @@ async def test_write_that_the_daemon_refuses_makes_the_member_full(
 
     await rig.send(request_bytes(command))
 
-    assert is_full == ipfs.disk.is_full
+    assert is_full == account_of(ipfs).is_disk_full
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,7 @@ from node.tracker.interface import ANY_ERROR
 from tests.support.kubo.blocks import split
 from tests.support.kubo.stocked import PEER_IDS
 from tests.support.long_cases import first_in_ci
+from tests.support.node.accounts import account_of
 from tests.support.node.healing_rig import Kubo, daemon_of, holder
 from tests.support.node.tracker_rig import cid, pin, running
 from tests.support.waiting import eventually
@@ -366,7 +367,7 @@ async def test_dead_pins_occupy_no_worker_of_a_nearly_full_member(tmp_path, auto
     (kubo, member), live = kubos(2), blocks_of(["live"])
     kubo.add_blocks(live)
     ipfs, kubo.limit_bytes = daemon_of(kubo, 120), 10**8
-    ipfs.headroom.is_enforced = True
+    account_of(ipfs).is_enforced = True
     await ipfs.repo_stat()
     async with holder(tmp_path, ipfs, daemon_of(member), pins=()) as peer:
         await trio.sleep(1)

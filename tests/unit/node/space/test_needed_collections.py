@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from unittest.mock import AsyncMock, Mock
@@ -9,15 +10,16 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 import trio
 
+from node.account.garbage import GarbageHint, SizeTotals
+from node.account.needs import REQUEST_S
+from node.account.space import NO_ROOM
 from node.content.upkeep.garbage_collection import VERIFIED_GAP_S
-from node.ipfs.headroom import NO_ROOM
-from node.ipfs.pin_gate import Leavings
 from node.space.automatic_collection import CHECK_S, QUIET_S
-from node.space.room_needs import REQUEST_S
 from node.tracker.interface import TrackerStatus
-from node.tracker.ownership.size_record import Size, SizeTotals
+from node.tracker.ownership.size_record import Size
 from pinstate.cid import raw_sha256_cid
 from tests.support.kubo.model import KuboPin
+from tests.support.node.accounts import unpinning
 from tests.support.node.cluster_fakes import OTHER, OWN, THIRD
 from tests.support.node.collection_rig import FILE, FILE_BLOCKS, Cluster, Member, collecting
 
@@ -34,9 +36,11 @@ async def store(member: Member, size_bytes: int, *, is_pinned: bool = False) -> 
 
 
 async def unpin(member: Member, cid: bytes, *, is_moved: bool = False) -> None:
-    with member.ipfs.gate.unpinning(Leavings.UNPIN, is_moved=is_moved):
+    with unpinning(member.ipfs, is_moved=is_moved):
         await member.ipfs.unpin(cid)
-    member.sizes.pop(cid, None)
+    size = member.sizes.pop(cid, None)
+    member.account.garbage.note_unpinned(size.size_bytes if size else math.inf)
+    member.account.requests.note_unpins([cid])
 
 
 async def start_empty(member: Member) -> None:
@@ -69,11 +73,11 @@ async def full(watermark: float | None = None) -> AsyncIterator[tuple[Cluster, M
 
 async def test_refused_request_causes_no_collection_after_a_later_removal(autojump_clock) -> None:
     async with full() as (_, own, cid):
-        assert not own.ipfs.room_requests.ask(1)
+        assert not own.account.requests.ask(1)
         await unpin(own, cid)
 
         assert not await goes(own, cid, 2 * QUIET_S)
-        assert 100 == own.ipfs.room_requests.offered_bytes
+        assert 100 == own.account.requests.offered_bytes
 
 
 @pytest.mark.parametrize("missing_bytes", [100, 101])
@@ -84,9 +88,9 @@ async def test_removed_pin_goes_only_for_a_need_that_it_can_meet(
     async with full() as (_, own, cid):
         await unpin(own, cid)
         if asker == "pin":
-            own.ipfs.headroom.make_wait(FILE, missing_bytes)
+            own.account.waiting.add(FILE, missing_bytes)
         else:
-            assert (missing_bytes == 100) == own.ipfs.room_requests.ask(missing_bytes)
+            assert (missing_bytes == 100) == own.account.requests.ask(missing_bytes)
 
         assert (missing_bytes == 100) == await goes(own, cid)
 
@@ -102,20 +106,20 @@ async def test_small_blocks_free_whole_pages_of_the_disk(
     async with full() as (_, own, cid):
         own.kubo.limit_bytes += 10**6 * (bound == "disk")
         await own.ipfs.repo_stat()
-        own.ipfs.headroom.note_disk(1001 if bound == "disk" else 10**6, 1000)
-        own.ipfs.headroom.slack_bytes = slack_bytes
+        own.account.note_disk(1001 if bound == "disk" else 10**6, 1000)
+        own.account.slack_bytes = slack_bytes
         await unpin(own, cid)
 
-        own.ipfs.headroom.make_wait(FILE, (bound == "disk") + most_bytes + (not is_covered))
+        own.account.waiting.add(FILE, (bound == "disk") + most_bytes + (not is_covered))
 
         assert is_covered == await goes(own, cid)
 
 
 async def test_floor_takes_even_a_few_bytes_that_a_failed_upload_has_left(autojump_clock) -> None:
     async with full() as (_, own, _):
-        own.ipfs.headroom.note_disk(0, 10_000)
+        own.account.note_disk(0, 10_000)
         cid = await store(own, 5)
-        own.ipfs.gate.leavings |= Leavings.FAILED_UPLOAD
+        own.account.garbage.hints |= GarbageHint.FAILED_UPLOAD
 
         assert await goes(own, cid)
 
@@ -125,7 +129,7 @@ async def test_start_at_the_floor_takes_a_few_bytes_beside_the_only_pin(autojump
         own = cluster.own
         await store(own, 1000, is_pinned=True)
         own.space.totals = SizeTotals(1000, 1, 0, largest_bytes=own.kubo.size_bytes)
-        own.ipfs.headroom.note_disk(0, 10_000)
+        own.account.note_disk(0, 10_000)
 
         assert await goes(own, await store(own, 5), QUIET_S + SOON_S)
 
@@ -138,16 +142,16 @@ async def test_removed_pin_of_unknown_size_may_meet_any_need_beside_the_largest_
         own.space.totals = SizeTotals(5000, 9, 0, largest_bytes=600)
         await unpin(own, cid)
 
-        assert [False, True] == [own.ipfs.room_requests.ask(n) for n in (401, 400)]
+        assert [False, True] == [own.account.requests.ask(n) for n in (401, 400)]
 
 
 @pytest.mark.parametrize("need", ["floor", "refused write"])
 async def test_full_disk_takes_any_garbage_and_then_rests(autojump_clock, need) -> None:
     async with full() as (_, own, cid):
         if need == "floor":
-            own.ipfs.headroom.note_disk(0, 10_000)
+            own.account.note_disk(0, 10_000)
         else:
-            own.ipfs.disk.set_full(is_full=True)
+            own.account.set_disk_full(is_full=True)
         await unpin(own, cid)
         assert await goes(own, cid)
 
@@ -161,40 +165,40 @@ async def test_request_is_served_at_once_unless_collections_are_off(
     async with full(watermark) as (_, own, cid):
         await unpin(own, cid)
 
-        assert (watermark != 0) == own.ipfs.room_requests.ask(1) == await goes(own, cid, 1.5)
+        assert (watermark != 0) == own.account.requests.ask(1) == await goes(own, cid, 1.5)
 
 
 async def test_kubo_that_is_not_managed_offers_no_room(autojump_clock) -> None:
     async with collecting(watermark=90) as cluster:
         await store(cluster.own, 100)
 
-        assert not cluster.own.ipfs.room_requests.ask(1)
+        assert not cluster.own.account.requests.ask(1)
 
 
 async def test_blocks_without_a_pin_go_at_each_request_and_only_then(autojump_clock) -> None:
     async with full() as (_, own, _):
         for _ in range(3):
             assert not await goes(own, cid := await store(own, 500))
-            assert own.ipfs.room_requests.ask(500)
+            assert own.account.requests.ask(500)
             assert await goes(own, cid, 3)
 
 
 @pytest.mark.parametrize("asks_again", [True, False])
 async def test_request_waits_for_a_queued_unpin(autojump_clock, asks_again) -> None:
     async with full() as (_, own, cid):
-        own.ipfs.room_requests.removed.send(cid)
+        own.account.requests.expect_unpins({cid})
         await trio.sleep(10)
-        assert own.ipfs.room_requests.ask(100)
+        assert own.account.requests.ask(100)
         await unpin(own, cid)
 
-        assert not asks_again or own.ipfs.room_requests.ask(100)
+        assert not asks_again or own.account.requests.ask(100)
         assert asks_again == await goes(own, cid)
 
 
 async def test_needed_collection_waits_until_a_moved_copy_is_on_disk(autojump_clock) -> None:
     async with full() as (_, own, cid):
         await unpin(own, cid, is_moved=True)
-        assert own.ipfs.room_requests.ask(1)
+        assert own.account.requests.ask(1)
 
         assert [False, True] == [await goes(own, cid, s) for s in (QUIET_S - 1, 2)]
 
@@ -210,7 +214,7 @@ async def test_start_delays_a_needed_collection_after_a_possible_move_or_go_uplo
         if is_new:
             await start_empty(cluster.own)
         cid = await store(cluster.own, 100)
-        assert cluster.own.ipfs.room_requests.ask(100)
+        assert cluster.own.account.requests.ask(100)
 
         assert [not waits, True] == [await goes(cluster.own, cid, s) for s in (QUIET_S - 1, 2)]
 
@@ -232,7 +236,7 @@ async def test_restart_does_not_shorten_the_wait_after_a_move(
         own.content.collector.marker = tmp_path / "m"
         own.owned_pins.has_ever_unpinned = AsyncMock(return_value=True)
         cid = await store(own, 100)
-        assert own.ipfs.room_requests.ask(100)
+        assert own.account.requests.ask(100)
 
         assert [not has_moved, True] == [await goes(own, cid, s) for s in (QUIET_S - 1, 2)]
 
@@ -242,9 +246,9 @@ async def test_request_is_refused_and_expires_while_a_pin_has_no_copy(autojump_c
         cluster.pin(FILE, OTHER)
         cluster.other.tracker.report(FILE, TrackerStatus.PIN_ERROR, NO_ROOM)
         await unpin(own, cid)
-        own.ipfs.room_requests.ask(1)
+        own.account.requests.ask(1)
         await trio.sleep(20)
-        assert not own.ipfs.room_requests.ask(1)
+        assert not own.account.requests.ask(1)
 
         await trio.sleep(REQUEST_S + 1)
         cluster.other.tracker.report(FILE, TrackerStatus.PINNED)
@@ -261,17 +265,17 @@ async def test_collection_goes_past_only_the_upload_that_has_stepped_aside(
         cid = await store(own, 500)
         await trio.sleep(20)
         with own.ipfs.gate.upload_aside():
-            assert own.ipfs.room_requests.ask(1)
+            assert own.account.requests.ask(1)
 
             assert (uploads == 1) == await goes(own, cid, 70)
-            assert not own.ipfs.room_requests.ask(1)
+            assert not own.account.requests.ask(1)
 
 
 @pytest.mark.parametrize("new_bytes", [49, 50])
 async def test_request_ends_when_its_room_comes_in_another_way(autojump_clock, new_bytes) -> None:
     async with full() as (_, own, cid):
         await unpin(own, cid, is_moved=True)
-        assert own.ipfs.room_requests.ask(50)
+        assert own.account.requests.ask(50)
         await trio.sleep(10)
         own.kubo.limit_bytes += new_bytes
 
@@ -280,7 +284,7 @@ async def test_request_ends_when_its_room_comes_in_another_way(autojump_clock, n
 
 async def test_fetches_that_a_quota_ends_are_collected_rarely(autojump_clock) -> None:
     async with full() as (_, own, pinned):
-        own.ipfs.disk.set_full(is_full=True)
+        own.account.set_disk_full(is_full=True)
         assert await goes(own, await store(own, 500))
         assert not await goes(own, await store(own, 500), QUIET_S)
 
@@ -291,21 +295,21 @@ async def test_fetches_that_a_quota_ends_are_collected_rarely(autojump_clock) ->
 # -- pins that wait for room
 
 
-@pytest.mark.parametrize("leavings", [Leavings(0), Leavings.PUSH, Leavings.FAILED_UPLOAD])
+@pytest.mark.parametrize("hints", [GarbageHint(0), GarbageHint.PUSH, GarbageHint.FAILED_UPLOAD])
 @pytest.mark.parametrize("bound", ["limit", "floor"])
 async def test_root_blocks_of_waiting_pins_are_collected_rarely(
-    autojump_clock, bound, leavings
+    autojump_clock, bound, hints
 ) -> None:
     async with full() as (_, own, _):
         own.kubo.limit_bytes += 50
-        own.ipfs.headroom.make_wait(FILE, 1)
-        own.ipfs.headroom.note_disk(0 if bound == "floor" else 2000, 1000)
+        own.account.waiting.add(FILE, 1)
+        own.account.note_disk(0 if bound == "floor" else 2000, 1000)
         assert await goes(own, await store(own, 60))
 
         roots = await store(own, 60)
-        own.ipfs.gate.leavings |= leavings
+        own.account.garbage.hints |= hints
 
-        assert (leavings == Leavings.FAILED_UPLOAD) == await goes(own, roots, QUIET_S)
+        assert (hints == GarbageHint.FAILED_UPLOAD) == await goes(own, roots, QUIET_S)
         assert await goes(own, roots, QUIET_S + SOON_S)
 
 

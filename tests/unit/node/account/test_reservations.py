@@ -1,0 +1,211 @@
+"""Uploads, imports, pushes and fetches never count on the same free space."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+from hypothesis import given
+from hypothesis import strategies as st
+from trio.testing import MockClock
+
+from node.account.reservations import IDLE_S, Purpose
+from node.account.space import SpaceAccount
+
+FLOOR = 500
+RESERVE = {
+    Purpose.FETCH: lambda table, cid, size: table.reserve_fetch(cid, size),
+    Purpose.UPLOAD: lambda table, cid, size: table.reserve_upload(cid, size),
+    Purpose.IMPORT: lambda table, _cid, size: table.reserve_import(size),
+    Purpose.PUSH: lambda table, cid, size: table.reserve_push(size, has_begun=cid == b"begun"),
+}
+
+
+def table_with(above_floor: int):
+    account = SpaceAccount(is_enforced=True)
+    account.note_size(0, 10**15)
+    account.note_disk(FLOOR + above_floor, FLOOR)
+    return account.reservations
+
+
+class Disk:
+    """Knows what the account cannot: how many bytes of each reservation have not arrived yet."""
+
+    def __init__(self, limit: int, above_floor: int) -> None:
+        self.account = SpaceAccount(is_enforced=True)
+        self.limit, self.above_floor, self.size = limit, above_floor, 0
+        self.missing = {}
+        self.measure()
+
+    def measure(self) -> None:
+        self.account.note_size(self.size, self.limit)
+        self.account.note_disk(FLOOR + self.above_floor - self.size, FLOOR)
+        held = self.account.reservations.of(*Purpose)
+        for each in self.missing.keys() - held:
+            is_replaced = any(other.key == each.key for other in held)
+            assert each.has_lapsed or each.fetching.cancel_called or is_replaced
+            del self.missing[each]
+
+    def reserve(self, purpose: Purpose, cid: bytes, size: int) -> None:
+        granted = RESERVE[purpose](self.account.reservations, cid, size)
+        self.measure()
+        if granted and granted.size_bytes:
+            self.missing[granted] = size
+            final_size = self.size + sum(self.missing.values())
+            assert final_size <= self.above_floor
+            if purpose is not Purpose.IMPORT:
+                assert final_size <= self.limit * (1 if purpose is Purpose.FETCH else 1.1) + 1e-6
+        elif not granted and not self.missing:
+            assert self.size + size > min(self.limit, self.above_floor), "it would have fitted"
+
+    def arrive(self, number: int, size: int) -> None:
+        if self.missing:
+            each = [*self.missing][number % len(self.missing)]
+            size = min(size, self.missing[each])
+            self.missing[each] -= size
+            self.size += size
+            each.note_progress()
+
+    def release(self, number: int) -> None:
+        if self.missing:
+            each = [*self.missing][number % len(self.missing)]
+            del self.missing[each]
+            self.account.reservations.release(each)
+            assert each not in self.account.reservations.of(*Purpose)
+
+    def collect(self, size: int) -> None:
+        self.size = max(self.size - size, 0)
+
+
+SIZES, NUMBERS = st.integers(1, 700), st.integers(0, 5)
+CIDS = st.sampled_from([b"a", b"b", b"c", b"begun"])
+RESERVING = st.tuples(st.just("reserve"), st.sampled_from(Purpose), CIDS, SIZES)
+STEPS = st.one_of(
+    RESERVING,
+    RESERVING,
+    st.tuples(st.just("arrive"), NUMBERS, SIZES),
+    st.tuples(st.just("release"), NUMBERS),
+    st.tuples(st.just("collect"), SIZES),
+    st.tuples(st.just("sleep"), st.sampled_from([1, IDLE_S])),
+)
+
+
+@given(st.integers(1, 1500), st.integers(-100, 1500), st.lists(STEPS, min_size=8, max_size=30))
+def test_no_reservation_exceeds_the_free_space_and_each_is_released(limit, above_floor, steps):
+    async def run() -> None:
+        disk = Disk(limit, above_floor)
+        for name, *arguments in steps:
+            clock.jump(*arguments) if name == "sleep" else getattr(disk, name)(*arguments)
+            disk.measure()
+        # The senders of uploads vanish, and all others end their work.
+        for each in disk.missing:
+            if each.purpose is not Purpose.UPLOAD:
+                disk.account.reservations.release(each)
+        clock.jump(IDLE_S)
+
+        assert [] == disk.account.reservations.of(*Purpose)
+        assert disk.account.free_bytes == disk.account.unreserved_bytes()
+
+    trio.run(run, clock=(clock := MockClock()))
+
+
+@pytest.mark.parametrize("second", Purpose)
+@pytest.mark.parametrize("first", Purpose)
+async def test_space_for_one_admits_one(first, second) -> None:
+    table = table_with(7000)
+    held = RESERVE[first](table, b"a", 6184)
+
+    rival = RESERVE[second](table, b"b", 6184)
+
+    if (first, second) == (
+        Purpose.UPLOAD,
+        Purpose.PUSH,
+    ):  # The push is taken for a part of the upload.
+        assert (0, 6184) == (rival.size_bytes, table.pending_bytes())
+    else:
+        assert rival is None
+    table.release(held)
+    assert RESERVE[second](table, b"b", 6184)
+
+
+async def test_push_that_is_part_of_an_upload_still_ends_at_the_floor() -> None:
+    table = table_with(7000)
+    table.reserve_upload(b"a", 100)
+
+    assert table.reserve_push(7001, has_begun=True) is None
+
+
+async def test_fetch_of_an_upload_takes_over_its_reservation() -> None:
+    table = table_with(7000)
+    table.reserve_upload(b"a", 6000)
+
+    assert table.reserve_fetch(b"a", 5000)
+    table.release_upload(b"a")
+
+    assert 5000 == table.pending_bytes()
+
+
+async def test_end_of_a_fetch_leaves_the_reservation_of_a_later_upload() -> None:
+    table = table_with(7000)
+    fetch = table.reserve_fetch(b"a", 6000)
+    assert table.reserve_upload(b"a", 5000)
+
+    table.release(fetch)
+
+    assert (5000, False) == (table.pending_bytes(), fetch.fetching.cancel_called)
+
+
+@pytest.mark.parametrize("rival", Purpose)
+@pytest.mark.parametrize("gets_blocks", [True, False])
+async def test_only_a_stalled_fetch_gives_way_and_not_to_a_fetch(
+    autojump_clock, gets_blocks, rival
+) -> None:
+    table = table_with(7000)
+    fetch = table.reserve_fetch(b"a", 6000)
+    await trio.sleep(IDLE_S)
+    if gets_blocks:
+        table.note_progress(b"a")
+
+    is_granted = bool(RESERVE[rival](table, b"b", 6000))
+
+    assert is_granted == fetch.fetching.cancel_called
+    assert is_granted == (not gets_blocks and rival is not Purpose.FETCH)
+
+
+@pytest.mark.parametrize(("size_bytes", "is_granted"), [(1000, True), (7001, False)])
+async def test_stalled_fetch_goes_on_unless_its_space_helps(
+    autojump_clock, size_bytes, is_granted
+) -> None:
+    table = table_with(7000)
+    fetch = table.reserve_fetch(b"a", 6000)
+    await trio.sleep(IDLE_S)
+
+    assert is_granted == bool(table.reserve_upload(b"b", size_bytes))
+    assert not fetch.fetching.cancel_called
+
+
+async def test_push_that_has_begun_takes_the_space_of_a_running_fetch() -> None:
+    table = table_with(7000)
+    fetch = table.reserve_fetch(b"a", 6000)
+
+    assert table.reserve_push(2000, has_begun=True)
+    assert fetch.fetching.cancel_called
+
+
+@pytest.mark.parametrize(("size_bytes", "kept_s"), [(1000, 31), (10**8, 130)])
+async def test_upload_that_never_ends_loses_its_space(autojump_clock, size_bytes, kept_s) -> None:
+    table = table_with(10**9)
+    table.reserve_upload(b"a", size_bytes)
+
+    while table.pending_bytes():
+        await trio.sleep(1)
+        table.note_push()
+
+    assert kept_s == trio.current_time()
+
+
+async def test_kubo_that_is_not_managed_reserves_nothing() -> None:
+    account = SpaceAccount(is_enforced=False)
+    account.note_size(2000, 1000)
+
+    assert all(reserve(account.reservations, b"a", 10**9) for reserve in RESERVE.values())
+    assert 0 == account.reservations.pending_bytes()
