@@ -108,6 +108,19 @@ async def test_batch_does_not_overwrite_an_unapplied_write_of_one_of_its_pins(
         assert "first" == leader.state().get(A.cid).name
 
 
+async def test_single_change_sees_an_unapplied_entry_that_does_not_spell_its_cid(
+    autojump_clock,
+) -> None:
+    """A rollback entry names a pin by its key in base32, so a search for the CID's bytes misses it."""
+    hidden = b"".join(PinState([A]).snapshot_chunks()).replace(A.cid, B.cid)
+    async with three_peers() as world, trio.open_nursery() as nursery:
+        leader = world.leader
+        nursery.start_soon(leader.raft.apply, hidden)
+        await trio.sleep(0.0001)
+
+        assert [False] == await leader.log_if_unchanged([(None, A.replace(name="x"))])
+
+
 async def test_deposed_leader_reports_no_failed_condition(autojump_clock) -> None:
     async with three_peers() as world:
         leader = world.leader
@@ -156,7 +169,6 @@ async def test_pins_are_compared_in_their_stored_form(autojump_clock) -> None:
         assert [False, False, True] == await world.followers[0].log_if_unchanged(changes)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("bad", [(None, None), (A, B), (None, B.replace(name="\udcff"))])
 async def test_batch_with_a_malformed_change_commits_nothing(autojump_clock, bad) -> None:
     async with three_peers() as world:
@@ -167,7 +179,6 @@ async def test_batch_with_a_malformed_change_commits_nothing(autojump_clock, bad
         assert before == world.leader.raft.last_index
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "value",
     [

@@ -4,16 +4,23 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
+from msgpack import packb
 
 from node.consensus import Consensus
+from node.consensus.forwarding import Forwarder, RemoteCall, leader_lacks
 from node.consensus.pin_writes import PinWriter, may_go_lead
 from node.consensus.services import consensus_methods
-from node.rpc.methods import LOG_IF_UNCHANGED
+from node.consensus_config import ConsensusConfig
+from node.rpc.client import RpcClient
+from node.rpc.methods import LOG_IF_UNCHANGED, LOG_PIN
+from node.rpc.server import RpcServer
+from node.rpc.wire import PROTOCOL_ID
 from pinstate import Pin
-from raft_over_libp2p import ProposalRefused, RaftError
+from raft_over_libp2p import OutcomeUnknown, ProposalRefused, RaftError
 from raft_over_libp2p.core.messages import ForwardRequest
 from tests.support.node.cluster_fakes import Member, MetricStore
 from tests.support.node.world import PEERS, World, pin, three_peers
@@ -158,3 +165,125 @@ async def test_write_gives_up_behind_a_slow_write_of_the_same_cid(autojump_clock
 
         with pytest.raises(ProposalRefused, match="earlier writes"):
             await writer.change(A.cid, add_letter, trio.current_time() + 0.05)
+
+
+@pytest.mark.parametrize("kind", ["current", "go"])
+async def test_removal_reaches_the_leader(autojump_clock, kind) -> None:
+    async with led_by(kind) as world:
+        await world.leader.log_pin(A)
+
+        await PinWriter(world.followers[0]).write(A, None, soon())
+
+        assert A.cid not in world.leader.state()
+
+
+async def test_new_cid_needs_no_sync_with_a_go_leader(autojump_clock) -> None:
+    async with led_by("go") as world:
+        follower = world.followers[0]
+        await follower.log_pin(B)  # The first write finds out that the leader takes only RPCs.
+        began = trio.current_time()
+
+        await PinWriter(follower).pin(A.cid, add_letter, soon(), is_blind=False)
+
+        assert trio.current_time() - began < 0.01
+
+
+async def test_peer_with_a_full_disk_learns_the_outcome_of_its_writes(autojump_clock) -> None:
+    async with three_peers() as world:
+        follower = world.followers[0]
+        disk = world.disks[follower.peer_id]
+        disk.full_writes = range(disk.writes, disk.writes + 10**6)
+        await world.leader.log_pin(A)
+        await trio.sleep(0.5)
+
+        await follower.log_pin(B, timeout_s=1)
+        assert [True] == await follower.log_if_unchanged([(A, None)], timeout_s=1)
+
+        assert [B.cid] == [each.cid for each in world.leader.state().list()]
+
+
+async def test_follower_does_not_compare_for_a_leader_that_was_replaced(autojump_clock) -> None:
+    """The new leader gets the conditions, although the old one answers that it lacks the method."""
+    calls = []
+
+    async def counted(caller, argument: bytes) -> bytes:
+        calls.append(argument)
+        return await consensus_methods(successor)[str(LOG_IF_UNCHANGED)](caller, argument)
+
+    async def answer_late(*arguments) -> None:
+        await old.transfer_leadership(successor.peer_id)
+        await trio.sleep(0.1)
+        await RpcServer({str(LOG_PIN): consensus_methods(old)[str(LOG_PIN)]}).handle(*arguments)
+
+    async with three_peers() as world:
+        old, (successor, follower) = world.leader, world.followers
+        serve(world, successor, {LOG_IF_UNCHANGED: counted})
+        world.swarm.host(old.peer_id).serve(PROTOCOL_ID, answer_late)
+
+        assert [True, True] == await follower.log_if_unchanged([(None, A), (None, B)])
+        assert 1 == len(calls)
+
+
+async def test_method_that_a_replaced_leader_lacks_is_not_missing_at_its_successor(
+    autojump_clock,
+) -> None:
+    async with three_peers() as world:
+        successor, follower = world.followers
+        serve(world, world.leader, {LOG_PIN: None})
+        forwarder = Forwarder(ConsensusConfig(), lambda: follower.raft)
+        forwarder.client = RpcClient(world.swarm.host(follower.peer_id))
+        fallback = AsyncMock()
+
+        await forwarder.run_at_leader(
+            AsyncMock(),
+            RemoteCall(LOG_PIN, A),
+            at_go_leader=fallback,
+            before_call=lambda _left_s: hand_over(world, successor),
+            timeout_s=20,
+            forwarded_by=None,
+        )
+
+        assert fallback.called
+        assert not leader_lacks(follower.raft, LOG_PIN)
+
+
+async def test_outcome_is_unknown_if_one_write_is_refused_and_another_is_unanswered(
+    autojump_clock,
+) -> None:
+    refusals = [ProposalRefused("too many wait")]
+
+    async def refuse_first(_caller, _argument) -> bytes:
+        if refusals:
+            raise refusals.pop()
+        await trio.sleep(3)
+        return b""
+
+    async with three_peers() as world:
+        serve(world, world.leader, {LOG_IF_UNCHANGED: None, LOG_PIN: refuse_first})
+
+        with pytest.raises(OutcomeUnknown):
+            await world.followers[0].log_if_unchanged([(None, A), (None, B)], timeout_s=2)
+
+
+async def test_outcome_is_unknown_if_the_reply_lacks_a_change(autojump_clock) -> None:
+    async def reply_for_one(_caller, _argument) -> bytes:
+        return packb([True])
+
+    async with three_peers() as world:
+        serve(world, world.leader, {LOG_IF_UNCHANGED: reply_for_one})
+
+        with pytest.raises(OutcomeUnknown, match="malformed"):
+            await world.followers[0].log_if_unchanged([(None, A), (None, B)])
+
+
+async def test_outcome_is_unknown_if_this_peer_stops_during_a_request(autojump_clock) -> None:
+    async def stop_the_caller(_caller, _argument) -> bytes:
+        await follower.shutdown()
+        return packb([True])
+
+    async with led_by("0.6") as world:
+        follower = world.followers[0]
+        serve(world, world.leader, {LOG_IF_UNCHANGED: stop_the_caller})
+
+        with pytest.raises(OutcomeUnknown, match="shut down"):
+            await follower.log_if_unchanged([(None, A)])
