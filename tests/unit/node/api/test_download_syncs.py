@@ -73,7 +73,7 @@ def disk(tmp_path, monkeypatch) -> Disk:
     return Disk(tmp_path, monkeypatch)
 
 
-def archive_of(tree: dict[str, bytes]) -> bytes:
+def archive_of(tree: dict[str, bytes], *, link: str = "") -> bytes:
     with tarfile.open(fileobj=(data := io.BytesIO()), mode="w") as archive:
         for name in ("root", "root/inner"):
             (folder := tarfile.TarInfo(name)).type = tarfile.DIRTYPE
@@ -81,6 +81,9 @@ def archive_of(tree: dict[str, bytes]) -> bytes:
         for name, content in sorted(tree.items(), reverse=True):
             (file := tarfile.TarInfo(f"root/{name}")).size = len(content)
             archive.addfile(file, io.BytesIO(content))
+        if link:
+            (entry := tarfile.TarInfo("root/link")).type, entry.linkname = tarfile.SYMTYPE, link
+            archive.addfile(entry)
     return data.getvalue()
 
 
@@ -122,6 +125,21 @@ def test_saved_tree_is_durable(tmp_path, disk, tree, has_syncfs: bool, syncs: in
     save(tmp_path / "tree", archive_of(tree))
 
     assert (tree, [], syncs) == (files_in(tmp_path / "tree"), disk.unsynced(tmp_path), disk.syncs)
+
+
+def test_saved_tree_has_its_links(tmp_path, disk) -> None:
+    save(tmp_path / "tree", archive_of(SMALL_TREE, link="a"))
+
+    assert Path("a") == (tmp_path / "tree/link").readlink()
+
+
+def test_file_that_appears_during_the_last_sync_is_not_replaced(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(os, "fsync", lambda _: (tmp_path / "file").write_bytes(b"theirs"))
+
+    with pytest.raises(NotDone, match="exists"):
+        save(tmp_path / "file", b"data", is_tar=False)
+
+    assert {"file": b"theirs"} == files_in(tmp_path)
 
 
 def test_tree_that_fills_a_folder_is_durable_and_keeps_the_other_files(tmp_path, disk) -> None:

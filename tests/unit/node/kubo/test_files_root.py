@@ -108,3 +108,17 @@ async def test_repair_without_a_usable_root_is_not_reported_as_done(
     assert (False, "it exited with code 1: error loading filesroot") == await restart(kubo)
     assert ("lost", False) == (kubo.root, "" in kubo.chroots)
     assert "is back at" not in caplog.text
+
+
+async def test_error_responses_do_not_erase_the_remembered_root(autojump_clock, kubo):
+    async def work():
+        await trio.sleep(LONG_S)
+        kubo.faults += ["fails"] * 1000
+        kubo.files.write("other block")
+        await trio.sleep(LONG_S)
+        kubo.write("lost")
+
+    await kubo.run_until_power_fails(work)
+
+    is_ready, _ = await restart(kubo)
+    assert (True, "first") == (is_ready, kubo.root)

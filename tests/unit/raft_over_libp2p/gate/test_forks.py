@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -137,3 +138,14 @@ async def test_snapshot_that_replaces_an_applied_entry_changes_the_fork_id(autoj
         cluster.heal()
 
         assert ({}, True) == (await read(witness), bool(store.fork_id))
+
+
+async def test_forked_server_that_cannot_store_the_proof_follows_no_leader(autojump_clock) -> None:
+    async with memory_cluster(3, state_machine=Dictionary) as cluster:
+        witness, _ = await forget_write(cluster)
+        witness.stores.cluster.note_contradiction = Mock(side_effect=DiskFull("no space"))
+
+        cluster.heal()
+        await cluster.wait_until(lambda: "has forked" in witness.raft.status().obstacle)
+
+        assert (None, False) == (witness.raft.leader(), witness.raft.is_in_sync)

@@ -118,7 +118,10 @@ def write_of(*indexes: int, term: int = 2, **changes: int) -> Write:
 def test_one_group_of_writes_leaves_the_log_that_the_single_ones_would(writes: list[Write]) -> None:
     disk = [LogEntry(Index(index), Term(1)) for index in (1, 2, 3, 4)]
 
-    assert applied_in_order(disk, writes) == applied_in_order(disk, [merge_writes(writes)])
+    merged = merge_writes(writes)
+
+    assert applied_in_order(disk, writes) == applied_in_order(disk, [merged])
+    assert merged.hard_state is None
 
 
 def test_newest_vote_of_one_group_of_writes_is_stored_before_the_group_is_reported() -> None:

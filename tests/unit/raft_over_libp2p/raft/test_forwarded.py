@@ -11,7 +11,7 @@ from raft_over_libp2p.core.messages import ForwardRequest, ForwardResponse
 from raft_over_libp2p.errors import DiskFull, NotLeader, OutcomeUnknown, ProposalRefused
 from raft_over_libp2p.raft.request_ids import RequestID, frame_request
 from raft_over_libp2p.types import CallID, LogPosition
-from tests.unit.raft_over_libp2p.raft.cluster import Node, running
+from tests.unit.raft_over_libp2p.raft.cluster import Node, running, wait_until_equal
 from tests.unit.raft_over_libp2p.raft.steps import lose_responses, record, three
 
 
@@ -258,3 +258,24 @@ async def test_second_copy_of_a_batch_is_not_appended(autojump_clock, second_cop
         await trio.sleep(0.01)
 
         assert [b"a"] == leader.fsm.applied
+
+
+async def test_outcome_is_unknown_if_a_snapshot_covers_the_entry_of_a_deposed_leader(
+    autojump_clock,
+) -> None:
+    """The next leader has committed the entry. A caller that heard "not done" would repeat it."""
+    async with three(RaftConfig(trailing_logs=0)) as (cluster, leader, follower):
+        outcomes = []
+        for node in cluster.followers(leader):
+            cluster.network.cut(node.server_id, leader.server_id)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(record, outcomes, lambda: leader.raft.propose(b"a", timeout_s=60))
+            await trio.sleep(0.01)
+            cluster.network.isolate(leader.server_id)
+            await follower.raft.read(list)
+            await cluster.nodes[follower.raft.leader()].raft.snapshot()
+            cluster.network.heal()
+            await wait_until_equal([leader], [b"a"])
+            await trio.sleep(0.01)
+
+            assert [OutcomeUnknown] == outcomes
