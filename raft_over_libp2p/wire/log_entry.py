@@ -14,7 +14,7 @@ from __future__ import annotations
 from typing import Final
 
 from raft_over_libp2p import limits
-from raft_over_libp2p.errors import FrameTooLarge, MalformedMessage
+from raft_over_libp2p.errors import MalformedMessage
 from raft_over_libp2p.types import CONFIGURATION_TYPES, LogEntry, LogType
 from raft_over_libp2p.wire.configuration import decode_configuration
 from raft_over_libp2p.wire.go_time import canonical_time
@@ -26,7 +26,7 @@ from raft_over_libp2p.wire.msgpack_writer import (
     pack_uint,
 )
 from raft_over_libp2p.wire.patterns import UINT, fields, uint_of
-from raft_over_libp2p.wire.schema import LOG, GoType
+from raft_over_libp2p.wire.schema import LOG, GoType, read_slice
 
 _CANONICAL: Final = b"\x86\xaaAppendedAt%b\xa4Data%b\xaaExtensions%b\xa5Index%b\xa4Term%b\xa4Type%c"
 _EMPTY: Final = pack_raw(b"")
@@ -89,19 +89,8 @@ def encode_entries(entries: tuple[LogEntry, ...] | None) -> bytes:
 
 
 def _read_entries(reader: MsgpackReader) -> tuple[LogEntry, ...] | None:
-    if reader.read_nil():
-        return None
-    length = reader.read_length()
-    if length is None:
-        raise MalformedMessage("a list of entries is neither an array nor a map")
-    if length > limits.MAX_APPEND_ENTRIES:
-        raise FrameTooLarge(
-            f"an AppendEntries of {length} entries exceeds the limit of {limits.MAX_APPEND_ENTRIES}"
-        )
-    reader.enter()
-    entries = tuple([_read_entry(reader) for _ in range(length)])
-    reader.depth -= 1
-    return entries
+    entries = read_slice(reader, _read_entry, limits.MAX_APPEND_ENTRIES)
+    return None if entries is None else tuple(entries)
 
 
 ENTRIES: Final = GoType(_read_entries, encode_entries)

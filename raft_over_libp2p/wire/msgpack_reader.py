@@ -116,9 +116,8 @@ class MsgpackReader:
         length = self._raw_length(max_bytes)
         if length is not None:
             return self._take(length)
-        if self.is_at_map():  # a slice may come as a map, a string may not
-            raise self._unexpected("text")
-        count = self.read_length()
+        # Go accepts a map for a slice, but not for a string.
+        count = None if self.is_at_map() else self.read_length()
         if count is None:
             raise self._unexpected("text")
         return self._bytes_of_numbers(count)

@@ -25,7 +25,7 @@ from raft_over_libp2p.wire.msgpack_reader import MsgpackReader
 Values: TypeAlias = dict[str, Any]
 """The values of a struct by Go field name. The ``GoType`` of a field determines its type."""
 
-
+T = TypeVar("T")
 Message = TypeVar("Message", bound=Request | Response)
 
 
@@ -130,28 +130,32 @@ def message_of(message_type: type[Message], values: Values) -> Message:
     return message_type(**{name: values[go_name] for name, go_name in names if go_name in values})
 
 
+def read_slice(
+    reader: MsgpackReader, read_element: Callable[[MsgpackReader], T], max_length: int
+) -> list[T] | None:
+    """Decode a Go slice of at most ``max_length`` elements. Return None for nil."""
+    if reader.read_nil():
+        return None
+    length = reader.read_length()
+    if length is None:
+        raise MalformedMessage("a list is neither an array nor a map")
+    if length > max_length:
+        raise FrameTooLarge(f"a list of {length} elements exceeds the limit of {max_length}")
+    reader.enter()
+    elements = [read_element(reader) for _ in range(length)]
+    reader.depth -= 1
+    return elements
+
+
 def slice_of(element: GoType, max_length: int) -> GoType:
     """Return the type of a Go slice. Its values are lists, or None for nil."""
-
-    def read(reader: MsgpackReader) -> list[Any] | None:
-        if reader.read_nil():
-            return None
-        length = reader.read_length()
-        if length is None:
-            raise MalformedMessage("a list is neither an array nor a map")
-        if length > max_length:
-            raise FrameTooLarge(f"a list of {length} elements exceeds the limit of {max_length}")
-        reader.enter()
-        elements = [element.read(reader) for _ in range(length)]
-        reader.depth -= 1
-        return elements
 
     def write(elements: list[Any] | None) -> bytes:
         if elements is None:
             return pack.NIL
         return pack.pack_array_header(len(elements)) + b"".join(map(element.write, elements))
 
-    return GoType(read, write)
+    return GoType(lambda reader: read_slice(reader, element.read, max_length), write)
 
 
 def _raw(max_bytes: int) -> GoType:
