@@ -7,8 +7,7 @@ may vote a second time in a term in which this peer has voted (mixed-cluster rul
 
 from __future__ import annotations
 
-import os
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from itertools import zip_longest
 from typing import Final
@@ -55,7 +54,6 @@ def import_go_folder(
     server_id: ServerID,
     *,
     segment_bytes: int = limits.SEGMENT_BYTES,
-    entropy: Callable[[int], bytes] = os.urandom,
 ) -> None:
     """Create a data folder at ``path`` with the state of the Go peer's folder ``go``.
 
@@ -70,7 +68,7 @@ def import_go_folder(
     lock_path = f"{path}.lock"  # The caller holds cluster.lock.
     state = go.state
     with DataFolder.open(
-        path, server_id, fs=fs, lock_path=lock_path, segment_bytes=segment_bytes, entropy=entropy
+        path, server_id, fs=fs, lock_path=lock_path, segment_bytes=segment_bytes
     ) as folder:
         folder.stable.save(state.hard_state)
         if (snapshot := go.open_snapshot()) is not None:

@@ -22,7 +22,7 @@ from typing import Final, NoReturn, Self
 from raft_over_libp2p.core.ready import HardState
 from raft_over_libp2p.errors import REJOIN_ADVICE, CorruptLog, CorruptSnapshot, StorageError
 from raft_over_libp2p.storage.filesystem import FileSystem
-from raft_over_libp2p.storage.go.raft_db import GoStore, GoVote
+from raft_over_libp2p.storage.go.raft_db import GoStore
 from raft_over_libp2p.storage.interface import SkippedSnapshot, SnapshotInfo
 from raft_over_libp2p.storage.progress import reported_entries
 from raft_over_libp2p.storage.snapshot_store import (
@@ -62,10 +62,6 @@ class GoState:
     configuration: Configuration
     """The latest configuration, committed or not; empty in a folder that was never used."""
     configuration_index: Index
-    stored: GoVote
-    """The term and the vote as stored in ``raft.db``."""
-    stored_first_index: Index
-    stored_last_index: Index
     store_bytes: int
     notes: tuple[str, ...] = ()
     """Findings for the operator, one sentence each."""
@@ -138,7 +134,7 @@ def _examine(fs: FileSystem, path: str, store: GoStore) -> GoState:
     notes: list[str] = []
     snapshot = _newest_snapshot(fs, path, notes)
     stored = store.vote()
-    stored_last, stored_last_term = store.last_entry()
+    stored_last_term = store.last_term()
     log = _LogTail(store.path, snapshot)
     entries = store.entries(Index(max(log.snapshot_index, 1)))
     for entry in reported_entries(entries, f"reading {store.path}"):
@@ -162,9 +158,6 @@ def _examine(fs: FileSystem, path: str, store: GoStore) -> GoState:
         entry_bytes=log.entry_bytes,
         configuration=log.configuration,
         configuration_index=log.configuration_index,
-        stored=stored,
-        stored_first_index=store.first_index(),
-        stored_last_index=stored_last,
         store_bytes=bolt.meta.high_water * bolt.meta.page_size,
         notes=tuple(notes),
     )

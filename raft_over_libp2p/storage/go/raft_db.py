@@ -19,7 +19,7 @@ from raft_over_libp2p.errors import CorruptLog, MalformedMessage, RemoteProtocol
 from raft_over_libp2p.peer_id import canonical_peer_id
 from raft_over_libp2p.storage.filesystem import FileSystem
 from raft_over_libp2p.storage.go.bolt_reader import BoltBucket, BoltFile
-from raft_over_libp2p.types import NO_INDEX, NO_TERM, Index, LogEntry, ServerID, Term
+from raft_over_libp2p.types import NO_TERM, Index, LogEntry, ServerID, Term
 from raft_over_libp2p.wire.log_entry import decode_entry
 
 LOGS_BUCKET: Final = b"logs"
@@ -72,18 +72,10 @@ class GoStore:
             self._peer(candidate) if candidate else None,
         )
 
-    def first_index(self) -> Index:
-        """Return the index of the first entry, or 0 if the log is empty."""
-        found = next(self._logs.items(), None)
-        return NO_INDEX if found is None else self._index(found[0])
-
-    def last_entry(self) -> tuple[Index, Term]:
-        """Return the index and the term of the last entry, or zeros if the log is empty."""
+    def last_term(self) -> Term:
+        """Return the term of the last entry, or 0 if the log is empty."""
         found = self._logs.last()
-        if found is None:
-            return NO_INDEX, NO_TERM
-        entry = self._entry(*found)
-        return entry.index, entry.term
+        return NO_TERM if found is None else self._entry(*found).term
 
     def entries(self, first: Index) -> Iterator[LogEntry]:
         """Yield the entries from index ``first`` on, in order, with ``encoded`` set.

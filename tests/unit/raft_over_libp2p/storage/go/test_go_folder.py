@@ -137,7 +137,6 @@ class TestLog:
         make_snapshot(fs, GO, 9, 1)
         state = state_of(fs)
         assert (10, 12, 3) == (state.first_index, state.last_index, state.entry_count)
-        assert (kept_from, 12) == (state.stored_first_index, state.stored_last_index)
 
     def test_go_log_before_the_snapshot_is_ignored(self, fs: FakeFileSystem) -> None:
         make_store(fs, f"{GO}/raft.db", LOG, term=3)
