@@ -377,34 +377,35 @@ class PendingProposals:
 
     def on_snapshot_adopted(self, snapshot: SnapshotMeta) -> None:
         """Fail the proposals whose entries a leader's snapshot covers or contradicts."""
-        in_log, self._in_log = self._in_log, deque()
-        for proposal in in_log:
-            if proposal.first <= snapshot.index or proposal.term < snapshot.term:
-                why = "a snapshot replaced it before this server applied it"
-                proposal.set_error(_unknown(proposal, why))
-            else:
-                self._in_log.append(proposal)
+        self._fail_in_log(
+            lambda each: each.first <= snapshot.index or each.term < snapshot.term,
+            "a snapshot replaced it before this server applied it",
+        )
 
     def on_leadership_lost(self, commit_index: Index) -> None:
         """Raise ``OutcomeUnknown`` to the callers of uncommitted entries.
 
         Proposals for any leader keep waiting: the next leader's log shows their outcome.
         """
-        why = "leadership was lost before the entry was committed"
-        in_log, self._in_log = self._in_log, deque()
-        for proposal in in_log:
-            if proposal.last <= commit_index or proposal.is_for_any_leader:
-                self._in_log.append(proposal)
-                continue
-            proposal.set_error(_unknown(proposal, why))
+        self._fail_in_log(
+            lambda each: each.last > commit_index and not each.is_for_any_leader,
+            "leadership was lost before the entry was committed",
+        )
 
     def fail_all(self, why: str) -> None:
         """Fail all proposals. Those that the core did not append were not applied."""
-        while self._in_log:
-            proposal = self._in_log.popleft()
-            proposal.set_error(_unknown(proposal, why))
+        self._fail_in_log(lambda _each: True, why)
         for proposal in self._take_new():
             proposal.set_error(ProposalRefused(f"nothing was proposed: {why}"))
+
+    def _fail_in_log(self, is_affected: Callable[[Proposal], bool], why: str) -> None:
+        in_log, self._in_log = self._in_log, deque()
+        for proposal in in_log:
+            if is_affected(proposal):
+                text = f"entry {proposal.first} may still be applied: {why}"
+                proposal.set_error(OutcomeUnknown(text))
+            else:
+                self._in_log.append(proposal)
 
 
 def check_bytes(name: str, value: object) -> None:
@@ -417,10 +418,6 @@ def check_bytes(name: str, value: object) -> None:
     if not isinstance(value, bytes):
         found = type(value).__name__
         raise LocalProtocolError(f"nothing was proposed: {name} must be bytes, not {found}")
-
-
-def _unknown(proposal: Proposal, why: str) -> OutcomeUnknown:
-    return OutcomeUnknown(f"entry {proposal.first} may still be applied: {why}")
 
 
 class PendingReads:

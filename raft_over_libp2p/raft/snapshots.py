@@ -160,7 +160,6 @@ class SnapshotManager:
         """A second thread, so that received data does not wait for a snapshot of this server."""
         self._nursery: trio.Nursery | None = None
         self._spools: dict[CallID, SnapshotSpool] = {}
-        self._is_wanted: dict[CallID, Callable[[], bool]] = {}
         self._restoring: SnapshotSpool | None = None
         """The snapshot that was adopted, while it is still being decoded."""
         self._newest_size: dict[tuple[Index, Term], int] = {}
@@ -267,12 +266,12 @@ class SnapshotManager:
         arriving = sum(spool.is_arriving for spool in self._spools.values())
         if not self._is_worth_receiving(peer, request) or arriving >= limits.MAX_SNAPSHOTS_SPOOLED:
             return None
-        spool = SnapshotSpool(request.term, request.size_bytes, self._spool_writer)
+        spool = SnapshotSpool(peer, request, self._spool_writer)
         for earlier in self._spools.values():
-            if earlier.accepted.is_set() and not earlier.is_announced and earlier.term < spool.term:
+            is_outdated = earlier.request.term < request.term
+            if is_outdated and earlier.accepted.is_set() and not earlier.is_announced:
                 earlier.preparation.cancel()
         self._spools[call] = spool
-        self._is_wanted[call] = partial(self._is_worth_receiving, peer, request)
         self._start(self._receive, call, SnapshotMeta.of_request(request), spool)
         return spool
 
@@ -405,16 +404,14 @@ class SnapshotManager:
         if not spool.is_announced:
             self._use(stored.meta, spool.state)
         for call, other in list(self._spools.items()):
-            if other.is_arriving and not self._is_wanted[call]():
-                self.drop(
-                    call
-                )  # A leader repeats its offer. The core answers it without the contents.
+            # A leader may repeat the adopted snapshot. The core answers that without the contents.
+            if other.is_arriving and not self._is_worth_receiving(other.peer, other.request):
+                self.drop(call)
         for waiter in self._waiters:
             waiter.set_value(stored.meta.index)
 
     def drop(self, call: CallID) -> None:
         """Remove the snapshot that was received with ``call``, if any, in the background."""
-        self._is_wanted.pop(call, None)
         if (spool := self._spools.pop(call, None)) is not None:
             spool.cancel()
 

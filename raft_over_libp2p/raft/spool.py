@@ -10,10 +10,11 @@ from dataclasses import dataclass
 import trio
 
 from raft_over_libp2p import limits
+from raft_over_libp2p.core.messages import InstallSnapshotRequest
 from raft_over_libp2p.errors import CorruptSnapshot, StorageError
 from raft_over_libp2p.raft.worker import Worker
 from raft_over_libp2p.storage.interface import SnapshotReader, SnapshotSink
-from raft_over_libp2p.types import Term
+from raft_over_libp2p.types import ServerID
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,10 +36,11 @@ class SnapshotSpool:
     """The decoded state, once the snapshot is stored."""
     _sink: SnapshotSink
 
-    def __init__(self, term: Term, size_bytes: int, writer: Worker) -> None:
-        self.term = term
-        """The term of the leader that sends the snapshot."""
-        self.size_bytes = size_bytes
+    def __init__(self, peer: ServerID, request: InstallSnapshotRequest, writer: Worker) -> None:
+        self.peer = peer
+        """The leader that sends the snapshot."""
+        self.request = request
+        self.size_bytes = request.size_bytes
         self.scope = trio.CancelScope()
         """Surrounds all work on this snapshot, except :meth:`remove`."""
         self.preparation = trio.CancelScope()
