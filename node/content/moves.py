@@ -77,7 +77,7 @@ class Moves:
     candidates: Callable[[], Candidates]
     """Returns the :func:`current_candidates`."""
     _may_go_lead: Callable[[], bool] = bool
-    """Returns False only if the Raft leader is known to run this release."""
+    """Returns False only if the Raft leader is known to be a Python peer."""
 
     def __post_init__(self) -> None:
         self._new_pins = Room()

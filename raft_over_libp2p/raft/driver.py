@@ -232,7 +232,8 @@ class Driver:
         )
         self._to_apply: deque[LogEntry] = deque()
         self._proposals = PendingProposals(self._check_conditions)
-        self._forwarder = Forwarder()
+        self.leader_support = LeaderSupport()
+        self._forwarder = Forwarder(self.leader_support)
         self._forwarded = ForwardedBatches(check_forwarded or codec.decode, self._check_conditions)
         self.codec = codec
         self.subscriptions: WeakSet[Changes[Any, Any]] = WeakSet()
@@ -241,7 +242,6 @@ class Driver:
         """Waits for the end of the transfer of leadership."""
         self._growth = LogGrowth()
         self.leader_commits = LeaderCommits()
-        self.leader_support = LeaderSupport()
         self.snapshots = SnapshotManager(
             folder.snapshots,
             fsm,

@@ -73,8 +73,8 @@ class Forwarder:
     Its calls have negative numbers, and those of the core positive ones.
     """
 
-    def __init__(self, support: LeaderSupport | None = None) -> None:
-        self._support = support or LeaderSupport()
+    def __init__(self, support: LeaderSupport) -> None:
+        self._support = support
         self.resend_at = math.inf
         """When to call :meth:`resend`."""
         self._batches: dict[bytes, _Batch] = {}
