@@ -88,8 +88,8 @@ class ClusterPins:
     _clocks: Clocks
     _ipfs: IPFSDaemon
     _temporary_pins: TemporaryPins | None
-    _find_stocked: Callable[[bytes, set[bytes]], Awaitable[set[bytes]]] | None = None
-    """Returns the full members that can hold a CID: see ``UploadRoom.stocked_members``."""
+    _find_with_blocks: Callable[[bytes, set[bytes]], Awaitable[set[bytes]]] | None = None
+    """Returns the full members that can hold a CID: see ``UploadRoom.members_with_blocks``."""
     _: KW_ONLY
     is_follower: bool
 
@@ -107,7 +107,7 @@ class ClusterPins:
         *,
         timeout_s: float,
         amend: Amend | None = None,
-        stocked: Collection[bytes] = (),
+        with_blocks: Collection[bytes] = (),
         listed: Pin | None = None,
         waits: bool = True,
     ) -> Pin:
@@ -116,7 +116,7 @@ class ClusterPins:
         Allocations of ``pin``, or else those of the earlier pin of its CID, are kept if these peers
         can hold content. Other holders of the earlier pin stay until the new ones have the content.
         Peers in ``user_allocations`` replace other holders. With ``pin_update`` this does the same as
-        :meth:`update`. The ``stocked`` members have the blocks, so they can be holders even when full.
+        :meth:`update`. The members ``with_blocks`` need no space, so they can be holders even when full.
         ``listed`` is the pin as a list describes it, which can keep or restore its date (``pin_dates``).
 
         Raises:
@@ -129,25 +129,25 @@ class ClusterPins:
         await self._writer.prepare(deadline)
         # A full member still has the blocks of a pin that was just removed, so an undo needs no room.
         named = {*(pin.allocations or ()), *(pin.user_allocations or ())}
-        if named and not stocked:
-            stocked = await self._stocked(pin.cid, named, deadline)
-        allocate = partial(self._moves.allocate, stocked=stocked)
+        if named and not with_blocks:
+            with_blocks = await self._with_blocks(pin.cid, named, deadline)
+        allocate = partial(self._moves.allocate, with_blocks=with_blocks)
         try:
             new = await self._commit(pin, allocate, deadline, amend, listed)
         except NotEnoughPeers:
             # The holders in a backup may have given the pin to other members since.
             members = {peer.multihash for peer in self._consensus.peers() if named}
-            if not (found := await self._stocked(pin.cid, members, deadline)):
+            if not (found := await self._with_blocks(pin.cid, members, deadline)):
                 raise
-            allocate = partial(allocate, stocked=found.union(stocked))
+            allocate = partial(allocate, with_blocks=found.union(with_blocks))
             new = await self._commit(pin, allocate, deadline, amend, listed)
         await (self.finish_write if waits else self.keep)(new, deadline)
         return new
 
-    async def _stocked(self, cid: bytes, named: set[bytes], deadline: float) -> set[bytes]:
+    async def _with_blocks(self, cid: bytes, named: set[bytes], deadline: float) -> set[bytes]:
         with trio.move_on_at(deadline):
-            if self._find_stocked:
-                return await self._find_stocked(cid, named)
+            if self._find_with_blocks:
+                return await self._find_with_blocks(cid, named)
         return set()
 
     async def adopt(

@@ -90,12 +90,12 @@ class Moves:
         stored: Pin | None,
         *,
         excluded: Collection[bytes] = (),
-        stocked: Collection[bytes] = (),
+        with_blocks: Collection[bytes] = (),
     ) -> tuple[bytes, ...]:
         """Return the allocations for ``pin``, followed by the other holders of the ``stored`` version.
 
         ``excluded`` members get no content. A full member stays a holder of ``stored``, but gets no other
-        pin, unless it is ``stocked`` with the blocks. Raises ``CannotAllocate``.
+        pin, unless it is among those ``with_blocks``. Raises ``CannotAllocate``.
         """
         if pin.is_everywhere and not pin.user_allocations:
             return ()
@@ -106,7 +106,7 @@ class Moves:
         given = [peer for peer in pin.allocations or () if peer in members]
         current = given or [p for p in (stored and stored.allocations) or () if p in members]
         closed = {peer for peer in candidates.full if not (stored and is_holder(peer, stored))}
-        excluded = closed.difference(stocked).union(excluded)
+        excluded = closed.difference(with_blocks).union(excluded)
         chosen = choose_allocations(pin, current, metrics, excluded=excluded, rank=candidates.rank)
         if len(chosen) > pin.replication_factor_max:  # Those that cannot hold content are to leave.
             able = (candidates.able | candidates.full).intersection(members) - excluded

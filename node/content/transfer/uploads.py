@@ -264,7 +264,7 @@ class Uploads:
             stored = self._pins.find(pin.cid)
             # The blocks that were just sent may have made their holders full.
             pin = await self._pins.pin(
-                pin, timeout_s=timeout_s, amend=amend, stocked=sent.allocations or ()
+                pin, timeout_s=timeout_s, amend=amend, with_blocks=sent.allocations or ()
             )
             try:
                 found = self._pins.find(pin.cid)
@@ -368,7 +368,7 @@ class Uploads:
         if self._account.is_enforced and self._account.free_bytes + size_bytes > 0:
             with_blocks.add(own)
         found = self._moves.allocate(
-            pin, self._pins.find(pin.cid), excluded=excluded, stocked=with_blocks
+            pin, self._pins.find(pin.cid), excluded=excluded, with_blocks=with_blocks
         )
         chosen = found[: pin.replication_factor_max]
         if prefers_own and own not in chosen:
