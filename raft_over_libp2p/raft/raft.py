@@ -352,7 +352,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
         :meta private:
         """
         self._check_open()
-        if self._driver.snapshots.is_restoring:
+        if self._driver.is_restoring:
             return True
         return self.last_index - self.applied_index > limits.MAX_APPEND_ENTRIES or any(
             text in entry.data for entry in self._driver.core.entries_after(self.applied_index)

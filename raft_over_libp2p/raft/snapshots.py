@@ -397,7 +397,8 @@ class SnapshotManager:
             await spool.finish()
             self.note_size(stored.meta, spool.size_bytes)
             if spool.is_announced:
-                self._restoring = self._spools.pop(stored.call)
+                self._restoring = spool
+                self._spools.pop(stored.call, None)  # A stop of the server may have dropped it.
         finally:
             self._adoption.set()
             self.drop(stored.call)

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import threading
+
 import pytest
 import trio
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.errors import NotLeader, ProposalRefused
-from tests.unit.raft_over_libp2p.raft.steps import record, three
+from tests.support.waiting import eventually
+from tests.unit.raft_over_libp2p.raft.cluster import Cluster
+from tests.unit.raft_over_libp2p.raft.steps import record, send_snapshot, three
 
 
 async def write_soon(raft, *data: bytes) -> None:
@@ -80,3 +84,22 @@ async def test_server_tells_whether_an_unapplied_entry_may_contain_a_text(
 
         assert [True, count > 1] == found
         nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("step", ["rename", "decode_snapshot"])
+async def test_snapshot_that_is_not_loaded_yet_may_contain_any_text(monkeypatch, step: str) -> None:
+    """The core has dropped its log for the snapshot, and the state machine still has the old state."""
+    monkeypatch.setattr(limits, "DECODE_BEFORE_ADOPTION_S", 0)
+    cluster, may_end = Cluster(2), threading.Event()
+    node, sender = cluster.nodes.values()
+    async with node.open(cluster.network, cluster.config, sync_inline=False) as raft:
+        owner = node.fs if step == "rename" else node.fsm
+        work = getattr(owner, step)
+        setattr(owner, step, lambda *arguments: may_end.wait() and work(*arguments))
+        try:
+            send_snapshot(node, sender.server_id, cluster)
+            await eventually(lambda: raft.last_index > 1, within_s=30, every_s=0.001)
+
+            assert raft.may_apply_soon(b"anything")
+        finally:
+            may_end.set()
