@@ -122,3 +122,27 @@ async def test_server_leads_again_after_a_full_disk_and_repeats_no_entry(autojum
         await (await cluster.leader()).raft.apply(b"b")
 
         await wait_until_equal([node], [b"a", b"b"])
+
+
+async def test_follower_learns_a_commit_again_that_it_lost_with_its_core(
+    autojump_clock, monkeypatch
+) -> None:
+    async with running() as cluster:
+        leader = await cluster.leader()
+        follower = cluster.followers(leader)[0]
+        with monkeypatch.context() as database:
+            database.setattr(follower.raft._driver, "_has_room", lambda: False)
+            index = await leader.raft.barrier()
+            await leader.raft.apply(b"a")
+            await trio.sleep(1)  # The leader is idle from now on.
+            assert follower.raft.applied_index <= index < follower.raft.commit_index
+            follower.raft._driver.recovery.note_error(DiskFull("no space"))
+
+        await wait_until_equal([follower], [b"a"])
+
+
+def test_dropped_core_blocks_the_driver_without_a_storage_error() -> None:
+    recovery = Rig().recovery
+    recovery.drop_reason = "shutdown was called"
+
+    assert recovery.is_blocked()

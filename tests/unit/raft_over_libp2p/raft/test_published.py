@@ -12,6 +12,7 @@ from raft_over_libp2p.core.ready import ConfigurationChanged, LeaderChanged, Rol
 from raft_over_libp2p.raft.observers import PeerChanged
 from raft_over_libp2p.raft.published import PublishedState
 from raft_over_libp2p.types import Configuration, Index, ServerID, Term
+from tests.unit.raft_over_libp2p.raft.cluster import running
 
 A, B = ServerID("a"), ServerID("b")
 BOTH, ONLY_A = Configuration.of_voters(A, B), Configuration.of_voters(A)
@@ -106,3 +107,15 @@ async def test_waits_and_observers_end_at_once_after_the_end(autojump_clock) -> 
         await published.observed()
         with published.observe(bool) as late:
             assert [] == [event for observer in (early, late) async for event in observer]
+
+
+async def test_server_has_a_link_to_a_peer_only_while_that_is_a_member(autojump_clock) -> None:
+    async with running(1) as cluster:
+        raft = (await cluster.leader()).raft
+        await raft.barrier()
+
+        await raft.add_nonvoter(B)
+        assert [B] == list(raft.status().links)
+
+        await raft.remove_server(B)
+        assert [] == list(raft.status().links)
