@@ -653,7 +653,7 @@ class Driver:
             self.core.learn_commit(forwarder.committed)
         if forwarder.resend_at <= now:
             self.transport.send(forwarder.resend())
-        if self.published.role is not Role.LEADER and self._proposals.has_new:
+        if self._proposals.has_new and self.published.role is not Role.LEADER:
             self.transport.send(forwarder.forward(self._proposals.take_forwardable(), self.core))
 
     def _process(self, ready: Ready, now: float) -> bool:
@@ -688,7 +688,7 @@ class Driver:
             self._reads.resolve(read)
         for observation in ready.observations:
             self._observe(observation)
-        if self.published.role is Role.LEADER and ready.write is not None and ready.write.append:
+        if ready.write is not None and ready.write.append and self.published.role is Role.LEADER:
             self._growth.grew(ready.write.append[-1].index, size_bytes, now)
         return bool(ready.observations)
 
