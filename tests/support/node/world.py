@@ -137,3 +137,10 @@ async def three_peers() -> AsyncIterator[World]:
         for consensus in world.peers.values():
             await consensus.ready(timeout_s=30)
         yield world
+
+
+def serve(world: World, peer: Consensus, replaced: dict) -> None:
+    """Replace RPC methods of ``peer``. None removes a method."""
+    methods = consensus_methods(peer) | {str(name): method for name, method in replaced.items()}
+    server = RpcServer({name: method for name, method in methods.items() if method})
+    world.swarm.host(peer.peer_id).serve(PROTOCOL_ID, server.handle)

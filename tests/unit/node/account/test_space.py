@@ -7,6 +7,9 @@ import math
 import pytest
 import trio
 
+from node.account.garbage import GarbageHint
+from node.account.needs import UNPIN_S
+from node.account.reservations import IDLE_S
 from node.account.space import GuardedBody, NoRoom, SpaceAccount
 from node.errors import Cause
 from node.rpc.causes import causes_in
@@ -171,3 +174,107 @@ async def test_waiting_pin_is_retried_when_an_upload_may_have_brought_its_blocks
     account.waiting.begin_retry()
     account.waiting.add(b"first version", 2100)
     assert math.inf == account.waiting.retry_at
+
+
+async def test_disk_is_watched_for_as_long_as_a_write_runs_and_a_little_longer(
+    autojump_clock,
+) -> None:
+    account = account_with()
+
+    with account.writing():
+        await trio.sleep(60)
+        assert account.watch_pause_s < 0.05
+
+    assert account.watch_pause_s < 0.05
+
+
+async def test_running_healing_goes_below_the_floor_and_ends_at_its_quarter(autojump_clock) -> None:
+    account, reached = account_with(above_floor=0), []
+
+    async def heal() -> None:
+        with account.writing(is_exempt=True):
+            for free in (90, 76, 75, 0):
+                await trio.sleep(10)
+                reached.append(free)
+                account.note_disk(free, FLOOR)
+
+    with pytest.raises(NoRoom):
+        await heal()
+    assert [90, 76, 75] == reached
+
+
+async def test_ordinary_write_does_not_use_up_the_share_of_healing() -> None:
+    account = account_with(above_floor=1)
+    account.check_write()
+
+    account.note_disk(0, FLOOR)
+
+    account.check_write(is_exempt=True)
+
+
+async def test_reaching_the_floor_and_leaving_it_are_announced() -> None:
+    account, states = account_with(), []
+    account.changed.listen(lambda: states.append(account.is_full))
+
+    for free in (FLOOR, 0, FLOOR + 1):
+        account.note_disk(free, FLOOR)
+
+    assert [True, False] == states
+
+
+async def test_import_keeps_its_reservation_while_its_body_arrives(autojump_clock) -> None:
+    account, (send, receive) = account_with(), trio.open_memory_channel(1)
+    body = GuardedBody(receive, account, account.reservations.reserve_import(600))
+
+    await trio.sleep(IDLE_S - 1)
+    send.send_nowait(b"piece")
+    await anext(body)
+
+    await trio.sleep(IDLE_S - 1)
+    assert 400 == account.unreserved_bytes()
+    await trio.sleep(1)
+    assert 1000 == account.unreserved_bytes()
+
+
+@pytest.mark.parametrize("end", ["release", "removal"])
+async def test_waiting_pins_become_due_when_the_obstacle_has_gone(end) -> None:
+    account, due = account_with(), []
+    upload = account.reservations.reserve_upload(b"upload", 600)
+    account.waiting.add(b"pin", 600)
+    account.changed.listen(lambda: due.append(account.waiting.retry_at < math.inf))
+    account.waiting.discard(b"another pin")
+    assert [] == due
+
+    account.reservations.release(upload) if end == "release" else account.waiting.discard(b"pin")
+
+    assert ([True], 600 if end == "release" else 0) == (due, account.waiting.needed_bytes)
+
+
+async def test_unpin_is_announced_before_it_begins_and_outlasts_a_collection() -> None:
+    garbage, announced = account_with().garbage, []
+    garbage.unpins.listen(lambda: announced.append(garbage.hints))
+
+    with garbage.unpinning(GarbageHint.UNPIN):
+        assert [GarbageHint.UNPIN] == announced
+        with garbage.collecting():
+            pass
+
+    assert GarbageHint.UNPIN == garbage.hints
+
+
+async def test_sender_waits_briefly_after_a_collection_and_not_for_ever_for_an_unpin(
+    autojump_clock,
+) -> None:
+    account = account_with(size=1000)
+    requests = account.requests
+    requests.served_until = math.inf
+    assert requests.ask(1000)
+
+    account.garbage.note_collected(1000)
+    assert (True, False) == (requests.ask(1), requests.needs_collection())
+    requests.expect_unpins({b"cid"})
+    requests.expect_unpins(())
+    await trio.sleep(UNPIN_S - 1)
+    assert requests.ask(1)
+    await trio.sleep(1)
+    assert not requests.ask(1)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from contextlib import nullcontext
 from unittest.mock import AsyncMock
 
 import pytest
@@ -30,7 +31,7 @@ class Member:
     def __init__(self, above_floor, *present) -> None:
         members = Members()
         members.add(daemon_of(Kubo(1, FILE.blocks | OTHER_FILE.blocks)))
-        kubo = Kubo(0, {dag.cid: dag.blocks[dag.cid] for dag in present})
+        self.kubo = kubo = Kubo(0, {dag.cid: dag.blocks[dag.cid] for dag in present})
         kubo.limit_bytes = 10**13
         self.ipfs = daemon_of(kubo)
         self.ipfs.is_managed = True
@@ -254,3 +255,76 @@ async def test_fetch_that_gets_no_blocks_gives_its_room_to_an_upload(
     nursery.start_soon(offer_later)
     with trio.fail_after(60), pytest.raises(NoRoom, match="the content needs"):
         await member.admission.fetch(Pin.of(FILE.cid), trio.sleep_forever)
+
+
+async def test_push_needs_room_only_for_absent_blocks_and_has_the_disk_watched(
+    autojump_clock,
+) -> None:
+    member = Member(3000, A)
+
+    reservation = await admit_blocks(
+        member.ipfs, member.account, [*A.blocks.items(), *B.blocks.items()], has_begun=False
+    )
+
+    assert B.size_bytes == reservation.size_bytes
+    assert member.account.watch_pause_s < 0.05
+
+
+@pytest.mark.parametrize(("pause_s", "goes_on"), [(IDLE_S - 1, True), (IDLE_S, False)])
+async def test_pushes_of_an_accepted_offer_go_on_at_the_limit(
+    autojump_clock, pause_s, goes_on
+) -> None:
+    member, blocks = Member(10**6), [*A.blocks.items()]
+    member.ipfs.repo_stat = AsyncMock()
+    await member.offer()
+    member.account.note_size(100_000, 100_000)
+
+    await trio.sleep(IDLE_S - 1)
+    await admit_blocks(member.ipfs, member.account, blocks, has_begun=False)
+    await trio.sleep(pause_s)
+
+    with nullcontext() if goes_on else pytest.raises(NoRoom):
+        await admit_blocks(member.ipfs, member.account, blocks, has_begun=False)
+
+
+async def test_offer_is_compared_with_a_new_size_while_room_is_tight(autojump_clock) -> None:
+    member = Member(10**6)
+    await member.ipfs.repo_stat()
+    member.kubo.limit_bytes = member.kubo.size_bytes
+
+    with pytest.raises(NoRoom):
+        await member.offer()
+
+
+async def test_offer_without_a_cid_is_accepted_unless_the_member_is_full(autojump_clock) -> None:
+    member = Member(7000)
+
+    assert await member.admission._answer(None, Offer(size_bytes=10**6))
+    assert 0 == member.account.reservations.pending_bytes()
+
+
+@pytest.mark.parametrize("rival", [A, FILE], ids=["another upload", "the same upload"])
+async def test_no_collection_deletes_the_blocks_of_a_rival_upload(autojump_clock, rival) -> None:
+    member, requests = Member(7000), []
+    member.account.requests.asked.listen(requests.append)
+    member.ipfs.repo_stat, member.ipfs.pinned_among = AsyncMock(), AsyncMock(return_value={})
+    member.account.note_size(10_000, 10**9)
+    await member.offer(rival)
+    member.set_room(3000)
+
+    with pytest.raises(NoRoom):
+        await member.offer()
+
+    assert (rival is FILE) == bool(requests)
+
+
+async def test_size_is_read_before_a_fetch_releases_its_room(autojump_clock) -> None:
+    member = Member(10**6, FILE)
+
+    async def attempt() -> bool:
+        member.kubo.add_blocks(FILE.blocks)
+        return True
+
+    await member.admission.fetch(Pin.of(FILE.cid), attempt)
+
+    assert member.kubo.size_bytes == member.account.size_bytes

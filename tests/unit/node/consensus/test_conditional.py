@@ -16,21 +16,12 @@ from node.consensus.services import consensus_methods
 from node.rpc.client import RpcClient
 from node.rpc.errors import RemoteError
 from node.rpc.methods import LOG_IF_UNCHANGED, LOG_PIN
-from node.rpc.server import RpcServer
-from node.rpc.wire import PROTOCOL_ID
 from pinstate import LogOp, Pin, PinState
 from raft_over_libp2p import NoLeader, OutcomeUnknown, ProposalRefused, RaftError
 from tests.support.long_cases import first_in_ci
-from tests.support.node.world import PEERS, World, pin, three_peers
+from tests.support.node.world import PEERS, World, pin, serve, three_peers
 
 A, B, C = pin("a"), pin("b"), pin("c")
-
-
-def serve(world: World, peer: Consensus, replaced: dict) -> None:
-    """Replace RPC methods of ``peer``. None removes a method."""
-    methods = consensus_methods(peer) | {str(name): method for name, method in replaced.items()}
-    server = RpcServer({name: method for name, method in methods.items() if method})
-    world.swarm.host(peer.peer_id).serve(PROTOCOL_ID, server.handle)
 
 
 @pytest.mark.parametrize("is_leader", [True, False])

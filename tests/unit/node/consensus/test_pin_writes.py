@@ -23,8 +23,7 @@ from pinstate import Pin
 from raft_over_libp2p import OutcomeUnknown, ProposalRefused, RaftError
 from raft_over_libp2p.core.messages import ForwardRequest
 from tests.support.node.cluster_fakes import Member, MetricStore
-from tests.support.node.world import PEERS, World, pin, three_peers
-from tests.unit.node.consensus.test_conditional import serve
+from tests.support.node.world import PEERS, World, pin, serve, three_peers
 
 A, B = pin("a"), pin("b")
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import shutil
 from types import SimpleNamespace
@@ -158,3 +159,18 @@ async def test_slack_is_sampled_again_only_after_the_repository_has_changed(
         samples.append(account.slack_bytes)
 
     assert 0 < samples[0] == samples[1] < samples[2]
+
+
+@pytest.mark.parametrize("has_sizes", [True, False])
+async def test_measurement_tells_the_account_the_free_space_above_the_floor(
+    tmp_path, monkeypatch, has_sizes
+) -> None:
+    total_bytes, free_bytes = 2**33 * has_sizes, 2**31 * has_sizes
+    monkeypatch.setattr("node.space.disk_space.content_disk", lambda _: (total_bytes, free_bytes))
+    (database := tmp_path / "pins.sqlite").write_bytes(bytes(1000))
+    account = SpaceAccount(is_enforced=True)
+    consensus = SimpleNamespace(database=SimpleNamespace(path=database))
+
+    await DiskSpace(consensus, [], (tmp_path, account))._check()
+
+    assert (2**31 - 2**33 // 10 - 2000 if has_sizes else math.inf) == account.above_floor_bytes
