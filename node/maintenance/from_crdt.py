@@ -29,9 +29,8 @@ from node.maintenance.folder_setup import check_to_join
 from node.maintenance.imported_pins import PinTally, collected
 from node.maintenance.state_reset import install, take_over_pins_of_go
 from node.migration.go_settings import change_from_go
-from node.migration.steps import replace_file
 from node.swarm.addresses import Peerstore
-from raft_over_libp2p.storage.filesystem import RealFileSystem
+from raft_over_libp2p.storage.filesystem import RealFileSystem, replace_file
 from raft_over_libp2p.types import ServerID
 
 COPY_SUFFIX: Final = ".crdt"
@@ -165,7 +164,7 @@ def _keep_copies(config: NodeConfig) -> None:
     """Back up service.json and the peerstore, so that the operator can undo the conversion to Raft."""
     for file in (config.folder.service_json, config.cluster.peerstore):
         content = read_limited(file) if exists(file) else b""
-        replace_file(RealFileSystem(), f"{file}{COPY_SUFFIX}", [content])
+        replace_file(RealFileSystem(), f"{file}{COPY_SUFFIX}", content)
 
 
 def _write_without_crdt(service: ServiceJSON) -> None:

@@ -28,12 +28,11 @@ from node.maintenance.imported_pins import PinTally, collected
 from node.maintenance.lost_state import proof_of_membership
 from node.maintenance.recover import check_no_other_founders, open_data, read_stopped_peer
 from node.migration.from_go import held_cids
-from node.migration.steps import replace_file
 from node.swarm.addresses import Peerstore
 from pinstate.state import PinState
 from raft_over_libp2p.errors import DataDirLocked, StorageError
 from raft_over_libp2p.storage.bootstrap import get_configuration
-from raft_over_libp2p.storage.filesystem import RealFileSystem
+from raft_over_libp2p.storage.filesystem import RealFileSystem, replace_file
 from raft_over_libp2p.storage.go.folder import GoFolder
 from raft_over_libp2p.storage.read_only import ReadOnlyFileSystem
 from raft_over_libp2p.types import ServerID

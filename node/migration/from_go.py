@@ -18,9 +18,7 @@ from node.migration.steps import (
     lock_folder,
     parent_of,
     plan_migration,
-    replace_file,
     staging,
-    write_file,
 )
 from node.migration.summary import FolderSummary, summarise
 from node.pinset.holders import is_holder
@@ -28,7 +26,7 @@ from pinstate.cid import cid_text
 from pinstate.pin_protobuf import decode_pin
 from pinstate.state import PinState
 from raft_over_libp2p import limits
-from raft_over_libp2p.storage.filesystem import FileSystem
+from raft_over_libp2p.storage.filesystem import FileSystem, replace_file, write_file
 from raft_over_libp2p.storage.go.convert import import_go_folder
 from raft_over_libp2p.storage.go.folder import GO_STORE_NAME, GoFolder
 from raft_over_libp2p.storage.progress import Progress

@@ -16,9 +16,9 @@ from node.config.sections.content import DISK, IPFSHTTP, MANAGED
 from node.config.sections.proxy import IPFSPROXY
 from node.config.users import API_USERS, Role, User, users_of
 from node.errors import ConfigError
+from node.limits import MAX_CONFIG_FILE_BYTES
 from node.migration.peer_folder import PeerFolder, text_of
-from node.migration.steps import read_file, replace_file
-from raft_over_libp2p.storage.filesystem import FileSystem
+from raft_over_libp2p.storage.filesystem import FileSystem, read_file, replace_file
 
 Adapt: TypeAlias = Callable[[Mapping[str, bytes]], tuple[dict[str, bytes], list[str]]]
 """A function that converts ``PeerFolder.files`` for the other program. It also returns a note per change."""
@@ -56,10 +56,13 @@ def adapt_in_place(fs: FileSystem, peer: PeerFolder, adapt: Adapt) -> None:
     linked file may be shared or read-only.
     """
     paths = {name: path for name in peer.files if fs.exists(path := f"{peer.base}/{name}")}
-    old = {name: read_file(fs, os.path.realpath(path)) for name, path in paths.items()}
+    old = {
+        name: read_file(fs, os.path.realpath(path), MAX_CONFIG_FILE_BYTES)
+        for name, path in paths.items()
+    }
     for name, content in adapt(old)[0].items():
         if content != old[name]:
-            replace_file(fs, paths[name], [content])
+            replace_file(fs, paths[name], content)
 
 
 def _with_settings(

@@ -23,8 +23,8 @@ crash in steps 2 to 7, :func:`finish` completes the migration. No old data is de
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator, Mapping
-from contextlib import ExitStack, closing, contextmanager, suppress
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import asdict, dataclass, replace
 from typing import Final, Literal, TypeAlias
 
@@ -32,8 +32,8 @@ from node import limits
 from node.errors import ExitCode, FolderError, NodeError
 from node.manual_pages import page_path
 from node.migration.peer_folder import PeerFolder
-from raft_over_libp2p.errors import DiskFull, DurabilityLost, StorageError
-from raft_over_libp2p.storage.filesystem import FileSystem
+from raft_over_libp2p.errors import DurabilityLost, StorageError
+from raft_over_libp2p.storage.filesystem import FileSystem, read_file, replace_file, write_file
 from raft_over_libp2p.storage.go.folder import GO_STORE_NAME
 
 Direction: TypeAlias = Literal["from-go", "to-go"]
@@ -188,7 +188,7 @@ def staging(fs: FileSystem, migration: Migration, files: Mapping[str, bytes]) ->
         if migration.target is not None:
             fs.mkdir(path)
             for name, content in files.items():
-                write_file(fs, f"{path}/{name}", [content])
+                write_file(fs, f"{path}/{name}", content)
             path = f"{path}/raft"
         yield path
     except StorageError:
@@ -216,7 +216,7 @@ def begin(fs: FileSystem, migration: Migration) -> None:
     """
     fs.sync_directory(migration.staged)
     fs.sync_directory(parent_of(migration.staged))
-    replace_file(fs, migration.journal, [(json.dumps(asdict(migration)) + "\n").encode()])
+    replace_file(fs, migration.journal, (json.dumps(asdict(migration)) + "\n").encode())
 
 
 def finish(fs: FileSystem, migration: Migration) -> None:
@@ -244,7 +244,7 @@ def find_unfinished(fs: FileSystem, base: str) -> Migration | None:
     if not fs.exists(path):
         return None
     try:
-        found = Migration(**json.loads(read_file(fs, path)))
+        found = Migration(**json.loads(read_file(fs, path, limits.MAX_CONFIG_FILE_BYTES)))
         _BACKUP_SUFFIX[found.direction]
     except (ValueError, TypeError, KeyError) as error:
         raise FolderError(
@@ -276,37 +276,6 @@ def resume(fs: FileSystem, base: str, direction: Direction, target: str | None) 
     with lock_folder(fs, found.direction, base, raft):
         finish(fs, found)
     return found
-
-
-def read_file(fs: FileSystem, path: str) -> bytes:
-    """Return the content of a small file."""
-    with closing(fs.open_file(path)) as file:
-        return file.pread(limits.MAX_CONFIG_FILE_BYTES, 0)
-
-
-def write_file(fs: FileSystem, path: str, parts: Iterable[bytes]) -> None:
-    """Create a file with the content ``parts``. The content is durable on return, the name is not."""
-    with closing(fs.open_file(path, create=True)) as file:
-        offset = 0
-        for part in parts:
-            file.pwrite(part, offset)
-            offset += len(part)
-        file.fdatasync()
-
-
-def replace_file(fs: FileSystem, path: str, parts: Iterable[bytes]) -> None:
-    """Create or replace a file atomically and durably. On a full disk, nothing of it remains."""
-    temporary = f"{path}.tmp"
-    if fs.exists(temporary):
-        fs.unlink(temporary)
-    try:
-        write_file(fs, temporary, parts)
-        fs.rename(temporary, path)
-    except DiskFull:
-        if fs.exists(temporary):
-            fs.unlink(temporary)
-        raise
-    fs.sync_directory(parent_of(path))
 
 
 def parent_of(path: str) -> str:
@@ -345,7 +314,7 @@ def _block_old_folder(fs: FileSystem, migration: Migration) -> None:
         f"{migration.stamp}).\nThis file prevents a second peer with the same ID from starting here."
         f"\nThe old data is in {migration.backup}.\n"
     )
-    replace_file(fs, migration.raft, [text.encode()])
+    replace_file(fs, migration.raft, text.encode())
 
 
 def _remove(fs: FileSystem, path: str) -> None:

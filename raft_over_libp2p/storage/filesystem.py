@@ -28,7 +28,7 @@ import os
 import stat
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final, Protocol, TypeVar
@@ -199,18 +199,23 @@ def read_file(fs: FileSystem, path: str, max_bytes: int) -> bytes:
         return file.pread(max_bytes, 0)
 
 
-def write_file(fs: FileSystem, path: str, data: bytes, *, size: int = 0) -> None:
+def write_file(fs: FileSystem, path: str, data: bytes | Iterable[bytes], *, size: int = 0) -> None:
     """Create a file with ``data``, and zeros up to ``size``. Its contents are then durable.
 
-    Sync the directory to make the name durable too.
+    Large ``data`` may come in parts. Sync the directory to make the name durable too.
     """
     with closing(fs.open_file(path, create=True)) as file:
         file.preallocate(size)
-        file.pwrite(data, 0)
+        offset = 0
+        for part in [data] if isinstance(data, bytes) else data:
+            file.pwrite(part, offset)
+            offset += len(part)
         file.fdatasync()
 
 
-def replace_file(fs: FileSystem, path: str, data: bytes, *, size: int = 0) -> None:
+def replace_file(
+    fs: FileSystem, path: str, data: bytes | Iterable[bytes], *, size: int = 0
+) -> None:
     """Atomically create or replace a file, like :func:`write_file`. Durable on return.
 
     Raises:
@@ -228,7 +233,7 @@ def replace_file(fs: FileSystem, path: str, data: bytes, *, size: int = 0) -> No
         if fs.exists(temporary):
             fs.unlink(temporary)
         raise
-    fs.sync_directory(path.rpartition("/")[0])
+    fs.sync_directory(path.rpartition("/")[0] or "/")
 
 
 class RealFileSystem:

@@ -48,7 +48,7 @@ TRUNCATION_NOT_WRITTEN = fault_of(
 DIRECTORY_NOT_SYNCED = fault_of(
     "a directory is not synced after a rename",
     "filesystem:replace_file",
-    'fs.sync_directory(path.rpartition("/")[0])',
+    'fs.sync_directory(path.rpartition("/")[0] or "/")',
     "pass",
     _CRASHES,
     package=_STORAGE,

@@ -85,7 +85,7 @@ STORAGE_FAULTS = (
     _fault(
         "a new segment's name is not synced",
         "filesystem:replace_file",
-        '    fs.sync_directory(path.rpartition("/")[0])\n',
+        '    fs.sync_directory(path.rpartition("/")[0] or "/")\n',
         "",
     ),
     _fault(

@@ -339,11 +339,11 @@ def test_full_disk_removes_the_incomplete_journal(monkeypatch: pytest.MonkeyPatc
     fs = before(case)
     names = fs.listdir(BASE)
 
-    def full(fs: FakeFileSystem, path: str, data: bytes) -> None:
+    def full(fs: FakeFileSystem, path: str, data: bytes, size: int) -> None:
         fs.open_file(path, create=True)
         raise DiskFull("no space")
 
-    monkeypatch.setattr("node.migration.steps.write_file", full)
+    monkeypatch.setattr("raft_over_libp2p.storage.filesystem.write_file", full)
     with pytest.raises(DiskFull):
         migrate(fs, case)
     assert names == fs.listdir(BASE)
