@@ -113,7 +113,7 @@ def replayed(
 def restore(folder: Folder, saved: Path) -> RestoredPeer:
     """Start a new cluster of the peer in ``folder`` with the pins in the snapshot ``saved``.
 
-    The snapshot is verified and decoded before anything is changed (``restore_cluster``).
+    The snapshot is verified and decoded before anything is changed.
 
     Raises:
         ConfigError: service.json is malformed.

@@ -1,7 +1,7 @@
 """Create a cluster from the state of stopped servers, without a quorum.
 
 :func:`recover_cluster` replaces the members of a cluster that lost its majority.
-:func:`restore_cluster` starts a new cluster from a snapshot, like ``etcdutl snapshot restore``.
+:func:`restore_chunks` starts a new cluster from a snapshot, like ``etcdutl snapshot restore``.
 """
 
 from __future__ import annotations
@@ -134,12 +134,12 @@ def recover_cluster(
     )
 
 
-def restore_cluster(stores: Stores, fsm: FSM[Any, Any], restored: SnapshotMeta) -> None:
-    """Make this stopped server the only voter of a new cluster with the state of ``fsm``.
+def restore_chunks(stores: Stores, chunks: Iterable[bytes], restored: SnapshotMeta) -> None:
+    """Make this stopped server the only voter of a new cluster with the state in ``chunks``.
 
-    ``fsm`` has the state of the snapshot that ``restored`` describes. The new cluster's log
-    continues after that snapshot's last entry, so that request IDs of the old cluster stay
-    distinguishable.
+    ``chunks`` are the contents of the snapshot that ``restored`` describes. The caller must have checked
+    that the state machine can decode them. The new cluster's log continues after that snapshot's last
+    entry, so that request IDs of the old cluster stay distinguishable.
 
     This function writes one snapshot, atomically. After a crash the server has either no state or
     the restored state. Its next start adapts the log and the term.
@@ -153,11 +153,6 @@ def restore_cluster(stores: Stores, fsm: FSM[Any, Any], restored: SnapshotMeta) 
         DurabilityLost: the disk failed.
 
     """
-    restore_chunks(stores, fsm.snapshot(), restored)
-
-
-def restore_chunks(stores: Stores, chunks: Iterable[bytes], restored: SnapshotMeta) -> None:
-    """Do :func:`restore_cluster` with the contents of a snapshot that the state machine can decode."""
     if has_existing_state(stores):
         raise StorageError(
             f"{stores.path} already contains Raft state. Nothing was changed. To start a new cluster, "

@@ -14,7 +14,7 @@ from pinstate.state import PinState
 from raft_over_libp2p import Configuration
 from raft_over_libp2p.core.ready import SnapshotMeta
 from raft_over_libp2p.oplog import OpFSM
-from raft_over_libp2p.raft.recover_cluster import recover_cluster, restore_cluster
+from raft_over_libp2p.raft.recover_cluster import recover_cluster, restore_chunks
 from tests.simulation.content import upkeep
 from tests.simulation.content.cluster import Cluster
 from tests.simulation.content.machine import Machine
@@ -105,7 +105,7 @@ class Administrator:
             index=index + 1, term=2, configuration=Configuration(), configuration_index=1
         )
         with machine.open_raft_folder() as stores:
-            restore_cluster(stores, fsm, saved)
+            restore_chunks(stores, fsm.snapshot(), saved)
         await self._begin_history([machine], state, saved.index)
 
     async def put_back_folders(self, _: Machine) -> None:

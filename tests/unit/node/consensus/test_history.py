@@ -12,7 +12,7 @@ from node.consensus.history import History
 from pinstate import OpCodec, PinState
 from raft_over_libp2p import Configuration, DataFolder, DiskFull
 from raft_over_libp2p.oplog import OpFSM
-from raft_over_libp2p.raft.recover_cluster import recover_cluster, restore_cluster
+from raft_over_libp2p.raft.recover_cluster import recover_cluster, restore_chunks
 from tests.support.node.world import PEERS, World, a_world, pin
 
 A = PEERS[0]
@@ -72,7 +72,7 @@ async def test_each_founding_and_each_restore_begins_a_history(autojump_clock) -
             async with world.peer(A, None) as blank:
                 found.append(blank.history())
             with folder_of(world) as folder:
-                restore_cluster(folder, OpFSM(PinState(), OpCodec()), backup)
+                restore_chunks(folder, OpFSM(PinState(), OpCodec()).snapshot(), backup)
             found += await run(world)
 
     assert are_different(found)

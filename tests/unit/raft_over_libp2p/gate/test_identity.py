@@ -18,7 +18,7 @@ from raft_over_libp2p import (
     bootstrap_cluster,
     recover_cluster,
 )
-from raft_over_libp2p.raft.recover_cluster import restore_cluster
+from raft_over_libp2p.raft.recover_cluster import restore_chunks
 from raft_over_libp2p.raft.serving import _explain_membership
 from raft_over_libp2p.replicated import Dictionary, Put
 from raft_over_libp2p.storage.cluster_store import FOUNDER, NO_FLOOR, ClusterRecord
@@ -273,7 +273,7 @@ async def test_restored_backup_is_a_new_cluster_that_the_old_one_does_not_stop(
         await a.raft.snapshot()
         backup = a.stores.snapshots.list()[0].meta
         await wipe(cluster, a, keeps_member_file=True)
-        restore_cluster(a.stores, DecodingFSM(Dictionary()), backup)
+        restore_chunks(a.stores, DecodingFSM(Dictionary()).snapshot(), backup)
         await cluster.start(a)
         await trio.sleep(10)
 

@@ -9,7 +9,7 @@ import trio.testing
 
 from raft_over_libp2p.core.ready import HardState
 from raft_over_libp2p.errors import DiskFull, StorageError
-from raft_over_libp2p.raft.recover_cluster import restore_cluster
+from raft_over_libp2p.raft.recover_cluster import restore_chunks
 from raft_over_libp2p.storage.bootstrap import bootstrap_cluster, has_existing_state
 from raft_over_libp2p.types import Configuration, Index, Term
 from tests.support.raft.snapshots import meta
@@ -37,7 +37,7 @@ def saved() -> ListFSM:
 def test_restored_server_is_the_only_voter_and_has_the_state_of_the_snapshot() -> None:
     stores = open_folder(new_disk())
 
-    restore_cluster(stores, saved(), OLD)
+    restore_chunks(stores, saved().snapshot(), OLD)
 
     assert ([b"one", b"two"], ALONE, 7) == start_of(stores)
     assert HardState(Term(3)) == stores.stable.load()
@@ -50,17 +50,17 @@ def test_server_with_state_is_not_restored() -> None:
     before = start_of(stores)
 
     with pytest.raises(StorageError, match=r"already contains Raft state\. Nothing was changed"):
-        restore_cluster(stores, saved(), OLD)
+        restore_chunks(stores, saved().snapshot(), OLD)
 
     assert before == start_of(stores)
 
 
 def test_restored_server_is_not_restored_again() -> None:
     stores = open_folder(new_disk())
-    restore_cluster(stores, saved(), OLD)
+    restore_chunks(stores, saved().snapshot(), OLD)
 
     with pytest.raises(StorageError, match="already contains Raft state"):
-        restore_cluster(stores, saved(), OLD)
+        restore_chunks(stores, saved().snapshot(), OLD)
 
 
 def test_full_disk_leaves_a_server_without_state() -> None:
@@ -69,7 +69,7 @@ def test_full_disk_leaves_a_server_without_state() -> None:
     fs.full_writes = {fs.writes + 1}
 
     with pytest.raises(DiskFull):
-        restore_cluster(stores, saved(), OLD)
+        restore_chunks(stores, saved().snapshot(), OLD)
 
     assert not has_existing_state(stores)
 
@@ -88,7 +88,7 @@ def test_crash_at_any_step_of_a_restore_leaves_no_state_or_all_of_it() -> None:
                 seen.add(is_restored)
 
     fs.after_change = check
-    restore_cluster(stores, saved(), OLD)
+    restore_chunks(stores, saved().snapshot(), OLD)
 
     assert {False, True} == seen
 
@@ -99,7 +99,7 @@ async def test_servers_that_join_a_restored_cluster_get_its_state(
     cluster = Cluster(0)
     first, second = (Node(server_id, ()) for server_id in IDS[:2])
     with open_stopped(first) as stores:
-        restore_cluster(stores, saved(), OLD)
+        restore_chunks(stores, saved().snapshot(), OLD)
 
     async with AsyncExitStack() as stack:
         for node in (first, second):
