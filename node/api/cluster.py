@@ -35,9 +35,10 @@ from node.api.pin_query import (
     MemberLike,
     checked_address,
     checked_cid,
+    checked_fields,
     checked_path,
     checked_peer_id,
-    checked_query,
+    query_of,
 )
 from node.api.results import PeerInfo, PinStatus, SearchHit, SearchPage
 from node.api.search_query import DEFAULT_HITS, MAX_HITS, search_query
@@ -114,7 +115,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
             WaitFailed: the pin is committed, but too many holders failed or the time is over.
 
         """
-        query = checked_query(name, replication, holders, metadata, expire_in_s, origins)
+        query = query_of(checked_fields(name, replication, holders, metadata, expire_in_s, origins))
         if mode not in tuple(PinMode):
             raise InvalidRequest(f"mode must be a PinMode, not {mode!r:.40}")
         query["mode"] = PinMode(mode).name.lower()
@@ -156,7 +157,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
             WaitFailed: the pin is committed, but it could not be read back, or the wait failed.
 
         """
-        query = checked_query(name, replication, holders, metadata, expire_in_s)
+        query = query_of(checked_fields(name, replication, holders, metadata, expire_in_s, ()))
         if cid_version not in {0, 1}:
             raise InvalidRequest(f"cid_version must be 0 or 1, not {cid_version!r:.40}")
         query["cid-version"] = str(int(cid_version))

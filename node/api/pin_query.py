@@ -85,18 +85,6 @@ def factors_in(fields: PinFields) -> tuple[int, int]:
     return fields.get(_FACTORS[0]) or 0, fields.get(_FACTORS[1]) or 0
 
 
-def checked_query(
-    name: str,
-    replication: int | tuple[int, int] | None,
-    holders: Iterable[object] | None,
-    metadata: Mapping[str, str] | None,
-    expire_in_s: float | None,
-    origins: Iterable[object] | None = (),
-) -> dict[str, str]:
-    """Return the query for the arguments of ``pin`` or ``add``."""
-    return query_of(checked_fields(name, replication, holders, metadata, expire_in_s, origins))
-
-
 def checked_fields(
     name: str,
     replication: int | tuple[int, int] | None,

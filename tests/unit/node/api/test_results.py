@@ -17,7 +17,7 @@ import pytest
 from keys.peer_id import PeerID
 from node.api import events
 from node.api.errors import InvalidRequest
-from node.api.pin_query import checked_cid, checked_path, checked_peer_id, checked_query
+from node.api.pin_query import checked_cid, checked_fields, checked_path, checked_peer_id, query_of
 from node.api.results import PeerInfo, PeerStatus, PinStatus, Result, SearchHit
 from node.errors import ConfigError, NodeError
 from pinstate import Pin, cid_text, raw_sha256_cid
@@ -112,7 +112,7 @@ def test_results_are_accepted_as_arguments() -> None:
     info = PeerInfo(id=str(PEER))
     assert str(PEER) == checked_peer_id(info)
     for holders in (PIN.allocations, STATUS.holders, HIT.holders, [info], {PEER}):
-        query = checked_query("", None, holders, None, None, PIN.origins)
+        query = query_of(checked_fields("", None, holders, None, None, PIN.origins))
         assert {"user-allocations": str(PEER), "origins": ORIGIN} == query
     for wrong in (b"", b"\x01", info, None):
         with pytest.raises(InvalidRequest):
