@@ -35,7 +35,7 @@ class Room:
     free_bytes: dict[bytes, int] = field(default_factory=dict)
     booked_bytes: Counter[bytes] = field(default_factory=Counter)
     unsized_pins: Counter[bytes] = field(default_factory=Counter)
-    roomy: frozenset[bytes] = frozenset()
+    ample: frozenset[bytes] = frozenset()
     """They have room for all blocks of the other members. Pins can share blocks, so their sizes may add up
     to much more."""
     counted_bytes: Counter[bytes] = field(default_factory=Counter)
@@ -53,7 +53,7 @@ class Room:
         """Take the free space from ``repos``. With ``has_all``, no other member provides blocks."""
         used_bytes = sum(repo.size_bytes for repo in repos.values())
         self.free_bytes |= {m: repo.free_bytes for m, repo in repos.items()}
-        self.roomy = frozenset(m for m in repos if has_all and repos[m].max_bytes > used_bytes)
+        self.ample = frozenset(m for m in repos if has_all and repos[m].max_bytes > used_bytes)
 
     def taken_bytes(self, member: bytes) -> int:
         """Return the most that the new copies add to ``member``."""
@@ -61,12 +61,11 @@ class Room:
 
     def left_bytes(self, member: bytes) -> float:
         """Return the space that is not booked. It is infinite if the free space is not known."""
-        free_bytes = self.free_bytes.get(member, math.inf)
-        return free_bytes - self.booked_bytes[member] - self.counted_bytes[member]
+        return self.free_bytes.get(member, math.inf) - self.taken_bytes(member)
 
     def fits(self, member: bytes, size_bytes: int | None) -> bool:
         """Tell whether a pin leaves ``member`` within its limit. One of unknown size needs some space."""
-        return member in self.roomy or self.left_bytes(member) >= (size_bytes or 1)
+        return member in self.ample or self.left_bytes(member) >= (size_bytes or 1)
 
     def book(
         self, members: Iterable[bytes], size_bytes: int | None, copy: Copy | None = None

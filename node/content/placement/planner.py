@@ -41,7 +41,7 @@ class Candidates:
     """Each member's last known groups. Unlike ``metrics``, this includes members that are down or drained."""
     full: frozenset[bytes] = frozenset()
     """They take no new pins, but count for those that they hold. So they are in ``metrics``."""
-    cramped: frozenset[bytes] = frozenset()
+    too_small: frozenset[bytes] = frozenset()
     """They have no room for the pin that is being planned."""
 
     @cached_property
@@ -51,12 +51,12 @@ class Candidates:
 
     def best(self, pin: Pin, holders: Sequence[bytes], among: frozenset[bytes]) -> Sequence[bytes]:
         """Return those of ``among`` that may join ``holders``, the best first. Raises ``NotEnoughPeers``."""
-        others = among.difference(holders, self.cramped)
+        others = among.difference(holders, self.too_small)
         return best_candidates(pin, holders, others, self.metrics, self.rank)
 
-    def within(self, room: Room, cramped: Collection[bytes]) -> Candidates:
+    def within(self, room: Room, too_small: Collection[bytes]) -> Candidates:
         """Return the candidates for one pin, with the space that ``room`` has left."""
-        return replace(self, metrics=weighed(self.metrics, room), cramped=frozenset(cramped))
+        return replace(self, metrics=weighed(self.metrics, room), too_small=frozenset(too_small))
 
     def with_full(self, members: Collection[bytes]) -> Candidates:
         """Return the candidates for a pin for which its holders ``members`` have found no room."""
@@ -64,7 +64,7 @@ class Candidates:
 
     def with_room_on(self, member: bytes) -> Candidates:
         """Return the candidates as they will be when ``member`` has collected its garbage."""
-        return replace(self, full=self.full - {member}, cramped=self.cramped - {member})
+        return replace(self, full=self.full - {member}, too_small=self.too_small - {member})
 
     def keeps_spread(self, holders: Sequence[bytes], source: bytes, target: bytes) -> bool:
         """Tell whether ``target`` would share its group with no more ``holders`` than ``source`` does."""
@@ -191,7 +191,7 @@ def plan(
         new += [peer for peer in allocated if peer not in new][: max(0, most - len(new))]
     is_same = not holders or (len(new) <= most and set(new) == set(allocated))
     changed = pin if is_same else pin.replace(allocations=tuple(new))
-    without_room = (candidates.full | candidates.cramped).difference(holders, goal.excluded)
+    without_room = (candidates.full | candidates.too_small).difference(holders, goal.excluded)
     short = min(max(0, needed_copies(pin) - len(holders)), len(without_room))
     return Plan(pin, changed, frozenset(holders), copies, error, copies_without_room=short)
 

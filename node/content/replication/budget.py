@@ -82,7 +82,7 @@ class Budget:
         """
         open_ = {d.old.cid for d in drafts if d.new != d.old or d.has_too_few_holders}
         open_.update(cid for cid, members in refusing.items() if members)
-        watches = self.counts_arrivals or bool(candidates.able - self._room.roomy)
+        watches = self.counts_arrivals or bool(candidates.able - self._room.ample)
         sized = [d.old for d in drafts if d.old.cid in open_ or (watches and d.is_fetching)]
         if open_:
             await self._measure(candidates)
@@ -118,17 +118,17 @@ class Budget:
         """Return a plan whose new holders have room, or can make it."""
         pin, copy, shared = draft.old, _copy(draft), self._shared
         doubtful = {m for m in candidates.members if not room.fits(m, draft.size_bytes)}
-        cramped = {member for member in doubtful if not shared.can_count(member)}
-        among = candidates.with_full(refusing).within(room, cramped)
+        too_small = {member for member in doubtful if not shared.can_count(member)}
+        among = candidates.with_full(refusing).within(room, too_small)
         plan = plan_among(among, pin)
         while member := min(plan.added & doubtful, default=None):
             doubtful.remove(member)
             if not await shared.admit(room, member, copy):
-                among = replace(among, cramped=among.cramped | {member})
+                among = replace(among, too_small=among.too_small | {member})
                 plan = plan_among(among, pin)
         if pin.allocations and not any(member in candidates.members for member in pin.allocations):
             return await self._place_orphan(plan, copy, room, among, plan_among)
-        closed = refusing if pin.is_everywhere else (among.full | among.cramped) - plan.holders
+        closed = refusing if pin.is_everywhere else (among.full | among.too_small) - plan.holders
         # An allocated member comes first, so that the pin does not move on while that member collects.
         for member in sorted(closed, key=lambda m: (not is_holder(m, pin), -room.left_bytes(m), m)):
             is_needed = plan.copies_without_room or pin.is_everywhere
@@ -217,7 +217,7 @@ class Budget:
         """Return the known sizes of a batch of ``pins``. The ``failed`` members are not asked."""
         absent = set(candidates.members) - {peer.multihash for peer in self._receivers.connected()}
         found = await self._sizes.of(pins, without=absent.union(failed, self._silent))
-        if self._is_measured and self._measuring_s > 0 and candidates.able - self._room.roomy:
+        if self._is_measured and self._measuring_s > 0 and candidates.able - self._room.ample:
             began = trio.current_time()
             async with aclosing(self._sizes.measure(pins, found)) as waits:
                 async for _ in waits:

@@ -82,7 +82,7 @@ class RebalancePlan:
         self._room = Room()
         self._room.measure(repos, has_all=True)
         self._room.free_bytes |= dict.fromkeys(candidates.full, 0)
-        self._room.roomy -= candidates.full
+        self._room.ample -= candidates.full
         self._untelling = frozenset[bytes]()
         self.hiding: set[bytes] = set()
         """The members that hold pins which none of their holders can measure."""

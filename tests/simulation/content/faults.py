@@ -568,8 +568,8 @@ FAULTS = (
     _fault(
         "a drain forgets what is on its way",
         "space.room:Room.left_bytes",
-        " - self.booked_bytes[member]",
-        "",
+        "self.taken_bytes(member)",
+        "self.counted_bytes[member]",
         space_checks.LIMIT,
         world=_calm("drain_tightly"),
     ),
