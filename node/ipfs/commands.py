@@ -10,14 +10,14 @@ from collections.abc import (
 )
 from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, TypeVar
 
 import trio
 
 from node import limits
 from node.config.auth_secret import authorization_of
 from node.config.settings import IPFSConfig
-from node.errors import Cause, IPFSError, IPFSUnavailable
+from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.dialer import route_to
 from node.ipfs.disk import DiskWatch, WatchedClient
 from node.ipfs.http_client import HTTPClient, Query
@@ -185,15 +185,7 @@ def short_question() -> Iterator[None]:
 
 def http_client(address: str, auth_secret: str = "", kubo: ManagedKubo | None = None) -> HTTPClient:
     """Return a client for the API at the multiaddr ``address``, which is empty if there is none."""
-    if not address:
-        return HTTPClient(_refuse, "")
     return HTTPClient(*route_to(address, _SETTING, kubo), authorization_of(auth_secret))
-
-
-async def _refuse() -> NoReturn:
-    raise IPFSUnavailable(
-        "this peer has no IPFS daemon (node_multiaddress is empty)", Cause.NO_DAEMON
-    )
 
 
 def ignore(_answer: object) -> None:

@@ -6,13 +6,13 @@ import os
 import ssl
 from collections.abc import Awaitable, Callable
 from functools import cached_property
-from typing import TypeAlias
+from typing import NoReturn, TypeAlias
 
 import trio
 
 from node.config.endpoint import Endpoint, UnixEndpoint, parse_endpoint
 from node.config.sections.content import MANAGED
-from node.errors import IPFSUnavailable
+from node.errors import Cause, IPFSUnavailable
 from node.kubo.supervisor import ManagedKubo
 from node.manual_pages import page_for_clients
 from raft_over_libp2p.host.resolver import Resolver
@@ -23,11 +23,22 @@ DaemonStream: TypeAlias = "trio.SocketStream | trio.SSLStream[trio.SocketStream]
 def route_to(
     address: str, setting: str, kubo: ManagedKubo | None
 ) -> tuple[Callable[[], Awaitable[DaemonStream]], str]:
-    """Return a function that connects to the daemon at ``address``, and the value of the header ``Host``."""
+    """Return a function that connects to the daemon at ``address``, and the value of the header ``Host``.
+
+    If ``address`` is empty, the function raises ``IPFSUnavailable``.
+    """
+    if not address:
+        return _refuse, ""
     if kubo and address == MANAGED:
         return kubo.connect, "localhost"
     endpoint = parse_endpoint(address)
     return Dialer(endpoint, setting).connect, endpoint.authority
+
+
+async def _refuse() -> NoReturn:
+    raise IPFSUnavailable(
+        "this peer has no IPFS daemon (node_multiaddress is empty)", Cause.NO_DAEMON
+    )
 
 
 class Dialer:

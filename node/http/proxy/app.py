@@ -6,7 +6,7 @@ import math
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress
 from dataclasses import replace
-from typing import Final, NoReturn, TypeAlias
+from typing import Final, TypeAlias
 from urllib.parse import quote, unquote_plus
 
 import trio
@@ -19,7 +19,6 @@ from node.account.space import NoRoom
 from node.config.sections.proxy import ProxyTarget
 from node.config.settings import APIConfig
 from node.config.users import Role
-from node.errors import IPFSUnavailable
 from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
 from node.http.middleware import middleware_for
@@ -32,7 +31,6 @@ from node.http.proxy.uploads import UploadCommands
 from node.http.proxy.upstream import Headers, Upstream
 from node.http.roles import require_role
 from node.ipfs.dialer import route_to
-from node.kubo.supervisor import ManagedKubo
 
 _Handler: TypeAlias = Callable[[Command, Request], Awaitable[ASGIApp]]
 
@@ -48,26 +46,17 @@ def build_proxy(
     backend: Backend, config: APIConfig, target: ProxyTarget, upstream: Upstream | None = None
 ) -> ASGIApp:
     """Return the ASGI application. ``upstream`` replaces the IPFS daemon that ``target`` names."""
-    upstream = upstream or _upstream_of(target, backend.ipfs.kubo, has_password=bool(config.users))
+    upstream = upstream or Upstream(
+        *route_to(target.node_multiaddr, target.setting, backend.ipfs.kubo),
+        has_password=bool(config.users),
+        lent_secret=target.lent_secret,
+        peer_secret=target.peer_secret,
+    )
     app: ASGIApp = _Proxy(replace(backend, config=config), upstream, target)
     middleware = middleware_for(config, error_response)
     for layer, arguments, keywords in reversed(middleware):
         app = layer(app, *arguments, **keywords)
     return CleanPaths(app, keeps_last_slash=True)
-
-
-def _upstream_of(target: ProxyTarget, kubo: ManagedKubo | None, *, has_password: bool) -> Upstream:
-    async def refuse() -> NoReturn:
-        raise IPFSUnavailable("this peer has no IPFS daemon (node_multiaddress is empty)")
-
-    if not target.node_multiaddr:
-        return Upstream(refuse, "", has_password=has_password)
-    return Upstream(
-        *route_to(target.node_multiaddr, target.setting, kubo),
-        has_password=has_password,
-        lent_secret=target.lent_secret,
-        peer_secret=target.peer_secret,
-    )
 
 
 class _Proxy:
