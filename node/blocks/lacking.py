@@ -12,8 +12,8 @@ Invariants:
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import aclosing, contextmanager, suppress
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from itertools import chain, repeat, zip_longest
 from pathlib import Path
@@ -24,13 +24,12 @@ import trio
 from node.blocks.dag_repair import may_have_links
 from node.blocks.sources import BlockSearch
 from node.errors import IPFSError
-from node.ipfs.block_list import BlockList, SizedLink
+from node.ipfs.block_list import BlockList, SizedLink, scratch_errors
 from node.ipfs.blocks import codec_and_multihash
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.dag_pb import DAG_PB, Node, decode_in_steps
 from node.pinset.scratch_tables import ScratchFailed
 from node.rpc.blocks import FULL_REPLY_BYTES, MAX_READ_BLOCKS
-from node.rpc.causes import ipfs_error
 from node.work.batches import batched
 from pinstate.cid import raw_sha256_cid
 
@@ -57,17 +56,9 @@ async def lacking_bytes(
     """
     async with aclosing(BlockList(scratch)) as blocks:
         lacking = LackingBlocks(ipfs, search, blocks)
-        with _scratch_errors():
+        with scratch_errors():
             found = await lacking.count(root, 0, enough_bytes, is_recursive=is_recursive)
     return None if found == math.inf else int(found)
-
-
-@contextmanager
-def _scratch_errors() -> Iterator[None]:
-    try:
-        yield
-    except ScratchFailed as error:
-        raise ipfs_error(str(error)) from error
 
 
 @dataclass(eq=False, repr=False)
@@ -89,7 +80,7 @@ class LackingBlocks:
     async def add(self, root: bytes, size_bytes: int, max_bytes: float) -> int | None:
         """Count a whole DAG. If it lacks more than ``max_bytes``, forget its blocks and return None."""
         mark = self._blocks.mark
-        with _scratch_errors():
+        with scratch_errors():
             try:
                 found = await self.count(root, size_bytes, max_bytes, is_recursive=True)
                 if found > max_bytes or found == math.inf:

@@ -4,13 +4,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import trio
 
-from node.pinset.scratch_tables import ScratchTables, marks
+from node.pinset.scratch_tables import ScratchFailed, ScratchTables, marks
+from node.rpc.causes import ipfs_error
 from node.work.batches import batched
 
 _PAGE_BLOCKS: Final = 64
@@ -85,3 +87,16 @@ class BlockList(ScratchTables):
             if rows[room:]:
                 self._unvisited.append(rows[room:])
         return page
+
+
+@contextmanager
+def scratch_errors() -> Iterator[None]:
+    """Convert the failure of a ``BlockList`` to an ``IPFSError`` with its causes.
+
+    The list may share a full disk with Kubo. Only a search that has failed with ``NO_SPACE`` is repeated
+    as soon as there is room, so the error must carry that cause.
+    """
+    try:
+        yield
+    except ScratchFailed as error:
+        raise ipfs_error(str(error)) from error

@@ -27,7 +27,7 @@ from node.config.peer_multiaddr import with_one_peer_id
 from node.config.settings import IPFSConfig
 from node.errors import Cause, IPFSError, IPFSUnavailable
 from node.ipfs.blocks import RemovedBlock, RepoStat, codec_and_multihash
-from node.ipfs.commands import checked, http_client, ignore, short_question
+from node.ipfs.commands import checked, http_client, ignore, short_question, suppress_unless_outage
 from node.ipfs.dag_pb import DAG_PB, Kind, Link, Node, UnixFS, encode_node
 from node.ipfs.http_client import HTTPClient, Query
 from node.ipfs.integrity import Flaw, IntegrityCommands
@@ -38,6 +38,7 @@ from node.kubo.health import Health
 from node.kubo.supervisor import ManagedKubo
 from node.rpc.causes import causes_in, ipfs_error
 from node.rpc.peer_description import IPFSDescription
+from node.work.batches import batched
 from pinstate import base32
 from pinstate.cid import cid_text, cid_texts, parse_cid
 from pinstate.origins import origin_text
@@ -434,8 +435,7 @@ class IPFSDaemon(IntegrityCommands):
         async with self._http.post("pin/ls", query, timeout_s=self._request_timeout_s) as exchange:
             while answers := await exchange.next_page():
                 count += len(answers)
-                for start in range(0, len(answers), LIST_PAGE_PINS):
-                    page = answers[start : start + LIST_PAGE_PINS]
+                for page in batched(answers, LIST_PAGE_PINS):
                     with checked("pin/ls", page):
                         cids = _parse_cids([pin["Cid"] for pin in page])
                     yield [(cid, pin.get("Name", "")) for cid, pin in zip(cids, page, strict=True)]
@@ -473,12 +473,8 @@ class IPFSDaemon(IntegrityCommands):
     async def _pass_pin_lock(self) -> None:
         """Send a command that waits for Kubo's pin lock, and then fails without any effect."""
         query = {"arg": [cid_text(_ANY_DAG_PB)] * 2, "unpin": "false"}
-        try:
+        with suppress_unless_outage():
             await self._ask("pin/update", query, ignore)
-        except IPFSUnavailable:
-            raise
-        except IPFSError:
-            pass
 
     # -- the daemon itself
 

@@ -25,7 +25,6 @@ from collections.abc import (
 )
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass, field
-from itertools import islice
 from typing import Any, Final, TypeVar
 
 import trio
@@ -48,6 +47,7 @@ from node.ipfs.integrity import Fault, Flaw
 from node.kubo.supervisor import ManagedKubo
 from node.rpc.causes import ipfs_error
 from node.rpc.peer_description import IPFSDescription
+from node.work.batches import batched
 from pinstate.cid import cid_text, parse_cid
 from pinstate.pin import PinMode
 
@@ -365,8 +365,7 @@ def _as_ipfs_error() -> Iterator[None]:
 
 def _pages(cids: Iterable[Any]) -> Iterator[list[str]]:
     # A set in the store's memory may change while it is read.
-    texts = iter(list(cids) if isinstance(cids, Collection) else cids)
-    while page := list(islice(texts, LIST_PAGE_PINS)):
+    for page in batched(list(cids) if isinstance(cids, Collection) else cids, LIST_PAGE_PINS):
         if not all(isinstance(text, str) for text in page):
             raise TypeError("list() must return CIDs as str")
         yield page

@@ -22,7 +22,8 @@ from node.content.counts.counter import CopyCounter
 from node.content.placement.cordon import Cordon
 from node.content.placement.planner import Goal, plan
 from node.content.replication.reconciler import Reconciler
-from node.errors import Cause, IPFSError, IPFSUnavailable
+from node.errors import Cause
+from node.ipfs.commands import suppress_unless_outage
 from node.ipfs.daemon import IPFSDaemon
 from node.tracker.ownership.owned_pins import OwnedPins, covers
 from node.tracker.pinning.absences import Absences
@@ -99,10 +100,7 @@ class TakeBack:
         return Cause.DAMAGED in causes and Cause.HEALING_FAILED not in causes
 
     async def _is_stored(self, pin: Pin) -> bool:
-        try:
+        mode = None
+        with suppress_unless_outage():  # A denylist may name this CID.
             mode = await self._ipfs.pin_mode(pin.cid)
-        except IPFSUnavailable:
-            raise
-        except IPFSError:  # A denylist may name this CID.
-            return False
         return covers(mode, pin) and not self._owned_pins.damage.error_of(pin.cid)

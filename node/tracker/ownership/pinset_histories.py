@@ -18,7 +18,7 @@ import trio
 
 from node import limits
 from node.consensus import Consensus
-from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.commands import suppress_unless_outage
 from node.ipfs.daemon import IPFSDaemon
 from node.pinlist.owner_mark import NAME_PREFIX, OWNER_MARK
 from node.pinset.stored_state import look_up
@@ -165,12 +165,9 @@ class PinsetHistories:
         Such pins return with an older copy of the repository. Raises ``IPFSUnavailable``, too.
         """
         for (cid,) in self.record.read_among("SELECT cid FROM forgotten", cids):
-            try:  # The list may be older than the removal.
-                held = await self._ipfs.held(cid)
-            except IPFSUnavailable:
-                raise
-            except IPFSError:  # A denylist may name this CID.
-                continue
+            held = None
+            with suppress_unless_outage():  # A denylist may name this CID.
+                held = await self._ipfs.held(cid)  # The list may be older than the removal.
             if held and self._is_own_name(held.name):
                 await self._add_found([cid])
             elif held:  # The pin is the operator's, so the next comparison need not ask again.

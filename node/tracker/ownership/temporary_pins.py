@@ -24,10 +24,10 @@ from typing import Final
 
 import trio
 
+from node.blocks.dag_repair import may_have_links
 from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.errors import IPFSError, IPFSUnavailable
-from node.ipfs.blocks import codec_and_multihash
 from node.ipfs.daemon import IPFSDaemon
 from node.pinset.holders import is_holder
 from node.rpc.asking import call_each
@@ -55,8 +55,6 @@ _PINNED_TOGETHER: Final = 16
 _SMALL_BLOCKS: Final = 16
 """The pins of a shared call have at most this many blocks on average. Larger content is pinned alone."""
 _CONCURRENT_PINS: Final = 16
-_RAW: Final = 0x55
-"""The codec of blocks that have no links."""
 
 
 class _Calls:
@@ -269,4 +267,4 @@ class TemporaryPins:
 
 def is_one_block(pin: Pin) -> bool:
     """Tell whether ``pin`` certainly covers no block but its root."""
-    return not pin.max_depth or codec_and_multihash(pin.cid)[0] == _RAW
+    return not (pin.max_depth and may_have_links(pin.cid))

@@ -26,12 +26,10 @@ from node.account.space import NoRoom, SpaceAccount
 from node.blocks.admission import refresh_if_tight
 from node.blocks.dag_repair import DagRepair, may_have_links
 from node.blocks.sources import BlockSearch, BlockSources
-from node.ipfs.block_list import BlockList
+from node.ipfs.block_list import BlockList, scratch_errors
 from node.ipfs.car import Block
 from node.ipfs.commands import suppress_unless_outage
 from node.ipfs.daemon import IPFSDaemon
-from node.pinset.scratch_tables import ScratchFailed
-from node.rpc.causes import ipfs_error
 from node.tracker.share import Share
 from node.work.backoff import Backoff
 from node.work.queue import LongJobs, WorkQueue
@@ -139,17 +137,13 @@ class BlockPulls:
                 await self._ipfs.put_blocks(blocks)
 
     async def _pull_below(self, nodes: Sequence[Block], search: BlockSearch) -> None:
-        try:
+        with scratch_errors():
             async with aclosing(BlockList(self._scratch)) as blocks:
                 # The pins that follow report the errors.
                 with suppress_unless_outage(), trio.move_on_after(_SHARED_WALK_S):
                     for node in nodes:
                         await blocks.add(await self._ipfs.links_in(*node))
                     await self._walk(search, blocks, is_recursive=True).run()
-        except ScratchFailed as error:
-            # The block list may share a full disk with Kubo. Only a search that has failed with
-            # ``NO_SPACE`` is repeated as soon as there is room, so the error must carry its causes.
-            raise ipfs_error(str(error)) from error
 
     def _walk(self, search: BlockSearch, blocks: BlockList, *, is_recursive: bool) -> DagRepair:
         return DagRepair(
