@@ -197,12 +197,7 @@ class BlockSearch:
     """Fetches blocks in any order. It skips a member after a timeout, or if the member serves no blocks."""
 
     def __init__(
-        self,
-        sources: BlockSources | None,
-        ipfs: IPFSDaemon,
-        pin: Pin | None,
-        *,
-        asks_own: bool = False,
+        self, sources: BlockSources, ipfs: IPFSDaemon, pin: Pin | None, *, asks_own: bool = False
     ) -> None:
         self.unsure: set[PeerID] = set()
         """The members that did not answer, or could not read a block."""
@@ -213,11 +208,9 @@ class BlockSearch:
         self._sources = sources
         self._ipfs = ipfs
         self._misses: Counter[PeerID] = Counter()
-        self._members: dict[PeerID, bool] = {}
-        if sources:
-            self._members = sources.in_order([pin] if pin else [])
-            if not asks_own:
-                del self._members[sources.own]
+        self._members = sources.in_order([pin] if pin else [])
+        if not asks_own:
+            del self._members[sources.own]
         self.holders = {member for member, holds in self._members.items() if holds}
 
     async def find(
@@ -227,8 +220,6 @@ class BlockSearch:
 
         With ``skips_leaves``, a block without links may have empty data.
         """
-        if self._sources is None:
-            return
         wanted = dict.fromkeys(self._members, cids)
         replies = self._sources.replies(
             wanted, Purpose.REPAIR, self._ipfs, self._misses, skips_leaves=skips_leaves

@@ -6,6 +6,7 @@ from typing import Any
 
 import trio
 
+from node.blocks.sources import BlockSearch, BlockSources
 from node.ipfs.daemon import IPFSDaemon
 from node.tracker.integrity.altered_blocks import AlteredBlocks
 from node.tracker.integrity.crash_guard import CrashGuard
@@ -57,3 +58,9 @@ async def stored_on(holder: Machine, count: int) -> list[File]:
         await pin(holder, file.cid, holder)
     await trio.sleep(5)
     return files
+
+
+def search_of_nobody(machine: Machine, ipfs: IPFSDaemon) -> BlockSearch:
+    """Return a search that has no other member to ask for blocks."""
+    backend = machine.backend
+    return BlockSearch(BlockSources(backend.consensus.peer_id, tuple, backend.rpc), ipfs, None)

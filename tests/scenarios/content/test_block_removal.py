@@ -7,12 +7,11 @@ from unittest.mock import patch
 import pytest
 import trio
 
-from node.blocks.sources import BlockSearch
 from node.blocks.upload_content import AlteredBlock, UploadContent
 from node.ipfs.car import Block
 from node.ipfs.daemon import IPFSDaemon
 from node.tracker.integrity import failed_pins
-from tests.scenarios.content.steps import altered_blocks_of
+from tests.scenarios.content.steps import altered_blocks_of, search_of_nobody
 from tests.simulation.content.cluster import Cluster
 from tests.simulation.content.stage import File, pin, scenario
 from tests.support.kubo.client import KuboClient
@@ -75,7 +74,7 @@ async def test_healing_waits_for_a_slow_removal(cluster: Cluster) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(upload.remove_altered)
             await trio.sleep(1)
-            assert not await altered.replace(BlockSearch(None, ipfs, None), lambda: None)
+            assert not await altered.replace(search_of_nobody(machine, ipfs), lambda: None)
 
     assert file.is_on(machine)
 

@@ -9,12 +9,11 @@ import pytest
 import trio
 from starlette.responses import Response
 
-from node.blocks.sources import BlockSearch
 from node.errors import IPFSError
 from node.http.proxy.app import build_proxy
 from node.ipfs.car import Block
 from node.ipfs.pin_gate import DaemonBusy
-from tests.scenarios.content.steps import altered_blocks_of, collect, stored
+from tests.scenarios.content.steps import altered_blocks_of, collect, search_of_nobody, stored
 from tests.simulation.content.asgi import send_request
 from tests.simulation.content.cluster import Cluster
 from tests.simulation.content.machine import Machine
@@ -205,7 +204,7 @@ async def test_nothing_is_removed_while_a_cancelled_removal_waits(cluster: Clust
     async with machine.kubo.lock.for_pin(File("own").cid):
         with suppress(IPFSError):
             await ipfs.remove_if_altered(block.cid)
-        assert "earlier" in await altered.replace(BlockSearch(None, ipfs, None), lambda: None)
+        assert "earlier" in await altered.replace(search_of_nobody(machine, ipfs), lambda: None)
         with pytest.raises(DaemonBusy, match="earlier"):
             async with machine.backend.content.garbage.pins_paused():
                 pass

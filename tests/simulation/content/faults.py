@@ -360,7 +360,7 @@ FAULTS = (
         "healing needs a connection between the Kubos",
         "tracker.integrity.healer:Healer._heal_blocks",
         "BlockSearch(self._sources,",
-        "BlockSearch(None,",
+        "BlockSearch(type(self._sources)(self._sources.own, tuple, None),",
         "copies heal",
         world=_healing(
             "upload", size=2, faults_s=12, request_pause_s=1, last_outage="kubos", recovery_s=40
