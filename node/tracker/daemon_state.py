@@ -13,20 +13,13 @@ class DaemonState:
 
     def __init__(self, ipfs: IPFSDaemon) -> None:
         self.identity = IPFSDescription()
+        """The daemon's latest description of itself."""
         self.outage = ""
-        """Why nothing can be stored at the moment."""
+        """Why nothing can be stored at the moment, for the statuses. Setting it stops no work."""
         self.stopped: Notice[[]] = Notice()
         """Sent when the daemon may have stopped: at each error of an outage, and after a restart."""
         self.table_lost: Notice[StorageError] = Notice()
         self._ipfs = ipfs
-
-    def note_identity(self, identity: IPFSDescription) -> None:
-        """Remember the daemon's latest description of itself."""
-        self.identity = identity
-
-    def show_outage(self, reason: str) -> None:
-        """Let the statuses show ``reason``, or no outage if it is empty. This stops no work."""
-        self.outage = reason
 
     def report_outage(self, error: Exception) -> None:
         """Begin no operation until the daemon answers again."""

@@ -87,11 +87,11 @@ class DaemonWatch:
         elif not known_id and identity.id:
             self._comparisons.doubt()
         self._restarts = self._ipfs.restarts
-        self._daemon.note_identity(identity)
+        self._daemon.identity = identity
         with suppress(ProposalRefused):  # This peer is shut down.
             if self._consensus.raft.is_in_sync:  # The cluster may have got its ID.
                 await self._histories.enter_history()
 
     def _resume(self, *, with_unpins: bool) -> None:
-        self._daemon.show_outage("")
+        self._daemon.outage = ""
         self._scheduler.resume(with_unpins=with_unpins)

@@ -218,7 +218,7 @@ class IPFSTracker:
                         await gather_after(change.ops)
                 nursery.cancel_scope.cancel()
         finally:
-            self.daemon.show_outage("the pin tracker does not run")
+            self.daemon.outage = "the pin tracker does not run"
             self._operations.close()
             await self._comparisons.lost.aclose()
 
@@ -232,12 +232,12 @@ class IPFSTracker:
                 opening = self.owned_pins.open(self._record_path, inline=self._is_inline)
                 await self._opened.enter_async_context(opening)
                 if self.owned_pins.histories.record.has_lost_marks:
-                    self.daemon.show_outage(MARKS_LOST)
+                    self.daemon.outage = MARKS_LOST
         except StorageError as error:
             # The peer is already voting, so a full disk must not stop it.
             if not (self.damage.is_open or isinstance(error, DiskFull)):
                 raise
-            self.daemon.show_outage(str(error))
+            self.daemon.outage = str(error)
             raise TaskFailed(error) from error
 
     async def _get_ready(self) -> bool:
