@@ -17,7 +17,8 @@ from tests.simulation.content.stage import File, pin
 
 def altered_blocks_of(machine: Machine, ipfs: IPFSDaemon) -> AlteredBlocks:
     damage = machine.backend.tracker.damage
-    return AlteredBlocks(ipfs, machine.folder, damage, CrashGuard(ipfs, damage.deaths))
+    guard = CrashGuard(ipfs, damage.deaths)
+    return AlteredBlocks(ipfs, machine.backend.account, machine.folder, damage, guard)
 
 
 RUBBISH = raw_sha256_cid(b"rubbish")
