@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
 import trio
 from hypothesis import given
@@ -76,25 +78,21 @@ class Disk:
         self.size = max(self.size - size, 0)
 
 
-SIZES, NUMBERS = st.integers(1, 700), st.integers(0, 5)
-CIDS = st.sampled_from([b"a", b"b", b"c", b"begun"])
-RESERVING = st.tuples(st.just("reserve"), st.sampled_from(Purpose), CIDS, SIZES)
-STEPS = st.one_of(
-    RESERVING,
-    RESERVING,
-    st.tuples(st.just("arrive"), NUMBERS, SIZES),
-    st.tuples(st.just("release"), NUMBERS),
-    st.tuples(st.just("collect"), SIZES),
-    st.tuples(st.just("sleep"), st.sampled_from([1, IDLE_S])),
-)
-
-
-@given(st.integers(1, 1500), st.integers(-100, 1500), st.lists(STEPS, min_size=8, max_size=30))
-def test_no_reservation_exceeds_the_free_space_and_each_is_released(limit, above_floor, steps):
+@given(st.randoms(use_true_random=True))
+def test_no_reservation_exceeds_the_free_space_and_each_is_released(dice) -> None:
     async def run() -> None:
-        disk = Disk(limit, above_floor)
-        for name, *arguments in steps:
-            clock.jump(*arguments) if name == "sleep" else getattr(disk, name)(*arguments)
+        disk = Disk(limit=dice.randint(1, 1500), above_floor=dice.randint(-100, 1500))
+        for _ in range(40):
+            size, number = dice.randint(1, 500), dice.randrange(6)
+            cid = dice.choice([b"a", b"b", b"c", b"begun"])
+            reserve = partial(disk.reserve, dice.choice([*Purpose]), cid, size)
+            others = [
+                partial(disk.arrive, number, size),
+                partial(disk.release, number),
+                partial(disk.collect, size),
+                partial(clock.jump, dice.choice([1, IDLE_S])),
+            ]
+            dice.choice([reserve, dice.choice(others)])()
             disk.measure()
         # The senders of uploads vanish, and all others end their work.
         for each in disk.missing:
