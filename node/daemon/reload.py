@@ -3,30 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterable, Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import replace
 
 import trio
-from starlette.types import ASGIApp
 
 from node.config import NodeConfig
 from node.config.overrides import check_secret_change, override_warnings
 from node.config.schema import EFFECTS, Effect
-from node.config.settings import APIConfig
 from node.errors import ConfigError, NodeError
-from node.http.server.server import APIServer
+from node.http.backend import Backend
+from node.http.services import Servers, Service
 from node.monitoring.events import Events, Level
 from raft_over_libp2p.threads import run_in_thread
-
-
-@dataclass(frozen=True, slots=True)
-class ReloadableAPI:
-    """A running HTTP API."""
-
-    server: APIServer
-    config_in: Callable[[NodeConfig], APIConfig]
-    """Returns its settings."""
-    build: Callable[[NodeConfig], ASGIApp]
-    """Returns its application."""
 
 
 class Reloader:
@@ -38,14 +26,16 @@ class Reloader:
         read: Callable[[], NodeConfig],
         events: Events,
         *,
-        apis: Sequence[ReloadableAPI],
+        servers: Servers,
+        backend: Backend,
         set_log_level: Callable[[str], None],
     ) -> None:
         """``config`` is what the peer started with, and ``read`` reads it again."""
         self._at_start = self._current = config
         self._read = read
         self._events = events
-        self._apis = apis
+        self._servers = servers
+        self._backend = backend
         self._set_log_level = set_log_level
         self._one_at_a_time = trio.Lock()
 
@@ -68,9 +58,11 @@ class Reloader:
     def _apply(self, config: NodeConfig) -> list[tuple[Level, str]]:
         check_secret_change(config)
         self._check_same_apis(config)
+        # A change of the proxy's target needs a restart.
+        usable = replace(config, proxy_target=self._at_start.proxy_target)
         prepared = [
-            (api.server.prepare(api.config_in(config)), api.build(config))
-            for api in self._apis
+            (server.prepare(api.config_in(config)), api.build(self._backend, usable))
+            for api, server in self._servers.items()
             if self._is_changed(api, config)
         ]
         for use, application in prepared:
@@ -83,7 +75,7 @@ class Reloader:
 
     def _check_same_apis(self, config: NodeConfig) -> None:
         """Refuse to switch an API on or off. A removed section would leave it without its password."""
-        for api in self._apis:
+        for api in self._servers:
             latest = api.config_in(config)
             if latest.is_enabled != api.config_in(self._at_start).is_enabled:
                 problem = (
@@ -91,7 +83,7 @@ class Reloader:
                 )
                 raise ConfigError(config.folder.service_json, latest.section, problem)
 
-    def _is_changed(self, api: ReloadableAPI, config: NodeConfig) -> bool:
+    def _is_changed(self, api: Service, config: NodeConfig) -> bool:
         """Tell whether the settings of ``api`` may have changed. A certificate may, in its file."""
         latest = api.config_in(config)
         return latest.ssl_cert_file is not None or latest != api.config_in(self._current)
@@ -99,7 +91,7 @@ class Reloader:
     def _report(self, config: NodeConfig) -> Iterator[tuple[Level, str]]:
         changed = _having(Effect.RELOADED, self._current.changed(config))
         yield "info", f"reloaded; changed settings: {', '.join(changed) or 'none'}"
-        for api in self._apis:
+        for api in self._servers:
             latest = api.config_in(config)
             if latest.is_enabled and api.config_in(self._current).users and not latest.users:
                 yield "warning", f"{latest.section} needs no password any more"

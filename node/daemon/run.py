@@ -10,11 +10,9 @@ import threading
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
-from functools import partial
 from typing import Final
 
 import trio
-from starlette.types import ASGIApp
 
 from node import limits
 from node.config import Folder, NodeConfig, load_config
@@ -27,13 +25,13 @@ from node.daemon.late_addresses import (
 )
 from node.daemon.open_files import ConnectionLimits, allow_connections
 from node.daemon.preflight import check_files
-from node.daemon.reload import ReloadableAPI, Reloader
+from node.daemon.reload import Reloader
 from node.daemon.reload_socket import serve_reloads
 from node.daemon.systemd import ask_systemd_for_time, is_under_systemd, notifying_systemd
 from node.embedding.running_peer import RunningPeer, run_peer
 from node.embedding.stored_peer import StoredPeer
 from node.errors import ConfigError, ExitCode, FolderError, NodeError
-from node.http.services import Service, bind_servers, hosts_of_servers
+from node.http.services import bind_servers, hosts_of_servers
 from node.maintenance.folder_setup import extract_old_identity
 from node.monitoring.log_levels import LogLevels
 from node.monitoring.log_output import LogOutput
@@ -202,7 +200,14 @@ async def _run_once(
                 )
                 _warn_of_bootstrap(daemon, running)
                 nursery.start_soon(listen_when_present, missing, running.listen)
-                reloader = _reloader(daemon, running)
+                reloader = Reloader(
+                    running.stored.config,
+                    daemon.read_config,
+                    running.events,
+                    servers=running.servers,
+                    backend=running.backend,
+                    set_log_level=daemon.log.set_level,
+                )
                 nursery.start_soon(reloader.run, signals.reload)
                 await nursery.start(serve_reloads, daemon.folder.path, reloader.reload)
                 async with notifying_systemd(os.environ):
@@ -240,27 +245,6 @@ def _secret_location(config: NodeConfig, environ: Mapping[str, str]) -> str | No
     if "CLUSTER_SECRET" in environ:
         return "CLUSTER_SECRET in this daemon's environment"
     return f'"secret" in {config.folder.service_json}'
-
-
-def _reloader(daemon: Daemon, running: RunningPeer) -> Reloader:
-    """Return the ``Reloader`` that applies changes of service.json to the running peer."""
-    backend = running.backend
-
-    def build(service: Service, config: NodeConfig) -> ASGIApp:
-        # A change of the proxy's target needs a restart.
-        at_start = running.stored.config.proxy_target
-        return service.build(backend, replace(config, proxy_target=at_start))
-
-    return Reloader(
-        running.stored.config,
-        daemon.read_config,
-        running.events,
-        apis=[
-            ReloadableAPI(server, service.config_in, partial(build, service))
-            for service, server in running.servers.items()
-        ],
-        set_log_level=daemon.log.set_level,
-    )
 
 
 @dataclass(frozen=True, slots=True)

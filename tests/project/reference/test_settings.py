@@ -13,7 +13,7 @@ import pytest
 from node.config import Folder, NodeConfig, ServiceJSON, load_config
 from node.config.durations import parse_duration
 from node.config.schema import COMPONENTS, Effect, JSONValue, Kind, Setting
-from node.daemon.reload import ReloadableAPI, Reloader
+from node.daemon.reload import Reloader
 from node.http.services import bind_servers
 from node.monitoring.events import Events
 from tests.support.kubo.stocked import PEER_IDS
@@ -112,13 +112,15 @@ async def test_changed_setting_has_its_stated_effect(name: str, tmp_path: Path) 
     _write(tmp_path, values | {name: _other_value(setting, value)})
 
     with bind_servers(first) as servers:
-        apis = [ReloadableAPI(servers[each], each.config_in, lambda _: None) for each in servers]
-        await Reloader(first, read, events, apis=apis, set_log_level=levels.append).reload()
+        apis = {replace(each, build=lambda *_: None): servers[each] for each in servers}
+        await Reloader(
+            first, read, events, servers=apis, backend=None, set_log_level=levels.append
+        ).reload()
 
     said = [event.text for event in events.latest()]
     if said[0].startswith("nothing was reloaded"):
         assert (Effect.REFUSED, True) == (setting.effect, f"{name}: " in said[0]), said
-    elif levels or any(api.server.config != api.config_in(first) for api in apis):
+    elif levels or any(apis[api].config != api.config_in(first) for api in apis):
         assert (Effect.RELOADED, f"reloaded; changed settings: {name}") == (setting.effect, said[0])
     elif _used_parts(read()) != _used_parts(first):
         assert (Effect.RESTART, f"restart the daemon to change {name}") == (setting.effect, said[1])

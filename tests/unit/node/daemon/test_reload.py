@@ -15,9 +15,10 @@ import trio
 
 from node.config import Folder, ServiceJSON, load_config
 from node.config.schema import JSONValue
-from node.daemon.reload import ReloadableAPI, Reloader
+from node.daemon.reload import Reloader
 from node.http.rest.app import build_app
 from node.http.server.server import APIServer
+from node.http.services import REST_API
 from node.monitoring.events import Events
 from tests.support.node.certificates import self_signed
 from tests.support.node.fakes import FakeConsensus, fake_backend
@@ -59,13 +60,8 @@ async def a_peer(folder: Path) -> AsyncIterator[Peer]:
         config,
         read,
         events,
-        apis=[
-            ReloadableAPI(
-                server,
-                lambda latest: latest.api,
-                lambda latest: build_app(fake_backend(consensus, latest.api)),
-            )
-        ],
+        servers={REST_API: server},
+        backend=fake_backend(consensus, config.api),
         set_log_level=levels.append,
     )
     async with trio.open_nursery() as nursery:
