@@ -1,4 +1,4 @@
-"""Runs a blocking call in a thread that does not count against the program's limit.
+"""Runs a blocking call in a thread that does not count against the program's limit, or waits for a thread.
 
 trio's default limiter belongs to the program, whose threads may hold all of its tokens. So every call of
 ``trio.to_thread.run_sync`` in this project names a limiter. Code that must bound its threads keeps one.
@@ -7,6 +7,8 @@ trio's default limiter belongs to the program, whose threads may hold all of its
 from __future__ import annotations
 
 from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import suppress
 from typing import TypeVar
 
 import trio
@@ -20,3 +22,16 @@ async def run_in_thread(work: Callable[..., T], *arguments: object) -> T:
     A cancelled caller still waits for the thread. So there are never more threads than callers.
     """
     return await trio.to_thread.run_sync(work, *arguments, limiter=trio.CapacityLimiter(1))
+
+
+async def result_of(future: Future[T]) -> T:
+    """Wait in trio until another thread has completed ``future``, and return its result."""
+    token, has_ended = trio.lowlevel.current_trio_token(), trio.Event()
+
+    def wake(_: object) -> None:
+        with suppress(trio.RunFinishedError):
+            token.run_sync_soon(has_ended.set)
+
+    future.add_done_callback(wake)
+    await has_ended.wait()
+    return future.result()

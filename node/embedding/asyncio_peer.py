@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass
 from typing import Any, ParamSpec, TypeVar
 from weakref import WeakKeyDictionary
 
 import anyio.to_thread
-import trio
 
 from node import limits
 from node.api.store import AsyncContentStore, can_verify, check_store
@@ -18,6 +17,7 @@ from node.embedding.cluster_peer import ClusterPeer
 from node.embedding.peer_thread import PeerHandle, PeerThread, ThreadedCluster, describe_like
 from raft_over_libp2p.threaded.asyncio_caller import AsyncioCaller
 from raft_over_libp2p.threaded.server_thread import ServerThread
+from raft_over_libp2p.threads import result_of
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -119,16 +119,8 @@ class AsyncioStore(AsyncContentStore):
 
 async def run_in_loop(loop: asyncio.AbstractEventLoop, call: Coroutine[Any, Any, T]) -> T:
     """Run ``call`` as a task of ``loop``, and wait for it in trio."""
-    token, ended = trio.lowlevel.current_trio_token(), trio.Event()
-
-    def wake(_: object) -> None:
-        with suppress(trio.RunFinishedError):
-            token.run_sync_soon(ended.set)
-
     future = asyncio.run_coroutine_threadsafe(call, loop)
-    future.add_done_callback(wake)
     try:
-        await ended.wait()
+        return await result_of(future)
     finally:
         future.cancel()
-    return future.result()

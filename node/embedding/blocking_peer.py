@@ -6,11 +6,9 @@ import os
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterator
 from concurrent.futures import Future
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
 from queue import SimpleQueue
 from typing import ParamSpec, TypeVar, cast
-
-import trio
 
 from node.api.blocking import BlockingCluster
 from node.api.cluster import Cluster
@@ -25,6 +23,7 @@ from node.embedding.peer_thread import (
     describe_like,
 )
 from raft_over_libp2p.threaded.server_thread import Inbox, ServerThread
+from raft_over_libp2p.threads import result_of
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -58,19 +57,16 @@ class _ThreadBridge:
         return result
 
     async def in_caller(self, call: Callable[[], Awaitable[T]]) -> T:
-        token, ended, future = trio.lowlevel.current_trio_token(), trio.Event(), Future[T]()
+        future = Future[T]()
 
         def run() -> None:
             try:
                 future.set_result(run_now(call()))
             except Exception as error:  # noqa: BLE001 - raised in the peer's thread
                 future.set_exception(error)
-            with suppress(trio.RunFinishedError):
-                token.run_sync_soon(ended.set)
 
         self._inbox.put(run)
-        await ended.wait()
-        return future.result()
+        return await result_of(future)
 
 
 class _BlockedCluster(ThreadedCluster):

@@ -27,6 +27,7 @@ import anyio
 import trio
 
 from raft_over_libp2p.host import limits
+from raft_over_libp2p.threads import result_of
 
 
 class _Stream(Protocol):
@@ -55,7 +56,7 @@ class Resolver:
                 host.encode("idna"), 0, family, socket.SOCK_STREAM, 0, 0
             )
             return _ordered(found)
-        return await _result(self._lookup(host, family))
+        return await result_of(self._lookup(host, family))
 
     async def connect(self, host: str, port: int) -> trio.SocketStream:
         """Do as ``trio.open_tcp_stream``. Raises ``OSError``."""
@@ -154,18 +155,6 @@ def _ordered(found: Sequence[tuple[Any, ...]]) -> list[str]:
     targets = (each[4] for each in (found[0], *other, *found))
     # The fourth field of an IPv6 address is its zone.
     return list(dict.fromkeys(f"{t[0]}%{t[3]}" if any(t[3:]) else t[0] for t in targets))
-
-
-async def _result(lookup: Future[list[str]]) -> list[str]:
-    token, has_ended = trio.lowlevel.current_trio_token(), trio.Event()
-
-    def wake(_: object) -> None:
-        with suppress(trio.RunFinishedError):
-            token.run_sync_soon(has_ended.set)
-
-    lookup.add_done_callback(wake)
-    await has_ended.wait()
-    return lookup.result()
 
 
 def _resolver_of_program() -> trio.abc.HostnameResolver | None:

@@ -197,13 +197,11 @@ class ServerThread(Generic[ServerT]):
             raise
 
 
-def _complete(
-    future: Future[Any], value: object = None, error: BaseException | None = None
-) -> None:
+def _complete(future: Future[Any], error: BaseException | None = None) -> None:
     """Complete ``future``, unless it is completed or cancelled already."""
     with suppress(InvalidStateError):
         if error is None:
-            future.set_result(value)
+            future.set_result(None)
         else:
             future.set_exception(error)
 
