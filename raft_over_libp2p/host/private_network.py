@@ -20,7 +20,7 @@ from typing import Final, TypeAlias, cast
 from libp2p.io.abc import ReadWriteCloser
 from libp2p.io.exceptions import ConnectionClosedError
 
-from raft_over_libp2p.host.record_layer import DirectWriter
+from raft_over_libp2p.host.record_layer import DirectWriter, Layer
 from raft_over_libp2p.host.xsalsa20 import KEY_BYTES, NONCE_BYTES, XSalsa20
 
 _FIRST_BYTES: Final = b"\x13/multistream/1.0.0\n"
@@ -65,7 +65,7 @@ def _refusal(mismatch: Mismatch, verdict: Verdict) -> NotInThisNetwork:
     return NotInThisNetwork(mismatch)
 
 
-class OpenConnection(ReadWriteCloser):
+class OpenConnection(Layer):
     """A connection of a peer without a secret. It notices if the other side has one."""
 
     def __init__(self, inner: ReadWriteCloser, verdict: Verdict) -> None:
@@ -101,14 +101,8 @@ class OpenConnection(ReadWriteCloser):
             raise _refusal(Mismatch.NONE_HERE, self._verdict)
         return data
 
-    async def close(self) -> None:
-        await self._inner.close()
 
-    def get_remote_address(self) -> tuple[str, int] | None:
-        return self._inner.get_remote_address()
-
-
-class PrivateConnection(ReadWriteCloser):
+class PrivateConnection(Layer):
     """A connection in the private network; one task writes to it and one reads from it."""
 
     def __init__(
@@ -211,12 +205,6 @@ class PrivateConnection(ReadWriteCloser):
             if not self._to_check:
                 self._verdict(None)
         return data
-
-    async def close(self) -> None:
-        await self._inner.close()
-
-    def get_remote_address(self) -> tuple[str, int] | None:
-        return self._inner.get_remote_address()
 
     async def _start_reading(self) -> XSalsa20:
         """Return the cipher of the peer's bytes. Of two secrets, keep the one that the peer uses.

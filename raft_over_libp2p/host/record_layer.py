@@ -23,6 +23,7 @@ from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 from libp2p.abc import IRawConnection, ISecureConn
 from libp2p.connection_types import ConnectionType
 from libp2p.crypto.keys import KeyPair
+from libp2p.io.abc import ReadWriteCloser
 from libp2p.io.exceptions import ConnectionClosedError, DecryptionFailedException
 from libp2p.peer.id import ID
 from libp2p.security.base_session import BaseSession
@@ -49,7 +50,19 @@ class DirectWriter(Protocol):
         ...
 
 
-class _RecordSession(BaseSession):
+class Layer(ReadWriteCloser):
+    """A connection that is carried by the connection ``_inner``, and ends with it."""
+
+    _inner: ReadWriteCloser
+
+    async def close(self) -> None:
+        await self._inner.close()
+
+    def get_remote_address(self) -> tuple[str, int] | None:
+        return self._inner.get_remote_address()
+
+
+class _RecordSession(Layer, BaseSession):
     """The common part of both sessions: the peers, and decrypted bytes that were not read yet."""
 
     negotiated_security_protocol: str | None = None
@@ -62,12 +75,12 @@ class _RecordSession(BaseSession):
             remote_permanent_pubkey=handshaken.remote_permanent_pubkey,
             is_initiator=handshaken.is_initiator,
         )
-        self._raw = raw
+        self._inner: IRawConnection = raw
         self._direct: DirectWriter = cast("Any", raw).stream
         self._plaintext = b""
 
     async def write(self, data: bytes) -> None:
-        await self._raw.write(self._encrypt(data))
+        await self._inner.write(self._encrypt(data))
 
     def write_nowait(self, data: bytes) -> bool:
         return self._direct.write_nowait(self._encrypt(data))
@@ -84,17 +97,11 @@ class _RecordSession(BaseSession):
             data, self._plaintext = self._plaintext[:n], self._plaintext[n:]
         return data
 
-    async def close(self) -> None:
-        await self._raw.close()
-
-    def get_remote_address(self) -> tuple[str, int] | None:
-        return self._raw.get_remote_address()
-
     def get_transport_addresses(self) -> list[Multiaddr]:
-        return self._raw.get_transport_addresses()
+        return self._inner.get_transport_addresses()
 
     def get_connection_type(self) -> ConnectionType:
-        return self._raw.get_connection_type()
+        return self._inner.get_connection_type()
 
     def _encrypt(self, data: bytes) -> bytes:
         """Return the records for ``data``; none if it is empty."""
@@ -134,7 +141,7 @@ class NoiseRecords(_RecordSession):
     async def _receive(self) -> bytes:
         received = self._received
         while True:
-            data = await self._raw.read(_READ_BYTES)
+            data = await self._inner.read(_READ_BYTES)
             if not data:
                 if received:
                     raise ConnectionClosedError("closed inside a Noise message", transport="tcp")
@@ -187,7 +194,7 @@ class TLSRecords(_RecordSession):
             plaintext = self._decrypt()
             if plaintext is not None:
                 return plaintext
-            data = await self._raw.read(_READ_BYTES)
+            data = await self._inner.read(_READ_BYTES)
             if not data:
                 return b""
             self._incoming.write(data)

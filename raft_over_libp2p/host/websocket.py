@@ -37,7 +37,7 @@ from wsproto.utilities import RemoteProtocolError
 
 from raft_over_libp2p.host import limits
 from raft_over_libp2p.host.endpoint import SwarmEndpoint
-from raft_over_libp2p.host.record_layer import DirectWriter
+from raft_over_libp2p.host.record_layer import DirectWriter, Layer
 
 
 class NoWebSocket(ConnectionClosedError):
@@ -48,7 +48,7 @@ class NoWebSocket(ConnectionClosedError):
         super().__init__(f"no WebSocket connection: {reason}", transport="websocket")
 
 
-class WebSocketConnection(ReadWriteCloser):
+class WebSocketConnection(Layer):
     """One WebSocket connection; one task writes to it and one reads from it."""
 
     def __init__(self, inner: ReadWriteCloser, *, is_dialled: bool) -> None:
@@ -105,12 +105,6 @@ class WebSocketConnection(ReadWriteCloser):
         data = bytes(self._unread[:n])
         del self._unread[:n]
         return data
-
-    async def close(self) -> None:
-        await self._inner.close()
-
-    def get_remote_address(self) -> tuple[str, int] | None:
-        return self._inner.get_remote_address()
 
     def _frames(self, data: bytes) -> bytes:
         if self._has_ended:
