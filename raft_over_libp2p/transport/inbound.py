@@ -10,6 +10,7 @@ import logging
 from collections import Counter, deque
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, replace
+from itertools import count
 
 import trio
 
@@ -79,7 +80,7 @@ class Inbound:
         self._streams: set[_ServedStream] = set()
         self._rates: dict[ServerID, StreamRate] = {}
         self._pending: dict[CallID, tuple[_ServedStream, _PendingReply]] = {}
-        self._last_call = 0
+        self.call_ids = map(CallID, count(1))
         self._warned_at = -_WARNING_INTERVAL_S
         self.snapshots = InboundSnapshots()
 
@@ -132,11 +133,6 @@ class Inbound:
             stream, slot = pending
             slot.reply = stream.protocol.encode_response(response, self.local_id)
             stream.flush()
-
-    def next_call(self) -> CallID:
-        """Return a new call number."""
-        self._last_call += 1
-        return CallID(self._last_call)
 
     def deliver(self, stream: _ServedStream, slot: _PendingReply, request: Request) -> None:
         """Deliver ``request`` to the driver. Its response goes into ``slot``."""
@@ -359,7 +355,7 @@ class _ServedStream:
             refusal = self.protocol.encode_response(
                 ErrorResponse(error=str(error)), self._owner.local_id
             )
-        return self._owner.next_call(), request, refusal
+        return next(self._owner.call_ids), request, refusal
 
     def _pass_on(self, call: CallID, request: Request, refusal: bytes) -> None:
         """Send ``refusal`` if there is one, and else deliver ``request``."""

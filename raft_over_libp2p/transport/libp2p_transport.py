@@ -114,7 +114,7 @@ class Libp2pTransport:
         for peer in self._members:
             self._peer(peer)
         for peer, outbound in list(self._peers.items()):
-            outbound.is_member = peer in self._members
+            outbound.set_member(is_member=peer in self._members)
             outbound.look_again()
             if peer not in self._members and outbound.is_idle:
                 outbound.scope.cancel()
@@ -151,7 +151,7 @@ class Libp2pTransport:
             outbound = OutboundPeer(
                 peer, self._host, self._timing, self._deliver, self._snapshots, self._until_ready
             )
-            outbound.is_member = peer in self._members
+            outbound.set_member(is_member=peer in self._members)
             self._peers[peer] = outbound
             self._nursery.start_soon(outbound.run)
         return outbound

@@ -14,6 +14,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import count
 
 import trio
 from trio import TaskStatus
@@ -171,9 +172,9 @@ class MemoryTransport:
         self._members: frozenset[ServerID] = frozenset()
         self._streams: dict[tuple[ServerID, Lane], _Stream] = {}
         self._pending: dict[CallID, tuple[_Stream, _PendingReply]] = {}
-        self._next_call = 1
+        self._call_ids = map(CallID, count(1))
         self._agenda: list[tuple[float, int, Callable[[], None]]] = []
-        self._agenda_count = 0
+        self._order = count()
         self._last_due: dict[ServerID, float] = {}
         self._wake = trio.Event()
         self._snapshots: SnapshotExchange | None = None
@@ -336,8 +337,7 @@ class MemoryTransport:
         self, stream: _Stream, call: CallID, request: Request, snapshot: Iterable[bytes]
     ) -> None:
         """Receive a request on ``stream``, and the contents of its snapshot."""
-        number = CallID(self._next_call)
-        self._next_call += 1
+        number = next(self._call_ids)
         answer = _PendingReply(call)
         stream.pending.append(answer)
         self._pending[number] = (stream, answer)
@@ -396,8 +396,7 @@ class MemoryTransport:
         self._at(trio.current_time(), action)
 
     def _at(self, due: float, action: Callable[[], None]) -> None:
-        self._agenda_count += 1
-        heapq.heappush(self._agenda, (due, self._agenda_count, action))
+        heapq.heappush(self._agenda, (due, next(self._order), action))
         self._wake.set()
 
     async def _run_agenda(self) -> None:

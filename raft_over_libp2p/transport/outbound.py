@@ -157,24 +157,14 @@ class OutboundPeer:
         if self._snapshot is sending:
             self._snapshot = None
 
-    @property
-    def last_error(self) -> str:
-        """Why the peer cannot be reached; empty if it can."""
-        return self._last_error
-
-    @last_error.setter
-    def last_error(self, error: str) -> None:
+    def note_error(self, error: str) -> None:
+        """Record why the peer cannot be reached."""
         self._last_error = error
         if error:
             self._last_failure, self._failed_at = error, trio.current_time()
 
-    @property
-    def is_member(self) -> bool:
-        """Whether the peer is a member. The transport keeps a connection to members."""
-        return self._is_member
-
-    @is_member.setter
-    def is_member(self, is_member: bool) -> None:
+    def set_member(self, *, is_member: bool) -> None:
+        """Record whether the peer is a member. The transport keeps a connection to members."""
         if self._is_member and not is_member and self._snapshot is not None:
             self._snapshot.give_up("the peer was removed from the cluster")
             self._snapshot = None
@@ -192,7 +182,7 @@ class OutboundPeer:
         return Link(
             peer=self.peer,
             is_connected=is_connected,
-            last_error="" if is_connected else self.last_error or "not connected yet",
+            last_error="" if is_connected else self._last_error or "not connected yet",
             snapshot_bytes_sent=self._snapshot.bytes_sent if self._snapshot else 0,
             snapshot_bytes_total=self._snapshot.bytes_total if self._snapshot else 0,
             round_trip_s=min(samples) if len(samples) == samples.maxlen else None,
@@ -215,11 +205,11 @@ class OutboundPeer:
 
     def _announce(self) -> None:
         is_connected = self._host.is_connected(self.peer)
-        if is_connected and not self._was_connected and self.is_member:
-            self.last_error = ""
+        if is_connected and not self._was_connected and self._is_member:
+            self._last_error = ""
             self.last_data_at = trio.current_time()
             self.report_connected()
-        self._was_connected = is_connected and self.is_member
+        self._was_connected = is_connected and self._is_member
 
     def report_connected(self) -> None:
         """Make a leader retry now, and send the commit index again."""
@@ -230,7 +220,7 @@ class OutboundPeer:
         wait_s = self.timing.redial_min_s
         while True:
             self._changed = trio.Event()
-            if not self.is_member or self._host.is_connected(self.peer):
+            if not self._is_member or self._host.is_connected(self.peer):
                 self._announce()
                 wait_s = self.timing.redial_min_s
                 await self._changed.wait()
@@ -238,7 +228,7 @@ class OutboundPeer:
             try:
                 await self._host.connect(self.peer, self.timing.dial_timeout_s)
             except PeerUnreachable as error:
-                self.last_error = str(error)
+                self.note_error(str(error))
             # ``connect`` may have returned because py-libp2p still lists a broken connection (upstream
             # fault 16).
             if not self._host.is_connected(self.peer):
@@ -280,7 +270,7 @@ class OutboundPeer:
         try:
             if await self._host.close_dead_connections(self.peer, within_s):
                 silence_s = trio.current_time() - self.last_data_at
-                self.last_error = f"disconnected after {silence_s:.1f} s without data from the peer"
+                self.note_error(f"disconnected after {silence_s:.1f} s without data from the peer")
         finally:
             self._is_pinging = False
 
@@ -342,7 +332,7 @@ class _LaneStream:
                 self._refuse(error)
                 continue
             except PeerUnreachable as error:
-                self._owner.last_error = str(error)
+                self._owner.note_error(str(error))
                 self._owner.timed_out()  # Opening a stream has a shorter limit than its calls.
                 self._fail_all(str(error), is_unsent=True)
                 continue
@@ -419,7 +409,7 @@ class _LaneStream:
             try:
                 await stream.write(data, self._timeout_s)
             except StreamBroken as error:
-                self._owner.last_error = str(error)
+                self._owner.note_error(str(error))
                 self._fail_all(str(error))
                 scope.cancel()
                 return
@@ -476,7 +466,7 @@ class _LaneStream:
 
     def _refuse(self, error: Exception) -> None:
         if self._protocol is GO:
-            self._owner.last_error = str(error)
+            self._owner.note_error(str(error))
         self._fail_all(str(error), is_unsupported=True)
 
     def _fail_all(self, reason: str, **details: bool) -> None:

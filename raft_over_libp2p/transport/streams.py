@@ -100,9 +100,10 @@ class RaftStream:
         self,
         stream: INetStream | IMuxedStream,
         host: HostAdapter,
+        protocol: str,
         negotiation: Negotiation | None = None,
     ) -> None:
-        """Wrap ``stream``, which belongs to ``host``.
+        """Wrap ``stream``, which belongs to ``host`` and carries ``protocol``.
 
         With ``negotiation``, the protocol is negotiated together with the first message, and the
         first ``read`` processes the response. Otherwise it is negotiated already.
@@ -124,12 +125,8 @@ class RaftStream:
             self._muxed, "write_nowait", None
         )
         self._stop_reading: Callable[[], None] | None = getattr(self._muxed, "stop_reading", None)
-
-    def of_protocol(self, protocol: str) -> RaftStream:
-        """Tell the muxer in ``raft_over_libp2p.host`` the protocol of this stream, and return the stream."""
         if self._stop_reading is not None:
             self._muxed.protocol = protocol
-        return self
 
     def set_priority(self, priority: Priority) -> None:
         """Set the priority of later writes. py-libp2p's own muxers have no priorities."""
@@ -302,7 +299,7 @@ class HostAdapter:
         """Stop. This does not close the host."""
         if self._notifee is not None:
             self.swarm.remove_notifee(self._notifee)
-            self._notifee.changed = _nobody
+            self._notifee.changed = lambda _peer, _came: None
             self._notifee = None
 
     def serve(
@@ -313,7 +310,7 @@ class HostAdapter:
         """Call ``handler`` for each inbound stream of ``protocol``, in place of an earlier handler."""
 
         async def serve_stream(net_stream: INetStream) -> None:
-            stream = RaftStream(net_stream, self).of_protocol(protocol)
+            stream = RaftStream(net_stream, self, protocol)
             try:
                 await handler(stream)
             except Exception:  # noqa: BLE001 - see below
@@ -430,7 +427,7 @@ class HostAdapter:
                 opened.set_protocol(TProtocol(protocol))
             else:
                 opened = await connection.muxed_conn.open_stream()
-        return RaftStream(opened, self, Negotiation(protocol)).of_protocol(protocol)
+        return RaftStream(opened, self, protocol, Negotiation(protocol))
 
     async def _open_lazily(self, peer: ServerID, protocol: str) -> RaftStream | None:
         peer_id = _peer_id(peer)
@@ -447,7 +444,7 @@ class HostAdapter:
                 continue
             negotiation = Negotiation(protocol)
             cast("Any", muxed).prepend(negotiation.opening)
-            return RaftStream(muxed, self, negotiation).of_protocol(protocol)
+            return RaftStream(muxed, self, protocol, negotiation)
         return None
 
     def does_not_serve(self, peer: ServerID, protocol: str) -> None:
@@ -531,10 +528,6 @@ class _Notifee(INotifee):
 
     async def listen_close(self, network: INetwork, multiaddr: Multiaddr) -> None:
         pass
-
-
-def _nobody(peer: ServerID, came: bool) -> None:  # noqa: FBT001
-    del peer, came
 
 
 async def _close(
