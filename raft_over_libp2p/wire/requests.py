@@ -32,10 +32,7 @@ from raft_over_libp2p.wire.patterns import PEER_ID, UINT, fields, uint_of
 from raft_over_libp2p.wire.schema import GoStruct, Values, message_of, values_of
 
 _MESSAGES: Final[dict[RPCType, tuple[type[GoRequest], GoStruct]]] = {
-    RPCType.APPEND_ENTRIES: (
-        AppendEntriesRequest,
-        schema.APPEND_ENTRIES_REQUEST.with_field("Entries", ENTRIES),
-    ),
+    RPCType.APPEND_ENTRIES: (AppendEntriesRequest, schema.append_entries_request(ENTRIES)),
     RPCType.REQUEST_VOTE: (RequestVoteRequest, schema.REQUEST_VOTE_REQUEST),
     RPCType.INSTALL_SNAPSHOT: (InstallSnapshotRequest, schema.INSTALL_SNAPSHOT_REQUEST),
     RPCType.TIMEOUT_NOW: (TimeoutNowRequest, schema.TIMEOUT_NOW_REQUEST),

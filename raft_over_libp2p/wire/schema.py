@@ -57,10 +57,6 @@ class GoStruct:
             for name in sorted(self._fields, key=str.encode)
         ]
 
-    def with_field(self, name: str, field: GoType) -> GoStruct:
-        """Return a copy with another type for the field ``name``."""
-        return GoStruct({**self._fields, name: field}, self._flags)
-
     def read(self, reader: MsgpackReader, onto: Values | None = None) -> Values:
         """Decode a struct. Missing fields have the value in ``onto``, or their zero value.
 
@@ -166,16 +162,6 @@ def _text(max_bytes: int) -> GoType:
     return GoType(lambda reader: reader.read_text(max_bytes), pack.pack_raw, b"")
 
 
-def _pointer_to(struct: GoStruct) -> GoType:
-    def read(reader: MsgpackReader) -> Values | None:
-        return None if reader.read_nil() else struct.read(reader)
-
-    def write(values: Values | None) -> bytes:
-        return pack.NIL if values is None else struct.write(values)
-
-    return GoType(read, write)
-
-
 _UINT64: Final = GoType(lambda reader: reader.read_uint(0xFFFF_FFFF_FFFF_FFFF), pack.pack_uint, 0)
 _UINT8: Final = GoType(lambda reader: reader.read_uint(0xFF), pack.pack_uint, 0)
 _INT: Final = GoType(MsgpackReader.read_int, pack.pack_int, 0)
@@ -208,17 +194,6 @@ PEERS: Final = slice_of(_SMALL_RAW, limits.MAX_SERVERS)
 
 _HEADER: Final = {"ProtocolVersion": _INT, "ID": _SMALL_RAW, "Addr": _SMALL_RAW}
 RPC_HEADER: Final = GoStruct(_HEADER)
-APPEND_ENTRIES_REQUEST: Final = GoStruct(
-    {
-        **_HEADER,
-        "Term": _UINT64,
-        "Leader": _SMALL_RAW,
-        "PrevLogEntry": _UINT64,
-        "PrevLogTerm": _UINT64,
-        "Entries": slice_of(_pointer_to(LOG), limits.MAX_APPEND_ENTRIES),
-        "LeaderCommitIndex": _UINT64,
-    }
-)
 APPEND_ENTRIES_RESPONSE: Final = GoStruct(
     {
         **_HEADER,
@@ -265,3 +240,18 @@ INSTALL_SNAPSHOT_RESPONSE: Final = GoStruct(
 )
 TIMEOUT_NOW_REQUEST: Final = RPC_HEADER
 TIMEOUT_NOW_RESPONSE: Final = RPC_HEADER
+
+
+def append_entries_request(entries: GoType) -> GoStruct:
+    """Return the struct of the request. ``entries`` is the type of its list of log entries."""
+    return GoStruct(
+        {
+            **_HEADER,
+            "Term": _UINT64,
+            "Leader": _SMALL_RAW,
+            "PrevLogEntry": _UINT64,
+            "PrevLogTerm": _UINT64,
+            "Entries": entries,
+            "LeaderCommitIndex": _UINT64,
+        }
+    )

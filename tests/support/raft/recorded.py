@@ -7,8 +7,11 @@ from functools import cache
 from struct import pack
 from typing import Any
 
+from raft_over_libp2p.limits import MAX_APPEND_ENTRIES
 from raft_over_libp2p.wire import schema
-from raft_over_libp2p.wire.schema import GoStruct, GoType
+from raft_over_libp2p.wire.msgpack_reader import MsgpackReader
+from raft_over_libp2p.wire.msgpack_writer import NIL
+from raft_over_libp2p.wire.schema import GoStruct, GoType, Values
 from tests.support.paths import VECTORS
 
 NEW_TIME = "TimeNotBuiltin=false"
@@ -22,6 +25,22 @@ def recorded() -> dict[str, Any]:
     return vectors
 
 
+def _pointer_to(struct: GoStruct) -> GoType:
+    def read(reader: MsgpackReader) -> Values | None:
+        return None if reader.read_nil() else struct.read(reader)
+
+    def write(values: Values | None) -> bytes:
+        return NIL if values is None else struct.write(values)
+
+    return GoType(read, write)
+
+
+APPEND_ENTRIES_REQUEST = schema.append_entries_request(
+    schema.slice_of(_pointer_to(schema.LOG), MAX_APPEND_ENTRIES)
+)
+"""The request with its entries as plain values, as Go declares it."""
+
+
 def _of_struct(struct: GoStruct) -> GoType:
     return GoType(struct.read, struct.write)
 
@@ -30,7 +49,7 @@ NIL_RESPONSE = GoType(lambda reader: reader.skip(), lambda _: b"\xc0")
 
 GO_TYPES = {
     "RPCHeader": _of_struct(schema.RPC_HEADER),
-    "AppendEntriesRequest": _of_struct(schema.APPEND_ENTRIES_REQUEST),
+    "AppendEntriesRequest": _of_struct(APPEND_ENTRIES_REQUEST),
     "AppendEntriesResponse": _of_struct(schema.APPEND_ENTRIES_RESPONSE),
     "RequestVoteRequest": _of_struct(schema.REQUEST_VOTE_REQUEST),
     "RequestVoteResponse": _of_struct(schema.REQUEST_VOTE_RESPONSE),

@@ -45,13 +45,13 @@ from raft_over_libp2p.wire.msgpack_writer import pack_raw
 from raft_over_libp2p.wire.requests import encode_request
 from raft_over_libp2p.wire.responses import encode_response, read_response
 from raft_over_libp2p.wire.schema import (
-    APPEND_ENTRIES_REQUEST,
     INSTALL_SNAPSHOT_REQUEST,
     LOG,
     PEERS,
     REQUEST_VOTE_REQUEST,
     GoStruct,
 )
+from tests.support.raft.recorded import APPEND_ENTRIES_REQUEST
 
 US = ServerID("12D3KooWAakVbvz4AW6iP8ALNsVWQ1Uyx6SWcHJxjXCf5Nwc3PdW")
 THEM = ServerID("12D3KooWPhxnyc6ayfbzdtwiu9vqxzWn74pHJiw7JSRy8wbw8VVx")
