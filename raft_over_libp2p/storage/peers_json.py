@@ -54,10 +54,8 @@ def parse_peers_json(data: bytes) -> Configuration:
         raise ProposalRefused(f"it is not JSON: {error}") from None
     if not isinstance(values, list):
         raise ProposalRefused("it is not a JSON list of peers")
-    if any(isinstance(value, str) for value in values):
-        servers = [_address(value, place) for place, value in enumerate(values, start=1)]
-    else:
-        servers = [_server(value, place) for place, value in enumerate(values, start=1)]
+    read = _address if any(isinstance(value, str) for value in values) else _server
+    servers = [read(value, place) for place, value in enumerate(values, start=1)]
     configuration = Configuration(tuple(servers))
     check_configuration(configuration)
     return configuration

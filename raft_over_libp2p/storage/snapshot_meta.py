@@ -19,6 +19,7 @@ import json
 from base64 import b64encode
 from binascii import a2b_base64
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Final
 from zlib import crc32
 
@@ -155,14 +156,12 @@ def _text(values: Mapping[str, object], key: str) -> str:
 
 def _base64(values: Mapping[str, object], key: str) -> bytes:
     """Return the decoded bytes of ``key``. Go writes null for an empty value."""
-    value = values.get(key)
-    if value is None:
+    if values.get(key) is None:
         return b""
     text = _text(values, key)
-    try:
-        found = a2b_base64(text, strict_mode=True)
-    except ValueError:
-        raise MalformedMessage(f"its {key} is not base64") from None
-    if len(text) % _BASE64_DIGITS:  # Even in strict mode, a2b_base64 accepts additional padding.
-        raise MalformedMessage(f"its {key} is not base64")
-    return found
+    if (
+        not len(text) % _BASE64_DIGITS
+    ):  # Even in strict mode, a2b_base64 accepts additional padding.
+        with suppress(ValueError):
+            return a2b_base64(text, strict_mode=True)
+    raise MalformedMessage(f"its {key} is not base64")

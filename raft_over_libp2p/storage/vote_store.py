@@ -176,17 +176,15 @@ def _decode(data: bytes, path: str) -> _Saved | None:
 
 def _read(fs: FileSystem, path: str) -> _Saved:
     data = read_file(fs, path, _FILE_BYTES)
-    newest = _Saved(-1, HardState(NO_TERM), 0)
+    found: list[_Saved] = []
     for start in range(0, _FILE_BYTES, _SLOT_BYTES):
         slot = data[start : start + _SLOT_BYTES]
         copies = [_decode(slot[:_COPY_BYTES], path), _decode(slot[_COPY_BYTES:], path)]
         whole = [copy for copy in copies if copy is not None]
         if not whole:
             raise CorruptLog(path, start, "both copies of the term and vote are damaged")
-        for saved in whole:
-            if saved.sequence > newest.sequence:
-                newest = saved
-    return newest
+        found += whole
+    return max(found, key=lambda saved: saved.sequence)
 
 
 def _write_file(fs: FileSystem, path: str, saved: _Saved) -> None:

@@ -18,7 +18,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
-from typing import Final, NoReturn, Self
+from typing import Final, NoReturn
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.errors import CorruptLog, StorageError
@@ -75,30 +75,24 @@ class _Level:
 class BoltFile:
     """An open BoltDB file. Create it with :meth:`open`."""
 
-    def __init__(self, file: File, meta: Meta, damaged_meta: str | None) -> None:
-        self.path = file.path
-        self.meta = meta
-        self.damaged_meta = damaged_meta
-        """What is wrong with one of the two meta pages. The reader then uses the other one."""
-        self._file = file
-
-    @classmethod
-    def open(cls, fs: FileSystem, path: str) -> Self:
+    def __init__(self, fs: FileSystem, path: str) -> None:
         """Open the file at ``path`` and read the newest valid meta page.
+
+        If one of the two meta pages is damaged, ``damaged_meta`` says how, and the reader uses the other one.
 
         Raises:
             CorruptLog: both meta pages are damaged, or the file is truncated.
             StorageError: the file cannot be opened, or has another format version.
 
         """
-        file = fs.open_file(path)
+        self.path = path
+        self._file = fs.open_file(path)
         try:
-            meta, damaged = _newest_meta(file)
-            _check_length(file, meta)
+            self.meta, self.damaged_meta = _newest_meta(self._file)
+            _check_length(self._file, self.meta)
         except BaseException:
-            file.close()
+            self._file.close()
             raise
-        return cls(file, meta, damaged)
 
     def bucket(self, name: bytes) -> BoltBucket | None:
         """Return the top-level bucket ``name``, or None if it does not exist."""

@@ -92,23 +92,18 @@ class _Pages:
         page_id = self._next
         pages = -(-(PAGE_HEADER.size + len(content)) // self.page_size)
         self._buffer += PAGE_HEADER.pack(page_id, kind, count, pages - 1) + content
+        self._buffer += bytes(-len(self._buffer) % self.page_size)
         self._next += pages
         if len(self._buffer) >= _BUFFERED_BYTES:
             self.flush()
-        else:
-            self._pad()
         return page_id
 
     def flush(self) -> int:
         """Write the buffered pages to the file, and return the number of pages so far."""
-        self._pad()
         size = len(self._buffer)
         self._file.pwrite(bytes(self._buffer), self._next * self.page_size - size)
         self._buffer.clear()
         return self._next
-
-    def _pad(self) -> None:
-        self._buffer += bytes(-len(self._buffer) % self.page_size)
 
 
 def _write_tree(pages: _Pages, items: _Items, *, flags: int = 0) -> int:

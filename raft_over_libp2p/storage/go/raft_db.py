@@ -50,7 +50,7 @@ class GoStore:
 
     def __init__(self, fs: FileSystem, path: str) -> None:
         self.path = path
-        self.bolt = BoltFile.open(fs, path)
+        self.bolt = BoltFile(fs, path)
         try:
             self._logs = self._bucket(LOGS_BUCKET)
             self._conf = self._bucket(CONF_BUCKET)

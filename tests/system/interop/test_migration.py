@@ -276,7 +276,7 @@ class TestBothGenerationsOfBoltDB:
         run_bolt(bolt, "append", generation, path, 2101, 2110)
         there = check_file(bolt, generation, path)["logs"]
         assert [uint64_key(n) for n in range(1501, 2111)] == list(there)
-        with closing(BoltFile.open(fs, str(path))) as file:
+        with closing(BoltFile(fs, str(path))) as file:
             bucket = file.bucket(b"logs")
             assert bucket is not None
             assert there == dict(bucket.items())

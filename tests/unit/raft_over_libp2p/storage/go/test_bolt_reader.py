@@ -30,7 +30,7 @@ def key(number: int) -> bytes:
 
 
 def read_all(fs: FileSystem, path: str) -> dict[bytes, Items]:
-    with closing(BoltFile.open(fs, path)) as file:
+    with closing(BoltFile(fs, path)) as file:
         found = {name: file.bucket(name) for name in (b"conf", b"logs")}
         return {name: dict(bucket.items()) for name, bucket in found.items() if bucket is not None}
 
@@ -109,7 +109,7 @@ class TestTrees:
     @pytest.mark.parametrize("start", [0, 1, 2, 500, 997, 998, 999, 1000])
     def test_bolt_iteration_can_start_at_any_key(self, start: int) -> None:
         items = {key(number): b"x" * 100 for number in range(1, 1000)}
-        with closing(BoltFile.open(memory(made(items)), PATH)) as file:
+        with closing(BoltFile(memory(made(items)), PATH)) as file:
             bucket = file.bucket(b"logs")
             assert bucket is not None
             assert [k for k in items if k >= key(start)] == [k for k, _ in bucket.items(key(start))]
@@ -121,7 +121,7 @@ class TestTrees:
         assert items == read_all(memory(made(items)), PATH)[b"logs"]
 
     def test_an_absent_bucket_is_none_and_an_empty_one_has_no_last(self) -> None:
-        with closing(BoltFile.open(memory(made({})), PATH)) as file:
+        with closing(BoltFile(memory(made({})), PATH)) as file:
             assert file.bucket(b"else") is None
             assert file.bucket(b"zzz") is None
             logs = file.bucket(b"logs")
@@ -130,7 +130,7 @@ class TestTrees:
             assert logs.get(b"") is None
 
     def test_a_key_that_is_no_bucket_is_not_taken_for_one(self) -> None:
-        with closing(BoltFile.open(memory(made({key(1): b"value"})), PATH)) as file:
+        with closing(BoltFile(memory(made({key(1): b"value"})), PATH)) as file:
             logs = file.bucket(b"logs")
             assert logs is not None
             with pytest.raises(CorruptLog, match="is not a bucket"):
@@ -139,7 +139,7 @@ class TestTrees:
     def test_memory_holds_one_page_of_each_level(self) -> None:
         _, data = three_levels()
         fs = memory(data)
-        with closing(BoltFile.open(fs, PATH)) as file:
+        with closing(BoltFile(fs, PATH)) as file:
             bucket = file.bucket(b"logs")
             assert bucket is not None
             items = bucket.items()
@@ -157,7 +157,7 @@ class TestMetaPages:
             page_size=PAGE, root=meta.root, freelist=2, high_water=meta.high_water, transaction=3
         )
         data[PAGE : PAGE + 80] = encode_meta(shifted, 1)
-        with closing(BoltFile.open(memory(data), PATH)) as file:
+        with closing(BoltFile(memory(data), PATH)) as file:
             assert 3 == file.meta.transaction
             assert file.damaged_meta is None
 
@@ -169,7 +169,7 @@ class TestMetaPages:
         items = {key(number): b"value" for number in range(100)}
         data = made(items, page_size=page_size)
         data[page * page_size + 40] ^= 1
-        with closing(BoltFile.open(memory(data), PATH)) as file:
+        with closing(BoltFile(memory(data), PATH)) as file:
             assert f"page {page}: its checksum is wrong" == file.damaged_meta
             bucket = file.bucket(b"logs")
             assert bucket is not None
@@ -182,23 +182,23 @@ class TestMetaPages:
         with pytest.raises(
             CorruptLog, match=r"/raft.db.*page 0: its checksum is wrong; page 1: its checksum"
         ):
-            BoltFile.open(memory(data), PATH)
+            BoltFile(memory(data), PATH)
 
     def test_another_kind_of_file_is_refused(self) -> None:
         with pytest.raises(
             CorruptLog, match=r"its magic number is [0-9a-f]{8}, not BoltDB's ed0cdaed"
         ):
-            BoltFile.open(memory(b"SQLite format 3 almost surely" * 1000), PATH)
+            BoltFile(memory(b"SQLite format 3 almost surely" * 1000), PATH)
 
     def test_an_empty_file_is_refused(self) -> None:
         with pytest.raises(CorruptLog, match="the file has only 0 bytes there"):
-            BoltFile.open(memory(b""), PATH)
+            BoltFile(memory(b""), PATH)
 
     def test_a_newer_version_is_refused_by_name(self) -> None:
         data = of_version(bytes(made({key(1): b"value"})), 3, PAGE)
         assert of_version(data, 2, PAGE) == bytes(made({key(1): b"value"}))
         with pytest.raises(StorageError, match="format version 3; this program supports 2"):
-            BoltFile.open(memory(data), PATH)
+            BoltFile(memory(data), PATH)
 
     def test_pages_of_an_impossible_size_are_refused(self) -> None:
         data = made({})
@@ -207,13 +207,13 @@ class TestMetaPages:
         with pytest.raises(
             CorruptLog, match="page 0: it states an invalid page size of 3000 bytes"
         ):
-            BoltFile.open(memory(data), PATH)
+            BoltFile(memory(data), PATH)
 
     def test_meta_pages_that_disagree_on_the_page_size_are_told(self) -> None:
         data = made({key(1): b"value"})
         strange = Meta(page_size=4096, root=3, freelist=2, high_water=5, transaction=9)
         data[PAGE : PAGE + 80] = encode_meta(strange, 1)
-        with closing(BoltFile.open(memory(data), PATH)) as file:
+        with closing(BoltFile(memory(data), PATH)) as file:
             assert file.damaged_meta is not None
             assert "it states a page size of 4096 bytes, and page 0 1024" in file.damaged_meta
 
@@ -222,14 +222,14 @@ class TestMetaPages:
         strange = Meta(page_size=4096, root=3, freelist=2, high_water=5, transaction=9)
         data[:80], data[PAGE : PAGE + 80] = bytes(80), encode_meta(strange, 1)
         with pytest.raises(CorruptLog, match="there is none for any supported page size"):
-            BoltFile.open(memory(data), PATH)
+            BoltFile(memory(data), PATH)
 
 
 def recorded_with(change: Callable[[bytearray, int], None]) -> bytearray:
     """Return a recorded file. ``change`` is called with its data and the offset of the bucket ``conf``."""
     (path,) = [path for path in GO_STORES if path.name == "raft-boltdb-v2.3.1.db"]
     data = bytearray(path.read_bytes())
-    with closing(BoltFile.open(RealFileSystem(), str(path))) as file:
+    with closing(BoltFile(RealFileSystem(), str(path))) as file:
         element = file.meta.root * 4096 + 16
     _, position, key_size, _ = unpack_from("<IIII", data, element)
     assert b"conf" == data[element + position : element + position + key_size]
@@ -280,7 +280,7 @@ class TestLast:
     def test_cycle_of_bolt_branch_pages_is_rejected(self) -> None:
         _, data = three_levels()
         _circle(data)
-        with closing(BoltFile.open(memory(data), PATH)) as file:
+        with closing(BoltFile(memory(data), PATH)) as file:
             bucket = file.bucket(b"logs")
             assert bucket is not None
             with pytest.raises(CorruptLog, match="more than 16 levels"):
@@ -289,7 +289,7 @@ class TestLast:
     def test_bolt_bucket_is_not_a_value(self) -> None:
         data = made({key(1): b"value"})
         pack_into("<I", data, 3 * PAGE + 16, 1)
-        with closing(BoltFile.open(memory(data), PATH)) as file:
+        with closing(BoltFile(memory(data), PATH)) as file:
             bucket = file.bucket(b"logs")
             assert bucket is not None
             with pytest.raises(CorruptLog, match="key 0000000000000001 is a bucket"):
@@ -299,7 +299,7 @@ class TestLast:
 def test_truncation_of_a_bolt_file_during_a_read_is_an_error() -> None:
     _, data = three_levels()
     fs = memory(data)
-    with closing(BoltFile.open(fs, PATH)) as file:
+    with closing(BoltFile(fs, PATH)) as file:
         fs.open_file(PATH).truncate(5 * PAGE)
         with pytest.raises(CorruptLog, match="the file ends within it"):
             file.bucket(b"logs")

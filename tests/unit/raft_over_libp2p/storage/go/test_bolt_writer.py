@@ -18,7 +18,7 @@ PATH = "/raft.db"
 
 
 def read(fs: FakeFileSystem, name: bytes) -> dict[bytes, bytes]:
-    with closing(BoltFile.open(fs, PATH)) as file:
+    with closing(BoltFile(fs, PATH)) as file:
         bucket = file.bucket(name)
         assert bucket is not None
         return dict(bucket.items())
