@@ -39,10 +39,10 @@ def encode_every_field(pin: Pin) -> bytes:
     """
     nil, pack_int, pack_bytes = go_msgpack.NIL, go_msgpack.pack_int, go_msgpack.pack_bytes
     repeated = (
-        b"" if pin.user_allocations is None else b"\xa2ua" + _pack_strings(pin.user_allocations),
+        b"" if pin.user_allocations is None else b"\xa2ua" + pack_strings(pin.user_allocations),
         b"" if pin.metadata is None else b"\xa1m" + pack_metadata(pin.metadata),
-        b"" if pin.origins is None else b"\xa1g" + _pack_strings(pin.origins),
-        b"" if pin.allocations is None else b"\xa1a" + _pack_strings(pin.allocations),
+        b"" if pin.origins is None else b"\xa1g" + pack_strings(pin.origins),
+        b"" if pin.allocations is None else b"\xa1a" + pack_strings(pin.allocations),
         b"\xa1r" + pack_bytes(pin.reference) if pin.reference else b"",
     )
     user_allocations, metadata, origins, allocations, reference = repeated
@@ -117,7 +117,8 @@ def pin_of_unpacked(value: object) -> Pin:
     return Pin(**found)  # type: ignore[arg-type]
 
 
-def _pack_strings(items: Sequence[bytes]) -> bytes:
+def pack_strings(items: Sequence[bytes]) -> bytes:
+    """Encode a list of byte strings."""
     return go_msgpack.pack_array(list(map(go_msgpack.pack_bytes, items)))
 
 
@@ -187,14 +188,14 @@ _FIELDS: Final[dict[bytes, tuple[str, Callable[[object], object], Callable[[Any]
     b"n": ("name", go_msgpack.read_text, go_msgpack.pack_text),
     b"o": ("mode", go_msgpack.read_int, go_msgpack.pack_int),
     b"s": ("shard_size", go_msgpack.read_uint, go_msgpack.pack_uint),
-    b"ua": ("user_allocations", _read_peers, _pack_strings),
+    b"ua": ("user_allocations", _read_peers, pack_strings),
     b"e": ("expire_at", go_msgpack.read_time, go_msgpack.pack_time),
     b"m": ("metadata", _read_metadata, pack_metadata),
     b"pu": ("pin_update", _read_optional_cid, go_msgpack.pack_bytes),
-    b"g": ("origins", _read_origins, _pack_strings),
+    b"g": ("origins", _read_origins, pack_strings),
     b"c": ("cid", _read_cid, go_msgpack.pack_bytes),
     b"t": ("type", go_msgpack.read_uint, go_msgpack.pack_uint),
-    b"a": ("allocations", _read_peers, _pack_strings),
+    b"a": ("allocations", _read_peers, pack_strings),
     b"d": ("max_depth", go_msgpack.read_int, go_msgpack.pack_int),
     b"r": ("reference", _read_optional_cid, go_msgpack.pack_bytes),
     b"i": ("timestamp", go_msgpack.read_time, go_msgpack.pack_time),

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import click
 
-from node.cli.console import print_json, print_table
+from node.cli.console import print_answer, print_json, print_table
 from node.cli.options import Options, api_options
 from node.errors import NodeError
 from node.escaping import escape_controls, json_text
@@ -43,10 +43,7 @@ def health_ready(options: Options) -> None:
             if error.status == HTTPStatus.SERVICE_UNAVAILABLE:
                 raise NodeError(f"not ready: {error}") from error
             raise
-    if options.is_json:
-        print_json(answer)
-    else:
-        click.echo("ready")
+    print_answer(answer, "ready", is_json=options.is_json)
 
 
 @health_command.command("graph", short_help="Print all connections as a graph.")

@@ -10,6 +10,7 @@ from node.cli.console import print_fields, print_json, warn
 from node.cli.folder_owner import owned
 from node.cli.from_crdt import from_crdt_command
 from node.cli.options import Options, folder_options
+from node.cli.recovery import members_in_json, progress_lines, storage_errors
 from node.config.file_status import is_dir
 
 if TYPE_CHECKING:
@@ -68,7 +69,6 @@ def _migrate(
     from pathlib import Path
 
     from node.cli.go_peer_check import check_go_peer
-    from node.cli.recovery import progress_lines, storage_errors
     from node.config import Folder
     from node.errors import FolderError
     from node.migration.from_go import migrate_from_go
@@ -194,10 +194,7 @@ def _as_json(
         "store_bytes": state.store_bytes,
         "pins_in_snapshot": summary.pins.in_snapshot,
         "pins": summary.pins.with_log,
-        "members": [
-            {"id": server.id, "suffrage": server.suffrage.name.lower()}
-            for server in state.configuration.servers
-        ],
+        "members": members_in_json(state.configuration),
         "notes": summary.notes,
         "dry_run": dry_run,
         "seconds": round(took_s, 3),

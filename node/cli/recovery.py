@@ -15,6 +15,7 @@ from node.escaping import escape_controls
 
 if TYPE_CHECKING:
     from node.maintenance.recover import Recovery
+    from raft_over_libp2p.types import Configuration
 
 
 @click.command("recover-cluster")
@@ -53,10 +54,7 @@ def _print_recovery(recovery: Recovery, options: Options, *, dry_run: bool) -> N
                 "term": snapshot.term,
                 "entries_applied": recovered.entries_applied,
                 "previous": list(recovered.previous.ids),
-                "members": [
-                    {"id": server.id, "suffrage": server.suffrage.name.lower()}
-                    for server in snapshot.configuration.servers
-                ],
+                "members": members_in_json(snapshot.configuration),
                 "dry_run": dry_run,
             }
         )
@@ -123,3 +121,8 @@ def storage_errors(
         raise NodeError(f"{error} {disk_full}") from error
     except StorageError as error:
         raise FolderError(str(error)) from error
+
+
+def members_in_json(configuration: Configuration) -> list[dict[str, str]]:
+    """Return the members for a command's output in JSON."""
+    return [{"id": s.id, "suffrage": s.suffrage.name.lower()} for s in configuration.servers]

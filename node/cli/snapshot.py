@@ -19,7 +19,7 @@ from node.cli.console import new_console, print_fields, print_json, progress_bar
 from node.cli.export_target import export_target, is_same_stream, write_errors
 from node.cli.folder_owner import owned
 from node.cli.options import Options, api_options, folder_options
-from node.cli.recovery import progress_lines, storage_errors
+from node.cli.recovery import members_in_json, progress_lines, storage_errors
 from node.errors import NodeError
 
 if TYPE_CHECKING:
@@ -133,7 +133,6 @@ def _print_contents(contents: SnapshotContents, options: Options, fields: dict[s
     snapshot = contents.snapshot
     taken_ms = int(contents.snapshot_id.rpartition("-")[2])
     taken_at = datetime.fromtimestamp(taken_ms // 1000, UTC).isoformat().replace("+00:00", "Z")
-    servers = snapshot.configuration.servers
     if options.is_json:
         print_json(
             {
@@ -142,7 +141,7 @@ def _print_contents(contents: SnapshotContents, options: Options, fields: dict[s
                 "taken_at": taken_at,
                 "index": snapshot.index,
                 "term": snapshot.term,
-                "members": [{"id": s.id, "suffrage": s.suffrage.name.lower()} for s in servers],
+                "members": members_in_json(snapshot.configuration),
                 "pins": contents.pins,
                 "size_bytes": contents.size_bytes,
             }
@@ -154,7 +153,7 @@ def _print_contents(contents: SnapshotContents, options: Options, fields: dict[s
     }
     if contents.saved_by:
         fields["saved by"] = contents.saved_by
-    for number, server in enumerate(servers, start=1):
+    for number, server in enumerate(snapshot.configuration.servers, start=1):
         fields[f"member {number}"] = f"{server.id} {server.suffrage.name.lower()}"
     print_fields(fields)
 

@@ -142,10 +142,10 @@ def pin_options(query: QueryParams, *, defaults: ReplicationFactors, now_ns: int
     if len(query.multi_items()) > limits.MAX_QUERY_FIELDS:
         raise APIError(400, f"more than {limits.MAX_QUERY_FIELDS} options")
     mode = _mode(query)
-    both = _number(query, "replication", 0, -1, _MAX_INT32)
+    both = _number(query, "replication", -1, _MAX_INT32)
     given = (
-        both or _number(query, "replication-min", 0, -1, _MAX_INT32),
-        both or _number(query, "replication-max", 0, -1, _MAX_INT32),
+        both or _number(query, "replication-min", -1, _MAX_INT32),
+        both or _number(query, "replication-max", -1, _MAX_INT32),
     )
     least, most = completed_factors(given, (defaults.minimum, defaults.maximum))
     update = query.get("pin-update")
@@ -158,7 +158,7 @@ def pin_options(query: QueryParams, *, defaults: ReplicationFactors, now_ns: int
         replication_factor_max=most,
         name=query.get("name", ""),
         mode=mode,
-        shard_size=_number(query, "shard-size", 0, 0, _MAX_UINT64),
+        shard_size=_number(query, "shard-size", 0, _MAX_UINT64),
         user_allocations=_peers(query.get("user-allocations")),
         expire_at=_expiry(query, now_ns),
         metadata=metadata_of(query),
@@ -290,10 +290,10 @@ def _check_texts(pin: Pin) -> None:
         raise APIError(400, f"the metadata is larger than {limits.MAX_PIN_METADATA_BYTES} bytes")
 
 
-def _number(query: Mapping[str, str], key: str, default: int, low: int, high: int) -> int:
+def _number(query: Mapping[str, str], key: str, low: int, high: int) -> int:
     text = query.get(key)
     if not text:
-        return default
+        return 0
     if not re.fullmatch(r"[+-]?[0-9]{1,20}", text) or not low <= int(text) <= high:
         raise APIError(
             400, f"error parsing {key}: {text[:40]!r} must be a whole number of at least {low}"

@@ -168,9 +168,8 @@ def _member(server: Server, status: RaftStatus) -> MemberStatus:
 
 
 def _standing(core: CoreStatus, *, is_removed: bool) -> str:
-    for server in core.configuration.servers:
-        if server.id == core.server_id:
-            return Suffrage(server.suffrage).name.lower()
+    if (suffrage := core.configuration.suffrage(core.server_id)) is not None:
+        return Suffrage(suffrage).name.lower()
     if is_removed:
         return "removed"
     if not core.configuration.servers:

@@ -23,7 +23,7 @@ from pinstate import go_msgpack
 from pinstate.cid import check_cid_bytes, raw_sha256_cid
 from pinstate.multiaddr_check import check_multiaddr, parse_multiaddr
 from pinstate.pin import Pin
-from pinstate.pin_msgpack import pack_metadata, pin_of_unpacked
+from pinstate.pin_msgpack import pack_metadata, pack_strings, pin_of_unpacked
 from raft_over_libp2p.errors import MalformedMessage
 
 _T = TypeVar("_T")
@@ -103,8 +103,8 @@ def encode_pin_info(info: PinInfo) -> bytes:
         b"\xa1c" + go_msgpack.pack_bytes(info.cid),
         _encode_field(b"\xa1m", go_msgpack.pack_text, pin.name or None),
         b"\xa1p" + go_msgpack.pack_bytes(info.peer.multihash),
-        _encode_field(b"\xa1o", _pack_strings, pin.allocations),
-        _encode_field(b"\xa1g", _pack_strings, pin.origins),
+        _encode_field(b"\xa1o", pack_strings, pin.allocations),
+        _encode_field(b"\xa1g", pack_strings, pin.origins),
         _encode_field(b"\xa1t", go_msgpack.pack_time, pin.timestamp),
         _encode_field(b"\xa2md", pack_metadata, pin.metadata),
         _encode_field(b"\xa2pn", go_msgpack.pack_text, info.peername or None),
@@ -169,11 +169,6 @@ def _encode_field(key: bytes, pack: Callable[[_T], bytes], value: _T | None) -> 
     return b"" if value is None else key + pack(value)
 
 
-def _pack_strings(items: tuple[bytes, ...]) -> bytes:
-    """Encode an array of byte strings."""
-    return go_msgpack.pack_array([go_msgpack.pack_bytes(item) for item in items])
-
-
 # All replies of a peer name the same IPFS daemon, and parsing its ID and addresses takes longer
 # than the rest.
 
@@ -185,7 +180,7 @@ def _pack_peer(text: str) -> bytes:
 
 @lru_cache
 def _pack_addresses(addresses: tuple[str, ...]) -> bytes:
-    return _pack_strings(tuple(parse_multiaddr(address).to_bytes() for address in addresses))
+    return pack_strings(tuple(parse_multiaddr(address).to_bytes() for address in addresses))
 
 
 @lru_cache
