@@ -5,10 +5,10 @@ the estimate is a range. Invariants:
 
 1. At least the bytes beyond the sum of all pins are garbage. Advice and unasked work rely on this end,
    because they should not cause a collection that frees nothing.
-2. At most all of the repository is garbage, except the bytes that are known to be pinned. These are what the
-   last collection kept, less the whole size of each later unpin; or the largest copy. So the origin of the
-   garbage does not matter, and a restart hides none. A refusal relies on this end, because content should not
-   be refused while a collection might make its room.
+2. At most all of the repository is garbage, except the bytes that are known to be pinned. A refusal relies on
+   this end, because content should not be refused while a collection might make its room.
+3. What the last collection kept is known to be pinned, less the whole size of each later unpin. So is the
+   largest copy. Neither depends on how the garbage arose, so a restart hides none.
 """
 
 from __future__ import annotations

@@ -32,8 +32,9 @@ NEW_ROOM_S: Final = 2.0
 """For this time after a collection or the unpin of a removed pin, some measurements are out of date."""
 _RETRY_S: Final = 1.0
 _RETRY_PIN_S: Final = 0.02
-"""Each refusal adds this to the pause between two retries of the waiting pins, up to ``_MAX_RETRY_S``."""
 _MAX_RETRY_S: Final = 600.0
+"""The pause between two retries of the waiting pins is ``_RETRY_S``, plus ``_RETRY_PIN_S`` for each refusal,
+up to this. A retry asks Kubo about every waiting pin, so many of them are retried less often."""
 
 
 class WaitingPins:
@@ -66,7 +67,7 @@ class WaitingPins:
         """When the waiting pins are to be tried again."""
         if not self._refusals:
             return math.inf
-        unreserved_bytes = self._sizes.free_bytes - self._reservations.pending_bytes()
+        unreserved_bytes = self._reservations.spare_bytes(self._sizes.free_bytes)
         if self.needed_bytes - self._arrived_bytes > max(unreserved_bytes, 0):
             return math.inf
         return self._retried_at + min(_RETRY_S + _RETRY_PIN_S * self._refusals, _MAX_RETRY_S)

@@ -56,9 +56,10 @@ class Sizes:
         return min(below_limit_bytes, self.above_floor_bytes)
 
     def push_bytes(self, *, has_begun: bool, garbage_bytes: float = 0) -> float:
-        """Return how much another member may push. Without free space, only a push that has begun goes on.
+        """Return how much another member may push.
 
-        The push may exceed the limit by a further ``garbage_bytes``, but it never passes the floor.
+        A push may exceed the limit by ``OVERDRAFT_SHARE`` of it, and by a further ``garbage_bytes``. It never
+        passes the floor. A member without free space grants this only to a push that has begun.
         """
         if not self.is_enforced or (self.free_bytes <= 0 and not has_begun):
             return self.free_bytes

@@ -33,6 +33,7 @@ _SHORTEST_PAUSE_S: Final = 0.01
 _LINGER_S: Final = 2.0
 """Kubo buffers blocks, so the disk is still watched for this time after a write."""
 _EXEMPT_SHARE: Final = 0.25
+"""The share of the floor that exempt writes may take. The rest stays free for Raft."""
 
 
 class NoRoom(IPFSError):
@@ -63,8 +64,8 @@ class SpaceAccount(Sizes):
         self.waiting.changed.listen(self._announce)
 
     def unreserved_bytes(self, cid: bytes | None = None) -> float:
-        """Return the free space that is left when all reserved content has arrived, except ``cid``."""
-        return self.free_bytes - self.reservations.pending_bytes(without=cid)
+        """Return the free space that the reservations leave. Those of ``cid`` do not count."""
+        return self.reservations.spare_bytes(self.free_bytes, cid)
 
     def is_tight(self, size_bytes: int = 0) -> bool:
         """Tell whether ``size_bytes`` leave so little space that each write must be checked."""
@@ -80,9 +81,10 @@ class SpaceAccount(Sizes):
         )
         state = "it is full"
         if needed_bytes and self.free_bytes > 0:
+            left_bytes = self.unreserved_bytes()
             state = (
-                f"the content needs {_megabytes(needed_bytes)} or more, "
-                f"and {_megabytes(self.unreserved_bytes())} are left"
+                f"the content needs {_megabytes(needed_bytes)} or more, and {_megabytes(left_bytes)} are "
+                + ("left" if left_bytes == self.free_bytes else "left beside arriving content")
             )
         return NoRoom(f"{NO_ROOM}: {state} ({bound})", Cause.NO_ROOM)
 
@@ -191,7 +193,7 @@ class GuardedBody:
         piece = await anext(self._pieces)
         self._account.check_write(is_exempt=self._is_exempt)
         if self._reservation:
-            self._reservation.note_progress()
+            self._reservation.note_progress(len(piece))
         return piece
 
 

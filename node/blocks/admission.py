@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Final, NamedTuple, TypeAlias, cast
+from typing import Annotated, Final, NamedTuple, TypeAlias
 
 import trio
 from msgspec import Meta, Struct
@@ -133,9 +133,11 @@ async def admit_blocks(
     """
     reservations, size_bytes = account.reservations, sum(len(data) for _, data in blocks)
     await refresh_if_tight(ipfs, account)
-    has_begun = has_begun or reservations.is_push_running
+    if reservations.is_push_running:
+        reservations.note_push(size_bytes)
+        has_begun = True
     push_bytes = partial(account.push_bytes, has_begun=has_begun, garbage_bytes=garbage_bytes)
-    if size_bytes >= push_bytes() - reservations.pending_bytes():
+    if size_bytes >= reservations.spare_bytes(push_bytes()):
         if not (absent := await ipfs.absent_among([cid for cid, _ in blocks])):
             return Reservation(Purpose.PUSH, 0)
         size_bytes = sum(len(data) for cid, data in blocks if cid in absent)
@@ -143,8 +145,6 @@ async def admit_blocks(
     if found is None:
         raise ask_for_room(account, size_bytes, push_bytes())
     account.check_write()  # Only an empty reservation is granted at the floor, so an error loses none.
-    if reservations.is_push_running:
-        reservations.note_push()
     return found
 
 
@@ -194,7 +194,8 @@ class Admission:
                 needed_bytes = await self._lacking_bytes(Pin.of(offer.cid))
         room_bytes = account.push_bytes(has_begun=False)
         if counting.cancelled_caught:
-            needed_bytes = int(min(needed_bytes, max(room_bytes, 0)))
+            # The need is unknown. A reservation of all the room would keep out all other content.
+            needed_bytes = int(min(needed_bytes, max(room_bytes, 0), TIGHT_BYTES))
         is_tight = account.is_tight(_RIVAL_UPLOADS * offer.size_bytes)
         if offer.cid:
             fits = self._reservations.reserve_upload(offer.cid, needed_bytes) is not None
@@ -203,7 +204,11 @@ class Admission:
         if not fits:
             if not (offer.may_collect and (offer.cid or account.could_hold(offer.size_bytes))):
                 raise account.refusal(needed_bytes)
-            has_rival = any(each.key != offer.cid for each in self._reservations.of(Purpose.UPLOAD))
+            # A collection would delete a rival's blocks. One that takes little of the room ends before that.
+            uploads = (
+                each for each in self._reservations.of(Purpose.UPLOAD) if each.cid != offer.cid
+            )
+            has_rival = any(account.is_tight(_RIVAL_UPLOADS * each.size_bytes) for each in uploads)
             if has_rival and needed_bytes <= room_bytes + account.size_bytes:
                 raise NoRoom(_RESERVED, Cause.NO_ROOM | Cause.PROMISED)
             raise ask_for_room(account, needed_bytes, room_bytes)
@@ -215,12 +220,11 @@ class Admission:
 
     def _upload_bytes(self, cid: bytes) -> float:
         """Return how much the upload of ``cid`` may take beside the other reservations."""
-        pending_bytes = self._reservations.pending_bytes(without=cid)
-        return self._account.push_bytes(has_begun=False) - pending_bytes
+        return self._reservations.spare_bytes(self._account.push_bytes(has_begun=False), cid)
 
     async def _release_pinned_uploads(self) -> None:
         """Release the uploads that were pinned here already. The tracker has no operation that ends them."""
-        if cids := [cast("bytes", each.key) for each in self._reservations.of(Purpose.UPLOAD)]:
+        if cids := [each.cid for each in self._reservations.of(Purpose.UPLOAD) if each.cid]:
             for cid in await self._ipfs.pinned_among(cids):
                 self._reservations.release_upload(cid)
 

@@ -318,11 +318,11 @@ class Consensus:
                     trio.open_nursery() as nursery,
                 ):
                     self._tasks = nursery
+                    self._sender = PinSender(self._oplog, self._forwarder, self._config, nursery)
                     if self._peerstore is not None:
                         await nursery.start(self._peerstore.keep_saving)
                     judge = partial(conditional.surely_unchanged, self._oplog)
                     self._oplog.raft.judge_conditions_by(judge)
-                    self._sender = PinSender(self._oplog, self._forwarder, self._config, nursery)
                     nursery.start_soon(self._membership.log_missing_addresses)
                     nursery.start_soon(self._keep_ready)
                     task_status.started()

@@ -153,9 +153,8 @@ class AutomaticCollection:
         """When this task began, or its last collection ended."""
         self._is_marked = True
         """Whether ``marker`` may exist."""
-        self._garbage.unpins.listen(
-            self._unmark
-        )  # The setting may be on again after the next start.
+        # An unpin removes the marker even if collections are off, because the next start may turn them on.
+        self._garbage.unpins.listen(self._unmark)
         if (
             self.watermark != 0
             and self._owned_pins

@@ -5,8 +5,9 @@ Invariants
 - A term has at most one leader, so the term identifies it. The next leader may run another program, so
   a finding counts only in its own term.
 - Only the leader's own answer shows that it lacks a feature. A timeout or a lost connection does not.
-- A Python leader that has stopped rejects every protocol, too. So a rejected protocol counts as missing
-  only if the leader has been in contact since.
+- A Python leader that has stopped rejects every protocol, too. So a rejected protocol for forwarding counts
+  as missing only if the leader has been in contact since. The read index counts at once: without it, a
+  follower only gets in sync more slowly, and a write takes the way that also works under Go.
 """
 
 from __future__ import annotations

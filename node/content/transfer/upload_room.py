@@ -98,11 +98,16 @@ class UploadRoom:
                 await trio.sleep(_PAUSE_S)
             else:
                 await trio.sleep(NEW_ROOM_S)
-            while size_bytes <= account.above_floor_bytes:
+            earlier = account.reservations.of(*Purpose)
+            while True:
                 with suppress(IPFSError):  # The import reports an outage.
                     await refresh_if_tight(self._ipfs, account, size_bytes)
                 if reservation := account.reservations.reserve_import(size_bytes):
                     return reservation
+                # An import that does not fit runs to the floor, where it would end the earlier content, too.
+                arriving = (each for each in account.reservations.of(*Purpose) if not each.is_idle)
+                if size_bytes > account.above_floor_bytes and set(arriving).isdisjoint(earlier):
+                    break
                 await trio.sleep(_PAUSE_S)
         return Reservation(Purpose.IMPORT, 0)
 

@@ -55,6 +55,7 @@ _SCALED = (
     "node.blocks.upload_content.TINY_BYTES",
     "node.account.space._FASTEST_BYTES_PER_S",
     "node.account.garbage.MIB",
+    "node.account.reservations._IDLE_BYTES_PER_S",
 )
 _SEGMENT_BYTES = 8192
 _THREAD_S = 0.02

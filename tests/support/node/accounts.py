@@ -4,6 +4,7 @@ import math
 from contextlib import contextmanager, nullcontext
 
 from node.account.garbage import Estimate, GarbageHint
+from node.account.reservations import Purpose
 from node.account.space import SpaceAccount
 from node.space.ipfs_space import account_for
 
@@ -28,3 +29,8 @@ def unpinning(ipfs, *, is_moved: bool):
     releasing = ipfs.gate.releasing() if is_moved else nullcontext()
     with account_of(ipfs).garbage.unpinning(GarbageHint.UNPIN), releasing:
         yield
+
+
+def reserved_bytes(reservations) -> int:
+    """Return the sum of all reservations, with the bytes that have arrived."""
+    return sum(each.size_bytes for each in reservations.of(*Purpose))

@@ -12,6 +12,7 @@ from trio.testing import MockClock
 
 from node.account.reservations import IDLE_S, Purpose
 from node.account.space import SpaceAccount
+from tests.support.node.accounts import reserved_bytes
 
 FLOOR = 500
 RESERVE = {
@@ -43,18 +44,23 @@ class Disk:
         self.account.note_disk(FLOOR + self.above_floor - self.size, FLOOR)
         held = self.account.reservations.of(*Purpose)
         for each in self.missing.keys() - held:
-            is_replaced = any(other.key == each.key for other in held)
+            is_replaced = any(each.cid and other.cid == each.cid for other in held)
             assert each.has_lapsed or each.fetching.cancel_called or is_replaced
             del self.missing[each]
 
     def reserve(self, purpose: Purpose, cid: bytes, size: int) -> None:
+        if any(each.cid == cid and each.purpose is Purpose.FETCH for each in self.missing):
+            return  # The tracker runs one fetch for each CID. Its upload would bring the same bytes.
         granted = RESERVE[purpose](self.account.reservations, cid, size)
         self.measure()
         if granted and granted.size_bytes:
             self.missing[granted] = size
-            final_size = self.size + sum(self.missing.values())
-            assert final_size <= self.above_floor
+            assert self.size + sum(self.missing.values()) <= self.above_floor
             if purpose is not Purpose.IMPORT:
+                counted = (
+                    n for each, n in self.missing.items() if each.purpose is not Purpose.IMPORT
+                )
+                final_size = self.size + sum(counted)
                 assert final_size <= self.limit * (1 if purpose is Purpose.FETCH else 1.1) + 1e-6
         elif not granted and not self.missing:
             assert self.size + size > min(self.limit, self.above_floor), "it would have fitted"
@@ -118,7 +124,7 @@ async def test_space_for_one_admits_one(first, second) -> None:
         Purpose.UPLOAD,
         Purpose.PUSH,
     ):  # The push is taken for a part of the upload.
-        assert (0, 6184) == (rival.size_bytes, table.pending_bytes())
+        assert (0, 6184) == (rival.size_bytes, reserved_bytes(table))
     else:
         assert rival is None
     table.release(held)
@@ -139,7 +145,7 @@ async def test_fetch_of_an_upload_takes_over_its_reservation() -> None:
     assert table.reserve_fetch(b"a", 5000)
     table.release_upload(b"a")
 
-    assert 5000 == table.pending_bytes()
+    assert 5000 == reserved_bytes(table)
 
 
 async def test_end_of_a_fetch_leaves_the_reservation_of_a_later_upload() -> None:
@@ -149,7 +155,7 @@ async def test_end_of_a_fetch_leaves_the_reservation_of_a_later_upload() -> None
 
     table.release(fetch)
 
-    assert (5000, False) == (table.pending_bytes(), fetch.fetching.cancel_called)
+    assert (5000, False) == (reserved_bytes(table), fetch.fetching.cancel_called)
 
 
 @pytest.mark.parametrize("rival", Purpose)
@@ -181,12 +187,47 @@ async def test_stalled_fetch_goes_on_unless_its_space_helps(
     assert not fetch.fetching.cancel_called
 
 
-async def test_push_that_has_begun_takes_the_space_of_a_running_fetch() -> None:
+@pytest.mark.parametrize("purpose", [Purpose.FETCH, Purpose.IMPORT])
+async def test_push_that_has_begun_takes_the_space_of_content_that_can_be_repeated(purpose) -> None:
     table = table_with(7000)
-    fetch = table.reserve_fetch(b"a", 6000)
+    held = RESERVE[purpose](table, b"a", 6000)
 
     assert table.reserve_push(2000, has_begun=True)
-    assert fetch.fetching.cancel_called
+    assert (2000, True) == (reserved_bytes(table), held.fetching.cancel_called)
+
+
+async def test_fetch_keeps_its_reservation_when_an_upload_of_its_cid_has_lapsed(
+    autojump_clock,
+) -> None:
+    table = table_with(7000)
+    table.reserve_fetch(b"a", 6000)
+    assert table.reserve_upload(b"a", 3000)
+    assert 1000 == table.spare_bytes(7000)
+
+    await trio.sleep(IDLE_S)
+
+    assert table.reserve_fetch(b"b", 1001) is None
+
+
+@pytest.mark.parametrize("purpose", [Purpose.FETCH, Purpose.UPLOAD, Purpose.PUSH])
+async def test_import_does_not_use_up_the_limit_for_other_content(purpose) -> None:
+    account = SpaceAccount(is_enforced=True)
+    account.note_size(0, 1000)
+    account.note_disk(FLOOR + 10**6, FLOOR)
+
+    assert account.reservations.reserve_import(5000)
+    assert RESERVE[purpose](account.reservations, b"a", 1000)
+
+
+async def test_small_pushes_do_not_keep_a_large_upload_alive(autojump_clock) -> None:
+    table = table_with(10**12)
+    table.reserve_upload(b"a", 10**11)
+
+    for _ in range(3):
+        await trio.sleep(IDLE_S / 2)
+        table.note_push(10_000)
+
+    assert 0 == reserved_bytes(table)
 
 
 @pytest.mark.parametrize(("size_bytes", "kept_s"), [(1000, 31), (10**8, 130)])
@@ -194,9 +235,9 @@ async def test_upload_that_never_ends_loses_its_space(autojump_clock, size_bytes
     table = table_with(10**9)
     table.reserve_upload(b"a", size_bytes)
 
-    while table.pending_bytes():
+    while reserved_bytes(table):
         await trio.sleep(1)
-        table.note_push()
+        table.note_push(10**6)
 
     assert kept_s == trio.current_time()
 
@@ -206,4 +247,4 @@ async def test_kubo_that_is_not_managed_reserves_nothing() -> None:
     account.note_size(2000, 1000)
 
     assert all(reserve(account.reservations, b"a", 10**9) for reserve in RESERVE.values())
-    assert 0 == account.reservations.pending_bytes()
+    assert 0 == reserved_bytes(account.reservations)

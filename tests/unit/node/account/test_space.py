@@ -224,10 +224,10 @@ async def test_reaching_the_floor_and_leaving_it_are_announced() -> None:
 
 async def test_import_keeps_its_reservation_while_its_body_arrives(autojump_clock) -> None:
     account, (send, receive) = account_with(), trio.open_memory_channel(1)
-    body = GuardedBody(receive, account, account.reservations.reserve_import(600))
+    body = GuardedBody(receive, account, account.reservations.reserve_import(10**6 - 400))
 
     await trio.sleep(IDLE_S - 1)
-    send.send_nowait(b"piece")
+    send.send_nowait(bytes(10**6))
     await anext(body)
 
     await trio.sleep(IDLE_S - 1)

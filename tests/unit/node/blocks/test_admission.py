@@ -14,8 +14,9 @@ from node.account.space import NoRoom
 from node.blocks.admission import Admission, Offer, admit_blocks
 from node.errors import Cause
 from node.rpc.causes import causes_in
+from node.rpc.peer_report import MAX_BYTES
 from pinstate.pin import Pin, PinMode
-from tests.support.node.accounts import account_of
+from tests.support.node.accounts import account_of, reserved_bytes
 from tests.support.node.healing_rig import Kubo, Members, daemon_of
 from tests.support.node.sized_dags import file_of, leaf_of
 
@@ -300,7 +301,7 @@ async def test_offer_without_a_cid_is_accepted_unless_the_member_is_full(autojum
     member = Member(7000)
 
     assert await member.admission._answer(None, Offer(size_bytes=10**6))
-    assert 0 == member.account.reservations.pending_bytes()
+    assert 0 == reserved_bytes(member.account.reservations)
 
 
 @pytest.mark.parametrize("rival", [A, FILE], ids=["another upload", "the same upload"])
@@ -328,3 +329,28 @@ async def test_size_is_read_before_a_fetch_releases_its_room(autojump_clock) -> 
     await member.admission.fetch(Pin.of(FILE.cid), attempt)
 
     assert member.kubo.size_bytes == member.account.size_bytes
+
+
+async def test_small_upload_does_not_keep_a_large_one_from_asking_for_a_collection(
+    autojump_clock,
+) -> None:
+    member, requests = Member(5 * 10**9), []
+    member.account.requests.asked.listen(requests.append)
+    member.ipfs.repo_stat, member.ipfs.pinned_among = AsyncMock(), AsyncMock(return_value={})
+    member.admission._lacking_bytes = AsyncMock(return_value=20 * 10**9)
+    member.account.note_size(95 * 10**9, 10**12)
+    await member.offer()
+
+    with pytest.raises(NoRoom):
+        await member.admission._answer(None, Offer(cid=A.cid, size_bytes=20 * 10**9))
+
+    assert [15 * 10**9] == requests
+
+
+async def test_offer_whose_count_takes_too_long_leaves_room_for_pins(autojump_clock) -> None:
+    member = Member(10**11, FILE)
+    member.admission._lacking_bytes = lambda _: trio.Event().wait()
+
+    assert await member.admission._answer(None, Offer(cid=A.cid, size_bytes=MAX_BYTES))
+
+    assert await member.fetches()

@@ -16,7 +16,7 @@ from node.errors import IPFSError
 from node.ipfs.pin_gate import PUSH_WAIT_S
 from node.ipfs.repo_info import encode_block
 from pinstate.cid import raw_sha256_cid
-from tests.support.node.accounts import account_of, offer_garbage
+from tests.support.node.accounts import account_of, offer_garbage, reserved_bytes
 from tests.support.node.healing_rig import BLOCKS, PIN, Kubo, daemon_of, holder
 from tests.support.node.tracker_rig import OTHER
 
@@ -114,7 +114,7 @@ async def test_each_batch_has_a_reservation_only_while_it_is_stored(autojump_clo
     reservations, reserved = account_of(ipfs).reservations, []
 
     async def put_blocks(_blocks) -> None:
-        reserved.append(reservations.pending_bytes())
+        reserved.append(reserved_bytes(reservations))
         if len(reserved) == 2:
             raise IPFSError("refused")
 
@@ -122,7 +122,7 @@ async def test_each_batch_has_a_reservation_only_while_it_is_stored(autojump_clo
     with pytest.raises(IPFSError):
         await upload(ipfs, None)
 
-    assert ([1024, 176], 0) == (reserved, reservations.pending_bytes())
+    assert ([1024, 176], 0) == (reserved, reserved_bytes(reservations))
     assert GarbageHint.PUSH | GarbageHint.FAILED_UPLOAD == account_of(ipfs).garbage.hints
 
 

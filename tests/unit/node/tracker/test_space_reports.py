@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from node.account.garbage import GarbageHint
-from node.account.reservations import IDLE_S
+from node.account.reservations import IDLE_S, Purpose
 from node.tracker.interface import TrackerStatus
 from tests.support.node.accounts import account_of
 from tests.support.node.healing_rig import BLOCKS, PIN, ROOT, Kubo, daemon_of, holder
@@ -61,9 +61,7 @@ async def test_fetch_keeps_its_room_while_blocks_arrive(
     account.note_disk(SIZE_BYTES + 1000, 0)
     async with holder(tmp_path, ipfs):
         await trio.sleep(2 * IDLE_S)
-        assert (
-            account.reservations.pending_bytes(without=ROOT) < account.reservations.pending_bytes()
-        )
+        assert [ROOT] == [each.cid for each in account.reservations.of(Purpose.FETCH)]
 
         upload = account.reservations.reserve_upload(b"other", SIZE_BYTES + 1000)
 

@@ -9,6 +9,7 @@ import pytest
 import trio
 
 from keys.identity import Identity
+from node.account.reservations import IDLE_S
 from node.account.space import NO_ROOM, NoRoom
 from node.content.placement.allocation import NotEnoughPeers
 from node.content.transfer.upload_room import UploadRoom
@@ -17,7 +18,7 @@ from node.rpc.errors import RemoteError
 from node.rpc.wire import ErrorType
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
-from tests.support.node.accounts import account_of, offer_garbage
+from tests.support.node.accounts import account_of, offer_garbage, reserved_bytes
 from tests.support.node.healing_rig import Kubo, daemon_of
 
 PEERS = {name: Identity(name.encode() * 32).peer_id for name in "abc"}
@@ -79,7 +80,7 @@ async def test_import_waits_only_while_a_collection_can_make_its_room(autojump_c
         missing == 500 and trio.current_time() < 3
     )
 
-    await cluster.room.make_room(1000)
+    account_of(cluster.ipfs).reservations.release(await cluster.room.make_room(1000))
     await cluster.room.make_room(9000)
     assert trio.current_time() < 0.01
     await cluster.room.make_room(1500)
@@ -148,4 +149,26 @@ async def test_import_waits_for_content_that_has_reserved_its_room(autojump_cloc
     await trio.sleep(1)
     await cluster.room.make_room(600)
 
-    assert (3, 600) == (pytest.approx(trio.current_time(), abs=0.3), reservations.pending_bytes())
+    assert (3, 600) == (pytest.approx(trio.current_time(), abs=0.3), reserved_bytes(reservations))
+
+
+@pytest.mark.parametrize(("gets_blocks", "waits_s"), [(True, 30), (False, IDLE_S)])
+async def test_import_that_no_longer_fits_lets_a_running_fetch_end(
+    autojump_clock, nursery, gets_blocks, waits_s
+) -> None:
+    account = account_of((cluster := Cluster()).ipfs)
+
+    async def fetch(cid, after_s) -> None:
+        await trio.sleep(after_s)
+        with account.holding(account.reservations.reserve_fetch(cid, 1)):
+            for _ in range(30):
+                await trio.sleep(1)
+                if gets_blocks:
+                    account.reservations.note_progress(cid)
+
+    nursery.start_soon(fetch, b"earlier", 0)
+    nursery.start_soon(fetch, b"later", 20)
+    await trio.sleep(0.1)
+
+    assert 0 == (await cluster.room.make_room(2000)).size_bytes
+    assert waits_s <= trio.current_time() < waits_s + 1
