@@ -96,21 +96,27 @@ async def test_removed_pin_goes_only_for_a_need_that_it_can_meet(
 
 
 @pytest.mark.parametrize(
-    ("bound", "slack_bytes", "most_bytes"),
-    [("disk", 4000, 4100), ("disk", 10**6, 10_100), ("limit", 4000, 100)],
+    ("below_limit_bytes", "above_floor_bytes", "slack_bytes", "needed_bytes", "is_covered"),
+    [
+        pytest.param(10**6, 1, 4000, 4101, True, id="the pages of the disk are enough"),
+        pytest.param(10**6, 1, 4000, 4102, False, id="the pages of the disk are too few"),
+        pytest.param(10**6, 1, 10**6, 10_101, True, id="100 bytes free a hundredfold"),
+        pytest.param(10**6, 1, 10**6, 10_102, False, id="100 bytes free no more"),
+        pytest.param(0, 999_000, 4000, 100, True, id="the limit gets the bytes"),
+        pytest.param(0, 999_000, 4000, 101, False, id="the limit gets no pages"),
+    ],
 )
-@pytest.mark.parametrize("is_covered", [True, False])
 async def test_small_blocks_free_whole_pages_of_the_disk(
-    autojump_clock, bound, slack_bytes, most_bytes, is_covered
+    autojump_clock, below_limit_bytes, above_floor_bytes, slack_bytes, needed_bytes, is_covered
 ) -> None:
     async with full() as (_, own, cid):
-        own.kubo.limit_bytes += 10**6 * (bound == "disk")
+        own.kubo.limit_bytes += below_limit_bytes
         await own.ipfs.repo_stat()
-        own.account.note_disk(1001 if bound == "disk" else 10**6, 1000)
+        own.account.note_disk(1000 + above_floor_bytes, 1000)
         own.account.slack_bytes = slack_bytes
         await unpin(own, cid)
 
-        own.account.waiting.add(FILE, (bound == "disk") + most_bytes + (not is_covered))
+        own.account.waiting.add(FILE, needed_bytes)
 
         assert is_covered == await goes(own, cid)
 
