@@ -22,7 +22,8 @@ from node.daemon.late_addresses import without_missing_addresses
 from node.errors import ConfigError, FolderError, IPFSError, NodeError
 from node.http.server.server import APIServer
 from node.http.services import SERVICES
-from node.ipfs.daemon import IPFSDaemon, short_question
+from node.ipfs.commands import short_question
+from node.ipfs.daemon import IPFSDaemon
 from node.swarm.addresses import Peerstore
 
 _TCP_PORT: Final = re.compile(r"^(/(?!unix/).*?/tcp/)[0-9]{1,5}\b")

@@ -26,8 +26,8 @@ from node import limits
 from node.config.peer_multiaddr import with_one_peer_id
 from node.config.settings import IPFSConfig
 from node.errors import Cause, IPFSError, IPFSUnavailable
-from node.ipfs.blocks import RemovedBlock, RepoStat, codec_and_multihash
-from node.ipfs.commands import checked, http_client, ignore, short_question, suppress_unless_outage
+from node.ipfs.blocks import codec_and_multihash
+from node.ipfs.commands import checked, http_client, ignore, suppress_unless_outage
 from node.ipfs.dag_pb import DAG_PB, Kind, Link, Node, UnixFS, encode_node
 from node.ipfs.http_client import HTTPClient, Query
 from node.ipfs.integrity import Flaw, IntegrityCommands
@@ -44,19 +44,6 @@ from pinstate.cid import cid_text, cid_texts, parse_cid
 from pinstate.origins import origin_text
 from pinstate.pin import PinMode
 from raft_over_libp2p.threads import run_in_thread
-
-__all__ = [
-    "PRIVATE_NETWORK",
-    "HeldPin",
-    "IPFSDaemon",
-    "IPFSError",
-    "IPFSUnavailable",
-    "NoProviderError",
-    "RemovedBlock",
-    "RepoStat",
-    "http_client",
-    "short_question",
-]
 
 logger = logging.getLogger(__name__)
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from keys.peer_id import PeerID
-from node.ipfs.daemon import RemovedBlock, RepoStat
+from node.ipfs.blocks import RemovedBlock, RepoStat
 from node.rpc.codecs import EMPTY, Codec
 from node.rpc.limits import MAX_GARBAGE_REPLY_BYTES
 from node.rpc.methods import REPO_GC_LOCAL, REPO_STAT

@@ -34,14 +34,9 @@ from node.api.store import AsyncContentStore, ContentStore, can_verify
 from node.config.settings import IPFSConfig
 from node.errors import Cause, IPFSError, IPFSUnavailable
 from node.ipfs import disk
-from node.ipfs.daemon import (
-    LIST_PAGE_PINS,
-    HeldPin,
-    IPFSDaemon,
-    NoProviderError,
-    RepoStat,
-    http_client,
-)
+from node.ipfs.blocks import RepoStat
+from node.ipfs.commands import http_client
+from node.ipfs.daemon import LIST_PAGE_PINS, HeldPin, IPFSDaemon, NoProviderError
 from node.ipfs.http_client import HTTPClient
 from node.ipfs.integrity import Fault, Flaw
 from node.kubo.supervisor import ManagedKubo

@@ -19,7 +19,8 @@ import trio
 from node.account.garbage import SizeTotals
 from node.account.space import SpaceAccount
 from node.errors import Cause, IPFSError, IPFSUnavailable
-from node.ipfs.daemon import IPFSDaemon, RepoStat
+from node.ipfs.blocks import RepoStat
+from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.disk import PROBE_BYTES
 from node.rpc.errors import CALL_FAILED
 from node.rpc.peer_report import MAX_BYTES, SpaceReport

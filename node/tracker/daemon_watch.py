@@ -11,7 +11,8 @@ import trio
 from node import limits
 from node.consensus import Consensus
 from node.errors import IPFSError
-from node.ipfs.daemon import IPFSDaemon, short_question
+from node.ipfs.commands import short_question
+from node.ipfs.daemon import IPFSDaemon
 from node.tracker.daemon_state import DaemonState
 from node.tracker.limits import STEADY_RETRY
 from node.tracker.ownership.pinset_histories import PinsetHistories

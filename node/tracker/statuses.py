@@ -18,7 +18,8 @@ import trio
 from node.consensus import Consensus
 from node.consensus.loading import may_lack_pins, until_loaded
 from node.errors import IPFSError, IPFSUnavailable
-from node.ipfs.daemon import HeldPin, IPFSDaemon, short_question
+from node.ipfs.commands import short_question
+from node.ipfs.daemon import HeldPin, IPFSDaemon
 from node.pinset.stored_state import look_up, pages_of
 from node.tracker import limits
 from node.tracker.daemon_state import DaemonState

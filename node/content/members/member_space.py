@@ -10,7 +10,7 @@ import trio
 from keys.peer_id import PeerID
 from node.content.members.member_trackers import MemberTrackers
 from node.errors import Cause
-from node.ipfs.daemon import RepoStat
+from node.ipfs.blocks import RepoStat
 from node.rpc.errors import CALL_FAILED
 from node.rpc.peer_report import SpaceReport
 from node.space.advice import INFERRED_DISK_FULL, LIMIT_REACHED

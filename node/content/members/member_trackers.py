@@ -18,7 +18,7 @@ from node.content.members.member_lag import is_lagging
 from node.content.members.status_service import Settled, own_statuses, statuses_in
 from node.content.members.survey_service import ListsUnusual, list_unusual
 from node.content.members.verify_service import verify
-from node.ipfs.daemon import RepoStat
+from node.ipfs.blocks import RepoStat
 from node.ipfs.repo_info import REPO_SIZE
 from node.rpc.asking import ask_all, call_each
 from node.rpc.client import RpcClient

@@ -18,7 +18,7 @@ from node.config.settings import MetricsConfig
 from node.content.placement.cordon import Cordon
 from node.content.placement.metric_store import PING, WITHDRAWN, Metric, MetricStore
 from node.errors import IPFSError
-from node.ipfs.daemon import RepoStat
+from node.ipfs.blocks import RepoStat
 from node.ipfs.recent import RecentAnswers
 from node.rpc.peer_description import IPFSDescription
 from node.space.ipfs_space import REFRESH_S, IPFSSpace

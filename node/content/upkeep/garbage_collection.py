@@ -39,7 +39,8 @@ from node.content.status.survey_result import Survey
 from node.content.status.surveyor import Surveyor
 from node.errors import Cause, IPFSError
 from node.ipfs.awaited_pins import AWAITED_S, Upload
-from node.ipfs.daemon import IPFSDaemon, RemovedBlock
+from node.ipfs.blocks import RemovedBlock
+from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.pin_gate import DaemonBusy
 from node.ipfs.repo_info import REFUSED, REPO_GC, REPO_GC_UNLESS, PeerGarbage, Refusal
 from node.peers.directory import Directory

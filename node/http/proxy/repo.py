@@ -17,7 +17,7 @@ from node.http.errors import APIError
 from node.http.json_objects import JSONObject, Lines, json_response
 from node.http.proxy.command import Command
 from node.http.proxy.replies import streamed
-from node.ipfs.daemon import RepoStat
+from node.ipfs.blocks import RepoStat
 from node.ipfs.repo_info import Refusal
 from node.rpc.asking import ask_all, successes
 from node.work.batches import batched

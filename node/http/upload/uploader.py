@@ -27,7 +27,8 @@ from node.http.option_changes import OptionChanges
 from node.http.upload.held_lines import HeldLines
 from node.http.upload.request import UploadRequest
 from node.ipfs.car_import import import_car
-from node.ipfs.daemon import IPFSDaemon, short_question
+from node.ipfs.commands import short_question
+from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.damaged_files import setting_unreadable_aside
 from node.ipfs.importer import Imported, Progress, import_files
 from node.ipfs.multipart import BadUpload

@@ -24,7 +24,8 @@ import trio
 
 from node import limits
 from node.errors import Cause, IPFSError, IPFSUnavailable
-from node.ipfs.daemon import IPFSDaemon, short_question
+from node.ipfs.commands import short_question
+from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.integrity import Flaw
 from node.tracker.ownership.doubts import REPOSITORY, SERVED, DaemonDeaths
 from node.tracker.verification import DAEMON_DIED

@@ -22,7 +22,8 @@ from typing import Final
 import trio
 
 from node.errors import Cause, IPFSError, IPFSUnavailable
-from node.ipfs.daemon import IPFSDaemon, short_question
+from node.ipfs.commands import short_question
+from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.integrity import Fault
 from node.pinset.stored_state import look_up
 from node.rpc.errors import causes_of

@@ -22,7 +22,7 @@ from node.content.replication.progress import Progress
 from node.content.status.pinset_check import Difference
 from node.errors import IPFSError
 from node.http.rest import check, health, moves
-from node.ipfs.daemon import RemovedBlock
+from node.ipfs.blocks import RemovedBlock
 from node.ipfs.repo_info import Refusal
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
 from pinstate.pin import Pin, PinType

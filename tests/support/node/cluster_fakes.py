@@ -23,7 +23,7 @@ from node.content.moves import current_candidates
 from node.content.parts import ContentParts
 from node.content.placement.metric_store import Metric
 from node.errors import IPFSError
-from node.ipfs.daemon import RemovedBlock, RepoStat
+from node.ipfs.blocks import RemovedBlock, RepoStat
 from node.ipfs.pin_gate import PinGate
 from node.ipfs.repo_info import REPO_SIZE
 from node.rpc.client import MissingMethods

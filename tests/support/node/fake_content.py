@@ -13,8 +13,8 @@ from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.account.space import SpaceAccount
 from node.content.members.go_services import ContentServices
+from node.ipfs.blocks import RemovedBlock, RepoStat
 from node.ipfs.commands import Activity
-from node.ipfs.daemon import RemovedBlock, RepoStat
 from node.ipfs.pin_gate import PinGate
 from node.rpc.peer_description import PeerDescription
 from node.tracker.interface import PinInfo, TrackerStatus

@@ -41,8 +41,9 @@ from node.errors import IPFSError
 from node.http.backend import Backend
 from node.http.pinning_service import build_pinning_service
 from node.http.rest.app import build_app
+from node.ipfs.blocks import RemovedBlock
 from node.ipfs.commands import Activity
-from node.ipfs.daemon import IPFSDaemon, RemovedBlock
+from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.disk import DiskWatch
 from node.ipfs.pin_gate import PinGate
 from node.ipfs.repo_info import PeerGarbage

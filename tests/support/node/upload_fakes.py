@@ -16,7 +16,7 @@ from node.content.members.status_service import Settled, reply_with
 from node.content.members.verify_service import verify
 from node.content.parts import ContentParts
 from node.errors import IPFSError
-from node.ipfs.daemon import RepoStat
+from node.ipfs.blocks import RepoStat
 from node.ipfs.repo_info import encode_repo_stat
 from node.rpc.client import MissingMethods
 from node.rpc.errors import CallNotSent, CallOutcomeUnknown, RemoteError

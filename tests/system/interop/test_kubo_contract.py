@@ -17,7 +17,8 @@ import trio
 
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.car import Block
-from node.ipfs.daemon import HeldPin, IPFSDaemon, http_client
+from node.ipfs.commands import http_client
+from node.ipfs.daemon import HeldPin, IPFSDaemon
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
 from pinstate.pin import PinMode
 from tests.support.kubo.blocks import (

@@ -13,7 +13,7 @@ from node.cli.overview import print_overview
 from node.content.counts.copy_counts import CopyCounts, GroupCounts
 from node.content.members.member_space import MemberSpace
 from node.content.members.member_trackers import MemberTrackers
-from node.ipfs.daemon import RepoStat
+from node.ipfs.blocks import RepoStat
 from node.ipfs.repo_info import encode_repo_stat
 from node.monitoring.slow_disks import late_members
 from node.rpc.asking import ask_description

@@ -6,7 +6,7 @@ import msgpack
 import pytest
 
 from keys.peer_id import PeerID
-from node.ipfs.daemon import RemovedBlock, RepoStat
+from node.ipfs.blocks import RemovedBlock, RepoStat
 from node.ipfs.repo_info import REPO_GC, REPO_SIZE, PeerGarbage, encode_garbage, encode_repo_stat
 from node.rpc.limits import MAX_IPFS_ADDRESSES
 from node.rpc.pin_status import decode_pin_info, encode_pin_info

@@ -15,7 +15,7 @@ from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.content.upkeep.garbage_collection import GarbageCollection, _Risks, removed_blocks
 from node.errors import IPFSError
-from node.ipfs.daemon import RemovedBlock
+from node.ipfs.blocks import RemovedBlock
 from node.ipfs.repo_info import REPO_GC, REPO_GC_UNLESS, REPO_SIZE
 from node.rpc.client import RpcClient
 from node.rpc.errors import CallOutcomeUnknown, RemoteError

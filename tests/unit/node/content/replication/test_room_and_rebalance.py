@@ -14,7 +14,7 @@ from node.content.placement.allocation import NotEnoughPeers
 from node.content.replication import rebalance as rebalancing
 from node.content.replication.progress import BATCH_PINS, NO_ROOM, NOT_STORED, Progress
 from node.content.replication.rebalance import FAILED, LACKS_COPY, NOT_BEGUN
-from node.ipfs.daemon import RepoStat
+from node.ipfs.blocks import RepoStat
 from node.rpc.peer_description import IPFSDescription
 from node.tracker.interface import TrackerStatus
 from pinstate.cid import raw_sha256_cid

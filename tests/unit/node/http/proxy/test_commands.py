@@ -14,7 +14,7 @@ from trio.testing import MockClock
 from node.content.placement.replaced_pins import successor_of
 from node.content.upkeep.garbage_collection import UNLISTED
 from node.http.proxy.limits import MAX_ARGUMENTS
-from node.ipfs.daemon import RemovedBlock, RepoStat
+from node.ipfs.blocks import RemovedBlock, RepoStat
 from node.ipfs.repo_info import PeerGarbage, Refusal
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
 from pinstate.pin import Pin, PinMode
