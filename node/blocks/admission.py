@@ -12,7 +12,9 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -27,9 +29,10 @@ from node.account.garbage import GarbageHint
 from node.account.reservations import Purpose, Reservation
 from node.account.space import NO_ROOM, TIGHT_BYTES, NoRoom, SpaceAccount
 from node.blocks.dag_repair import may_have_links
-from node.blocks.lacking import lacking_bytes
+from node.blocks.lacking import LackingBlocks
 from node.blocks.sources import BlockSearch, BlockSources
 from node.errors import Cause
+from node.ipfs.block_list import BlockList, scratch_errors
 from node.ipfs.commands import suppress_unless_outage
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.integrity import stated_bytes
@@ -313,12 +316,10 @@ class Admission:
 
     async def _lacking_bytes(self, pin: Pin) -> int:
         """Count the absent bytes, but stop far beyond the free space. An unknown size counts as one byte."""
-        size_bytes = await lacking_bytes(
-            self._ipfs,
-            BlockSearch(self._sources, self._ipfs, pin),
-            pin.cid,
-            is_recursive=bool(pin.max_depth),
-            enough_bytes=int(2 * max(self._account.push_bytes(has_begun=True), 0)) + TIGHT_BYTES,
-            scratch=self._scratch,
-        )
-        return 1 if size_bytes is None else size_bytes
+        enough_bytes = int(2 * max(self._account.push_bytes(has_begun=True), 0)) + TIGHT_BYTES
+        search, is_recursive = BlockSearch(self._sources, self._ipfs, pin), bool(pin.max_depth)
+        async with aclosing(BlockList(self._scratch)) as blocks:
+            lacking = LackingBlocks(self._ipfs, search, blocks)
+            with scratch_errors():
+                found = await lacking.count(pin.cid, 0, enough_bytes, is_recursive=is_recursive)
+        return 1 if found == math.inf else int(found)

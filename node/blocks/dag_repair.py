@@ -75,7 +75,8 @@ class DagRepair:
     _blocks: BlockList
     _: KW_ONLY
     is_recursive: bool
-    on_altered: Callable[[Block], None]
+    on_altered: Callable[[Block], None] = lambda _block: None
+    """Gets the good data of each altered block. Without it, the block stays altered until it is healed."""
     heals: bool = True
     """Whether the DAG is a damaged copy. The daemon then searches the network for the blocks that no member
     hands out, and the walk goes on below the floor of a managed Kubo."""

@@ -16,7 +16,6 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from itertools import chain, repeat, zip_longest
-from pathlib import Path
 from typing import Final
 
 import trio
@@ -39,26 +38,6 @@ _READ_AT_ONCE: Final = 16
 _STEPS_AT_ONCE: Final = 512
 """Other tasks run after this many fields of a block are decoded."""
 _EMPTY: Final = raw_sha256_cid(b"")
-
-
-async def lacking_bytes(
-    ipfs: IPFSDaemon,
-    search: BlockSearch,
-    root: bytes,
-    *,
-    is_recursive: bool,
-    enough_bytes: int,
-    scratch: Path | None,
-) -> int | None:
-    """Return the bytes that a pin of ``root`` lacks, or None if nothing tells the size of such a block.
-
-    The count may end as soon as it exceeds ``enough_bytes``. Raises ``IPFSError``.
-    """
-    async with aclosing(BlockList(scratch)) as blocks:
-        lacking = LackingBlocks(ipfs, search, blocks)
-        with scratch_errors():
-            found = await lacking.count(root, 0, enough_bytes, is_recursive=is_recursive)
-    return None if found == math.inf else int(found)
 
 
 @dataclass(eq=False, repr=False)
@@ -93,7 +72,11 @@ class LackingBlocks:
     async def count(
         self, root: bytes, size_bytes: int, enough_bytes: float, *, is_recursive: bool
     ) -> float:
-        """Return the lacking bytes, or infinity. ``size_bytes`` is the size of the DAG, or 0 if unknown."""
+        """Return the lacking bytes, or infinity. ``size_bytes`` is the size of the DAG, or 0 if unknown.
+
+        Infinity means that nothing tells the size of a lacking block. The count may end as soon as it exceeds
+        ``enough_bytes``.
+        """
         # A root of unknown size is read even if it is a leaf.
         total_bytes, is_sized = 0.0, bool(size_bytes)
         await self._blocks.add_sized(

@@ -132,14 +132,7 @@ class AlteredBlocks:
                 logger.warning("altered blocks cannot be removed: %s", error)
                 failure = error
             is_still_altered = await self._put(held)
-            repair = DagRepair(
-                self._ipfs,
-                self._account,
-                search,
-                dropped,
-                is_recursive=False,
-                on_altered=lambda _: None,
-            )
+            repair = DagRepair(self._ipfs, self._account, search, dropped, is_recursive=False)
             await repair.run()
         if failure is None:
             removal.is_harmless = repair.lost is None

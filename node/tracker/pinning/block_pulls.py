@@ -147,13 +147,7 @@ class BlockPulls:
 
     def _walk(self, search: BlockSearch, blocks: BlockList, *, is_recursive: bool) -> DagRepair:
         return DagRepair(
-            self._ipfs,
-            self._account,
-            search,
-            blocks,
-            is_recursive=is_recursive,
-            on_altered=lambda _block: None,  # The healer replaces it.
-            heals=False,
+            self._ipfs, self._account, search, blocks, is_recursive=is_recursive, heals=False
         )
 
     async def _pull(self, cids: list[bytes]) -> None:

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import math
+from contextlib import aclosing
+
 import pytest
 
-from node.blocks.lacking import lacking_bytes
+from node.blocks.lacking import LackingBlocks
 from node.blocks.sources import BlockSearch
+from node.ipfs.block_list import BlockList
 from node.ipfs.links import DAG_CBOR, RAW
 from tests.support.node import odd_dags
 from tests.support.node.healing_rig import Kubo, Members, daemon_of
@@ -30,9 +34,9 @@ async def count(root, own, others, *, is_recursive=True, enough_bytes=2**30):
     members, kubo = CountingMembers(), Kubo(0, own)
     members.add(others and daemon_of(Kubo(1, others)))
     search = BlockSearch(members.sources, ipfs := daemon_of(kubo), None)
-    found = await lacking_bytes(
-        ipfs, search, root, is_recursive=is_recursive, enough_bytes=enough_bytes, scratch=None
-    )
+    async with aclosing(BlockList(None)) as blocks:
+        lacking = LackingBlocks(ipfs, search, blocks)
+        found = await lacking.count(root, 0, enough_bytes, is_recursive=is_recursive)
     assert "block/put" not in kubo.commands
     return found, members.sent_bytes
 
@@ -61,8 +65,8 @@ async def test_count_is_unknown_if_nothing_states_a_size(autojump_clock) -> None
     leaf = odd_dags.block(RAW, b"leaf")
     node = odd_dags.block(DAG_CBOR, odd_dags.link(leaf.cid))
 
-    assert (None, 0) == await count(FOLDER.cid, without(FOLDER), None)
-    assert (None, 0) == await count(node.cid, dict([node]), dict([leaf]))
+    assert (math.inf, 0) == await count(FOLDER.cid, without(FOLDER), None)
+    assert (math.inf, 0) == await count(node.cid, dict([node]), dict([leaf]))
 
 
 @pytest.mark.parametrize("option", [{"is_recursive": False}, {"enough_bytes": 10}])
