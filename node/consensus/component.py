@@ -605,7 +605,7 @@ class Consensus:
 
         """
         await self._membership.add(
-            peer_multiaddr(multiaddr), timeout_s=timeout_s, forwarded_by=forwarded_by
+            peer_multiaddr(multiaddr), is_voter=True, timeout_s=timeout_s, forwarded_by=forwarded_by
         )
 
     @raises_node_errors
@@ -617,8 +617,11 @@ class Consensus:
         forwarded_by: PeerID | None = None,
     ) -> None:
         """As :meth:`log_add_peer`, but a new member gets no vote. A Go leader cannot do this."""
-        await self._membership.add_non_voter(
-            peer_multiaddr(multiaddr), timeout_s=timeout_s, forwarded_by=forwarded_by
+        await self._membership.add(
+            peer_multiaddr(multiaddr),
+            is_voter=False,
+            timeout_s=timeout_s,
+            forwarded_by=forwarded_by,
         )
 
     @raises_node_errors

@@ -24,7 +24,7 @@ not find peers at loopback addresses.
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -131,7 +131,7 @@ class ClusterMembership:
 
         Returns when this peer is shut down.
         """
-        try:
+        with suppress(ProposalRefused):
             raft = self._oplog().raft
             while True:
                 members = map(PeerID.parse, raft.configuration().ids if raft.is_leader else ())
@@ -143,8 +143,6 @@ class ClusterMembership:
                     await trio.sleep(_RETRY_S)  # A burst of writes must not wake this for each.
                 else:
                     await raft.observed()
-        except ProposalRefused:
-            return
 
     async def _log_if_missing(self, peer: PeerID) -> None:
         if peer not in self._logged and (known := self._addresses.known(peer)) is not None:
@@ -157,11 +155,16 @@ class ClusterMembership:
     # -- adding a peer
 
     async def add(
-        self, multiaddr: str, *, timeout_s: float | None, forwarded_by: PeerID | None
+        self,
+        multiaddr: str,
+        *,
+        is_voter: bool,
+        timeout_s: float | None,
+        forwarded_by: PeerID | None,
     ) -> None:
         """Add the peer at ``multiaddr``; if it is a member, log its new address.
 
-        ``/p2p/<ID>`` alone stands for a peer with a known address.
+        ``/p2p/<ID>`` alone stands for a peer with a known address. A new member gets a vote if ``is_voter``.
 
         Raises:
             ValueError: ``multiaddr`` does not end in a peer ID.
@@ -170,32 +173,20 @@ class ClusterMembership:
         peer, address = _parse(multiaddr)
         if self._oplog().raft.configuration().suffrage(ServerID(str(peer))) is Suffrage.NONVOTER:
             # A leader of an earlier release would answer ``LogAddPeer`` by giving it a vote.
-            await self.add_non_voter(multiaddr, timeout_s=timeout_s, forwarded_by=forwarded_by)
-            return
+            is_voter = False
         await self._forwarder.run_at_leader(
-            lambda left_s: self._add_as_leader(peer, address, left_s),
-            RemoteCall(methods.LOG_ADD_PEER, multiaddr),
+            partial(self._add_as_leader, peer, address, is_voter=is_voter),
+            RemoteCall(methods.LOG_ADD_PEER if is_voter else methods.ADD_NON_VOTER, multiaddr),
             # A Go leader does not log the address. The next Python leader does.
-            at_go_leader=partial(self._add_at_go_leader, peer, address),
-            timeout_s=timeout_s,
-            forwarded_by=forwarded_by,
-        )
-
-    async def add_non_voter(
-        self, multiaddr: str, *, timeout_s: float | None, forwarded_by: PeerID | None
-    ) -> None:
-        """As :meth:`add`, but a new member gets no vote."""
-        peer, address = _parse(multiaddr)
-        await self._forwarder.run_at_leader(
-            lambda left_s: self._add_as_leader(peer, address, left_s, is_voter=False),
-            RemoteCall(methods.ADD_NON_VOTER, multiaddr),
-            at_go_leader=refuse_leader,
+            at_go_leader=partial(self._add_at_go_leader, peer, address)
+            if is_voter
+            else refuse_leader,
             timeout_s=timeout_s,
             forwarded_by=forwarded_by,
         )
 
     async def _add_as_leader(
-        self, peer: PeerID, op: LogOp | None, timeout_s: float, *, is_voter: bool = True
+        self, peer: PeerID, op: LogOp | None, timeout_s: float, *, is_voter: bool
     ) -> None:
         """Add ``peer``. Nothing is changed if this leader cannot connect to it."""
         deadline = trio.current_time() + timeout_s
@@ -300,7 +291,7 @@ class ClusterMembership:
     async def _undo(self, peer: PeerID) -> None:
         """Remove ``peer`` again, even if the caller leaves."""
         with trio.CancelScope(shield=True), suppress(NotAMember):
-            await self._remove(peer, None, _UNDO_S, None, deletes_address=False)
+            await self.remove(peer, deletes_address=False, timeout_s=_UNDO_S, asks_first=False)
 
     async def _describe(self, peer: PeerID, timeout_s: float) -> PeerDescription:
         """Ask ``peer`` for its description. If it does not answer, the result has an ``error``."""
@@ -374,14 +365,25 @@ class ClusterMembership:
         *,
         deletes_address: bool,
         timeout_s: float | None,
-        forwarded_by: PeerID | None,
+        forwarded_by: PeerID | None = None,
+        asks_first: bool = True,
     ) -> None:
-        """Remove ``peer`` from the configuration, and then its address from the log if wanted."""
+        """Remove ``peer`` from the configuration, and then its address from the log if wanted.
+
+        With ``asks_first``, a follower calls :meth:`check_removal` before it forwards the removal.
+        """
 
         async def check(left_s: float) -> None:
             await self.check_removal(peer, timeout_s=left_s, forwarded_by=forwarded_by)
 
-        await self._remove(peer, check, timeout_s, forwarded_by, deletes_address=deletes_address)
+        await self._forwarder.run_at_leader(
+            partial(self._remove_as_leader, peer, deletes_address=deletes_address),
+            RemoteCall(methods.LOG_RM_PEER if deletes_address else methods.RM_PEER, peer),
+            at_go_leader=partial(self._remove_at_go_leader, peer),
+            before_call=check if asks_first else None,
+            timeout_s=timeout_s,
+            forwarded_by=forwarded_by,
+        )
 
     async def check_removal(
         self, peer: PeerID, *, timeout_s: float | None, forwarded_by: PeerID | None
@@ -420,24 +422,6 @@ class ClusterMembership:
             client = self._forwarder.client
             await check_successor(raft, client, checked, self._relay_report, timeout_s=left_s)
 
-    async def _remove(
-        self,
-        peer: PeerID,
-        before_call: Callable[[float], Awaitable[None]] | None,
-        timeout_s: float | None,
-        forwarded_by: PeerID | None,
-        *,
-        deletes_address: bool,
-    ) -> None:
-        await self._forwarder.run_at_leader(
-            lambda left_s: self._remove_as_leader(peer, left_s, deletes_address=deletes_address),
-            RemoteCall(methods.LOG_RM_PEER if deletes_address else methods.RM_PEER, peer),
-            at_go_leader=lambda leader, left_s: self._remove_at_go_leader(leader, peer, left_s),
-            before_call=before_call,
-            timeout_s=timeout_s,
-            forwarded_by=forwarded_by,
-        )
-
     async def _remove_as_leader(
         self, peer: PeerID, timeout_s: float, *, deletes_address: bool
     ) -> None:
@@ -451,7 +435,7 @@ class ClusterMembership:
         if deletes_address:
             await self._delete_address(peer)
 
-    async def _remove_at_go_leader(self, leader: PeerID, peer: PeerID, timeout_s: float) -> None:
+    async def _remove_at_go_leader(self, peer: PeerID, leader: PeerID, timeout_s: float) -> None:
         """Have ``leader`` remove ``peer``. A Go leader reports no error if it is not a member."""
         deadline = trio.current_time() + timeout_s
         described = await self._describe(leader, timeout_s / 4)  # It waits for its IPFS daemon.

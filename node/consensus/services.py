@@ -221,12 +221,8 @@ async def _add_with_retries(consensus: ServedConsensus, multiaddr: str) -> None:
     deadline = trio.current_time() + _PEER_ADD_S
     while True:
         try:
-            await consensus.log_add_peer(
-                multiaddr, timeout_s=deadline - trio.current_time(), forwarded_by=None
-            )
+            return await consensus.log_add_peer(multiaddr, timeout_s=deadline - trio.current_time())
         except ChangeConflict:
             if trio.current_time() + _RETRY_S >= deadline:
                 raise
             await trio.sleep(_RETRY_S)
-        else:
-            return

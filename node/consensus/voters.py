@@ -95,7 +95,7 @@ class Voters:
         deadline = self._forwarder.deadline_after(timeout_s)
         while True:
             try:
-                await self._forwarder.run_at_leader(
+                return await self._forwarder.run_at_leader(
                     lambda left_s: attempt(ServerID(str(peer)), trio.current_time() + left_s),
                     RemoteCall(method, peer),
                     at_go_leader=refuse_leader,
@@ -106,8 +106,6 @@ class Voters:
                 if forwarded_by is not None or _left_s(deadline) < _LEAST_ATTEMPT_S:
                     raise
                 await trio.sleep(_RETRY_S)
-            else:
-                return
 
     # -- on the leader
 
