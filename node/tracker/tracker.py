@@ -88,13 +88,7 @@ class IPFSTracker:
         )
         self.absences = Absences(consensus, histories, share, daemon, clock, pin_clock)
         self.owned_pins = owned = OwnedPins(
-            histories,
-            self.damage,
-            ipfs,
-            account,
-            share.catch_up,
-            self.absences.review_kept,
-            scratch,
+            histories, ipfs, account, share.catch_up, self.absences.review_kept, scratch
         )
         self._scheduler = scheduler = Scheduler(
             owned, ipfs, account, config, share, operations, daemon, sources, scratch, pin_clock
@@ -112,17 +106,7 @@ class IPFSTracker:
         self.retry_refused = scheduler.retry_refused
         self.guard = verifier.guard
         self._healer = healer = Healer(
-            owned,
-            ipfs,
-            account,
-            share,
-            verifier,
-            operations,
-            daemon,
-            sources,
-            scratch,
-            scheduler,
-            clock,
+            owned, ipfs, account, share, verifier, operations, daemon, sources, scratch, scheduler
         )
         self.scrub = Scrub(
             healer,

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import math
 from collections import OrderedDict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -102,7 +102,6 @@ class Healer:
     _sources: BlockSources
     _scratch: Path
     _scheduler: Scheduler
-    _clock: Callable[[], int]
 
     def __post_init__(self) -> None:
         self._damage = self._owned_pins.damage
@@ -319,7 +318,7 @@ class Healer:
             if mark.error:
                 self._note_change(cid)
                 await self._damage.give_up(cid)
-            elif self._clock() - mark.since > _SUSPECT_KEPT_S * NANOSECONDS_PER_S:
+            elif self._damage.clock() - mark.since > _SUSPECT_KEPT_S * NANOSECONDS_PER_S:
                 await self._damage.clear(cid)
         elif mark.error:
             if trio.current_time() >= self._copies.get(cid, _Copy()).spared_until:

@@ -60,7 +60,8 @@ class DamageMarks:
         """When the latest copy became damaged, on trio's clock."""
         self.is_open = False
         """Whether the marks are known. Before, no copy may be reported as stored."""
-        self._clock = clock
+        self.clock = clock
+        """The clock of ``Mark.since``."""
         self._record: PinRecord | None = None
         self._count = 0
         """Of all marks. The table is not read while there are none."""
@@ -160,7 +161,7 @@ class DamageMarks:
             self.latest_error = error
             if not (old and old.error):
                 self.found_at = trio.current_time()
-            self._set(cid, old, Mark(old.since if old and old.error else self._clock(), error))
+            self._set(cid, old, Mark(old.since if old and old.error else self.clock(), error))
             await self._try_to_save(cid)
 
     async def suspect(self, cids: Sequence[bytes]) -> None:
@@ -187,7 +188,7 @@ class DamageMarks:
         for cid in new:
             if self.is_full:
                 raise StorageError("the record of pins cannot be written")
-            self._set(cid, None, Mark(self._clock(), ""))
+            self._set(cid, None, Mark(self.clock(), ""))
         return new
 
     async def note_synced(self, cids: Sequence[bytes]) -> None:
@@ -200,7 +201,7 @@ class DamageMarks:
     async def give_up(self, cid: bytes) -> None:
         """Make a damaged copy a suspect one. Its blocks may still be there when it is pinned again."""
         if (old := self.get(cid)) and old.error:
-            self._set(cid, old, Mark(self._clock(), ""))
+            self._set(cid, old, Mark(self.clock(), ""))
             await self._try_to_save(cid)
 
     async def clear(self, cid: bytes) -> None:

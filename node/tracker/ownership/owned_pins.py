@@ -39,7 +39,6 @@ from node.pinlist.owner_mark import NAME_PREFIX
 from node.pinset.stored_state import pages_of
 from node.tracker.limits import BATCH_S
 from node.tracker.ownership.adoption import find_copy, fits
-from node.tracker.ownership.damage_marks import DamageMarks
 from node.tracker.ownership.pin_record import Entry, PinRecord
 from node.tracker.ownership.pinset_histories import PinsetHistories, mode_of
 from node.tracker.scratch import CidTable
@@ -68,7 +67,6 @@ class OwnedPins:
     """The cluster's pins on one IPFS daemon. Methods raise ``IPFSError`` and ``StorageError``."""
 
     histories: PinsetHistories
-    damage: DamageMarks
     _ipfs: IPFSDaemon
     _account: SpaceAccount
     _pinset: Callable[[], PinState]
@@ -79,6 +77,7 @@ class OwnedPins:
     def __post_init__(self) -> None:
         self._holds, self._borrowed = self.histories.holds, self.histories.borrowed
         self._unsynced = self.histories.unsynced
+        self.damage = self.histories.damage
         self.gate = self._ipfs.gate
         self.changed: Notice[bytes] = Notice()
         """Sent with a CID whose pin on the daemon was made or removed."""

@@ -54,7 +54,7 @@ class PinsetHistories:
 
     _consensus: Consensus
     _ipfs: IPFSDaemon
-    _damage: DamageMarks
+    damage: DamageMarks
     _scratch: Path
     _pinset: Callable[[], PinState]
     _review: Callable[[bytes], None]
@@ -71,7 +71,7 @@ class PinsetHistories:
         )
         self.sizes = SizeRecord(lambda: self.record)
         self.unsynced = UnsyncedPins(
-            self._ipfs, self._damage, lambda: self.record, self._pinset, self._scratch
+            self._ipfs, self.damage, lambda: self.record, self._pinset, self._scratch
         )
         self.found: Notice[Sequence[bytes]] = Notice()
         """Sent with pins of the daemon that the record may have lacked until now."""

@@ -77,12 +77,7 @@ class Scheduler:
     _clock: Callable[[], int]
 
     def __post_init__(self) -> None:
-        owned_pins, ipfs, account, config = (
-            self._owned_pins,
-            self._ipfs,
-            self._account,
-            self._config,
-        )
+        owned_pins, ipfs, account = self._owned_pins, self._ipfs, self._account
         share, operations, report_outage = self._share, self._operations, self._daemon.report_outage
         self.running: set[Operation] = set()
         self._queue = OperationQueue(operations, "fetch")
@@ -132,7 +127,7 @@ class Scheduler:
         self._unpin_queues = (self._unpin_batches.queue, self._unpin_queue)
         self.tasks = (
             *self.pin_batches.tasks,
-            self._worker("pins", self._queue, config.concurrent_pins),
+            self._worker("pins", self._queue, self._config.concurrent_pins),
             self._worker("slow-pins", self._slow_queue, limits.SLOW_PINS),
             self._worker("root-waits", self.roots.queue, limits.SLOW_PINS),
             *self.roots.tasks,
