@@ -294,12 +294,9 @@ class PendingProposals:
         """Propose an operation with a request ID, unless the log may already contain it."""
         status = core.status(now)
         index = requests.find(request)
-        if index is not None:
-            if status.role is Role.LEADER or index <= status.applied_index:
-                proposal.repeats = index
-                proposal.set_value([])
-            else:
-                proposal.set_error(NotLeader(status.leader))
+        if index is not None and (status.role is Role.LEADER or index <= status.applied_index):
+            proposal.repeats = index
+            proposal.set_value([])
         elif status.role is not Role.LEADER:
             proposal.set_error(NotLeader(status.leader))
         elif request.since > status.last_index:
