@@ -69,10 +69,10 @@ class BareMember:
             | methods.PIN_TRACKER_SETTLED.handler(self._status)
             | methods.PIN_TRACKER_RECOVER.handler(self._status)
             | methods.RECOVER_LOCAL.handler(self._status)
-            | methods.SET_DRAINING.handler(_set_draining)
-            | methods.ALLOCATES.handler(_allocates)
-            | methods.MISSED_DRAIN.handler(_missed_drain)
-            | methods.FORGET_DRAIN.handler(_forget_drain)
+            | methods.SET_DRAINING.handler(_do_nothing)
+            | methods.ALLOCATES.handler(_answer_no)
+            | methods.MISSED_DRAIN.handler(_answer_no)
+            | methods.FORGET_DRAIN.handler(_do_nothing)
             | methods.SWARM_PEERS.handler(_call_without_ipfs)
             | methods.REPO_STAT.handler(_call_without_ipfs)
             | methods.REPO_GC_LOCAL.handler(_call_without_ipfs)
@@ -154,20 +154,13 @@ def _status_of(pin: Pin) -> TrackerStatus:
     return TrackerStatus.SHARDED if pin.type == PinType.META else TrackerStatus.REMOTE
 
 
-async def _set_draining(_caller: PeerID, _is_draining: int) -> None:
-    """Do nothing, because this peer gets no pins in any case."""
+async def _do_nothing(*_: object) -> None:
+    """Answer a call about a drain. This peer gets no pins in any case, and runs no drains."""
 
 
-async def _allocates(_caller: PeerID, _peer: bytes) -> int:
-    return 0  # This peer chooses no holders.
-
-
-async def _missed_drain(_caller: PeerID, _: None) -> int:
-    return 0  # This peer runs no drains.
-
-
-async def _forget_drain(_caller: PeerID, _peer: PeerID) -> None:
-    """Do nothing, because this peer runs no drains."""
+async def _answer_no(*_: object) -> int:
+    """Answer a question about allocations or drains. This peer chooses no holders, and runs no drains."""
+    return 0
 
 
 async def _call_without_ipfs(*_: object) -> NoReturn:

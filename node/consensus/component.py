@@ -255,7 +255,7 @@ class Consensus:
         self._membership = ClusterMembership(
             self._running_oplog, self._forwarder, addresses, self._relays
         )
-        self._voters = Voters(lambda: self.raft, self._forwarder, self._relays)
+        self._voters = Voters(self._forwarder, self._relays)
         self._oplog: OpLog[PinState, LogOp] | None = None
         self._cluster_store = ClusterStore("", ServerID(str(peer_id)))
         self._opened_index = 0

@@ -82,7 +82,7 @@ class Forwarder:
 
     def __init__(self, config: ConsensusConfig, raft: Callable[[], Raft[bytes, PinState]]) -> None:
         """``raft()`` returns the running server, or raises ``ProposalRefused`` after a shutdown."""
-        self._raft = raft
+        self.raft = raft
         self._config = config
         self._client: RpcClient | None = None
 
@@ -135,7 +135,7 @@ class Forwarder:
             OutcomeUnknown: it may be done.
 
         """
-        raft = self._raft()
+        raft = self.raft()
         raft.check_caller()
         deadline = self.deadline_after(timeout_s)
 

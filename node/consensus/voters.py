@@ -15,7 +15,7 @@ Invariants
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection
-from typing import TYPE_CHECKING, Final, NoReturn, TypeAlias
+from typing import Final, NoReturn, TypeAlias
 
 import trio
 
@@ -35,10 +35,6 @@ from raft_over_libp2p.errors import (
     ProposalRefused,
 )
 from raft_over_libp2p.types import ServerID, Suffrage
-
-if TYPE_CHECKING:
-    from pinstate.state import PinState
-    from raft_over_libp2p.raft.raft import Raft
 
 _Attempt: TypeAlias = Callable[[ServerID, float], Awaitable[None]]
 """Runs on the leader. Takes the member and the deadline."""
@@ -61,14 +57,8 @@ async def refuse_leader(leader: PeerID, _timeout_s: float) -> NoReturn:
 class Voters:
     """Promotes and demotes members, on any member. Errors are those of ``Consensus``."""
 
-    def __init__(
-        self,
-        raft: Callable[[], Raft[bytes, PinState]],
-        forwarder: Forwarder,
-        relay_report: Callable[[], RelayReport],
-    ) -> None:
-        """``raft()`` returns the running server, or raises ``ProposalRefused`` after a shutdown."""
-        self._raft = raft
+    def __init__(self, forwarder: Forwarder, relay_report: Callable[[], RelayReport]) -> None:
+        self._raft = forwarder.raft
         self._forwarder = forwarder
         self._relay_report = relay_report
 
