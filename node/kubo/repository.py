@@ -226,13 +226,9 @@ def _edit(repository: Path, change: Callable[[dict[str, Any]], None]) -> None:
 
 def _wait_until_unlocked(repository: Path) -> None:
     for _ in attempts(LOCK_WAIT_S):
-        try:
-            with (repository / "repo.lock").open("r+b") as lock:
+        with suppress(BlockingIOError):
+            with suppress(FileNotFoundError), (repository / "repo.lock").open("r+b") as lock:
                 fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            time.sleep(POLL_S)
-        except FileNotFoundError:
             return
-        else:
-            return
+        time.sleep(POLL_S)
     raise FolderError(f"another `ipfs` process uses {repository}; stop it")
