@@ -39,7 +39,7 @@ from typing import Final, Protocol
 import trio
 
 from keys.peer_id import PeerID
-from node.account.garbage import GarbageHint
+from node.account.garbage import Estimate, GarbageHint
 from node.config.file_status import exists
 from node.consensus import Consensus
 from node.errors import IPFSError
@@ -189,8 +189,7 @@ class AutomaticCollection:
         return can_run and (self._is_needed() or self._expects_garbage(self._hints))
 
     def _note_request(self, missing_bytes: int) -> None:
-        self._garbage.totals = self._space.totals
-        if missing_bytes <= self._garbage.estimate().most_bytes:
+        if missing_bytes <= self._estimate().most_bytes:
             self.tasks[0].wake()
 
     def _note_removal(self, cid: bytes) -> None:
@@ -248,15 +247,19 @@ class AutomaticCollection:
 
     # -- whether to collect
 
+    def _estimate(self) -> Estimate:
+        """Give the account the latest sizes of the copies, and return its estimate of the garbage."""
+        self._garbage.totals = self._space.totals
+        return self._garbage.estimate()
+
     def _is_needed(self) -> bool:
         """Tell whether a request, a waiting pin, the floor or a quota needs the space of the garbage."""
         account, hints = self._account, self._garbage.hints
         if not account.is_enforced:
             return False
-        self._garbage.totals = self._space.totals
+        most_bytes = self._estimate().most_bytes
         if account.requests.needs_collection():
             return True
-        most_bytes = self._garbage.estimate().most_bytes
         has_rested = trio.current_time() >= (self._quiet_from or 0) + self._unprompted_s
         short_bytes = 1 if account.is_at_floor else account.waiting.shortage_bytes
         if short_bytes <= most_bytes and (has_rested or hints & ~GarbageHint.PUSH):
@@ -280,9 +283,8 @@ class AutomaticCollection:
             self._measure_at = trio.current_time() + MEASURE_S
         if not self._expects_garbage(hints):
             return False
-        is_above = (
-            0 < self._account.capacity_bytes * self.watermark <= self._account.size_bytes * 100
-        )
+        account = self._account
+        is_above = 0 < account.capacity_bytes * self.watermark <= account.size_bytes * 100
         return is_above or self._consensus.peer_id in self._full_peers()
 
     def _expects_garbage(self, hints: GarbageHint) -> bool:
@@ -292,10 +294,7 @@ class AutomaticCollection:
             hints &= ~GarbageHint.PASSED_UPLOAD
         if hints != GarbageHint.PUSH:
             return bool(hints)
-        self._garbage.totals = self._space.totals
-        return (
-            self._garbage.estimate().least_bytes or 0
-        ) > _UNPINNED_SHARE * self._account.size_bytes
+        return (self._estimate().least_bytes or 0) > _UNPINNED_SHARE * self._account.size_bytes
 
     def _have_uploads_added_up(self) -> bool:
         size_bytes = self._ipfs.activity.block_bytes - self._uploaded_bytes[0]
