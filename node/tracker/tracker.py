@@ -110,7 +110,6 @@ class IPFSTracker:
         )
         self.scrub = Scrub(
             healer,
-            self.damage,
             histories,
             share,
             operations,

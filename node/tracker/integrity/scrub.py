@@ -36,7 +36,6 @@ from node.tracker.integrity.healer import Healer
 from node.tracker.integrity.scrub_record import NEVER, UNSYNCED_S, Outcome, ScrubRecord
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.limits import PAGE_PINS
-from node.tracker.ownership.damage_marks import DamageMarks
 from node.tracker.ownership.pinset_histories import AFTER_ALL_CIDS, PinsetHistories
 from node.tracker.pinning.operation import Operation
 from node.tracker.pinning.operation_queue import Operations
@@ -106,7 +105,6 @@ class Scrub:
     """The scrub of one tracker."""
 
     _healer: Healer
-    _damage: DamageMarks
     _histories: PinsetHistories
     _share: Share
     _operations: Operations
@@ -123,6 +121,7 @@ class Scrub:
 
     def __post_init__(self) -> None:
         self._round_s = ROUND_FRACTION * (self.interval_s or _RECHECK_INTERVAL_S)
+        self._damage = self._histories.damage
         self._recheck = self._damage.recheck
         self._record: ScrubRecord | None = None
         self._size_pins = 1

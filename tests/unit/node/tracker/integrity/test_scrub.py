@@ -101,7 +101,9 @@ class Machine:
         with PinRecord.open(self.folder / "pins.sqlite", inline=True) as self.record:
             self.damage = DamageMarks(self.clock)
             await self.damage.open(self.record, can_verify=True)
-            histories = SimpleNamespace(record=self.record, has_entered=trio.Event())
+            histories = SimpleNamespace(
+                record=self.record, damage=self.damage, has_entered=trio.Event()
+            )
             histories.has_entered.set()
             self._share = Share(OWN, SimpleNamespace(is_configured=True))
             self._share.catch_up = self._catch_up
@@ -109,7 +111,6 @@ class Machine:
             self.operations = Operations(self.folder, pytest.fail)
             scrub = Scrub(
                 self,
-                self.damage,
                 histories,
                 self._share,
                 self.operations,
