@@ -155,9 +155,8 @@ class Forwarder:
                 await before_call(deadline - trio.current_time())
             if at_go_leader is None:
                 return await self._call_while_it_leads(raft, leader, remote, deadline)
-            if not support.lacks(
-                remote.method, term
-            ):  # A Go peer logs an error for each such call.
+            # A Go peer logs an error for each call of a method that it lacks.
+            if not support.lacks(remote.method, term):
                 with suppress(_NoSuchMethod):
                     return await self._call_while_it_leads(raft, leader, remote, deadline)
                 support.note_missing(remote.method, term)

@@ -270,9 +270,8 @@ class ClusterMembership:
             is_known = True  # The peer follows the leader. A large snapshot takes minutes.
             raise
         finally:
-            if (
-                not is_known
-            ):  # The caller may have left. A peer that may not work must not stay a voter.
+            # The caller may have left. A peer that may not work must not stay a voter.
+            if not is_known:
                 with suppress(RaftError):
                     await self._undo(peer)
         if not problem:

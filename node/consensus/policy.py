@@ -7,6 +7,7 @@ A peer that wants to join may ask to be added itself.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Final
 
 from keys.peer_id import PeerID
@@ -57,11 +58,9 @@ def policy_of(consensus: ServedConsensus, *, may_join: bool = True) -> Authorise
 
 def _peer_to_add(service_id: ServiceID, argument: bytes) -> bytes | None:
     """Return the multihash of the peer that a call would add, or None for another method."""
-    try:
+    with suppress(ValueError, MalformedMessage):
         if service_id in {ADD_PEER, CLUSTER_PEER_ADD}:
             return decode_bytes(argument)
         if service_id in {LOG_ADD_PEER, ADD_NON_VOTER}:
             return LogOp.add_peer(decode_bytes(argument)).peer
-    except (ValueError, MalformedMessage):
-        return None
     return None
