@@ -82,6 +82,7 @@ from raft_over_libp2p.errors import (
     LocalProtocolError,
     NotLeader,
     ProposalRefused,
+    TransferInProgress,
 )
 from raft_over_libp2p.types import (
     CONFIGURATION_TYPES,
@@ -536,6 +537,10 @@ class Machine:
         """
         leader = self._leader_with_disk(now)
         self._state.check_no_transfer()
+        if not leader.is_voter:
+            # This leader steps aside when its removal or demotion is committed. Its successor must then have
+            # the whole log, or the cluster waits for an election timeout.
+            raise TransferInProgress("this leader gives up its vote, and hands over its leadership")
         if not data or type in CONFIGURATION_TYPES:
             raise LocalProtocolError("propose at least one entry, and none of type CONFIGURATION")
         largest = max(map(len, data)) + len(extensions)

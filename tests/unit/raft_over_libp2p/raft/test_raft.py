@@ -693,3 +693,24 @@ async def test_a_demoted_voter_stays_a_member_and_gets_the_log(autojump_clock) -
         await leader.raft.apply(b"a", timeout_s=5)
         await wait_until_equal([demoted], [b"a"])
         assert not leader.raft.configuration().is_voter(demoted.server_id)
+
+
+@pytest.mark.parametrize("change", ["remove_server", "demote_voter"])
+async def test_leader_that_gives_up_its_vote_hands_over_although_writes_arrive(
+    autojump_clock, change
+) -> None:
+    async def write(after_s: float) -> None:
+        await trio.sleep(after_s)
+        await follower.raft.propose(b"during the change", timeout_s=10)
+
+    async with running() as cluster:
+        leader = await cluster.leader()
+        follower = cluster.followers(leader)[0]
+        await follower.raft.read_index()
+        began = trio.current_time()
+        async with trio.open_nursery() as nursery:
+            for number in range(20):
+                nursery.start_soon(write, number * 0.0003)
+            await getattr(leader.raft, change)(leader.server_id, timeout_s=5)
+
+        assert trio.current_time() - began < cluster.config.heartbeat_timeout_s / 2
