@@ -97,8 +97,10 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
     ) -> AsyncIterator[Raft[T, R]]:
         """Run a server on libp2p until the block ends. A leader then hands over its leadership.
 
-        The block begins without waiting for other servers. A new cluster elects its first leader when
-        all founders run. After that, a majority is enough.
+        The block begins without waiting for other servers to run. Only a founder with an empty folder first
+        asks the other founders once whether their cluster exists, which takes some seconds if one is
+        unreachable. A new cluster elects its first leader when all founders run. After that, a majority is
+        enough.
 
         Args:
             host: a running py-libp2p host, or a context manager that runs one (``node.open_host``).
@@ -675,7 +677,8 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
     ) -> Index:
         """Remove a member (``RemoveServer``), as :meth:`add_voter`.
 
-        A leader that removes itself steps down when its removal is committed.
+        A leader that removes itself takes no further writes, and hands over its leadership when its removal
+        is committed. :meth:`propose` then repeats a write under the successor.
         """
         return await self._change(ChangeKind.REMOVE_SERVER, server_id, timeout_s, prev_index)
 

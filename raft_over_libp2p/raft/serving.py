@@ -24,7 +24,7 @@ from raft_over_libp2p.raft.published import PublishedState
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.raft.state_machine import DecodingFSM
 from raft_over_libp2p.storage.data_folder import DataFolder
-from raft_over_libp2p.transport.founders import answer_founders, ask_founder
+from raft_over_libp2p.transport.founders import Stage, answer_founders, ask_founder
 from raft_over_libp2p.transport.libp2p_transport import Libp2pTransport
 from raft_over_libp2p.transport.streams import Host, HostAdapter
 from raft_over_libp2p.transport.timing import TransportTiming
@@ -97,7 +97,9 @@ async def _open_driver(
         _explain_membership(driver, founders)
         founding = Founding(driver, founders, partial(ask_founder, adapter))
         stack.enter_context(answer_founders(adapter, founding.report))
-        async with run_driver(driver, after=None if await founding.advance() else founding.finish):
+        # A blank founder must learn first whether its cluster exists. Any other can ask in the background.
+        may_start = founding.report().stage is not Stage.BOOTSTRAPPED and await founding.advance()
+        async with run_driver(driver, after=None if may_start else founding.finish):
             yield driver
 
 

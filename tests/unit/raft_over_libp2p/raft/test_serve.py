@@ -150,3 +150,19 @@ async def test_cluster_of_one_that_is_started_with_other_founders_warns(
                 pass
 
     assert 1 == caplog.text.count("contains a cluster of one")
+
+
+async def test_restarted_founder_begins_its_block_although_another_founder_hangs(
+    tmp_path: Path, monkeypatch
+) -> None:
+    config = RaftConfig(heartbeat_timeout_s=60, election_timeout_s=60)
+    async with hosts(tmp_path, 2, founders=2) as all_:
+        async with all_.serve(0, config=config), all_.serve(1, config=config) as second:
+            assert 1 == second.last_index
+        monkeypatch.setattr(
+            "raft_over_libp2p.raft.serving.ask_founder", lambda *_: trio.Event().wait()
+        )
+
+        with trio.fail_after(30):
+            async with all_.serve(1) as second:
+                assert second.leader() is None
