@@ -15,7 +15,13 @@ from node.rpc.client import RpcClient
 from node.rpc.error_codes import decode_error
 from node.rpc.errors import CallNotSent, CallOutcomeUnknown, MethodMissing, RemoteError
 from node.rpc.methods import TRANSFER_LEADERSHIP
-from raft_over_libp2p.errors import ChangeConflict, NotLeader, OutcomeUnknown, ProposalRefused
+from raft_over_libp2p.errors import (
+    ChangeConflict,
+    NoLeader,
+    NotLeader,
+    OutcomeUnknown,
+    ProposalRefused,
+)
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -46,10 +52,11 @@ class LeadershipTransfer:
         while (leader != target) if target else (leader == first):
             try:
                 return await self._ask(leader, target, _left_s(deadline))
-            except (NotLeader, CallNotSent) as error:
-                # Followers name a stopped or restarted leader until the next election.
+            except (NotLeader, NoLeader, CallNotSent) as error:
+                # Followers name a stopped or restarted leader until the next election. The refusal of
+                # another peer that does not lead arrives as ``NoLeader``.
                 if _left_s(deadline) < 2 * _PAUSE_S:
-                    if isinstance(error, NotLeader):
+                    if not isinstance(error, CallNotSent):
                         raise
                     raise ProposalRefused(f"leadership was not transferred: {error}") from error
             await trio.sleep(_PAUSE_S)

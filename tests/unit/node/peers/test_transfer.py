@@ -9,9 +9,10 @@ from keys.identity import Identity
 from node.consensus.services import consensus_methods, transfer_method
 from node.peers.transfer import LeadershipTransfer
 from node.rpc.client import RpcClient
-from node.rpc.errors import CallNotSent
+from node.rpc.error_codes import encode_error
+from node.rpc.errors import CallNotSent, RemoteError
 from node.rpc.server import RpcServer
-from node.rpc.wire import PROTOCOL_ID
+from node.rpc.wire import PROTOCOL_ID, ErrorType
 from raft_over_libp2p.errors import NoLeader, NotLeader, ProposalRefused
 from tests.support.node.world import PEERS, World, three_peers
 
@@ -116,7 +117,14 @@ async def test_transfer_without_a_leader_raises_no_leader(autojump_clock) -> Non
 
 @pytest.mark.slow
 @pytest.mark.parametrize("has_target", [True, False])
-@pytest.mark.parametrize("error", [NotLeader(), CallNotSent("cannot connect")])
+@pytest.mark.parametrize(
+    "error",
+    [
+        NotLeader(),
+        RemoteError(encode_error(NotLeader()), ErrorType(0)),
+        CallNotSent("cannot connect"),
+    ],
+)
 async def test_transfer_waits_for_the_successor_of_a_restarted_or_dead_leader(
     autojump_clock, monkeypatch, error, has_target
 ) -> None:
