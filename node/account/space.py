@@ -68,8 +68,12 @@ class SpaceAccount(Sizes):
         return self.reservations.spare_bytes(self.free_bytes, cid)
 
     def is_tight(self, size_bytes: int = 0) -> bool:
-        """Tell whether ``size_bytes`` leave so little space that each write must be checked."""
-        return self.is_enforced and self.unreserved_bytes() < size_bytes + TIGHT_BYTES
+        """Tell whether ``size_bytes`` leave so little space that each write must be checked.
+
+        That includes the time before the first measurement, because a member may start at its limit.
+        """
+        room_bytes = self.unreserved_bytes() if self.limit_bytes < math.inf else 0
+        return self.is_enforced and room_bytes < size_bytes + TIGHT_BYTES
 
     def refusal(self, needed_bytes: int = 0) -> NoRoom:
         """Return the error for content that needs at least ``needed_bytes``."""

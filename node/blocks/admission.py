@@ -104,7 +104,7 @@ class _Cut(NamedTuple):
 
 async def refresh_if_tight(ipfs: IPFSDaemon, account: SpaceAccount, size_bytes: int = 0) -> None:
     """Read the size of the repository, unless the last one leaves ample room for ``size_bytes``."""
-    if account.is_tight(size_bytes) or (account.is_enforced and not account.size_bytes):
+    if account.is_tight(size_bytes):
         await ipfs.repo_stat()
 
 
@@ -188,7 +188,8 @@ class Admission:
         return OFFER.handler(self._answer)
 
     async def _answer(self, _sender: PeerID, offer: Offer) -> Acceptance:
-        account, needed_bytes = self._account, offer.size_bytes if offer.cid else 1
+        account, reservations = self._account, self._reservations
+        needed_bytes = offer.size_bytes if offer.cid else 1
         with trio.move_on_after(ANSWER_S) as counting:
             await refresh_if_tight(self._ipfs, account, needed_bytes)
             if needed_bytes > self._upload_bytes(offer.cid):
@@ -199,27 +200,23 @@ class Admission:
         if counting.cancelled_caught:
             # The need is unknown. A reservation of all the room would keep out all other content.
             needed_bytes = int(min(needed_bytes, max(room_bytes, 0), TIGHT_BYTES))
-        is_tight = account.is_tight(_RIVAL_UPLOADS * offer.size_bytes)
+        wants_push = account.is_tight(_RIVAL_UPLOADS * offer.size_bytes) or account.is_disk_full
         if offer.cid:
-            fits = self._reservations.reserve_upload(offer.cid, needed_bytes) is not None
+            fits = reservations.reserve_upload(offer.cid, needed_bytes) is not None
         else:
             fits = needed_bytes <= max(room_bytes, 0)
         if not fits:
             if not (offer.may_collect and (offer.cid or account.could_hold(offer.size_bytes))):
                 raise account.refusal(needed_bytes)
             # A collection would delete a rival's blocks. One that takes little of the room ends before that.
-            uploads = (
-                each for each in self._reservations.of(Purpose.UPLOAD) if each.cid != offer.cid
-            )
-            has_rival = any(account.is_tight(_RIVAL_UPLOADS * each.size_bytes) for each in uploads)
+            rivals = [each for each in reservations.of(Purpose.UPLOAD) if each.cid != offer.cid]
+            has_rival = any(account.is_tight(_RIVAL_UPLOADS * each.size_bytes) for each in rivals)
             if has_rival and needed_bytes <= room_bytes + account.size_bytes:
                 raise NoRoom(_RESERVED, Cause.NO_ROOM | Cause.PROMISED)
             raise ask_for_room(account, needed_bytes, room_bytes)
         if offer.cid and account.free_bytes > 0:
-            self._reservations.note_push()
-        return Acceptance(
-            wants_push=is_tight or account.is_disk_full, is_managed=account.is_enforced
-        )
+            reservations.note_push()
+        return Acceptance(wants_push=wants_push, is_managed=account.is_enforced)
 
     def _upload_bytes(self, cid: bytes) -> float:
         """Return how much the upload of ``cid`` may take beside the other reservations."""

@@ -278,3 +278,12 @@ async def test_sender_waits_briefly_after_a_collection_and_not_for_ever_for_an_u
     assert requests.ask(1)
     await trio.sleep(1)
     assert not requests.ask(1)
+
+
+async def test_space_is_tight_until_the_repository_is_measured() -> None:
+    account = SpaceAccount(is_enforced=True)
+    account.note_disk(10**12, FLOOR)
+    assert account.is_tight()
+
+    account.note_size(0, 10**12)
+    assert not account.is_tight()

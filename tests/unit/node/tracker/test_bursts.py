@@ -119,7 +119,7 @@ async def test_moved_pins_of_a_stream_are_released_together_unless_room_is_tight
     async with running(tmp_path, *map(pin, range(18))) as peer:
         await _batches_of(peer)
         account = account_of(peer.tracker._ipfs)
-        account.is_enforced, account.above_floor_bytes = True, free_bytes
+        account.is_enforced, account.limit_bytes = True, free_bytes
 
         for name in range(18):
             await _write(peer, name)
