@@ -183,13 +183,13 @@ async def test_failed_upload_counts_unless_the_last_collection_freed_little(clus
     await leave_garbage(member)
     await trio.sleep(_NEVER_S)
     with pytest.raises(IPFSError):
-        async with member.backend.ipfs.gate.uploading():
+        async with member.backend.content.upload_room.uploading():
             raise IPFSError("an upload fails before it has stored a block")
     await trio.sleep(_NEVER_S)
     assert 2 == len(watch.collections)
 
     with pytest.raises(IPFSError):
-        async with member.backend.ipfs.gate.uploading():
+        async with member.backend.content.upload_room.uploading():
             raise IPFSError("it fails again")
     await upload(other, File("pushed"), member)
     await trio.sleep(_NEVER_S)
@@ -659,7 +659,7 @@ async def test_collections_that_follow_no_unpin_become_rare(cluster: Cluster) ->
     for number in range(30):
         member.kubo.add_blocks(File(str(number)).blocks)
         with pytest.raises(IPFSError):
-            async with member.backend.ipfs.gate.uploading():
+            async with member.backend.content.upload_room.uploading():
                 raise IPFSError("the disk has refused the rest")
         await trio.sleep(20)
     assert [True, True] == [

@@ -82,6 +82,8 @@ def test_a_pod_keeps_its_content_when_its_cluster_has_begun_anew(
         first.stop()
 
         first.service("state", "cleanup", "--force")
+        # Go's import makes a voter of each peer in this file, which may still have the pod.
+        (first.folder / "peerstore").unlink(missing_ok=True)
         first.set_language(founder)
         command = first.service if first.is_go else partial(run, first)
         command("state", "import", "--force", str(export))
