@@ -214,6 +214,9 @@ async def test_cluster_commits_after_each_damage(kind: str, seed: int, tmp_path:
                 await trio.sleep(0.05)
 
     async with running_host(kind) as one, running_host(kind) as two, proxy_to(two) as proxy:
+        # A stock host without a connection dials its peers directly. No damage would reach that connection.
+        for host in (one, two):
+            await host.get_network().auto_connector.stop()
         founders, dial = [id_of(one), id_of(two)], dial_through(proxy, one)
         async with (
             Consensus.open(founders, one, tmp_path / "one", config=config, dial=dial) as first,
