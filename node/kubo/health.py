@@ -25,6 +25,8 @@ class Health:
         """Whether the daemon refuses all pins and unpins until its next start, even with free space."""
         self.started = Notice[[]]()
         """Sent when the supervisor has started the daemon."""
+        self.planned_stops = 0
+        """How often the supervisor has stopped the daemon for a reason that no read can have caused."""
         self.failure = ""
         """Why the latest check has failed; empty if it has succeeded."""
         self._unanswered_since = math.inf

@@ -174,6 +174,7 @@ class ManagedKubo:
             if now - self._answered_at >= SILENCE_S:
                 return f"it did not answer for {SILENCE_S:g} s"
             if reason := await self._why_restart():
+                self.health.planned_stops += 1
                 return reason
             if self.is_ready:
                 await self._files_root.remember()

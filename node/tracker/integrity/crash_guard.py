@@ -3,7 +3,7 @@
 The read of one block can end the daemon: the pebble datastore exits at a wrong checksum. Invariants:
 
 1. The daemon has *died under* a check if it answered before the check, and has stopped or restarted by the
-   end of the check. A timeout is no death.
+   end of the check. A timeout is no death, and neither is a restart that this peer has planned.
 2. A death counts for each pin that was being read. Each of those pins is then checked alone, so that the
    next death counts only for the pin that causes it.
 3. Two such pins are never read at once. Apart from that, a check waits for another one only until the
@@ -47,7 +47,7 @@ class CrashGuard:
 
     def __init__(self, ipfs: IPFSDaemon, deaths: DaemonDeaths) -> None:
         self._deaths = deaths
-        self._ipfs = ipfs
+        self._ipfs, self._health = ipfs, ipfs.health
         self._checks: list[_Check] = []
         self._alone = trio.Lock()
 
@@ -70,11 +70,11 @@ class CrashGuard:
             self._refuse_stopped(cids)
             # Two concurrent reads of one pin compute the same count, so a death counts once.
             counts = {cid: self._deaths.count(cid) + 1 for cid in cids}
-            restarts = self._ipfs.restarts
+            restarts, stops = self._ipfs.restarts, self._health.planned_stops
             try:
                 yield
             except IPFSError as error:
-                if not await self._has_died(error, restarts):
+                if stops != self._health.planned_stops or not await self._has_died(error, restarts):
                     raise
                 await self._deaths.note(counts)
                 for cid in filter(self._deaths.is_stopped, cids):

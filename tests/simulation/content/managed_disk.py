@@ -69,6 +69,8 @@ class ManagedDisk:
         while not process.has_crashed:
             if durability.error or self.must_restart:
                 self._note(self._machine, "stops its Kubo", durability.error)
+                if process.backend:
+                    process.backend.ipfs.health.planned_stops += 1
                 self.must_restart, kubo.is_held_back = False, True
                 kubo.restart()
                 await durability.end()

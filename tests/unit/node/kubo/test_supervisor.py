@@ -176,7 +176,7 @@ async def test_supervisor_restarts_kubo_once_for_what_its_client_has_seen(
             ipfs.disk.note_error("write /ipfs/datastore/000003.log: no space left on device")
         await trio.sleep(30)
 
-    assert 2 == start.call_count
+    assert (2, int(fault == "journal")) == (start.call_count, ipfs.health.planned_stops)
     assert starts, "without this notice, a full disk is not probed after the restart"
 
 
