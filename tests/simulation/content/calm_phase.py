@@ -246,6 +246,11 @@ class CalmPhase(Users):
             await asked.request(f"POST /raft/drain/{leaving.peer}?retry={retries}")
             await trio.sleep(_LOOK_EVERY_S)
         space_checks.check_limits(cluster, sizes)
+        for old in pins:
+            # If no member has room, the drain leaves a pin with fewer holders, and so in fewer groups.
+            new = self._pinset.state.get(old.cid)
+            if new and len(new.allocations or ()) < len(old.allocations or ()):
+                cluster.groups_before_outage.get(old.cid, set()).discard(leaving.group)
         await self._cancel_drain(leaving)
         lift_limits(cluster)
 
