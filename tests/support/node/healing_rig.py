@@ -148,6 +148,8 @@ async def managed_holder(
     daemon = IPFSDaemon(KuboClient(kubo), replace(IPFS_CONFIG, pin_timeout_s=10, managed=managed))
     daemon.durability, files = Durability(), ModelFiles(kubo, kubo.flush)
     daemon.durability.begin(files)
+    # A member measures its Kubo at its start. Until then its space counts as tight, and it makes no batches.
+    account_of(daemon).note_size(kubo.size_bytes, 10**12)
     with (
         patch("node.kubo.durability.run_in_thread", run_on_the_clock),
         patch("node.ipfs.daemon.run_in_thread", run_on_the_clock),
