@@ -108,7 +108,7 @@ def test_short_run_with_power_failures_counts_only_durable_copies() -> None:
     fixed = _SHORT | {"requests": requests, "kubo_s": 0.002, "fault_pause_s": 4}
     calm = {"has_go_holder": False, "loses_member": False, "procedures": ()}
     managed = {"is_managed": True, "sync_s": 5, "undoes_record": True}
-    journal = run_seed(0, **fixed, **calm, **managed, faults=POWER_FAULTS)
+    journal = run_seed(1, **fixed, **calm, **managed, faults=POWER_FAULTS)
 
     assert journal.violation is None, "\n".join(journal.lines)
     assert journal.events["loses unsynced blocks"]
