@@ -163,7 +163,7 @@ class Reservations:
         return new
 
     def release(self, reservation: Reservation) -> None:
-        """End ``reservation``, unless it has ended already."""
+        """Give the space of ``reservation`` back. This does nothing if it has lost its space already."""
         if reservation in self._table:
             self._table.remove(reservation)
             self.released.send(reservation)
