@@ -12,6 +12,7 @@ from node.cli import main
 from node.cli.check import check_command
 from node.config.schema import COMPONENTS
 from tests.project.compatibility.interface import accepts_calls_of, broken
+from tests.support.hidden_methods import HIDDEN_METHODS
 from tests.support.releases import RELEASES
 
 
@@ -22,6 +23,12 @@ def _released(release: str = "0725d88") -> list[str]:
 @pytest.mark.parametrize("release", RELEASES[1:])
 def test_interface_of_a_release_is_kept(release: str) -> None:
     assert [] == broken(_released(release))
+
+
+def test_interface_of_0_7_includes_the_methods_that_the_documents_hide() -> None:
+    names = {line.removeprefix("async ").partition("(")[0] for line in _released("0b93c5c")}
+
+    assert set() == HIDDEN_METHODS - names
 
 
 def test_check_reports_each_seeded_removal(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,7 +1,8 @@
 """The unchanged examples of each release run with today's packages.
 
 The code in the READMEs of 0.1 and 0.2, and in the guide of 0.1, consists of parts of these examples.
-A program that is the same in two releases runs once.
+A program that is the same in two releases runs once. ``test_with_go.py`` needs a network namespace, so
+``tests/system/interop_cluster/test_consensus_examples.py`` runs it.
 """
 
 from __future__ import annotations
@@ -29,12 +30,13 @@ from tests.support.long_cases import first_in_ci
 from tests.support.node.embedded_peers import ANY_PORT, SETTINGS, local
 from tests.support.processes.daemons import free_ports, made_peers
 from tests.support.processes.go_build import build_ipfs
+from tests.support.processes.kubo import Kubo
 from tests.support.rattler_stand_in import write_stand_in
 from tests.support.releases import RELEASES, extract_fixture, extract_release
-from tests.support.waiting import eventually
+from tests.support.waiting import eventually, until
 
 UNTIL_0_3 = RELEASES[:3]
-"""Releases 0.4 to 0.6 changed only the archive, the demo, and some programs on pages."""
+"""Later releases changed only the archive, the demo, and some programs on pages. 0.7 added two examples."""
 CHANGED_PAGES = ("forwarding", "leases", "members", "recovering", "upgrading", "watches")
 """The pages whose programs differ between 0.2 and 0.3, and need nothing else to run."""
 
@@ -184,12 +186,18 @@ def test_tests_on_the_page_of_0725d88_pass(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "number"), [("servers", 3), ("state-machines", 1), ("state-machines", 2)]
+    ("release", "name", "number"),
+    [
+        ("f573ea6", "servers", 3),
+        ("f573ea6", "state-machines", 1),
+        ("f573ea6", "state-machines", 2),
+        ("0b93c5c", "consensus", 1),
+    ],
 )
-def test_program_on_a_page_of_0_6_prints_what_the_page_shows(
-    name: str, number: int, tmp_path: Path
+def test_program_on_a_page_since_0_6_prints_what_the_page_shows(
+    release: str, name: str, number: int, tmp_path: Path
 ) -> None:
-    program = program_on_page("f573ea6", name, number, tmp_path)
+    program = program_on_page(release, name, number, tmp_path)
 
     assert program.output
     assert program.output == run("python", program.save(tmp_path / "program.py"), cwd=tmp_path)
@@ -287,3 +295,26 @@ async def test_archive_of_0_4_joins_and_downloads_a_car_file(
 
     assert 2 == answer.text.count(" pinned"), answer.text
     assert (tmp_path / f"cars/{cid}.car").read_bytes().endswith(b"text")
+
+
+@pytest.fixture
+def kubo(tmp_path: Path) -> Iterator[Kubo]:
+    with Kubo(build_ipfs(), tmp_path / "kubo") as kubo:
+        yield kubo
+
+
+@pytest.mark.go
+@pytest.mark.timeout(120, func_only=True)
+def test_small_cluster_of_0_7_pins_and_unpins_on_kubo(
+    examples: Path, tmp_path: Path, kubo: Kubo
+) -> None:
+    program, cid = examples / "0b93c5c/small_cluster.py", kubo.add("text")
+    run("python", program, "init", "peers", f"/ip4/127.0.0.1/tcp/{free_ports(1)[0]}", cwd=tmp_path)
+    url = f"http://127.0.0.1:{kubo.api_multiaddr.rpartition('/')[2]}"
+
+    with started(f"python {program} run peers/1 {url}", tmp_path) as peer:
+        for command, is_pinned in (f"pin {cid} 1", True), (f"unpin {cid}", False):
+            peer.stdin.write(f"{command}\n")
+
+            assert "done\n" == peer.stdout.readline()
+            until(lambda: cid in kubo.post("pin/ls").get("Keys", {}), is_pinned.__eq__)

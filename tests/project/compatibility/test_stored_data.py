@@ -34,9 +34,11 @@ from tests.project.compatibility.write_data import (
     COPY_TABLES,
     DAMAGED,
     FILES,
+    LATE_FILES,
     LATE_PINS,
     REMOVED,
     STORAGE_MAX,
+    SYNCED_FILE,
     UPKEEP_TABLES,
     Shelf,
     cid_of,
@@ -91,6 +93,11 @@ def data_since_0_5(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
 
 @pytest.fixture(params=RELEASES[5:])
 def data_since_0_6(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+    return extract_fixture(f"data-of-{request.param}", tmp_path / "data")
+
+
+@pytest.fixture(params=RELEASES[6:])
+def data_since_0_7(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     return extract_fixture(f"data-of-{request.param}", tmp_path / "data")
 
 
@@ -417,6 +424,82 @@ def test_managed_kubo_of_a_release_keeps_its_limit_when_its_configuration_is_los
     with _running_with_managed_kubo(folder, tmp_path) as daemon, daemon.http() as http:
         assert STORAGE_MAX == run_ipfs(daemon, "config", "Datastore.StorageMax")
         assert FILES == {name: http.get(f"/ipfs/{cid}").content for name, cid in cids.items()}
+
+
+def test_data_of_0_7_has_all_that_the_release_added(tmp_path: Path) -> None:
+    data = extract_fixture("data-of-0b93c5c", tmp_path)
+    folder, expected = data / "unsynced", _expected(data, "unsynced")
+
+    assert [(parse_cid(expected["direct"]),)] == rows_of(Folder(folder).ipfs_pins, "root_only")
+    assert "" == (folder / "kubo/repo/raft-node.unsynced").read_text()
+    assert parse_cid((folder / "kubo/repo/raft-node.files-root").read_text())
+    assert all(expected["blocks"][name] for name in LATE_FILES)
+
+
+def _after_power_failure(data: Path, name: str) -> Path:
+    """Return ``unsynced/``, after the blocks of one of ``LATE_FILES`` have lost their bytes."""
+    folder = data / "unsynced"
+    for block in _expected(data, "unsynced")["blocks"][name]:
+        (folder / block).write_bytes(bytes((folder / block).stat().st_size))
+    return folder
+
+
+@pytest.mark.go
+@pytest.mark.timeout(120, func_only=True)
+@pytest.mark.usefixtures("ipfs_program")
+def test_upload_is_whole_although_a_release_has_left_torn_files_of_its_blocks(
+    data_since_0_7: Path, tmp_path: Path
+) -> None:
+    folder, content = _after_power_failure(data_since_0_7, "unpinned"), LATE_FILES["unpinned"]
+
+    # Without `raft-node.unsynced`, the torn files stay, and Kubo skips the writes of their blocks.
+    with _running_with_managed_kubo(folder, tmp_path) as daemon, daemon.http() as http:
+        cid = http.post("/add", files={"file": content}).raise_for_status().json()["cid"]
+
+        assert content == http.get(f"/ipfs/{cid}").content
+
+
+@pytest.mark.go
+@pytest.mark.timeout(120, func_only=True)
+@pytest.mark.usefixtures("ipfs_program")
+def test_direct_pin_of_a_release_counts_as_recursive_only_when_its_blocks_are_whole(
+    data_since_0_7: Path, tmp_path: Path
+) -> None:
+    folder, content = _after_power_failure(data_since_0_7, "outgrown"), LATE_FILES["outgrown"]
+    cid = _expected(data_since_0_7, "unsynced")["direct"]
+
+    with _running_with_managed_kubo(folder, tmp_path) as daemon, daemon.http() as http:
+
+        def status() -> str:
+            [copy] = http.get(f"/pins/{cid}").json()["peer_map"].values()
+            return copy["status"]
+
+        until(status, "pinned".__eq__, explain=daemon.said)
+        assert cid in run_ipfs(daemon, "pin", "ls", "--quiet", "--type=recursive")
+
+        # Without its row in `root_only`, Kubo's recursive pin counts at once.
+        http.post(f"/pins/{cid}?mode=recursive").raise_for_status()
+        assert "pin_error" == until(status, {"pinned", "pin_error"}.__contains__)
+
+        assert cid == http.post("/add", files={"file": content}).raise_for_status().json()["cid"]
+        until(status, "pinned".__eq__, explain=daemon.said)
+        assert content == http.get(f"/ipfs/{cid}").content
+
+
+@pytest.mark.go
+@pytest.mark.timeout(120, func_only=True)
+@pytest.mark.usefixtures("ipfs_program")
+def test_managed_kubo_of_a_release_returns_to_its_last_synced_files(
+    data_since_0_7: Path, tmp_path: Path
+) -> None:
+    folder = _after_power_failure(data_since_0_7, "written")
+
+    # Without `raft-node.files-root`, Kubo never starts again.
+    with _running_with_managed_kubo(folder, tmp_path) as daemon:
+        assert SYNCED_FILE == run_ipfs(daemon, "files", "ls")
+        assert SYNCED_FILE == run_ipfs(daemon, "files", "read", f"/{SYNCED_FILE}")
+
+    assert "`ipfs files` has lost its last changes" in daemon.said()
 
 
 def test_forked_peer_of_a_release_refuses_to_start_and_exports_its_pins(

@@ -33,6 +33,12 @@ Since 0.6, each peer has ``last-addresses``, ``managed/`` has ``kubo/last-storag
                               has ``raft.fork``, and ``fork`` in ``raft/CLUSTER``. The voter then removed it.
     clone/, clone.json        a copy of the voter that found its original, so with ``clone-of-<ID>``
 
+Since 0.7, each managed Kubo has ``raft-node.unsynced`` and ``raft-node.files-root``, and there is one more::
+
+    unsynced/, unsynced.json  a sole peer with a managed Kubo and a direct pin, so with a row in ``root_only``. It
+                              was frozen, and killed after the operator had written ``LATE_FILES`` to its Kubo.
+                              No sync covers their blocks. These are whole, and a test tears them.
+
 The keys and the secret in these files protect nothing.
 """
 
@@ -90,6 +96,14 @@ STORAGE_MAX: Final = "777MB"
 """The limit that the operator of ``managed/`` has set."""
 LATE_PINS: Final = range(3, 6)
 """The numbers of the pins that ``forked/`` has, and ``restored/`` lacks."""
+LATE_FILES: Final = {
+    "outgrown": b"two blocks " * 30_000,
+    "unpinned": b"added without a pin",
+    "written": b"in ipfs files",
+}
+"""What the operator of ``unsynced/`` wrote last. The root of "outgrown" was synced before, as a direct pin."""
+SYNCED_FILE: Final = "synced"
+"""The name and the content of the only file below the last synced root of ``ipfs files`` in ``unsynced/``."""
 
 
 class Shelf(AsyncContentStore):
@@ -386,6 +400,45 @@ async def _write_managed(scratch: Path, target: Path) -> None:
         await trio.to_thread.run_sync(_use_managed, *daemons, target)
 
 
+def _pin_root_only(daemon: Daemon, content: bytes) -> str:
+    """Give Kubo only the root block of ``content``, pin it directly, and return its CID."""
+    cid = run_ipfs(daemon, "add", "--quieter", "--pin=false", stdin=content)
+    run_ipfs(daemon, "block", "rm", *run_ipfs(daemon, "refs", cid).split())
+    daemon.command("pin", "add", "--mode=direct", "--wait", cid).check_returncode()
+    return cid
+
+
+def _use_unsynced(daemon: Daemon, target: Path) -> None:
+    daemon.environment = with_kubo()
+    init_again(daemon, ipfs="managed")
+    start_until_ready(daemon)
+    repository = daemon.folder / "kubo/repo"
+    cid = _pin_root_only(daemon, LATE_FILES["outgrown"])
+    run_ipfs(daemon, "files", "write", "--create", f"/{SYNCED_FILE}", stdin=SYNCED_FILE.encode())
+    root = run_ipfs(daemon, "files", "stat", "--hash", "/")
+    saved = repository / "raft-node.files-root"
+    until(lambda: saved.exists() and saved.read_text() == root, explain=daemon.said)
+
+    daemon.process.send_signal(signal.SIGSTOP)  # Its Kubo goes on, but nobody syncs the blocks.
+    commands = {
+        "outgrown": ("add",),  # This makes Kubo's pin recursive.
+        "unpinned": ("add", "--pin=false"),
+        "written": ("files", "write", "--create", "/written"),
+    }
+    blocks = {}
+    for name, command in commands.items():
+        known = set(repository.glob("blocks/*/*.data"))
+        run_ipfs(daemon, *command, stdin=LATE_FILES[name])
+        new = set(repository.glob("blocks/*/*.data")) - known
+        blocks[name] = sorted(str(path.relative_to(daemon.folder)) for path in new)
+    _kill_and_keep(daemon, target / "unsynced", {"direct": cid, "blocks": blocks})
+
+
+async def _write_unsynced(scratch: Path, target: Path) -> None:
+    with made_peers(scratch) as [daemon]:
+        await trio.to_thread.run_sync(_use_unsynced, daemon, target)
+
+
 def start_until_led(daemon: Daemon) -> None:
     """Start a daemon, and wait until it has a leader."""
     daemon.start()
@@ -506,6 +559,7 @@ if __name__ == "__main__":
         _write_daemon,
         _write_listed,
         _write_managed,
+        _write_unsynced,
         _write_forked,
         _write_library,
         _write_embedded,

@@ -15,17 +15,18 @@ from pathlib import Path
 import pytest
 
 from pinstate import cid_text, raw_sha256_cid
+from tests.support.long_cases import first_in_ci
 from tests.support.paths import PROJECT
 from tests.support.processes.daemons import free_ports
 from tests.support.processes.go_build import build_cluster_daemon, build_ipfs
 from tests.support.processes.kubo import Kubo
 from tests.support.processes.launcher import launch, run
+from tests.support.releases import extract_release
 from tests.support.waiting import PATIENCE_S, until
 
 pytestmark = pytest.mark.ipfs_cluster
 
-_EXAMPLES = PROJECT / "examples"
-_SMALL_CLUSTER = (sys.executable, _EXAMPLES / "small_cluster.py")
+_SMALL_CLUSTER = (sys.executable, PROJECT / "examples/small_cluster.py")
 _OUTCOMES = ("done", "not done", "unknown")
 _UNFETCHABLE = cid_text(raw_sha256_cid(b"no Kubo has this block"))
 
@@ -225,10 +226,14 @@ def test_small_cluster_keeps_its_content_when_a_folder_is_outdated_or_lost(
         peer.kill()
 
 
-def test_copy_of_the_test_with_go_passes_in_an_empty_folder(network: None, tmp_path: Path) -> None:
+@pytest.mark.parametrize("release", first_in_ci(1, ["main", "0b93c5c"]))
+def test_copy_of_the_test_with_go_passes_in_an_empty_folder(
+    network: None, tmp_path: Path, release: str
+) -> None:
+    source = PROJECT if release == "main" else extract_release(release, tmp_path / "release")
     folder = tmp_path / "empty"
     folder.mkdir()
-    shutil.copy(_EXAMPLES / "test_with_go.py", folder)
+    shutil.copy(source / "examples/test_with_go.py", folder)
     path = f"{build_cluster_daemon().parent}{os.pathsep}{os.environ['PATH']}"
     done = run(
         [sys.executable, "-m", "pytest", "-W", "error", "--basetemp", tmp_path / "runs"],
