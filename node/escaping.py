@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Iterable
 from typing import Final
 
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
@@ -27,3 +28,8 @@ def escape_json_controls(encoded: str) -> str:
 def json_text(value: object, *, indent: int | None = None) -> str:
     """Return ``value`` as JSON. Control characters are escaped, but non-ASCII letters are not."""
     return escape_json_controls(json.dumps(value, ensure_ascii=False, indent=indent))
+
+
+def quoted_names(names: Iterable[str]) -> str:
+    """Return names in quotes, so that an empty one shows, and a comma in one does not mislead."""
+    return ", ".join(map(json_text, names))

@@ -28,6 +28,7 @@ from typing import Final
 import trio
 from msgspec import structs
 
+from node.api.pin_names import NAMES_KEY
 from node.pinset import limits
 from node.pinset.completion import Completion
 from node.pinset.connections import allow_large_sorts
@@ -40,7 +41,7 @@ from node.pinset.database import (
     storage_error,
     write_head,
 )
-from node.pinset.terms import terms_of
+from node.pinset.terms import NAME, metadata_prefix, terms_of
 from pinstate import pin_pb2
 from raft_over_libp2p.errors import DiskFull, StorageError
 from raft_over_libp2p.limits import MIB, RESERVED_DISK_BYTES
@@ -162,6 +163,32 @@ def index_steps(database: Database, check: Callable[[], None]) -> Generator[str]
     finally:
         with suppress(OSError):
             scratch.unlink()
+
+
+def index_all_names(database: Database, check: Callable[[], None]) -> None:
+    """Add the entries that release 0.7 left out for pins with several names. Raises ``StorageError``.
+
+    Call this before the first write, because the writer takes a missing entry for damage. That write stores
+    the new head. ``check`` is as in :func:`index_steps`.
+    """
+    query = """
+        SELECT cid, terms.created, crc, value
+        FROM terms CROSS JOIN times USING (created) CROSS JOIN pins USING (cid)
+        WHERE term > ? AND term < ?
+    """
+    prefix = metadata_prefix(NAMES_KEY)
+    with (
+        database.rows(query, prefix, prefix + b"\xff") as rows,
+        closing(database.connect()) as connection,
+        connection,
+    ):
+        connection.execute("BEGIN")
+        for cid, created_ms, crc, value in rows:
+            check()
+            terms = terms_of(pin_pb2.Pin.FromString(database.checked(cid, crc, value)))
+            entries = [(term, created_ms) for term in terms if term.startswith(NAME)]
+            execute_rows(connection, "INSERT OR IGNORE INTO terms {}", entries)
+    database.head = structs.replace(database.head, has_all_names=True)
 
 
 def _find_entries(database: Database, connection: sqlite3.Connection) -> Iterator[str]:

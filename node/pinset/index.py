@@ -27,6 +27,8 @@ _Terms: TypeAlias = Sequence[bytes | None]
 """The pins that have any of these terms. None stands for all pins."""
 _Row: TypeAlias = tuple[bytes, int, int, bytes]
 """The CID, ``created``, the CRC and the protobuf form of a pin."""
+_Entry: TypeAlias = tuple[bytes, int]
+"""A term and the ``created`` of a pin. The term is empty if the search does not need it."""
 
 _MAX_MS: Final = (1 << 63) - 1
 _PROBED_ENTRIES: Final = 2048
@@ -73,11 +75,17 @@ class DatabaseIndex:
             return place if search.name_prefix else (b"", -place.created_ms)
 
         # These are merged into the pages of the database. The first one is at the end.
-        extra = [(rank(hit.place), hit) for hit in filter(search.admits, unwritten.new)]
+        extra = [(rank(hit.place), hit) for new in unwritten.new for hit in search.matches(new)]
         extra = sorted([item for item in extra if not after or item[0] > rank(after)], reverse=True)
         async for rows in self._reader.each(_pages(version.database, search, after)):
-            page = (_hit(version.database, *row) for row in rows)
-            hits = [h for h in filter(search.admits, page) if h.pin.cid not in unwritten.cids]
+            hits = [
+                hit
+                for term, row in rows
+                for hit in search.matches(_hit(version.database, *row))
+                if hit.pin.cid not in unwritten.cids
+                # A prefix leads to a pin once for each of its names.
+                and (not search.name_prefix or term == terms.NAME + hit.place.name_key)
+            ]
             while extra and hits and extra[-1][0] < rank(hits[-1].place):
                 insort(hits, extra.pop()[1], key=lambda hit: rank(hit.place))
             if hits:
@@ -174,21 +182,25 @@ def _exact_terms(search: PinSearch) -> _Terms | None:
     return conditions[0] if conditions else [None]
 
 
-def _pages(database: Database, search: PinSearch, after: Place | None) -> Iterator[list[_Row]]:
-    """Yield the rows of :func:`_candidates`. A page may be empty."""
+def _pages(
+    database: Database, search: PinSearch, after: Place | None
+) -> Iterator[list[tuple[bytes, _Row]]]:
+    """Yield the terms and rows of :func:`_candidates`. A page may be empty."""
     for candidates in _candidates(database, search, after):
         yield from _rows(database, candidates)
 
 
-def _candidates(database: Database, search: PinSearch, after: Place | None) -> Iterator[list[int]]:
-    """Yield pages with the ``created`` of all hits and of further pins, in the order of the results."""
+def _candidates(
+    database: Database, search: PinSearch, after: Place | None
+) -> Iterator[list[_Entry]]:
+    """Yield pages with the entries of all hits and of further pins, in the order of the results."""
     if search.name_prefix:
         prefix = terms.NAME + name_key(search.name_prefix)
         start = (prefix, 0)
         if after is not None:
             start = max(start, (terms.NAME + after.name_key, min(after.created_ms, _MAX_MS)))
         return _by_term(database, start, prefix + _ABOVE)
-    if search.expired_at is not None:
+    if search.expired_at is not None and not search.is_by_name:  # A name has its own expiry.
         end_s = min(max(search.expired_at // NANOSECONDS_PER_S + 1, 0), _MAX_MS)
         return _by_term(database, (terms.EXPIRY, 0), terms.expiry_term(end_s))
     if search.metadata_key is not None:
@@ -224,7 +236,7 @@ def _count(
 
 def _by_time(
     database: Database, condition: _Terms, after_ms: int, before_ms: int
-) -> Iterator[list[int]]:
+) -> Iterator[list[_Entry]]:
     limit = limits.FIRST_SEARCH_PAGE_PINS
     while True:
         found = {
@@ -239,11 +251,11 @@ def _by_time(
         if not all(type(created_ms) is int and created_ms < before_ms for created_ms in found):
             raise database.damaged(WRONG_INDEX)  # The search might never end.
         page = sorted(found, reverse=True)[:limit]
-        yield page
+        yield [(b"", created_ms) for created_ms in page]
         before_ms, limit = page[-1], min(4 * limit, PAGE_PINS)
 
 
-def _by_term(database: Database, start: tuple[bytes, int], end: bytes) -> Iterator[list[int]]:
+def _by_term(database: Database, start: _Entry, end: bytes) -> Iterator[list[_Entry]]:
     # SQLite would search for a pair by its first part only, and pass over all pins with that term.
     query = """
         SELECT * FROM terms WHERE term = ?1 AND term < ?3 AND created > ?2 UNION ALL
@@ -253,27 +265,27 @@ def _by_term(database: Database, start: tuple[bytes, int], end: bytes) -> Iterat
     while rows := database.read(query, *start, end, limit):
         if not all(type(t) is bytes and type(ms) is int and (t, ms) > start for t, ms in rows):
             raise database.damaged(WRONG_INDEX)  # The search might never end.
-        yield [created_ms for _, created_ms in rows]
+        yield rows
         start, limit = rows[-1], min(4 * limit, PAGE_PINS)
 
 
-def _rows(database: Database, candidates: Sequence[int]) -> Iterator[list[_Row]]:
-    """Yield the pins with these values of ``created``, in the same order. A page may be empty."""
+def _rows(database: Database, candidates: Sequence[_Entry]) -> Iterator[list[tuple[bytes, _Row]]]:
+    """Yield the term and the pin of each entry, in the same order. A page may be empty."""
     # An entry without its pin gives a row of NULLs, which fails the checksum.
     query = """
-        SELECT cid, times.created, crc, pins.value FROM json_each(?) AS wanted
+        SELECT wanted.key, cid, times.created, crc, pins.value FROM json_each(?) AS wanted
         CROSS JOIN times ON times.created = wanted.value LEFT JOIN pins USING (cid)
     """
     while candidates:
-        page, size_bytes = [], 0
-        with database.rows(query, str(list(candidates))) as rows:
-            for row in rows:
-                page.append(row)
-                size_bytes += len(database.checked(row[0], *row[2:]))
+        page, size_bytes, read = [], 0, len(candidates)
+        with database.rows(query, str([created_ms for _, created_ms in candidates])) as rows:
+            for place, cid, created_ms, crc, value in rows:
+                page.append((candidates[place][0], (cid, created_ms, crc, value)))
+                size_bytes += len(database.checked(cid, crc, value))
                 if size_bytes > limits.PAGE_BYTES:
+                    read = place + 1
                     break
-        is_cut = size_bytes > limits.PAGE_BYTES
-        candidates = candidates[candidates.index(page[-1][1]) + 1 :] if is_cut else ()
+        candidates = candidates[read:]
         yield page
 
 

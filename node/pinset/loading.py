@@ -180,8 +180,9 @@ def _sort(connection: sqlite3.Connection, hash_sum: int, progress: _Progress) ->
     count, crc_sum, last_created_ms = connection.execute(
         "SELECT count(*), ifnull(sum(crc), 0), ifnull(max(created), 0) FROM pins"
     ).fetchone()
+    digest = digest_of(hash_sum)
     return Head(
-        UNINDEXED_FORMAT, 0, count, crc_sum, last_created_ms, Position(), digest_of(hash_sum)
+        UNINDEXED_FORMAT, 0, count, crc_sum, last_created_ms, Position(), digest, has_all_names=True
     )
 
 

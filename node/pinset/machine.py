@@ -30,7 +30,7 @@ import trio
 from msgspec import structs
 
 from node.pinset import limits
-from node.pinset.backfill import Backfill
+from node.pinset.backfill import Backfill, index_all_names
 from node.pinset.database import (
     WRONG_INDEX,
     Database,
@@ -182,6 +182,9 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
                     try:
                         database = on_error.enter_context(closing(_open_file(path)))
                         _check(database, self._log_id, stores.log, start)
+                        if not database.head.has_all_names:
+                            index_all_names(database, self._check_cancelled)
+                        _check_indexes(database)
                         _check_digest(database, self._check_cancelled)
                     except DatabaseDamaged as error:
                         logger.warning("%s. It is only a cache, and is deleted", error)
@@ -376,15 +379,15 @@ def _check(database: Database, log_id: str, log: LogStore, start: tuple[Index, T
         raise database.damaged("an entry could not be applied to it")
     if _is_small(database) and (report := database.read("PRAGMA quick_check(1)")[0][0]) != "ok":
         raise database.damaged(" ".join(report.split()))
-    if _is_small(database) and database.is_indexed:
-        _check_indexes(database)
 
 
 def _check_indexes(database: Database) -> None:
-    """Compare the indexes with the pins, because index entries have no checksums.
+    """Compare the indexes of a small database with the pins, because index entries have no checksums.
 
     This reads the whole database, so nobody may write it meanwhile. Raises ``StorageError``.
     """
+    if not (_is_small(database) and database.is_indexed):
+        return
     sums = {"times": 0, "terms": 0}
     with database.rows("SELECT cid, created, crc, value FROM pins") as pins:
         for cid, created_ms, crc, value in pins:

@@ -46,6 +46,16 @@ class PinClock:
             return 0
         return self.reference - own if abs(self.reference - own) > TOLERANCE_NS else 0
 
+    @property
+    def reached_ns(self) -> int:
+        """A time that a majority of the voters has reached, or 0 if none is known.
+
+        A write drops an expired name only by this time, because this peer's own clock may be ahead.
+        """
+        if self.reference is None or self.has_jumped(self.read()):
+            return 0
+        return self.reference + elapsed_ns()
+
     def read(self) -> int:
         """Return the reading of this peer's clock."""
         return self._clock() - elapsed_ns()

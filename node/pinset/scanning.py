@@ -37,7 +37,7 @@ class ScanningIndex:
     async def find(
         self, search: PinSearch, after: Place | None = None
     ) -> AsyncGenerator[list[Hit]]:
-        hits = [hit for hit in await self._oldest_first() if search.admits(hit)]
+        hits = [each for hit in await self._oldest_first() for each in search.matches(hit)]
         if search.name_prefix:
             hits = [hit for hit in hits if after is None or hit.place > after]
             hits.sort(key=lambda hit: hit.place)
@@ -48,7 +48,7 @@ class ScanningIndex:
             await trio.lowlevel.checkpoint()
 
     async def count(self, search: PinSearch) -> int:
-        return sum(map(search.admits, await self._oldest_first()))
+        return sum(len(search.matches(hit)) for hit in await self._oldest_first())
 
     async def get(self, cid: bytes) -> Hit | None:
         return next(iter(await self.get_all([cid])), None)

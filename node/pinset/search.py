@@ -6,6 +6,7 @@ from collections.abc import AsyncGenerator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol
 
+from node.api.pin_names import views
 from node.pinset.holders import is_holder
 from pinstate.pin import Pin, PinType
 
@@ -39,9 +40,33 @@ class PinSearch:
     """Admits the pins whose ``Hit.created_ms`` is lower."""
     after_ms: int | None = None
     """Admits the pins whose ``Hit.created_ms`` is higher."""
+    now_ns: int = field(default=0, compare=False)
+    """The conditions on the name admit no name that has expired by this time (``pin_names``)."""
+
+    @property
+    def is_by_name(self) -> bool:
+        """Whether there is a condition on the name."""
+        return self.name is not None or bool(self.name_prefix or self.name_part)
+
+    def matches(self, hit: Hit) -> list[Hit]:
+        """Return what this search finds of one pin.
+
+        A search by name finds the view of the latest name that fits. With a prefix it finds one view for
+        each :func:`name_key`, because each has its own place in the results.
+        """
+        if not self.is_by_name:
+            return [hit] if self._admits(hit) else []
+        seen = [Hit(view, hit.created_ms) for view in views(hit.pin, self.now_ns)]
+        found = list(filter(self._admits, seen))
+        if self.name_prefix and found[1:]:
+            return list({each.place: each for each in found}.values())
+        return found[-1:]
 
     def admits(self, hit: Hit) -> bool:
-        """Tell whether ``hit`` meets all conditions."""
+        """Tell whether this search finds the pin of ``hit``."""
+        return bool(self.matches(hit))
+
+    def _admits(self, hit: Hit) -> bool:
         pin = hit.pin
         metadata, allocations = pin.metadata or {}, pin.allocations or ()
         return (

@@ -6,6 +6,7 @@ from functools import lru_cache
 from hashlib import blake2b
 from typing import Final
 
+from node.api.pin_names import NAMES_KEY, parse_record
 from node.pinset.search import name_key
 from pinstate import pin_pb2
 
@@ -38,6 +39,10 @@ def terms_of(message: pin_pb2.Pin) -> list[bytes]:
         terms.append(NAME + name_key(name))
     for item in options.sorted_metadata[:]:  # A slice is faster than protobuf's iterator.
         terms.append(metadata_term(item.key, item.value))
+        # The message has no CID. So the record of another pin gets terms too, and the search skips them.
+        if item.key == NAMES_KEY and (record := parse_record(item.value)):
+            keys = {name_key(each.text) for each in record.names} - {name_key(name), b""}
+            terms += [NAME + key for key in keys]
     if expire_at_s := options.expire_at:
         terms.append(expiry_term(expire_at_s))
     if message.type != _DATA:

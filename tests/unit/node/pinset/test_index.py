@@ -41,7 +41,7 @@ async def test_a_search_finds_what_a_scan_finds(seed, tmp_path, monkeypatch) -> 
             by_cid = {hit.pin.cid: hit for hit in everything}
             assert await pinset.index.get(CIDS[step]) == by_cid.get(CIDS[step])
             for search in [random_search(rng) for _ in range(40)]:
-                expected = list(filter(search.admits, everything))
+                expected = [each for hit in everything for each in search.matches(hit)]
                 hits = await pinset.find(search)
                 assert await pinset.index.count(search) == len(expected), search
                 if search.name_prefix:
