@@ -122,7 +122,7 @@ paths:
         "404": {$ref: "#/components/responses/NotFound"}
         "409":
           $ref: "#/components/responses/Error"
-          description: One of the CIDs belongs to a sharded file.
+          description: One of the CIDs belongs to a sharded file, or the old pin has [several names](../guide/names.md).
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/Unknown"}
         default: {$ref: "#/components/responses/Other"}
@@ -130,6 +130,7 @@ paths:
       operationId: removePin
       tags: [Pins]
       summary: Remove a pin
+      description: A pin with [several names](../guide/names.md) stays, and the status is 409.
       responses:
         "202": {description: The removal is committed.}
         "400": {$ref: "#/components/responses/BadRequest"}

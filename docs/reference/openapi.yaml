@@ -43,7 +43,7 @@ paths:
       summary: Add a pin
       description: >-
         The answer comes when the pin is committed. Its holders fetch the content afterwards. An earlier pin of the
-        CID is replaced.
+        CID is replaced, unless it [keeps its names](../guide/names.md).
       parameters: &pinParameters
         - {$ref: "#/components/parameters/cidOrPath"}
         - {$ref: "#/components/parameters/timeout"}
@@ -93,7 +93,7 @@ paths:
         - {$ref: "#/components/parameters/timeout"}
         - name: force
           in: query
-          description: Also remove a [part of a sharded file](../guide/beside-go.md#sharded-files) that has no root, or a root whose parts cannot be read. This needs the role `admin`. Go ignores it.
+          description: Also remove a pin with [several names](../guide/names.md), a [part of a sharded file](../guide/beside-go.md#sharded-files) that has no root, or a root whose parts cannot be read. This needs the role `admin`. Go ignores it.
           schema: {type: boolean, default: false}
       responses:
         "200":
@@ -107,7 +107,7 @@ paths:
           description: The CID is not pinned.
         "409":
           $ref: "#/components/responses/Error"
-          description: The pin is a part of a sharded file. With `force`, a root uses the part, or its upload may still run.
+          description: The pin has several names, or is a part of a sharded file. With `force`, a root uses the part, or its upload may still run.
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/Unknown"}
         default: {$ref: "#/components/responses/Other"}
@@ -203,7 +203,8 @@ paths:
         Python only. Returns a page of the pins that meet all conditions, the newest first. With `name-prefix` or `q`,
         the pins are in the order of their names. An unknown or repeated parameter is an error.
         With `name`, `name-prefix` or `q`, the pin's `timestamp` takes the place of `created` in `since`, in `before`,
-        and in the order of up to 20 000 pins of one name.
+        and in the order of up to 20 000 pins of one name. These three find a pin with [several names](../guide/names.md)
+        by each of them, and show it with only that name, its date and its expiry.
         A peer that still builds its search indexes answers 503 with `Retry-After`, unless `q` is the CID of a pin.
       parameters:
         - name: name
@@ -285,7 +286,7 @@ paths:
 
         Read the response while you send the body, or send a few thousand lines at a time. The daemon reads no more
         lines while the client reads no results.
-      parameters:
+      parameters: &listParameters
         - {$ref: "#/components/parameters/timeout"}
         - {$ref: "#/components/parameters/name"}
         - {$ref: "#/components/parameters/replication"}
@@ -366,6 +367,8 @@ paths:
         Python only. It works like `DELETE /pins`, but each line is a whole pin, as `GET /allocations` returns it. A
         pin that was written again since then stays, and its line gets the outcome `not-done`. So does a pin of a
         sharded file. A Go leader cannot check this, so a write in the same moment may then be lost.
+        If the stored pin [keeps its names](../guide/names.md), only the line's name goes, and only that name must be
+        unchanged. A search by name returns such lines. A line with several names is refused.
       parameters:
         - {$ref: "#/components/parameters/timeout"}
       requestBody:
@@ -416,57 +419,70 @@ paths:
         Each file or folder that has no folder around it gets a recursive pin. No CID is sent before the whole upload
         has succeeded. [Uploads](../guide/files.md) says what success means. `timeout` applies to each commit.
       parameters: &addParameters
-        - name: local
+        - &add-local
+          name: local
           in: query
           description: Prefer this peer as a holder, and leave it to the other holders to fetch the content.
           schema: {type: boolean, default: false}
-        - name: no-pin
+        - &add-no-pin
+          name: no-pin
           in: query
           description: Only put the blocks on the members that would hold the pins.
           schema: {type: boolean, default: false}
-        - name: wrap-with-directory
+        - &add-wrap-with-directory
+          name: wrap-with-directory
           in: query
           description: Put all files into a new folder.
           schema: {type: boolean, default: false}
-        - name: chunker
+        - &add-chunker
+          name: chunker
           in: query
           description: How files are cut into blocks, as in Kubo.
           schema: {type: string, default: size-262144}
-        - name: layout
+        - &add-layout
+          name: layout
           in: query
           description: The shape of the tree of blocks.
           schema: {enum: [balanced, trickle], default: balanced}
-        - name: cid-version
+        - &add-cid-version
+          name: cid-version
           in: query
           description: The version of the CIDs.
           schema: {enum: [0, 1], default: 0}
-        - name: raw-leaves
+        - &add-raw-leaves
+          name: raw-leaves
           in: query
           description: Store the data of files in raw blocks. It is true by default if `cid-version` is 1.
           schema: {type: boolean}
-        - name: hash
+        - &add-hash
+          name: hash
           in: query
           description: The hash function.
           schema: {type: string, default: sha2-256}
-        - name: nocopy
+        - &add-nocopy
+          name: nocopy
           in: query
           description: Kubo's option for its filestore.
           schema: {type: boolean, default: false}
-        - name: progress
+        - &add-progress
+          name: progress
           in: query
           description: >-
             Also send lines with the bytes that were read. A failure after such a line is the last line, and the status
             stays 200.
           schema: {type: boolean, default: false}
-        - name: stream-channels
+        - &add-stream-channels
+          name: stream-channels
           in: query
           description: If false, the answer is one array.
           schema: {type: boolean, default: true}
-        - name: format
+        - &add-format
+          name: format
           in: query
           description: With `car`, the only part is a [CAR file](../guide/files.md#car-files), and its root is pinned.
           schema: {enum: [unixfs, car], default: unixfs}
-        - name: shard
+        - &add-shard
+          name: shard
           in: query
           description: Sharding is refused.
           schema: {const: false}
@@ -713,6 +729,141 @@ paths:
           content:
             application/json:
               x-itemSchema: {$ref: "#/components/schemas/Added"}
+        default: {$ref: "#/components/responses/Other"}
+  /raft/keep-names/add:
+    post:
+      operationId: addKeepingNames
+      tags: [Content]
+      summary: Upload files, and keep the stored names
+      description: >-
+        Python only. It works like `POST /add`, but the pin [keeps its names](../guide/names.md), now and in later
+        writes.
+      parameters:
+        - *add-local
+        - *add-no-pin
+        - *add-wrap-with-directory
+        - *add-chunker
+        - *add-layout
+        - *add-cid-version
+        - *add-raw-leaves
+        - *add-hash
+        - *add-nocopy
+        - *add-progress
+        - *add-stream-channels
+        - *add-format
+        - *add-shard
+        - {$ref: "#/components/parameters/timeout"}
+        - {$ref: "#/components/parameters/name"}
+        - {$ref: "#/components/parameters/replication"}
+        - {$ref: "#/components/parameters/replication-min"}
+        - {$ref: "#/components/parameters/replication-max"}
+        - {$ref: "#/components/parameters/mode"}
+        - {$ref: "#/components/parameters/user-allocations"}
+        - {$ref: "#/components/parameters/expire-at"}
+        - {$ref: "#/components/parameters/expire-in"}
+        - {$ref: "#/components/parameters/meta"}
+        - {$ref: "#/components/parameters/origins"}
+        - {$ref: "#/components/parameters/pin-update"}
+        - {$ref: "#/components/parameters/shard-size"}
+        - {$ref: "#/components/parameters/show-replaced"}
+        - {$ref: "#/components/parameters/keep-options"}
+      requestBody:
+        required: true
+        description: The files, as for `POST /add`.
+        content:
+          multipart/form-data:
+            schema:
+              type: object
+              additionalProperties: {contentMediaType: application/octet-stream}
+      responses:
+        "200":
+          description: An entry for each file and folder.
+          headers:
+            Trailer: {$ref: "#/components/headers/Trailer"}
+            X-Chunked-Output: {$ref: "#/components/headers/X-Chunked-Output"}
+            Cache-Control: {$ref: "#/components/headers/Cache-Control"}
+          content:
+            application/json:
+              x-itemSchema: {$ref: "#/components/schemas/Added"}
+        default: {$ref: "#/components/responses/Other"}
+  /raft/keep-names/pins/{cid}:
+    post:
+      operationId: pinKeepingNames
+      tags: [Pins]
+      summary: Add a pin, and keep the stored names
+      description: >-
+        Python only. It works like `POST /pins/{cid}`, but the pin [keeps its names](../guide/names.md).
+        A 17th name and a sharded file get the status 409.
+      parameters: &namedPinParameters
+        - {$ref: "#/components/parameters/cidOrPath"}
+        - {$ref: "#/components/parameters/timeout"}
+        - {$ref: "#/components/parameters/name"}
+        - {$ref: "#/components/parameters/replication"}
+        - {$ref: "#/components/parameters/replication-min"}
+        - {$ref: "#/components/parameters/replication-max"}
+        - {$ref: "#/components/parameters/mode"}
+        - {$ref: "#/components/parameters/user-allocations"}
+        - {$ref: "#/components/parameters/expire-at"}
+        - {$ref: "#/components/parameters/expire-in"}
+        - {$ref: "#/components/parameters/meta"}
+        - {$ref: "#/components/parameters/origins"}
+        - {$ref: "#/components/parameters/pin-update"}
+        - {$ref: "#/components/parameters/shard-size"}
+        - {$ref: "#/components/parameters/show-replaced"}
+        - {$ref: "#/components/parameters/keep-options"}
+      responses:
+        "200":
+          description: The pin as it was committed.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Pin"}
+        default: {$ref: "#/components/responses/Other"}
+    delete:
+      operationId: unpinName
+      tags: [Pins]
+      summary: Remove one name of a pin
+      description: >-
+        Python only. The pin goes with its last name. The status is 404 if the CID is not pinned, or lacks the name.
+      parameters:
+        - {$ref: "#/components/parameters/cidOrPath"}
+        - {$ref: "#/components/parameters/timeout"}
+        - name: name
+          in: query
+          required: true
+          description: The whole name. It may be empty.
+          schema: {type: string}
+      responses:
+        "200":
+          description: The pin with only that name, and with its date and expiry. It has `other_names` if the content stays.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Pin"}
+        default: {$ref: "#/components/responses/Other"}
+  /raft/keep-names/pins:
+    post:
+      operationId: pinManyKeepingNames
+      tags: [Pins]
+      summary: Add many pins, and keep the stored names
+      description: Python only. It works like `POST /pins`, but each pin [keeps its names](../guide/names.md).
+      parameters: *listParameters
+      requestBody: {$ref: "#/components/requestBodies/PinLines"}
+      responses:
+        "200": {$ref: "#/components/responses/LineResults"}
+        default: {$ref: "#/components/responses/Other"}
+  /raft/keep-names/adopt/{cid}:
+    post:
+      operationId: adoptKeepingNames
+      tags: [Content]
+      summary: Adopt a copy, and keep the stored names
+      description: >-
+        Python only. It works like `POST /raft/adopt/{cid}`, but the pin [keeps its names](../guide/names.md).
+      parameters: *namedPinParameters
+      responses:
+        "200":
+          description: The pin as it was committed.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Pin"}
         default: {$ref: "#/components/responses/Other"}
   /raft/leftovers:
     get:
@@ -1580,10 +1731,15 @@ components:
       x-group: Options of a pin
       description: A pinned CID with similar content. The new pin gets its holders and options, and the old pin stays.
       schema: {type: string}
+    keep-options:
+      name: keep-options
+      in: query
+      description: A CID that is pinned already also keeps the options that the request does not name.
+      schema: {type: boolean, default: false}
     show-replaced:
       name: show-replaced
       in: query
-      description: Python only. If the CID was pinned before, the answer has the field `replaced`.
+      description: Python only. If the CID was pinned before, the answer has the field `replaced`, and `other_names` if it has any.
       schema: {type: boolean, default: false}
     shard-size:
       name: shard-size
@@ -1790,7 +1946,10 @@ components:
               created:
                 type: string
                 format: date-time
-                description: When this peer got the pin. It is unique on this peer, and may differ on others.
+                description: >-
+                  When this peer got the pin. It is unique on this peer, and may differ on others. For a name that is
+                  older than the pin's last write, it is that name's date.
+              other_names: {$ref: "#/components/schemas/OtherNames"}
               holders:
                 type: object
                 additionalProperties: {type: string}
@@ -1825,6 +1984,7 @@ components:
           description: When the pin was written. The pinset keeps whole seconds.
         expire_at: {type: string, format: date-time, description: When the pin is removed.}
         replaced: {$ref: "#/components/schemas/Replaced"}
+        other_names: {$ref: "#/components/schemas/OtherNames"}
         metadata: {type: [object, "null"], additionalProperties: {type: string}}
         origins:
           type: [array, "null"]
@@ -1876,6 +2036,7 @@ components:
           enum: [done, not-done, no-leader, unknown]
           description: "`done`, or the [Outcome](#outcome) of an error."
         error: {type: string, description: It is empty if the line is done.}
+        other_names: {$ref: "#/components/schemas/OtherNames"}
     PinStatus:
       description: What the members do about a CID. The other fields than `peer_map` are those of its [Pin](#pin).
       type: object
@@ -1920,6 +2081,11 @@ components:
         allocations: {type: array, items: {type: string}, description: The peer IDs of the holders.}
         bytes: {type: integer, description: "How much of the file was read, in a line of progress. For a CAR, the data of all its blocks."}
         replaced: {$ref: "#/components/schemas/Replaced"}
+        other_names: {$ref: "#/components/schemas/OtherNames"}
+    OtherNames:
+      description: The other [names](../guide/names.md) that keep the content. An answer lacks the field if there are none.
+      type: array
+      items: {type: string}
     Replaced:
       description: With `show-replaced`, the `old` and the `new` value of each option that the request has changed.
       type: object

@@ -75,6 +75,7 @@ class BulkCalls(Calls):
         expire_in_s: float | None = None,
         mode: PinMode = PinMode.RECURSIVE,
         origins: Sequence[str | PeerMultiaddr] = (),
+        keep_names: bool = False,
         timeout_s: float | None = None,
     ) -> AsyncGenerator[PinOutcome, None]:
         """Pin each of ``items`` while you iterate, and yield their outcomes in the same order.
@@ -89,7 +90,9 @@ class BulkCalls(Calls):
         replication factors, expiry and origins apply unless the call has that option, and a direct
         ``Pin`` stays direct. A pinned CID keeps its date, unless it gets a new mode, expiry or ``holders``.
         """
-        given = checked_fields(name, replication, holders, metadata, expire_in_s, origins)
+        given = checked_fields(
+            name, replication, holders, metadata, expire_in_s, origins, keep_names=keep_names
+        )
         if mode not in tuple(PinMode):
             raise InvalidRequest(f"mode must be a PinMode, not {mode!r:.40}")
         common = {key: value for key, value in given.items() if value}

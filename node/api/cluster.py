@@ -30,6 +30,7 @@ from node.api.errors import (
     WaitFailed,
 )
 from node.api.events import Event
+from node.api.pin_names import keeps_names, names_of
 from node.api.pin_query import (
     CIDLike,
     MemberLike,
@@ -38,6 +39,7 @@ from node.api.pin_query import (
     checked_fields,
     checked_path,
     checked_peer_id,
+    checked_text,
     query_of,
 )
 from node.api.results import PeerInfo, PinStatus, SearchHit, SearchPage
@@ -86,12 +88,13 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         mode: PinMode = PinMode.RECURSIVE,
         origins: Iterable[str | bytes | PeerMultiaddr] | None = (),
         adopt: bool = False,
+        keep_names: bool = False,
         wait: bool = False,
         timeout_s: float | None = None,
     ) -> Pin:
         """Pin content that IPFS can find, and return the committed pin.
 
-        An earlier pin of the CID is replaced.
+        An earlier pin of the CID is replaced, unless this call or an earlier one has ``keep_names``.
 
         Args:
             cid: A CID, or a path such as ``/ipfs/CID/a/b`` or ``/ipns/NAME``.
@@ -106,16 +109,22 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
             adopt: Hand the copy that this member's Kubo or store already has over to the cluster, so
                 that an unpin removes it. A client asks only its first address, and needs the role
                 ``admin``.
+            keep_names: Let the pin keep its names, now and in later writes, and give it ``name`` as well.
+                Each name has its own date and expiry, and the content stays until the last one goes.
             wait: Return only when the minimum number of holders store the content, or all for -1.
             timeout_s: For the whole call.
 
         Raises:
             NotDone: with ``adopt``, also if the member has no such copy.
-            Unsupported: with ``adopt``, the daemon is a Go peer or of an earlier release.
+            Unsupported: with ``adopt`` or ``keep_names``, the daemon is a Go peer or of an earlier release.
             WaitFailed: the pin is committed, but too many holders failed or the time is over.
 
         """
-        query = query_of(checked_fields(name, replication, holders, metadata, expire_in_s, origins))
+        query = query_of(
+            checked_fields(
+                name, replication, holders, metadata, expire_in_s, origins, keep_names=keep_names
+            )
+        )
         if mode not in tuple(PinMode):
             raise InvalidRequest(f"mode must be a PinMode, not {mode!r:.40}")
         query["mode"] = PinMode(mode).name.lower()
@@ -140,6 +149,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         cid_version: int = 0,
         hidden: bool = False,
         car: bool = False,
+        keep_names: bool = False,
         wait: bool = False,
         timeout_s: float | None = None,
     ) -> Pin:
@@ -157,7 +167,11 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
             WaitFailed: the pin is committed, but it could not be read back, or the wait failed.
 
         """
-        query = query_of(checked_fields(name, replication, holders, metadata, expire_in_s, ()))
+        query = query_of(
+            checked_fields(
+                name, replication, holders, metadata, expire_in_s, (), keep_names=keep_names
+            )
+        )
         if cid_version not in {0, 1}:
             raise InvalidRequest(f"cid_version must be 0 or 1, not {cid_version!r:.40}")
         query["cid-version"] = str(int(cid_version))
@@ -176,30 +190,42 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         self,
         cid: CIDLike,
         *,
+        name: str | None = None,
         wait: bool = False,
         force: bool = False,
         timeout_s: float | None = None,
     ) -> Pin:
         """Remove the pin of a CID or IPFS path, and return it.
 
-        With ``wait``, return only when each member reports that it no longer holds the content.
+        With ``name``, remove only that name, and return the pin with that name's date and expiry. The
+        content stays while the pin has other names; :meth:`get` then still finds it.
 
-        ``force`` also removes a part of a sharded file that has no root, and a root whose parts cannot be
-        read. It needs the role ``admin``.
+        With ``wait``, return only when each member reports that it no longer holds the content, unless
+        another name keeps it.
+
+        ``force`` also removes a pin with several names, a part of a sharded file that has no root, and a
+        root whose parts cannot be read. It needs the role ``admin``.
 
         Raises:
-            NotFound: the CID is not in the pinset.
+            NotFound: the CID is not in the pinset, or its pin lacks ``name``.
+            NotDone: the pin has several names, and the call has neither ``name`` nor ``force``.
+            Unsupported: with ``name``, the daemon is a Go peer or of an earlier release.
             WaitFailed: the pin is removed, but a member keeps the content or cannot tell.
 
         """
         path = checked_path(cid)
+        if name is not None and force:
+            raise InvalidRequest("force removes all names, so give either name or force")
         deadline = self._deadline(timeout_s, is_long=wait)
         waiter = self._waiter(deadline)
         with reading():
             parts = await waiter.sharded_parts([path]) if wait else set()
         call_s = min(self._call_s(timeout_s), self._left_s(deadline))
-        pin = await self._unpin(path, call_s, force=force)
-        if wait:
+        if name is None:
+            pin, stays = await self._unpin(path, call_s, force=force), False
+        else:
+            pin, stays = await self._unpin_name(path, checked_text("name", name), call_s)
+        if wait and not stays:
             cluster_dag = cid_text(pin.reference) if pin.reference else None
             sharded = {pin.cid_text: cluster_dag} if pin.type == PinType.META else {}
             with _after_commit(pin, "removed"):
@@ -260,6 +286,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
 
         The newest pin is first. With ``name_prefix``, the pins are in the order of their names.
         With ``name`` or ``name_prefix``, the ``timestamp`` of the pin takes the place of ``created``.
+        They find a pin with several names by each of them, and show it with that name's date and expiry.
 
         Args:
             name: The whole name.
@@ -516,7 +543,8 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
     # -- What a subclass provides. Each primitive does what the named route of the HTTP API does. It
     # raises only the errors of ``node.api.errors``, and ends after ``timeout_s``. That is above 0, and
     # at most ``MAX_OPERATION_TIMEOUT_S`` except for ``_add``. CIDs and peer IDs are well-formed. The
-    # options in ``query`` have IPFS Cluster's names, and the primitive must check their values.
+    # options in ``query`` have IPFS Cluster's names, and the primitive must check their values. With
+    # ``KEEP_NAMES`` in ``query``, the route is that of ``route_of``.
 
     @abstractmethod
     async def _pin(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
@@ -529,6 +557,10 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
     @abstractmethod
     async def _unpin(self, path: str, timeout_s: float, *, force: bool = False) -> Pin:
         """``DELETE /pins/<path>``."""
+
+    async def _unpin_name(self, path: str, name: str, timeout_s: float) -> tuple[Pin, bool]:  # noqa: ARG002
+        """``DELETE /raft/keep-names/pins/<path>``; also tell whether other names keep the content."""
+        raise Unsupported(f"{type(self).__name__} cannot remove one name of a pin")
 
     @abstractmethod
     async def _add(self, query: Mapping[str, str], body: Upload, timeout_s: float) -> str:
@@ -589,6 +621,8 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
 
 def _has_options(pin: Pin, query: Mapping[str, str]) -> bool:
     """Tell whether ``pin`` has the name, the replication factors and the metadata that ``query`` gives."""
+    if keeps_names(pin):  # Another name may have written last, or may need more copies.
+        return query.get("name", "") in names_of(pin)
     stored = {
         "name": pin.name,
         "replication-min": str(pin.replication_factor_min),

@@ -25,7 +25,7 @@ from node.api.errors import (
     causes_in_response,
     error_of,
 )
-from node.api.pin_query import EXPIRE_IN, PinFields, query_of
+from node.api.pin_query import EXPIRE_IN, KEEP_NAMES, PinFields, query_of
 from node.errors import Cause, ExitCode
 
 Sender: TypeAlias = Callable[[Sequence[PinFields]], AsyncGenerator[ClusterError | None, None]]
@@ -39,6 +39,8 @@ UNCHANGED_PATH: Final = "/raft/unchanged-pins"
 """Removes pins only if they are as listed. It is a route of its own, because a Go daemon or an earlier
 release would ignore a condition in ``DELETE /pins``."""
 _OUTCOMES: Final = ("not-done", "no-leader", "unknown")
+_IN_URL: Final = (EXPIRE_IN, KEEP_NAMES)
+"""The fields that apply to a whole request."""
 
 
 class Sent(NamedTuple):
@@ -52,13 +54,17 @@ class Sent(NamedTuple):
 
 def line_of(pin: PinFields) -> bytes:
     """Return ``pin`` as a line in the body of a request."""
-    return json.dumps({name: pin[name] for name in pin if name != EXPIRE_IN}).encode() + b"\n"
+    return json.dumps({name: pin[name] for name in pin if name not in _IN_URL}).encode() + b"\n"
 
 
 def request_of(method: str, group: Sequence[PinFields]) -> tuple[dict[str, str], bytes]:
-    """Return the query and the body of ``POST /pins`` or ``DELETE /pins``."""
+    """Return the query and the body of ``POST /pins`` or ``DELETE /pins``; see also ``route_of``."""
     dates = {KEEP_DATES: "true"} if method == "POST" else {}
-    return query_of({EXPIRE_IN: group[0].get(EXPIRE_IN)}) | dates, b"".join(map(line_of, group))
+    return query_of(_in_url(group[0])) | dates, b"".join(map(line_of, group))
+
+
+def _in_url(pin: PinFields) -> PinFields:
+    return {name: pin.get(name) for name in _IN_URL}
 
 
 def is_path(pin: PinFields) -> bool:
@@ -69,7 +75,7 @@ def is_path(pin: PinFields) -> bool:
 def groups(pins: Sequence[PinFields]) -> Iterator[list[PinFields]]:
     """Yield the pins that can share a request, in their order.
 
-    Pins share a request only if they have the same lifetime, because the lifetime is in the URL. An IPFS
+    Pins share a request only if they agree in the fields of its URL, such as the lifetime. An IPFS
     path needs its own request. A peer applies the pins of one request concurrently, so a CID that is
     repeated with different options starts a new request.
     """
@@ -79,7 +85,7 @@ def groups(pins: Sequence[PinFields]) -> Iterator[list[PinFields]]:
         if group and (
             is_path(pin)
             or is_path(group[0])
-            or pin.get(EXPIRE_IN) != group[0].get(EXPIRE_IN)
+            or _in_url(pin) != _in_url(group[0])
             or by_cid.get(pin["cid"], pin) != pin
         ):
             yield group

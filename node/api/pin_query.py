@@ -38,6 +38,11 @@ it, because the cluster detects a wrong clock on a peer, but not on a client."""
 _FACTORS: Final = ("replication_factor_min", "replication_factor_max")
 KEEP_OPTIONS_PATH: Final = "/raft/keep-options"
 """The routes below this path keep those options of a stored pin that the request does not name."""
+KEEP_NAMES_PATH: Final = "/raft/keep-names"
+"""The routes below this path add or remove one name of a pin, and keep its others (``pin_names``)."""
+KEEP_NAMES: Final = "keep-names"
+"""The key in a pin's fields or query for which :func:`route_of` takes that path. No peer reads the key,
+because Go peers and earlier releases would ignore it, and would replace the name."""
 SHOW_REPLACED: Final = "show-replaced"
 """The parameter that asks which options of a stored pin the request has replaced."""
 
@@ -50,7 +55,13 @@ _QUERY_NAMES: Final = {
     EXPIRE_IN: "expire-in",
     "user_allocations": "user-allocations",
     "origins": "origins",
+    KEEP_NAMES: KEEP_NAMES,
 }
+
+
+def route_of(path: str, options: Mapping[str, object]) -> str:
+    """Return the API's ``path``, or its counterpart if the fields or the query have ``KEEP_NAMES``."""
+    return KEEP_NAMES_PATH + path.removeprefix("/raft") if options.get(KEEP_NAMES) else path
 
 
 def query_of(fields: PinFields) -> dict[str, str]:
@@ -92,12 +103,16 @@ def checked_fields(
     metadata: Mapping[str, str] | None,
     expire_in_s: float | None,
     origins: Iterable[object] | None,
+    *,
+    keep_names: bool = False,
 ) -> PinFields:
     """Return the fields of a pin for the arguments of a call.
 
     This refuses what a query would change or drop, and what a Go daemon would ignore. The peer checks
     the rest.
     """
+    if not isinstance(keep_names, bool):
+        raise InvalidRequest(f"keep_names must be a bool, not {type(keep_names).__name__}")
     least, most = _factors(replication)
     lifetime_s = None if expire_in_s is None else checked_seconds("expire_in_s", expire_in_s)
     return {
@@ -110,6 +125,7 @@ def checked_fields(
             checked_address("an item of origins", each) for each in _items("origins", origins)
         ],
         "metadata": checked_metadata(metadata),
+        KEEP_NAMES: keep_names,
     }
 
 

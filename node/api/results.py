@@ -104,7 +104,9 @@ class SearchHit(Result, frozen=True, kw_only=True):
 
     pin: Pin
     created: datetime
-    """When the peer that answered got the pin. It is unique on that peer, and may differ on others."""
+    """When the peer that answered got the pin. It is unique on that peer, and may differ on others.
+
+    For one of several names that is older than the pin's last write, it is that name's date."""
     holders: Mapping[str, str]
     """The names of the peers that are to hold the content, by peer ID. ``status`` tells whether they do."""
 

@@ -24,6 +24,7 @@ class HitInJSON(Struct):
     pin: dict[str, Any]
     created: datetime
     holders: dict[str, str]
+    other_names: tuple[str, ...] = ()
 
 
 class PageInJSON(Struct):

@@ -25,7 +25,8 @@ from node.cli.pin_options import (
     fields_for,
     fields_of,
     pin_options,
-    route_for,
+    request_for,
+    tell_other_names,
     warn_of_replaced,
     warn_of_unused_allocations,
 )
@@ -124,7 +125,8 @@ def add_command(
     Without --name or --keep-options, the pin is named after its files or folders. --name "" gives it no name.
     A warning tells if other content has that name.
 
-    If that CID is pinned already, all its options are replaced, unless you give --keep-options.
+    If that CID is pinned already, all its options are replaced, unless you give --keep-options. With
+    --keep-names, the pin keeps its name and gets yours as well, so that several jobs can store one content.
     """
     _check_paths(paths, flags)
     flags["wrap_with_directory"] = flags["wrap_with_directory"] or len(paths) > 1
@@ -135,7 +137,7 @@ def add_command(
     }
     fields = fields_of(flags)
     chosen_name = ""
-    if flags["name"] is None and not flags["keep_options"]:
+    if flags["name"] is None and (flags["keep_names"] or not flags["keep_options"]):
         chosen_name = fields["name"] = _default_name(paths)
     is_ignored = _matcher_of(ignore_rules_path, ignore)
     parts = _parts_of_all(paths, flags, is_ignored)
@@ -146,7 +148,7 @@ def add_command(
             # Errors that follow the first line of a streamed answer could not be read.
             query |= {"stream-channels": "false", SHOW_REPLACED: "true"} | query_of(fields)
             body = Upload(parts, client.daemons.transport.run_blocking, advance)
-            added = client.upload(route_for("/add", flags), query, body)
+            added = client.upload(*request_for("/add", query, flags), body)
         for item in added:
             warn_of_replaced(item, flags)
         if flags["allocations"] and added and not flags["no_pin"]:
@@ -162,6 +164,7 @@ def add_command(
             text = f"added {item['cid']} {item['name']}"
             print_answer(item, item["cid"] if quiet or quieter else text, is_json=options.is_json)
         # Before a long list of files, the warnings would scroll out of sight.
+        tell_other_names(added[-1] if added else {}, flags)
         _report_left_out(parts, has_rules=is_ignored is not None)
         _warn_of_empty_input(body.empty_parts)
         if chosen_name and added and not flags["no_pin"]:

@@ -162,7 +162,10 @@ class ListChange:
         totals = ", ".join(f"{count} {kind}" for kind, count in counts.items())
         click.echo(f"dry run: {totals}. Nothing was changed.", err=self._options.is_json)
         if counts["refused"]:
-            raise NodeError("a part of a sharded file is removed only with that file's root")
+            raise NodeError(
+                "a part of a sharded file is removed only with that file's root, and a pin with several "
+                "names only with --name or --force"
+            )
 
     def _send(self, total: int) -> None:
         entries, position, sent, refused = self._entries(), self._skip, 0, 0

@@ -16,9 +16,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from starlette.datastructures import QueryParams
 
 from node import limits
+from node.api import pin_names
 from node.api.errors import ClusterError
 from node.api.pin_lists import line_of
-from node.api.pin_query import EXPIRE_IN, query_of
+from node.api.pin_query import EXPIRE_IN, KEEP_NAMES, query_of
 from node.cli.cluster_clock import Clock
 from node.cli.console import warn
 from node.cli.pin_list import find_pin
@@ -132,7 +133,7 @@ def changes_of(
                     continue
                 cid = entry.pin.cid_text
                 old = pinset.get(cid)
-                if is_removal and old and old.type in _PARTS:
+                if is_removal and old and (old.type in _PARTS or _has_several_names(old, clock)):
                     yield Change("refused", entry.line, cid, old.name, {}, {})
                     continue
                 new = None if is_removal else _pin_after(entry, old, clock)
@@ -140,6 +141,10 @@ def changes_of(
                 yield _change(entry, old, new, pinset)._replace(old=old)
     except sqlite3.Error as error:
         raise NodeError(f"cannot keep the pinset in TMPDIR or /var/tmp: {error}") from error
+
+
+def _has_several_names(pin: Pin, clock: Clock) -> bool:
+    return pin_names.keeps_names(pin) and len(pin_names.names_of(pin, clock())) > 1
 
 
 class _Pinset:
@@ -195,11 +200,16 @@ def _pin_after(entry: Entry, stored: Pin | None, clock: Clock) -> Pin:
             options = options.replace(expire_at=given.expire_at)
         pin = pin_of_json(fields | {"cid": _ANY_CID}, options)
         pin = pin.replace(cid=entry.pin.cid)
+        if fields.get(KEEP_NAMES):
+            pin = pin_names.keeping_names(pin)
+        # The clock asks the members, and a pin without a record needs no time here.
+        now_ns = clock() if any(map(pin_names.keeps_names, (pin, stored))) else 0
         if stored and not fields.get("type"):
-            pin = with_given_options(stored, pin, fields, query)
+            pin = with_given_options(stored, pin, fields, query, now_ns)
         if pin.expire_at and pin != stored and not query:
             check_expiry(pin, clock())
-    except APIError as error:
+        pin = pin_names.merged(pin, stored, now_ns, now_ns, listed=entry.pin)
+    except (APIError, pin_names.NameRefused) as error:
         raise _refusal(entry, str(error)) from None
     if stored and stored.type != pin.type:
         raise _refusal(entry, "it is pinned as a part of a sharded pin")

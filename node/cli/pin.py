@@ -5,17 +5,18 @@ from __future__ import annotations
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, BinaryIO, Final
+from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
 from node.api.errors import ClusterError
-from node.api.pin_query import SHOW_REPLACED, PinFields, checked_text, query_of
+from node.api.pin_query import KEEP_NAMES_PATH, SHOW_REPLACED, PinFields, checked_text, query_of
 from node.cli import waiting
 from node.cli.console import print_answer, warn
 from node.cli.leftovers import leftovers_command
 from node.cli.list_options import dialect_of, list_options, refuse_list_options
 from node.cli.options import Options, api_options, combined
+from node.cli.pin_list import find_pin
 from node.cli.pin_ls import ls_command
 from node.cli.pin_options import (
     EXPIRY,
@@ -24,7 +25,8 @@ from node.cli.pin_options import (
     fields_for,
     fields_of,
     pin_options,
-    route_for,
+    request_for,
+    tell_other_names,
     warn_of_replaced,
     warn_of_unused_allocations,
 )
@@ -36,13 +38,13 @@ from node.cli.verify import verify_command
 from node.client.answers import Unreachable
 from node.client.daemons import adopt_path, pin_path
 from node.errors import ExitCode, NodeError
+from node.escaping import quoted_names
 from node.pinlist.records import Dialect
 
 if TYPE_CHECKING:
     from node.client.json_client import JSONClient
 
 
-_DONE: Final = {"POST": "added", "DELETE": "removed"}
 _waiting = combined(
     click.option("--no-status", "--ns", is_flag=True, help="Do not ask who holds the content."),
     click.option(
@@ -102,7 +104,8 @@ def pin_add(options: Options, *, items: tuple[str, ...], **flags: object) -> Non
     Returns when a majority of the voters has the pin on disk, and prints how many peers hold the content
     by then. With --wait, it returns when as many peers as --wait-limit hold the content.
 
-    If a CID is pinned already, all its options are replaced, unless you give --keep-options.
+    If a CID is pinned already, all its options are replaced, unless you give --keep-options. With
+    --keep-names, the pin keeps its name and gets yours as well, so that several jobs can store one content.
 
     A peer never removes a pin that you made with `ipfs add` or `ipfs pin add`, unless you adopt it at
     that peer. --adopt needs the role admin.
@@ -123,7 +126,12 @@ def pin_add(options: Options, *, items: tuple[str, ...], **flags: object) -> Non
 
 @pin_command.command("rm")
 @click.argument("items", nargs=-1, metavar="[CID|PATH... | -]")
-@click.option("--name", "-n", metavar="NAME", help="With --keep-last: the exact name of the pins.")
+@click.option(
+    "--name",
+    "-n",
+    metavar="NAME",
+    help="Remove only this exact name, from the given CIDs or with --keep-last.",
+)
 @click.option(
     "--keep-last",
     type=click.IntRange(min=1),
@@ -133,8 +141,8 @@ def pin_add(options: Options, *, items: tuple[str, ...], **flags: object) -> Non
 @click.option(
     "--force",
     is_flag=True,
-    help="Also remove a shard or cluster DAG without a root, or a root with unreadable parts. Needs the "
-    "role admin.",
+    help="Also remove a pin with several names, a shard or cluster DAG without a root, or a root with "
+    "unreadable parts. Needs the role admin.",
 )
 @list_options
 @_waiting
@@ -145,17 +153,25 @@ def pin_rm(options: Options, *, items: tuple[str, ...], **flags: object) -> None
     The peers then remove the content from their IPFS daemons. With --wait, this command waits for
     that. With -, read a list from standard input, in any form that `raft-node pin import` reads.
 
+    A pin that has several names (see --keep-names) is removed only with --force. With --name, this removes
+    one name, and the content goes with its last name.
+
     With --name and --keep-last, this lists the versions of that name, and removes the older ones. It
     removes none if their dates give no order, or if those that stay lack copies or have no data. Try it with
     --dry-run first.
 
     In a terminal, this prints the command that undoes the removal until the next garbage collection.
     """
-    if flags["name"] is not None or flags["keep_last"] is not None:
+    if flags["keep_last"] is not None:
         _prune(options, items, flags)
         return
     if not items:
         raise click.UsageError("give CIDs, or - for a list, or --name and --keep-last")
+    query = {"force": "true"} if flags["force"] else {}
+    if flags["name"] is not None:
+        if query or "-" in items:
+            raise click.UsageError("--name takes no --force and no list; pass CIDs, or use xargs")
+        query = {"name": checked_text("--name", flags["name"])}
     if flags["wait"] and items == ("-",):
         raise click.UsageError("--wait does not work with a list; use `raft-node pin status`")
     if flags["force"] and "-" in items:
@@ -165,7 +181,6 @@ def pin_rm(options: Options, *, items: tuple[str, ...], **flags: object) -> None
             _change_list(client, "DELETE", sys.stdin.buffer, {}, flags, options)
         else:
             refuse_list_options(flags)
-            query = {"force": "true"} if flags["force"] else {}
             _change_each(client, "DELETE", items, query, flags, options)
 
 
@@ -211,8 +226,8 @@ def pin_import(options: Options, *, file: BinaryIO, **flags: object) -> None:
 def _prune(options: Options, items: Sequence[str], flags: Mapping[str, Any]) -> None:
     from node.cli.prune import prune
 
-    if flags["name"] is None or flags["keep_last"] is None:
-        raise click.UsageError("--name and --keep-last work only together")
+    if flags["name"] is None:
+        raise click.UsageError("--keep-last needs --name")
     if not (name := checked_text("--name", flags["name"])):
         raise click.UsageError(
             "--name is empty, and pins without a name are no versions of each other"
@@ -221,8 +236,10 @@ def _prune(options: Options, items: Sequence[str], flags: Mapping[str, Any]) -> 
         raise click.UsageError("--keep-last takes no CID, no list and no --force")
     with options.client() as client:
         removed = prune(client, name, flags["keep_last"], options, is_dry_run=flags["dry_run"])
-        if flags["wait"] and removed:
-            waiting.until_removed(client, removed, set(), flags["wait_timeout"])
+        # Content that another name keeps is never unpinned.
+        gone = [pin for pin in removed if flags["wait"] and not find_pin(client, pin["cid"])]
+        if gone:
+            waiting.until_removed(client, gone, set(), flags["wait_timeout"])
 
 
 def _change_list(
@@ -255,13 +272,14 @@ def _change_each(
     waits_for_removal = method == "DELETE" and flags["wait"]
     parts = waiting.sharded_parts(client, items) if waits_for_removal else set()
     route = adopt_path if flags.get("adopt") else pin_path
+    start = KEEP_NAMES_PATH if method == "DELETE" and "name" in query else ""
     if method == "POST":
         query = query | {SHOW_REPLACED: "true"}
     pins: list[PinFields] = []
     with undo_shown(client, pins if method == "DELETE" else [], options):
         for item in items:
             try:
-                pin = client.change(method, route_for(route(item), flags), query)
+                pin = client.change(method, *request_for(start + route(item), query, flags))
             except Unreachable:
                 raise
             except ClusterError as error:
@@ -271,24 +289,47 @@ def _change_each(
                     text += f". {check} the command again, which is harmless"
                 raise NodeError(text, error.exit_code) from error
             pins.append(pin)
-            warn_of_replaced(pin, flags)
-            warn_of_unused_allocations(pin, flags)
-            if flags.get("force") and pin.get("type") == "meta-pin":
-                _warn_of_left_parts(client, pin)
-            is_asked = method == "POST" and not (flags["wait"] or flags["no_status"])
-            text = f"{_DONE[method]}  {pin['cid']}"
-            if is_asked and not options.is_json:
-                with suppress(NodeError):  # The pin is added all the same.
-                    text += f"  {waiting.progress_of(client.get(pin_path(pin['cid'])))}"
+            if method == "POST":
+                text = _report_addition(client, pin, flags, is_json=options.is_json)
+            else:
+                text = _report_removal(client, pin, flags)
             print_answer(pin, text, is_json=options.is_json)
     if waits_for_removal:
-        waiting.until_removed(client, pins, parts, flags["wait_timeout"])
+        gone = [pin for pin in pins if not pin.get("other_names")]
+        waiting.until_removed(client, gone, parts, flags["wait_timeout"])
         return
     for pin in pins if flags["wait"] else ():
         status = waiting.until_pinned(client, pin, flags["wait_limit"], flags["wait_timeout"])
         print_answer(
             status, f"{pin['cid']}  {waiting.progress_of(status)}", is_json=options.is_json
         )
+
+
+def _report_addition(
+    client: JSONClient, pin: PinFields, flags: Mapping[str, Any], *, is_json: bool
+) -> str:
+    """Print the warnings about an added pin, and return its line."""
+    warn_of_replaced(pin, flags)
+    tell_other_names(pin, flags)
+    warn_of_unused_allocations(pin, flags)
+    text = f"added  {pin['cid']}"
+    if not (flags["wait"] or flags["no_status"] or is_json):
+        with suppress(NodeError):  # The pin is added all the same.
+            text += f"  {waiting.progress_of(client.get(pin_path(pin['cid'])))}"
+    return text
+
+
+def _report_removal(client: JSONClient, pin: PinFields, flags: Mapping[str, Any]) -> str:
+    """Print the warnings about a removed pin or name, and return its line."""
+    if flags["force"] and pin.get("type") == "meta-pin":
+        _warn_of_left_parts(client, pin)
+    text = f"removed  {pin['cid']}"
+    if flags["name"] is None:
+        return text
+    name = quoted_names([flags["name"]])
+    if others := pin.get("other_names"):
+        return f"{text}  only the name {name}; the content stays as {quoted_names(others)}"
+    return f"{text}  with its last name, {name}; the content goes"
 
 
 def _warn_of_left_parts(client: JSONClient, root: PinFields) -> None:

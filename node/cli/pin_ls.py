@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 from urllib.parse import quote
@@ -11,12 +12,14 @@ import click
 import msgspec
 
 from node.api.errors import ClusterError
+from node.api.pin_names import NAMES_KEY, other_names
 from node.api.search_query import MAX_HITS, SEARCH_PATH, HitInJSON, PageInJSON, search_query
 from node.cli.console import warn
 from node.cli.options import Options, api_options, combined
 from node.cli.pin_options import metadata_pair
 from node.cli.pin_table import PinTable
-from node.escaping import escape_controls, escape_json_controls
+from node.escaping import escape_controls, escape_json_controls, quoted_names
+from pinstate.pin_json import pin_from_json
 
 if TYPE_CHECKING:
     from node.client.json_client import JSONClient
@@ -101,6 +104,8 @@ def ls_command(
     A search prints the newest pins first, or with --name-prefix in the order of their names. With
     --name or --name-prefix, the order, --since and --before use the date that is shown. Other searches
     take an imported pin for newer than all pins that were there before it. A search needs a Python daemon.
+
+    A search by name finds a pin with several names by each of them, and shows that name's date.
     """
     search = _query_of(conditions)
     if cids and (search or limit):
@@ -148,14 +153,30 @@ def _print_pins(
         for cid in cids:
             yield [client.get(f"/allocations/{quote(cid, safe='')}", params)]
 
-    table = PinTable(_PIN_COLUMNS, "ADDED")
+    table, hidden = PinTable(_PIN_COLUMNS, "ADDED"), 0
     for pins in _freshest(read, query, is_local=is_local):
         if is_json:
             _print_json(pins)
         else:
             table.print([_pin_row(pin) for pin in pins])
+            hidden += _hidden_names(pins, is_told=bool(cids))
     if not is_json:
         table.print_count()
+    if hidden and not cids:
+        click.echo(f"{hidden} of these have further names, which `pin ls CID` shows", err=True)
+
+
+def _hidden_names(pins: _Batch, *, is_told: bool) -> int:
+    """Count the pins with names that the table does not show. With ``is_told``, print those names."""
+    count = 0
+    for fields in pins:
+        if NAMES_KEY in (fields.get("metadata") or ()):
+            pin = pin_from_json(fields)
+            count += bool(others := other_names(pin, pin.name, time.time_ns()))
+            if others and is_told:
+                text = f"{pin.cid_text} is also named {quoted_names(others)}"
+                click.echo(escape_controls(text), err=True)
+    return count
 
 
 def _print_hits(

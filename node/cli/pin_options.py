@@ -9,16 +9,19 @@ import click
 
 from node.api.pin_query import (
     EXPIRE_IN,
+    KEEP_NAMES,
     KEEP_OPTIONS_PATH,
     PinFields,
     checked_metadata,
     checked_text,
+    factors_in,
+    route_of,
 )
 from node.cli.console import warn
 from node.cli.options import combined, time_option
 from node.client.pin_lists import with_factors_for_go
 from node.client.transport import run_now
-from node.escaping import escape_controls, json_text
+from node.escaping import escape_controls, json_text, quoted_names
 
 if TYPE_CHECKING:
     from node.client.json_client import JSONClient
@@ -59,6 +62,11 @@ pin_options = combined(
         is_flag=True,
         help="If the CID is pinned already, change only the options that you give.",
     ),
+    click.option(
+        "--keep-names",
+        is_flag=True,
+        help="Let the pin keep its names, now and in later writes. The content stays until the last goes.",
+    ),
 )
 """The options that ``add`` and ``pin add`` have in common."""
 
@@ -80,6 +88,7 @@ def fields_of(flags: Mapping[str, Any]) -> PinFields:
         "metadata": checked_metadata(dict(map(metadata_pair, flags.get("metadata", ())))),
         "user_allocations": _list(flags.get("allocations")),
         "origins": _list(flags.get("origins")),
+        KEEP_NAMES: flags.get("keep_names"),
     }
     return {name: value for name, value in fields.items() if value}
 
@@ -107,9 +116,24 @@ def warn_of_unused_allocations(pin: PinFields, flags: Mapping[str, Any]) -> None
         )
 
 
-def route_for(path: str, flags: Mapping[str, Any]) -> str:
-    """Return the API's ``path``, or its counterpart that obeys ``--keep-options``."""
-    return KEEP_OPTIONS_PATH + path.removeprefix("/raft") if flags.get("keep_options") else path
+def request_for(
+    path: str, query: dict[str, str], flags: Mapping[str, Any]
+) -> tuple[str, dict[str, str]]:
+    """Return the path and the query that obey ``--keep-names`` and ``--keep-options``."""
+    if not flags.get("keep_options"):
+        return route_of(path, query), query
+    if KEEP_NAMES in query:
+        return route_of(path, query), query | {"keep-options": "true"}
+    return KEEP_OPTIONS_PATH + path.removeprefix("/raft"), query
+
+
+def tell_other_names(answer: Mapping[str, Any], flags: Mapping[str, Any]) -> None:
+    """Print the names that the pin has kept."""
+    if others := answer.get("other_names"):
+        text = f"{answer['cid']} is also named {quoted_names(others)}"
+        if any(factors_in(fields_of(flags))):
+            text += ", so its replication factors can only rise"
+        click.echo(escape_controls(text), err=True)
 
 
 def warn_of_replaced(answer: Mapping[str, Any], flags: Mapping[str, Any]) -> None:
@@ -122,6 +146,11 @@ def warn_of_replaced(answer: Mapping[str, Any], flags: Mapping[str, Any]) -> Non
         click.echo(escape_controls(f"  {name}: {old} -> {new}"), err=True)
     if flags.get("keep_options") is False and replaced.keys() - fields_of(flags).keys():
         click.echo("With --keep-options, a pin keeps the options that you do not give.", err=True)
+    if "name" in replaced:
+        click.echo(
+            "With --keep-names, `add` and `pin add` keep the old name and add the new one.",
+            err=True,
+        )
 
 
 def metadata_pair(text: str) -> tuple[str, str]:

@@ -7,7 +7,8 @@ Invariants:
 2. The dates decide. Nothing is removed if they give no order, or if the versions that stay are not safe.
    An arrival out of that order gets only a warning, because each import and each undo causes one.
 3. The leader removes a version only if its pin is as listed. One that was added again is now the newest.
-4. Each batch of removals follows a check that the versions that stay still have their pins.
+4. Each batch of removals follows a check that the versions that stay still have the name.
+5. A version that has other names loses only this one, and keeps its content.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ from node import limits
 from node.api.cluster import ignoring_go_leader
 from node.api.errors import ClusterError, NotDone
 from node.api.pin_lists import UNCHANGED_PATH, failure_in_list, is_not_pinned, line_of
+from node.api.pin_names import names_of
 from node.api.pin_query import PinFields
 from node.api.results import PinStatus
 from node.api.search_query import MAX_HITS, SEARCH_PATH, HitInJSON, PageInJSON
@@ -41,7 +43,7 @@ from node.cli.pin_list import find_pin
 from node.cli.undo import undo_shown
 from node.content.placement.copy_rules import needed_to_be_safe
 from node.errors import ExitCode, NodeError
-from node.escaping import escape_controls
+from node.escaping import escape_controls, quoted_names
 from node.work.batches import batched
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
 from pinstate.pin_json import pin_from_json
@@ -151,11 +153,12 @@ def _print(action: str, versions: Sequence[_Version], options: Options) -> None:
         pin, size_bytes = version.hit.pin, version.status.size_bytes
         size = "?" if size_bytes is None else size_text(size_bytes)
         expiry = f"  expires {pin['expire_at'][:20]}" if version.pin.expire_at else ""
-        print_answer(
-            {"action": action, "pin": pin, "size": size_bytes},
-            f"  {version.cid}  {pin['timestamp'][:20]}  {size:>8}{expiry}",
-            is_json=options.is_json,
-        )
+        line: dict[str, object] = {"action": action, "pin": pin, "size": size_bytes}
+        text = f"  {version.cid}  {pin['timestamp'][:20]}  {size:>8}{expiry}"
+        if others := version.hit.other_names:
+            line["other_names"] = others
+            text += f"  also named {quoted_names(others)}"
+        print_answer(line, text, is_json=options.is_json)
 
 
 def _doubts(client: JSONClient, kept: Sequence[_Version], old: Sequence[_Version]) -> Iterator[str]:
@@ -241,7 +244,7 @@ def _check_still_there(client: JSONClient, kept: Sequence[_Version]) -> None:
     """Raise ``NodeError`` if a version in ``kept`` was removed or renamed since the listing."""
     for version in kept:
         pin = _latest(partial(find_pin, client, version.cid), {})
-        if pin is None or pin["name"] != version.pin.name:
+        if pin is None or version.pin.name not in names_of(pin_from_json(pin)):
             raise NodeError(
                 f"{version.cid} was to stay, but was removed or renamed meanwhile. The remaining "
                 "versions stay; run the command again"
@@ -263,7 +266,10 @@ def _remove(
             raise NodeError(
                 f"{len(codes)} of {len(old)} removals failed; run the command again", code
             )
-        click.echo(f"{len(removed)} removed", err=options.is_json)
+        summary = f"{len(removed)} removed"
+        if shared := sum("other_names" in pin for pin in removed):
+            summary += f"; the content of {shared} stays under other names"
+        click.echo(summary, err=options.is_json)
     return removed
 
 
@@ -275,6 +281,8 @@ def _send(client: JSONClient, pins: list[PinFields], removed: list[PinFields]) -
     try:
         for pin, line in zip(pins, lines, strict=True):
             error = failure_in_list(line)
+            if "other_names" in line:
+                pin["other_names"] = line["other_names"]
             if isinstance(error, NotDone):
                 del removed[removed.index(pin, before)]
             if error and not is_not_pinned(error):

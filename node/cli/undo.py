@@ -21,7 +21,7 @@ from node.cli.console import warn
 from node.cli.options import Options
 from node.errors import NodeError
 from node.escaping import escape_controls
-from pinstate.pin_json import time_text
+from pinstate.pin_json import pin_from_json, pin_to_json, time_text
 
 if TYPE_CHECKING:
     from node.client.json_client import JSONClient
@@ -54,7 +54,7 @@ def undo_commands(client: JSONClient, removed: Iterable[PinFields], options: Opt
         if any(pin.get("allocations") for pin in first) and _is_go(client):
             # A Go daemon prefers the members that have the blocks only if they are named.
             first = [pin | {"user_allocations": pin.get("allocations")} for pin in first]
-        commands = [f"echo {shlex.quote(_short_json(pin))} | {pin_add}" for pin in first]
+        commands = [_command(pin, pin_add) for pin in first]
         if len(first) <= MAX_COMMANDS and all(map(_can_be_copied, commands)):
             return commands
         with tempfile.NamedTemporaryFile(
@@ -81,7 +81,7 @@ def _addable(pins: Iterable[PinFields]) -> Iterator[PinFields]:
         if pin.get("type") == "meta-pin":
             yield pin | _UNSHARDED
         elif pin.get("type") == "pin":
-            yield pin | {"pin_update": None}
+            yield {key: pin[key] for key in pin if key != "other_names"} | {"pin_update": None}
 
 
 def _is_go(client: JSONClient) -> bool:
@@ -90,6 +90,17 @@ def _is_go(client: JSONClient) -> bool:
     with suppress(NodeError):
         return not get_status(client)
     return False
+
+
+def _command(pin: PinFields, pin_add: str) -> str:
+    """Return the undo of one pin. A single name takes the flag, because a record has backslashes."""
+    from node.api.pin_names import keeps_names, views, without_record
+
+    if keeps_names(stored := pin_from_json(pin)) and len(seen := views(stored)) == 1:
+        shown = pin_to_json(without_record(seen[0]))
+        pin = pin | {key: shown[key] for key in ("metadata", "timestamp")}
+        pin_add += " --keep-names"
+    return f"echo {shlex.quote(_short_json(pin))} | {pin_add}"
 
 
 def _short_json(pin: PinFields) -> str:

@@ -39,6 +39,7 @@ from node.api.errors import (
     Unavailable,
     Unsupported,
 )
+from node.api.pin_query import KEEP_NAMES_PATH
 from node.client.addresses import socket_path
 from node.client.answers import CONNECTION_ERRORS, Answer, Unanswered, Unreachable, reason
 from node.client.connections import SOCKET_PATH, Queue
@@ -98,7 +99,7 @@ class Call:
         """The queue in which the call waits."""
         if not isinstance(self.body, bytes | None):
             return Queue.UPLOAD
-        if self.path == "/pins" and self.method != "GET":
+        if self.path in {"/pins", f"{KEEP_NAMES_PATH}/pins"} and self.method != "GET":
             return Queue.BULK
         if self.pause_s is not None:
             return Queue.WATCH if self.path == WATCH_PATH else Queue.STREAM

@@ -15,7 +15,14 @@ from node import limits
 from node.api.cluster import Cluster
 from node.api.errors import ClusterError, InvalidRequest, OutcomeUnknown, Unavailable, Unsupported
 from node.api.events import Event, EventsMissed, event_from_json
-from node.api.pin_query import PinFields, checked_cid, checked_seconds, checked_text
+from node.api.pin_query import (
+    KEEP_NAMES_PATH,
+    PinFields,
+    checked_cid,
+    checked_seconds,
+    checked_text,
+    route_of,
+)
 from node.api.results import (
     PeerInfo,
     PinStatus,
@@ -73,17 +80,22 @@ class HTTPCluster(HTTPContent, Cluster):
         await self._daemons.aclose()
 
     async def _pin(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
-        return await self._daemons.fetch(Call.of("POST", pin_path(path), query, timeout_s), _pin_of)
+        call = Call.of("POST", route_of(pin_path(path), query), query, timeout_s)
+        return await self._daemons.fetch(call, _pin_of)
 
     async def _adopt(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
-        call = replace(Call.of("POST", adopt_path(path), query, timeout_s), is_for_first=True)
-        return await self._daemons.fetch(call, _pin_of)
+        call = Call.of("POST", route_of(adopt_path(path), query), query, timeout_s)
+        return await self._daemons.fetch(replace(call, is_for_first=True), _pin_of)
 
     async def _unpin(self, path: str, timeout_s: float, *, force: bool = False) -> Pin:
         query = {"force": "true"} if force else {}
         return await self._daemons.fetch(
             Call.of("DELETE", pin_path(path), query, timeout_s), _pin_of
         )
+
+    async def _unpin_name(self, path: str, name: str, timeout_s: float) -> tuple[Pin, bool]:
+        call = Call.of("DELETE", KEEP_NAMES_PATH + pin_path(path), {"name": name}, timeout_s)
+        return await self._daemons.fetch(call, lambda it: (_pin_of(it), "other_names" in it))
 
     async def _change_group(
         self, method: str, group: Sequence[PinFields], timeout_s: float
@@ -92,7 +104,9 @@ class HTTPCluster(HTTPContent, Cluster):
 
     async def _add(self, query: Mapping[str, str], body: Upload, timeout_s: float) -> str:
         # A streamed answer would have its error in a trailer, which httpx drops.
-        call = Call.of("POST", "/add", {**query, "stream-channels": "false"}, timeout_s)
+        call = Call.of(
+            "POST", route_of("/add", query), {**query, "stream-channels": "false"}, timeout_s
+        )
         daemon_s = min(self._timeout_s, limits.MAX_OPERATION_TIMEOUT_S)
         call = replace(
             call, body=body, content_type=body.content_type, headers=body.headers, daemon_s=daemon_s

@@ -11,7 +11,15 @@ from urllib.parse import quote
 
 from node.api.errors import ClusterError, NotDone, Unavailable
 from node.api.pin_lists import Sent, change_group, failure_in_list, is_path, request_of
-from node.api.pin_query import EXPIRE_IN, PinFields, completed_fields, factors_in, query_of
+from node.api.pin_query import (
+    EXPIRE_IN,
+    KEEP_NAMES,
+    PinFields,
+    completed_fields,
+    factors_in,
+    query_of,
+    route_of,
+)
 from node.client.answers import Answer, Unreachable
 from node.client.daemons import MARGIN_S, Call, Daemons, pin_path
 from node.errors import Cause, ExitCode
@@ -44,7 +52,7 @@ class ListRequests:
                     async for error in errors:
                         yield error
             except ClusterError as error:
-                if error.status not in _NO_LISTS:
+                if error.status not in _NO_LISTS or pins[0].get(KEEP_NAMES):
                     raise
             else:
                 return
@@ -55,7 +63,7 @@ class ListRequests:
         query, body = request_of(self.method, pins)
         return Call(
             self.method,
-            "/pins",
+            route_of("/pins", query),
             query,
             body,
             timeout_s=self.timeout_s,
@@ -68,7 +76,8 @@ class ListRequests:
             is_merged = self.method == "POST" and not is_path(pin)
             if wanted := await self._with_stored_options(pin) if is_merged else pin:
                 wanted = await with_factors_for_go(self.daemons, wanted, self.timeout_s)
-                call = Call.of(self.method, pin_path(pin["cid"]), query_of(wanted), self.timeout_s)
+                path = route_of(pin_path(pin["cid"]), pin)
+                call = Call.of(self.method, path, query_of(wanted), self.timeout_s)
                 await self.daemons.fetch(call, object_of)
         except Unreachable:
             raise

@@ -86,22 +86,25 @@ class PinWriter:
         self._consensus = consensus
         self._locks: WeakValueDictionary[bytes, trio.Lock] = WeakValueDictionary()
 
-    async def pin(
-        self, cid: bytes, decide: Callable[[Pin | None], Pin], deadline: float, *, is_blind: bool
-    ) -> Pin:
-        """Commit and return a user's pin. ``is_blind`` means that it may replace any unseen write."""
+    async def commit(
+        self, cid: bytes, decide: Callable[[Pin | None], _NewPin], deadline: float
+    ) -> tuple[Pin | None, _NewPin]:
+        """Commit a user's pin or unpin. Return the stored pin and the new one.
+
+        The write has a condition under a Python leader, because an unseen write may have added a name.
+        """
         consensus, raft = self._consensus, self._consensus.raft
         await look_up(pinset_of(consensus), [cid])
-        if not (is_blind or raft.is_disk_full):
+        if not raft.is_disk_full:
             if not leader_lacks(raft, READ_INDEX):
-                return (await self.change(cid, decide, deadline))[1]
+                return await self.change(cid, decide, deadline)
             # A comparison needs a sync, which takes several of a Go leader's ``commit_timeout``. So a
             # CID that is nowhere in this peer's log is written without either.
             if cid in pinset_of(consensus) or raft.may_apply_soon(cid):
                 await self.sync(deadline)
         new = decide(stored := pinset_of(consensus).get(cid))
         await self.write(stored, new, deadline)
-        return new
+        return stored, new
 
     async def write(self, stored: Pin | None, new: Pin | None, deadline: float) -> None:
         """Replace the pin that the caller has just read by ``new``, or remove it for None."""

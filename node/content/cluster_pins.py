@@ -11,11 +11,12 @@ from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 import trio
 
 from node import limits
+from node.api import pin_names
 from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.consensus.pin_writes import PinWriter
@@ -26,6 +27,7 @@ from node.content.placement.pin_dates import date_of
 from node.content.placement.pin_placement import has_surplus
 from node.content.placement.replaced_pins import marked, unmarked
 from node.content.status.shards import UPLOAD_PAUSE_S, may_be_uploading, parts_of, root_of
+from node.escaping import quoted_names
 from node.ipfs.daemon import IPFSDaemon
 from node.pinset.stored_state import look_up
 from node.tracker.ownership.adoption import CannotAdopt
@@ -40,6 +42,7 @@ _AFTER_KEEPING_S: Final = 1.0
 """The end of a request's timeout, which is left for its answer or its next write."""
 _PARTS: Final[dict[int, str]] = {PinType.SHARD: "shard", PinType.CLUSTER_DAG: "Cluster DAG"}
 _SHARDED: Final = frozenset({PinType.META, *_PARTS})
+_WRITTEN_AGAIN: Final = "the pin was written again after it was listed, and stays"
 
 Amend: TypeAlias = Callable[[Pin, Pin | None], Pin]
 """Takes a requested pin and the stored one, and returns the pin to write. It may raise ``PinConflict``.
@@ -63,14 +66,23 @@ class FollowerMode(Exception):
 
 
 class NotPinned(Exception):
-    """The CID is not in the pinset."""
+    """The CID is not in the pinset, or its pin lacks a name."""
 
-    def __init__(self) -> None:
-        super().__init__("pin is not part of the pinset")  # the text of IPFS Cluster
+    def __init__(self, detail: str = "") -> None:
+        super().__init__(f"pin is not part of the pinset{detail}")  # the text of IPFS Cluster
 
 
 class PinConflict(Exception):
     """The CID is pinned in a way that does not allow the change."""
+
+
+class RemovedName(NamedTuple):
+    """What the removal of one name has done."""
+
+    view: Pin
+    """The pin as that name had it. Adding it in a list undoes the removal."""
+    other_names: list[str]
+    """The names that keep the content. If there are none, the pin is removed."""
 
 
 @dataclass(eq=False, repr=False)
@@ -118,6 +130,7 @@ class ClusterPins:
         Peers in ``user_allocations`` replace other holders. With ``pin_update`` this does the same as
         :meth:`update`. The members ``with_blocks`` need no space, so they can be holders even when full.
         ``listed`` is the pin as a list describes it, which can keep or restore its date (``pin_dates``).
+        An earlier pin that keeps its names gets the name of ``pin`` as well (``pin_names``).
 
         Raises:
             CannotAllocate, PinConflict, NotPinned: nothing was committed.
@@ -164,7 +177,7 @@ class ClusterPins:
         """
         deadline = self._begin_write(timeout_s)
         await self._writer.sync(deadline)
-        adopted = amend(pin, self.find(pin.cid)) if amend else pin
+        adopted = self.decided(pin, self.find(pin.cid), amend)
         try:
             async with owned_pins.adopting(adopted, deadline) as hand_over:
                 new = await self._commit(pin, self._allocate_here, deadline, amend)
@@ -208,9 +221,10 @@ class ClusterPins:
         def decide(stored: Pin | None) -> Pin:
             if stored:
                 return unmarked(stored)
-            date_ns = date_of(pin, None, listed, self._clocks.pin_clock())
-            allocations = self._moves.allocate(pin, None)
-            return unmarked(pin).replace(allocations=allocations, timestamp=date_ns)
+            new = self.decided(pin, None, listed=listed)
+            date_ns = date_of(new, None, listed, self._clocks.pin_clock())
+            allocations = self._moves.allocate(new, None)
+            return unmarked(new).replace(allocations=allocations, timestamp=date_ns)
 
         stored, new = await self._writer.change(pin.cid, decide, deadline)
         await (self.keep if new is stored else self.finish_write)(new, deadline)
@@ -244,6 +258,7 @@ class ClusterPins:
     async def _update(
         self, model: Pin, old: bytes, pin: Pin, deadline: float, amend: Amend | None = None
     ) -> Pin:
+        model = pin_names.without_record(model)  # The other names belong to the old content.
         updated = model.replace(
             cid=pin.cid,
             pin_update=old,
@@ -261,20 +276,28 @@ class ClusterPins:
 
         The new pin does not inherit the mode or the expiry of ``old``, because the pinning service
         shows neither to its clients. If the new CID is pinned already, it keeps its holders and its
-        replication factors.
+        replication factors. An ``old`` pin with several names is refused.
         """
         deadline = self._begin_write(timeout_s)
         model = await self._model(old, deadline)
-        model = (self.find(pin.cid) or model).replace(
+        await self._clocks.pin_clock.check(deadline)
+        self.check_one_name(model)
+        if pin_names.keeps_names(target := self.find(pin.cid)):  # Its name is another job's.
+            target = target and target.replace(name=model.name)
+        model = (target or model).replace(
             type=pin.type, mode=pin.mode, max_depth=pin.max_depth, expire_at=None
         )
         new = await self._update(model, old, pin, deadline)
+
+        def with_mark(stored: Pin | None) -> Pin | None:
+            if stored is None or len(pin_names.names_of(stored, self.reached_ns)) > 1:
+                return stored  # A name that has come meanwhile keeps the old pin.
+            return marked(pin_names.without_expired(stored, self.reached_ns), new.cid)
+
         mark = None
         try:
             if old != new.cid:
-                _, mark = await self._writer.change(
-                    old, lambda stored: stored and marked(stored, new.cid), deadline
-                )
+                _, mark = await self._writer.change(old, with_mark, deadline)
         except RaftError as error:
             raise OutcomeUnknown(
                 f"{new.cid_text} was added, but the old pin may stay: {error}"
@@ -289,22 +312,17 @@ class ClusterPins:
     ) -> Pin:
         """Remove the pin of ``cid`` from the pinset, with all parts if it is sharded, and return it.
 
-        ``force`` also removes a part that has no root, and a root whose parts cannot be read. The parts
-        of that root stay pinned.
+        ``force`` also removes a pin with several names, a part that has no root, and a root whose parts
+        cannot be read. The parts of that root stay pinned.
 
         Raises:
             NotPinned: there is no such pin.
-            PinConflict: the pin is a part of a sharded file.
+            PinConflict: the pin has several names, or is a part of a sharded file.
             IPFSError: the parts of a sharded file cannot be read.
 
         """
         deadline = self._begin_write(timeout_s)
-        await look_up(pinset_of(self._consensus), [cid])
-        if self.find(cid) is None:
-            await self._writer.sync(deadline)
-        else:
-            await self._writer.prepare(deadline)
-        pin = self._get(cid)
+        pin = await self._to_remove(cid, deadline)
         if pin.type in _PARTS and not force:  # It begins with the text of IPFS Cluster.
             raise PinConflict(
                 f"cannot unpin a {_PARTS[pin.type]} directly. Unpin content root CID instead. "
@@ -314,27 +332,78 @@ class ClusterPins:
             await self._unpin_rootless(pin, deadline)
         elif pin.type == PinType.META:
             await self._unpin_sharded(pin, deadline, force=force)
-        else:
+        elif force:
             await self._writer.write(pin, None, deadline)
+        else:
+            removed, _ = await self._writer.commit(cid, self.check_one_name, deadline)
+            pin = removed or pin
         if waits:
             await self._consensus.until_applied(LogOp.unpin(pin), deadline)
         return pin
 
-    async def unpin_unchanged(self, listed: Pin, *, timeout_s: float) -> None:
+    async def _to_remove(self, cid: bytes, deadline: float) -> Pin:
+        """Return this peer's pin of ``cid``, which may be old. Raises ``NotPinned``."""
+        await look_up(pinset_of(self._consensus), [cid])
+        if self.find(cid) is None:
+            await self._writer.sync(deadline)
+        else:
+            await self._writer.prepare(deadline)
+        if pin_names.keeps_names(self.find(cid)):
+            await self._clocks.pin_clock.check(deadline)
+        return self._get(cid)
+
+    def check_one_name(self, pin: Pin | None) -> None:
+        """Raise ``PinConflict`` if the removal of ``pin`` would take the content of several names."""
+        if pin and len(names := pin_names.names_of(pin, self.reached_ns)) > 1:
+            raise PinConflict(
+                f"the pin has the names {quoted_names(names)}, and stays. Remove one name with "
+                "`raft-node pin rm --name NAME CID`, or as an admin all of them with --force"
+            )
+
+    async def unpin_name(self, cid: bytes, name: str, *, timeout_s: float) -> RemovedName:
+        """Remove one name of an ordinary pin, and the pin with its last name.
+
+        Raises:
+            NotPinned, PinConflict: nothing was committed.
+
+        """
+        return await self._remove_name(cid, name, None, self._begin_write(timeout_s))
+
+    async def unpin_unchanged(self, listed: Pin, *, timeout_s: float) -> RemovedName:
         """Remove the ordinary pin ``listed``, unless it was written again since it was read.
+
+        If the stored pin keeps its names, only the listed name goes, and only that must be unchanged.
 
         Raises:
             NotPinned, PinConflict: nothing was committed.
 
         """
         deadline = self._begin_write(timeout_s)
-        if listed.type != PinType.DATA:
-            raise PinConflict("the pin belongs to a sharded file; remove that file by its CID")
-        if not await self._writer.write_if_unchanged(listed, None, deadline):
-            await self._writer.sync(deadline)
-            self._get(listed.cid)
-            raise PinConflict("the pin was written again after it was listed, and stays")
-        await self._consensus.until_applied(LogOp.unpin(listed), deadline)
+        _check_ordinary(listed)
+        if pin_names.keeps_names(listed):
+            self.check_one_name(listed)
+            listed = pin_names.without_expired(listed, self.reached_ns)
+        elif await self._writer.write_if_unchanged(listed, None, deadline):
+            await self._consensus.until_applied(LogOp.unpin(listed), deadline)
+            return RemovedName(listed, [])
+        return await self._remove_name(listed.cid, listed.name, listed, deadline)
+
+    async def _remove_name(
+        self, cid: bytes, name: str, listed: Pin | None, deadline: float
+    ) -> RemovedName:
+        await self._to_remove(cid, deadline)
+        reached_ns = self.reached_ns
+
+        def decide(stored: Pin | None) -> Pin | None:
+            _view_to_remove(stored, name, reached_ns, listed)
+            new = stored and pin_names.without_name(stored, name, reached_ns)
+            now_ns = self._clocks.pin_clock()
+            return new and unmarked(new).replace(timestamp=date_of(new, stored, stored, now_ns))
+
+        stored, new = await self._writer.commit(cid, decide, deadline)
+        view = _view_to_remove(stored, name, reached_ns, listed)
+        await self._consensus.until_applied(LogOp.pin(new) if new else LogOp.unpin(view), deadline)
+        return RemovedName(view, list(pin_names.names_of(new)) if new else [])
 
     async def _unpin_rootless(self, part: Pin, deadline: float) -> None:
         await self._writer.sync(deadline)
@@ -381,19 +450,34 @@ class ClusterPins:
         await clock.check(deadline)
 
         def decide(stored: Pin | None) -> Pin:
-            pin = amend(wanted, stored) if amend else wanted
+            pin = self.decided(wanted, stored, amend, listed)
             _check_repin(stored, pin)
             pin = unmarked(pin).replace(allocations=allocate(pin, stored))
             return pin.replace(timestamp=date_of(pin, stored, listed, clock()))
 
-        # A recursive pin on all members takes no holder and no block away from a write that it replaces.
-        keeps_all = wanted.is_everywhere and wanted.mode == PinMode.RECURSIVE
-        is_blind = keeps_all and amend is None and listed is None
-        pin = await self._writer.pin(wanted.cid, decide, deadline, is_blind=is_blind)
+        _, pin = await self._writer.commit(wanted.cid, decide, deadline)
         if has_surplus(pin):
             with suppress(RaftError), trio.move_on_after(limits.QUICK_MOVE_S):
                 return next(iter(await self._moves.finish([pin])), pin)
         return pin
+
+    def decided(
+        self, wanted: Pin, stored: Pin | None, amend: Amend | None = None, listed: Pin | None = None
+    ) -> Pin:
+        """Return the names and options that a write of ``wanted`` gives the pin. Raises ``PinConflict``."""
+        request = amend(wanted, stored) if amend else wanted
+        if not (pin_names.keeps_names(request) or pin_names.keeps_names(stored)):
+            return request  # Most writes take this way, and need not read the clocks.
+        try:
+            now_ns = self._clocks.pin_clock()
+            return pin_names.merged(request, stored, now_ns, self.reached_ns, listed)
+        except pin_names.NameRefused as error:
+            raise PinConflict(str(error)) from error
+
+    @property
+    def reached_ns(self) -> int:
+        """The time by which a write takes a name for expired (``PinClock.reached_ns``)."""
+        return self._clocks.pin_clock.reached_ns
 
     def _begin_write(self, timeout_s: float) -> float:
         """Check that this peer may write, and return the deadline."""
@@ -432,6 +516,27 @@ class ClusterPins:
         if (pin := self.find(cid)) is None:
             raise NotPinned
         return pin
+
+
+def _view_to_remove(stored: Pin | None, name: str, reached_ns: int, listed: Pin | None) -> Pin:
+    """Return ``stored`` as ``name`` has it. Raise an error if it lacks the name, or is not as ``listed``."""
+    if stored is None:
+        raise NotPinned
+    _check_ordinary(stored)
+    if listed and not pin_names.keeps_names(stored):
+        raise PinConflict(_WRITTEN_AGAIN)
+    views = {view.name: view for view in pin_names.views(stored, reached_ns)}
+    if name not in views:
+        others = f"; its names are {quoted_names(views)}" if views else ""
+        raise NotPinned(f" under the name {quoted_names([name])}{others}")
+    if listed and pin_names.names_of(listed)[name] != pin_names.names_of(stored)[name]:
+        raise PinConflict(_WRITTEN_AGAIN)
+    return views[name]
+
+
+def _check_ordinary(pin: Pin) -> None:
+    if pin.type != PinType.DATA:
+        raise PinConflict("the pin belongs to a sharded file; remove that file by its CID")
 
 
 def _check_repin(stored: Pin | None, pin: Pin) -> None:

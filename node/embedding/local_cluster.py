@@ -26,7 +26,8 @@ from node.api.content_request import ContentHead, ContentRequest
 from node.api.errors import ClusterError, NotFound, OutcomeUnknown, Unavailable, error_of
 from node.api.events import Event
 from node.api.pin_lists import change_group, failure_in_list, is_path, request_of
-from node.api.pin_query import PinFields, query_of
+from node.api.pin_names import keeping_names
+from node.api.pin_query import KEEP_NAMES, PinFields, query_of, route_of
 from node.api.results import (
     PeerInfo,
     PinStatus,
@@ -44,6 +45,7 @@ from node.content.cluster_pins import NotPinned
 from node.content.status.api_results import pin_status_of, pin_statuses
 from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, Failure
+from node.http.option_changes import OptionChanges
 from node.http.pin_options import wanted_types
 from node.http.rest.adopt import AdoptHandlers
 from node.http.rest.bulk import BulkHandlers
@@ -143,8 +145,7 @@ class LocalCluster(LocalContent, Cluster):
     async def _pin(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
         deadline = self._now() + timeout_s
         with limited(timeout_s):
-            options = await self._options(query, timeout_s)
-            pin = options.replace(cid=await self._backend.resolve(path.lstrip("/")))
+            pin = await self._requested(path, query, timeout_s)
             await self._wait_for_metrics(pin, timeout_s / 2)
         with limited(self._left_s(deadline), is_change=True):
             return await self._backend.pins.pin(pin, timeout_s=self._left_s(deadline))
@@ -152,8 +153,7 @@ class LocalCluster(LocalContent, Cluster):
     async def _adopt(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
         deadline = self._now() + timeout_s
         with limited(timeout_s):
-            options = await self._options(query, timeout_s)
-            pin = options.replace(cid=await self._backend.resolve(path.lstrip("/")))
+            pin = await self._requested(path, query, timeout_s)
             preferred = pin.user_allocations or (self._backend.consensus.peer_id.multihash,)
             await self._wait_for_metrics(pin.replace(user_allocations=preferred), timeout_s / 2)
         with limited(self._left_s(deadline), is_change=True):
@@ -167,6 +167,14 @@ class LocalCluster(LocalContent, Cluster):
             return await self._backend.pins.unpin(
                 cid, timeout_s=self._left_s(deadline), force=force
             )
+
+    async def _unpin_name(self, path: str, name: str, timeout_s: float) -> tuple[Pin, bool]:
+        deadline = self._now() + timeout_s
+        with limited(timeout_s):
+            cid = await self._backend.resolve(path.lstrip("/"))
+        with limited(left_s := self._left_s(deadline), is_change=True):
+            view, other_names = await self._backend.pins.unpin_name(cid, name, timeout_s=left_s)
+        return view, bool(other_names)
 
     async def _change_group(
         self, method: str, group: Sequence[PinFields], timeout_s: float
@@ -195,7 +203,7 @@ class LocalCluster(LocalContent, Cluster):
             with limited(timeout_s):
                 # The program that runs this peer has all rights.
                 batches = await BulkHandlers(self._backend).change(
-                    method, options, pieces, require_admin=lambda _: None
+                    method, options, pieces, lambda _: None, keeps_names=KEEP_NAMES in query
                 )
             async with aclosing(batches):
                 while (lines := await _next_batch(batches, timeout_s, is_change=True)) is not None:
@@ -206,10 +214,16 @@ class LocalCluster(LocalContent, Cluster):
         with limited(timeout_s, is_change=True):
             await self._wait_for_metrics(await self._options(query, timeout_s), timeout_s / 2)
             request = await upload_request(QueryParams(query), self._backend)
-            results = self._uploads.store(request, body.content_type, body)
+            changes = OptionChanges(self._backend, route_of("/add", query), QueryParams(query))
+            results = self._uploads.store(request, body.content_type, body, changes)
             async with aclosing(results):
                 last_cids = [batch[-1]["cid"] async for batch in results]
             return str(last_cids[-1])
+
+    async def _requested(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
+        options = await self._options(query, timeout_s)
+        pin = options.replace(cid=await self._backend.resolve(path.lstrip("/")))
+        return keeping_names(pin) if KEEP_NAMES in query else pin
 
     async def _options(self, query: Mapping[str, str], timeout_s: float) -> Pin:
         return await self._backend.pin_options(QueryParams(query), timeout_s)

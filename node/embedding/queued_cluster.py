@@ -48,6 +48,10 @@ class QueuedCluster(LocalCluster):
         async with self._turn(self._change_places, timeout_s) as left_s:
             return await super()._unpin(path, left_s, force=force)
 
+    async def _unpin_name(self, path: str, name: str, timeout_s: float) -> tuple[Pin, bool]:
+        async with self._turn(self._change_places, timeout_s) as left_s:
+            return await super()._unpin_name(path, name, left_s)
+
     async def _change_group(
         self, method: str, group: Sequence[PinFields], timeout_s: float
     ) -> list[ClusterError | None]:

@@ -23,6 +23,11 @@ _MEDIA_TYPE: Final = "application/json"
 _STREAM_ERROR: Final = "X-Stream-Error"
 
 
+def other_names_json(names: list[str]) -> JSONObject:
+    """Return the field ``other_names``. An answer has it only if the pin has other names."""
+    return {"other_names": names} if names else {}
+
+
 def parse_object(data: bytes) -> JSONObject:
     """Parse one JSON object.
 

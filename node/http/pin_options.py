@@ -15,6 +15,7 @@ from starlette.datastructures import QueryParams
 
 from keys.peer_id import PeerID
 from node import limits
+from node.api.pin_names import as_named, keeps_names, names_of, without_record
 from node.api.pin_query import PinFields, completed_factors, completed_fields
 from node.config.durations import parse_duration
 from node.config.settings import ReplicationFactors
@@ -23,7 +24,7 @@ from pinstate.cid import parse_cid
 from pinstate.listable import LAST_LISTED_NS
 from pinstate.origins import parse_origin
 from pinstate.pin import DEPTH_OF_MODE, NANOSECONDS_PER_S, Pin, PinMode, PinType
-from pinstate.pin_json import parse_time, pin_from_json, pin_to_json
+from pinstate.pin_json import parse_time, pin_from_json, pin_to_json, time_text
 
 STORED_OPTIONS: Final = (
     "name",
@@ -165,6 +166,8 @@ def pin_options(query: QueryParams, *, defaults: ReplicationFactors, now_ns: int
         pin_update=cid_of(update) if update else None,
         origins=_origins(query.get("origins")),
     )
+    # A program may send a pin's metadata back. Its record of names could bring removed names back.
+    options = without_record(options)
     _check_texts(options)
     options = _accepted(options)
     check_expiry(options, now_ns)
@@ -205,9 +208,11 @@ def pin_of_json(fields: object, options: Pin) -> Pin:
 
 
 def with_given_options(
-    stored: Pin, pin: Pin, fields: Mapping[str, object], query: QueryParams
+    stored: Pin, pin: Pin, fields: Mapping[str, object], query: QueryParams, reached_ns: int
 ) -> Pin:
     """Return ``stored`` with those options of ``pin`` that ``fields`` or ``query`` name.
+
+    The result is a request for ``pin_names.merged``, which explains ``reached_ns``.
 
     Raises:
         APIError: these options do not fit the stored pin.
@@ -218,6 +223,9 @@ def with_given_options(
         for name, keys in _QUERY_NAMES.items()
         if name in fields or any(map(query.get, keys))
     }
+    # An expiry without a name is that of the name "". It must not end the name of another job.
+    if keeps_names(pin) or (given.keys() & {"name", "expire_at"} and keeps_names(stored)):
+        stored = as_named(stored, pin.name, reached_ns)
     given |= _factors_after(stored, given)
     changes = {name: value for name, value in given.items() if value != getattr(stored, name)}
     if "mode" in changes:
@@ -246,10 +254,17 @@ def changed_options(old: Pin, new: Pin) -> dict[str, tuple[object, object]]:
 
 
 def _options_of(pin: Pin) -> dict[str, object]:
-    """Return the options of ``pin`` for comparison. The expiry is cut to seconds; empty values are None."""
-    fields = pin_to_json(pin)
+    """Return the options of ``pin`` for comparison. The expiry is cut to seconds; empty values are None.
+
+    ``names`` has the expiry of each name, if the pin keeps its names.
+    """
+    fields = pin_to_json(without_record(pin))
+    fields["names"] = keeps_names(pin) and {
+        text: time_text(name.expire_s * NANOSECONDS_PER_S) if name.expire_s else None
+        for text, name in names_of(pin).items()
+    }
     fields["expire_at"] = f"{str(fields['expire_at'])[:19]}Z" if pin.expire_at else None
-    return {name: fields[name] or None for name in STORED_OPTIONS}
+    return {name: fields[name] or None for name in (*STORED_OPTIONS, "names")}
 
 
 def check_expiry(pin: Pin, now_ns: int) -> None:
@@ -281,7 +296,7 @@ def _text_bytes(pin: Pin) -> tuple[int, int]:
 
 
 def _check_texts(pin: Pin) -> None:
-    name_bytes, metadata_bytes = _text_bytes(pin)
+    name_bytes, metadata_bytes = _text_bytes(without_record(pin))
     if len(pin.cid) > limits.MAX_PIN_CID_BYTES:
         raise APIError(400, f"the CID is longer than {limits.MAX_PIN_CID_BYTES} bytes")
     if name_bytes > limits.MAX_PIN_NAME_BYTES:

@@ -52,7 +52,7 @@ class ListFilter:
     limit: int
 
     @classmethod
-    def of_query(cls, query: QueryParams) -> Self:
+    def of_query(cls, query: QueryParams, now_ns: int) -> Self:
         """Parse the parameters of ``GET /pins``.
 
         Raises:
@@ -87,6 +87,7 @@ class ListFilter:
             # Both bounds are exclusive, so a fraction of a millisecond rounds outwards.
             before_ms=None if before is None else -(-before // NANOSECONDS_PER_MS),
             after_ms=None if after is None else after // NANOSECONDS_PER_MS,
+            now_ns=now_ns,
         )
         is_possible = all(map(_is_storable, (*meta, *meta.values())))
         return cls(cids, search if is_possible else None, outcomes, limit)
@@ -132,7 +133,9 @@ class PinLister:
         """Return all hits, newest first, if it is cheaper to ask about each than to make a survey."""
         index = self._pins.index
         if cids:
-            found = list(filter(search.admits, await index.get_all(list(cids))))
+            found = [
+                each for hit in await index.get_all(list(cids)) for each in search.matches(hit)
+            ]
             return sorted(found, key=lambda hit: -hit.created_ms)
         index.check_complete()
         found = []
@@ -170,7 +173,8 @@ class PinLister:
                     # A pin that was written again since the survey has another place in the list.
                     times = {cid: created_ms for created_ms, cid, _ in some}
                     hits = await index.get_all(list(times))
-                    yield [hit for hit in hits if hit.created_ms == times[hit.pin.cid]]
+                    hits = [hit for hit in hits if hit.created_ms == times[hit.pin.cid]]
+                    yield [each for hit in hits for each in search.matches(hit)]
 
     async def _matching(
         self,

@@ -23,6 +23,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
+from node.api.pin_names import without_record
 from node.config.settings import APIConfig
 from node.content.cluster_pins import NotPinned
 from node.content.placement.copy_rules import FAILED, FETCHING
@@ -103,7 +104,7 @@ class _Handlers:
             fields = parse_object(await read_body(request))
         names = {"cid": "cid", "name": "name", "origins": "origins", "meta": "metadata"}
         given = {names[name]: value for name, value in fields.items() if name in names}
-        return pin_of_json(given, options)
+        return without_record(pin_of_json(given, options))
 
     async def _accepted(self, pin: Pin) -> Response:
         hit = await self._status.index.get(pin.cid)
@@ -139,7 +140,7 @@ class _Handlers:
         self._pins.check_may_write()
         state = await self._pins.latest_state(timeout_s=self._timeout_s)
         replaced: dict[bytes, Pin] = {}
-        pin = state.get(cid)
+        self._pins.check_one_name(pin := state.get(cid))  # A refused request must remove nothing.
         while pin and (pin := predecessor_of(pin, state.get)) and pin.cid not in {cid, *replaced}:
             replaced[pin.cid] = pin
         if replaced:
@@ -147,7 +148,7 @@ class _Handlers:
 
     async def _list(self, request: Request) -> Response:
         """Return the newest pins that match, and the number of all that match."""
-        wanted = ListFilter.of_query(request.query_params)
+        wanted = ListFilter.of_query(request.query_params, await self._pins.time_for_date())
         await self._sync_unless_pinned(wanted.cids)
         count, newest = await self._lister.newest(wanted)
         return json_response({"count": count, "results": [_to_json(*each) for each in newest]})
@@ -155,7 +156,7 @@ class _Handlers:
 
 def _to_json(info: GlobalPinInfo, created_ms: int) -> JSONObject:
     """Return a ``PinStatus``."""
-    pin = pin_to_json(info.pin)
+    pin = pin_to_json(without_record(info.pin))
     peers = info.peers.values()
     errors = "; ".join(
         f"{peer.peername or peer.peer}: {peer.error}" for peer in peers if peer.error

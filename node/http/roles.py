@@ -60,6 +60,10 @@ REST_ROLES: Final[RouteRoles] = {
     "DELETE /raft/unchanged-pins": Role.WRITE,
     "POST /raft/keep-options/add": Role.WRITE,
     "POST /raft/keep-options/pins/{path:path}": Role.WRITE,
+    "POST /raft/keep-names/add": Role.WRITE,
+    "POST /raft/keep-names/pins": Role.WRITE,
+    "POST /raft/keep-names/pins/{path:path}": Role.WRITE,
+    "DELETE /raft/keep-names/pins/{path:path}": Role.WRITE,
     "POST /pins/recover": Role.WRITE,
     "POST /pins/{cid}/recover": Role.WRITE,
     # These change nothing, but make the members read all their blocks or pins, or write a snapshot.

@@ -15,7 +15,7 @@ import re
 import struct
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import astuple
+from dataclasses import fields
 from typing import Final
 
 from starlette.datastructures import QueryParams
@@ -100,7 +100,8 @@ def place_of(cursor: str, search: PinSearch, peer: PeerID, generation: str) -> D
 
 
 def _hashes(search: PinSearch, peer: PeerID, generation: str) -> tuple[bytes, bytes]:
-    conditions = [sorted(each) if isinstance(each, frozenset) else each for each in astuple(search)]
+    values = (getattr(search, each.name) for each in fields(search) if each.compare)
+    conditions = [sorted(each) if isinstance(each, frozenset) else each for each in values]
     return _hash(peer.multihash), _hash(repr([generation, conditions]).encode())
 
 

@@ -16,6 +16,8 @@ Invariants:
    A Go member that lags is not compared, and its copy does not end a move (``member_lag``).
 7. No timestamp tells when a move began. Each member takes that time from its own clock when it sees the
    write, so an old date makes no old verification count.
+8. A list that gives a name a later date than the pin's renews the timestamp. A search with ``since`` would
+   otherwise miss that name (``date_order``).
 
 Each "now" is that of ``PinClock``, so one wrong clock does not reorder the versions. A reader that compares
 a timestamp with the present time must use that clock, too.
@@ -28,6 +30,7 @@ the timestamps of sharded pins, which no list can write. A list removes the mark
 
 from __future__ import annotations
 
+from node.api.pin_names import keeps_names, names_of
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 
 
@@ -49,6 +52,8 @@ def date_of(new: Pin, stored: Pin | None, listed: Pin | None, now_ns: int) -> in
         is_moved = set(new.user_allocations or ()).difference(listed.allocations or ())
         date_ns = min(date_ns, now_ns)
     is_same = earlier.mode == new.mode and _expiry_s(earlier) == _expiry_s(new)
+    if keeps_names(new):
+        is_same &= all(n.date_s * NANOSECONDS_PER_S <= date_ns for n in names_of(new).values())
     return date_ns if is_same and not is_moved and date_ns >= NANOSECONDS_PER_S else now_ns
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from node.api.pin_names import other_names
 from pinstate.cid import cid_text, parse_cid
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 
@@ -35,9 +36,12 @@ def may_be_marked(value: bytes) -> bool:
 
 
 def successor_of(pin: Pin) -> bytes | None:
-    """Return the CID that replaces ``pin``, if it has the mark."""
+    """Return the CID that replaces ``pin``, if it has the mark.
+
+    Release 0.7 also marks a pin with several names. That mark is ignored, because the other names would go.
+    """
     mark = pin.metadata.get(MARK_KEY) if pin.metadata else None
-    if not mark or not mark.startswith(_subject(pin)):
+    if not mark or not mark.startswith(_subject(pin)) or other_names(pin, pin.name):
         return None
     try:
         return parse_cid(mark.removeprefix(_subject(pin)))

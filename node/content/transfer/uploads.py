@@ -252,7 +252,8 @@ class Uploads:
     ) -> Pin:
         is_safe_here = is_local and self._owned_pins is not None
         async with AsyncExitStack() as kept:
-            expected = amend(pin, self._pins.find(pin.cid)) if amend else pin
+            # The stored pin may need more holders than the request.
+            expected = self._pins.decided(pin, self._pins.find(pin.cid), amend)
             try:
                 async with _checking(upload):
                     sent = await self._keep_and_send(kept, expected, upload, is_local=is_local)

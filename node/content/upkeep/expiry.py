@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+from node.api.pin_names import other_names
 from node.consensus import Consensus
 from node.content.cluster_pins import ClusterPins
 from node.content.members.clocks import Clocks
@@ -90,5 +91,9 @@ class Expiry:
 def _expired_s(pin: Pin, now: int) -> float:
     """Return for how long ``pin`` has been expired; 0 if it is not."""
     if pin.expire_at is None or pin.type in _EXPIRES_WITH_ROOT:
+        return 0
+    if other_names(
+        pin, pin.name, now
+    ):  # Release 0.7 may have set an expiry for only one of the names.
         return 0
     return max(0, now - pin.expire_at) / NANOSECONDS_PER_S

@@ -10,6 +10,7 @@ const PAGE_HITS = 20;
 const NEWEST_HITS = 5;
 const NEWEST_MS = 15_000; // The time between two refreshes, if no write commits and all pins are stored.
 const META_PIN = 4; // The type of the root of a sharded file.
+const NAMES_KEY = "raft-node-names"; // The item of metadata in which a pin keeps its names.
 const ARCHIVES = { folder: "tar", symlink: "tar", other: "car" }; // The format for each kind that is no file.
 const LABELS = { tar: "Download tar", car: "Download CAR" };
 const FAILED = ["cluster_error", "pin_error", "unpin_error", "unexpectedly_unpinned"];
@@ -145,20 +146,31 @@ async function downloadUnknown(event) {
 }
 
 /** Return a hit. `status` is undefined until the members have answered. */
-function hitItem({ pin, created, holders }, status) {
+function hitItem({ pin, created, holders, other_names: otherNames = [] }, status) {
   const date = pin.timestamp.startsWith("0001-") ? created : pin.timestamp; // An imported pin keeps its date.
   const reports = status && (status.peer_map ?? {});
   const sorted = Object.entries(holders).sort(([, a], [, b]) => a.localeCompare(b));
-  const metadata = Object.entries(pin.metadata ?? {}).map(([key, value]) => `${key}=${value}`);
+  const metadata = Object.entries(pin.metadata ?? {}).filter(([key]) => key !== NAMES_KEY).map(([key, value]) => `${key}=${value}`);
   return element("li", {},
     element("div", {},
       element("bdi", { class: pin.name ? "name" : "quiet" }, visible(pin.name) || "unnamed"), " ",
-      element("time", { class: "quiet", datetime: date }, `${date.slice(0, 19).replace("T", " ")} UTC`),
+      timeItem(date),
+      pin.expire_at.startsWith("0001-") ? undefined : element("span", { class: "quiet expiry" }, ", expires ", timeItem(pin.expire_at)),
       element("code", {}, pin.cid),
+      otherNames.length ? namesItem(otherNames) : undefined,
       element("p", { class: "quiet metadata" }, ...metadata.map((pair) => element("bdi", {}, visible(pair))))),
     element("ul", { class: "holders", "aria-label": "Holders" },
       ...sorted.map(([id, name]) => holderItem(id, name, reports))),
     status ? content(pin, status) : element("p", { class: "content quiet" }, "…"));
+}
+
+function timeItem(time) {
+  return element("time", { class: "quiet", datetime: time }, `${time.slice(0, 19).replace("T", " ")} UTC`);
+}
+
+function namesItem(names) {
+  const items = names.flatMap((name) => [", ", element("bdi", {}, name ? `“${visible(name)}”` : "no name")]);
+  return element("p", { class: "quiet other-names" }, "Also kept as ", ...items.slice(1));
 }
 
 function holderItem(id, name, reports) {

@@ -7,7 +7,7 @@ from typing import Final
 from starlette.requests import Request
 from starlette.routing import Route
 
-from node.api.pin_query import KEEP_OPTIONS_PATH
+from node.api.pin_query import KEEP_NAMES_PATH, KEEP_OPTIONS_PATH
 from node.config.users import Role
 from node.http.backend import Backend
 from node.http.body import BodyStream
@@ -29,7 +29,8 @@ class AddHandlers:
 
     def routes(self) -> list[Route]:
         return [
-            Route(f"{start}/add", self._add, methods=["POST"]) for start in ("", KEEP_OPTIONS_PATH)
+            Route(f"{start}/add", self._add, methods=["POST"])
+            for start in ("", KEEP_OPTIONS_PATH, KEEP_NAMES_PATH)
         ]
 
     async def _add(self, request: Request) -> ArrayResponse | StreamResponse:
@@ -37,8 +38,10 @@ class AddHandlers:
         if upload.importing.is_nocopy:  # Kubo then reads the files or URLs that the client names.
             require_role(request.scope, Role.ADMIN, "an upload with nocopy")
         content_type = request.headers.get("content-type", "")
-        body, changes = BodyStream(request), OptionChanges(self._backend, request)
-        lines = with_failure(self._uploader.store(upload, content_type, body, changes))
+        changes = OptionChanges(self._backend, request.scope["path"], request.query_params)
+        lines = with_failure(
+            self._uploader.store(upload, content_type, BodyStream(request), changes)
+        )
         if upload.is_streamed:
             return StreamResponse(lines, _STREAM_HEADERS)
         return ArrayResponse(lines)

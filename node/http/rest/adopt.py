@@ -10,7 +10,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from node.api.pin_query import KEEP_OPTIONS_PATH
+from node.api.pin_query import KEEP_NAMES_PATH, KEEP_OPTIONS_PATH
 from node.content.cluster_pins import Amend
 from node.http.backend import Backend
 from node.http.errors import APIError
@@ -28,14 +28,14 @@ class AdoptHandlers:
     def routes(self) -> list[Route]:
         return [
             Route(start + "/adopt/{path:path}", self._adopt, methods=["POST"])
-            for start in ("/raft", KEEP_OPTIONS_PATH)
+            for start in ("/raft", KEEP_OPTIONS_PATH, KEEP_NAMES_PATH)
         ]
 
     async def _adopt(self, request: Request) -> Response:
         timeout_s = self._backend.timeout_of(request.query_params)
         options = await self._backend.pin_options(request.query_params)
         pin = options.replace(cid=await self._backend.resolve(request.path_params["path"]))
-        changes = OptionChanges(self._backend, request)
+        changes = OptionChanges(self._backend, request.scope["path"], request.query_params)
         return json_response(await changes.write(self.adopt, pin, timeout_s))
 
     async def adopt(self, pin: Pin, *, timeout_s: float, amend: Amend | None = None) -> Pin:

@@ -11,6 +11,7 @@ adding or removing a pin again is harmless. IPFS Cluster has no such requests.
 
 :mod:`node.http.rest.pin_import` describes what happens to a CID that is pinned already.
 ``DELETE /raft/unchanged-pins`` takes whole pins, and removes each only if it is still stored like that.
+``POST /raft/keep-names/pins`` lets each pin keep its names.
 
 Read the response while you send the body, or send a few thousand lines at a time: the server reads
 no more lines while the client reads no results.
@@ -30,11 +31,12 @@ from starlette.routing import Route
 
 from node import limits
 from node.api.pin_lists import UNCHANGED_PATH
+from node.api.pin_query import KEEP_NAMES_PATH
 from node.config.users import Role
 from node.http.backend import Backend
 from node.http.body import BodyStream
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure, bad_request
-from node.http.json_objects import JSONObject, StreamResponse, parse_object
+from node.http.json_objects import JSONObject, StreamResponse, other_names_json, parse_object
 from node.http.paths import had_last_slash
 from node.http.pin_options import cid_of
 from node.http.rest.pin_import import PinImport
@@ -46,8 +48,8 @@ from pinstate.pin_json import pin_from_json
 _RETRY_EVERY_S: Final = 0.5
 """An election takes about a second."""
 
-_Change: TypeAlias = Callable[[JSONObject, float], Awaitable[object]]
-"""Changes the pin in a JSON object within a number of seconds."""
+_Change: TypeAlias = Callable[[JSONObject, float], Awaitable[JSONObject | None]]
+"""Changes the pin in a JSON object within a number of seconds. It may return further fields of the result."""
 
 
 class _Line(NamedTuple):
@@ -64,16 +66,18 @@ class BulkHandlers:
     def routes(self) -> list[Route]:
         return [
             *(Route("/pins", self._change, methods=[method]) for method in ("POST", "DELETE")),
+            Route(f"{KEEP_NAMES_PATH}/pins", self._change, methods=["POST"]),
             Route(UNCHANGED_PATH, self._remove_unchanged, methods=["DELETE"]),
         ]
 
     async def _remove_unchanged(self, request: Request) -> StreamResponse:
-        async def remove(fields: JSONObject, timeout_s: float) -> None:
+        async def remove(fields: JSONObject, timeout_s: float) -> JSONObject:
             with bad_request("error decoding the pin"):
                 listed = pin_from_json(fields)
             if not (listed.cid and listed.type):
                 raise APIError(400, "the line must be a whole pin, as GET /allocations returns it")
-            await self._backend.pins.unpin_unchanged(listed, timeout_s=timeout_s)
+            removed = await self._backend.pins.unpin_unchanged(listed, timeout_s=timeout_s)
+            return other_names_json(removed.other_names)
 
         timeout_s = self._backend.timeout_of(request.query_params)
         return StreamResponse(_results(BodyStream(request), remove, timeout_s))
@@ -83,7 +87,9 @@ class BulkHandlers:
             raise APIError(400, "the CID after /pins/ is missing; send a list of pins to /pins")
         query, body = request.query_params, BodyStream(request)
         require_admin = partial(require_role, request.scope, Role.ADMIN)
-        return StreamResponse(await self.change(request.method, query, body, require_admin))
+        keeps_names = request.scope["path"].startswith(KEEP_NAMES_PATH)
+        lines = self.change(request.method, query, body, require_admin, keeps_names=keeps_names)
+        return StreamResponse(await lines)
 
     async def change(
         self,
@@ -91,6 +97,8 @@ class BulkHandlers:
         query: QueryParams,
         body: AsyncIterator[bytes],
         require_admin: Callable[[str], None],
+        *,
+        keeps_names: bool,
     ) -> AsyncGenerator[list[JSONObject]]:
         """Return the lines of the response. Raises ``APIError`` if an option in ``query`` is malformed.
 
@@ -99,7 +107,9 @@ class BulkHandlers:
         change: _Change = self._remove
         if method == "POST":
             options = await self._backend.pin_options(query)
-            change = PinImport(self._backend, query, options, require_admin).add
+            change = PinImport(
+                self._backend, query, options, require_admin, keeps_names=keeps_names
+            ).add
         return _results(body, change, self._backend.timeout_of(query))
 
     async def _remove(self, fields: JSONObject, timeout_s: float) -> None:
@@ -137,11 +147,11 @@ async def _result(line: _Line, change: _Change, timeout_s: float) -> JSONObject:
         try:
             fields = _parse(line.text)
             result["cid"] = fields.get("cid")
-            await change(fields, deadline - trio.current_time())
+            details = await change(fields, deadline - trio.current_time())
         except EXPECTED_ERRORS as error:
             failure = Failure.of(error)
         else:
-            return result
+            return result | (details or {})
         if not failure.may_be_repeated or trio.current_time() + _RETRY_EVERY_S >= deadline:
             return result | {"outcome": failure.outcome, "error": failure.message}
         await trio.sleep(_RETRY_EVERY_S)

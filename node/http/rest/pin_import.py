@@ -6,6 +6,7 @@ leader still has exactly that pin, and keeps its holders. With ``"is_exact": tru
 it is, of any type, and ``expected`` is null if the leader must lack the pin. Only an admin may do that.
 
 Each write renews the pin's date. With ``keep-dates=true``, ``node.content.placement.pin_dates`` decides.
+No line drops a name of a pin that keeps its names.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ import trio
 from starlette.datastructures import QueryParams
 
 from node.api.pin_lists import KEEP_DATES
+from node.api.pin_names import NAMES_KEY, keeping_names, keeps_names
 from node.content.placement.pin_dates import date_of
 from node.content.placement.replaced_pins import unmarked
 from node.http.backend import Backend
@@ -36,6 +38,8 @@ class PinImport:
         query: QueryParams,
         options: Pin,
         require_admin: Callable[[str], None],
+        *,
+        keeps_names: bool,
     ) -> None:
         """``options`` are those in ``query``."""
         self._consensus = backend.consensus
@@ -43,6 +47,7 @@ class PinImport:
         self._query = query
         self._require_admin = require_admin
         self._options = options
+        self._keeps_names = keeps_names
         self._keeps_dates = flag(query, KEEP_DATES)
 
     async def add(self, fields: JSONObject, timeout_s: float) -> None:
@@ -53,29 +58,41 @@ class PinImport:
             await self._write_exact(fields, timeout_s)
             return
         deadline = trio.current_time() + timeout_s
-
-        def left_s() -> float:
-            return deadline - trio.current_time()
-
-        async def check(pin: Pin) -> None:
-            if pin.expire_at:
-                now_ns = await self._pins.time_for_expiry(pin.expire_at, timeout_s=left_s())
-                check_expiry(pin, now_ns)
-
         pin = pin_of_json(fields, self._options)
+        if self._keeps_names:
+            pin = keeping_names(pin)
         listed = _as_listed(fields) if self._keeps_dates else None
-        await check(pin)
+        await self._check_expiry(pin, deadline)
         if self._keeps_options(fields):
-            stored = await self._pins.ensure(pin, timeout_s=left_s(), listed=listed)
-            pin = with_given_options(stored, pin, fields, self._query)
-            if pin != stored:
-                await check(pin)
-                pin = pin.replace(pin_update=None)
-                await self._pins.pin(pin, timeout_s=left_s(), listed=listed)
+            await self._add_to_stored(pin, fields, listed, deadline)
         elif "expected" in fields:
-            await self._correct(fields["expected"], pin, left_s())
+            await self._correct(fields["expected"], pin, _left_s(deadline))
         else:
-            await self._pins.pin(pin, timeout_s=left_s(), listed=listed)
+            await self._pins.pin(pin, timeout_s=_left_s(deadline), listed=listed)
+
+    async def _check_expiry(self, pin: Pin, deadline: float) -> None:
+        if pin.expire_at:
+            now_ns = await self._pins.time_for_expiry(pin.expire_at, timeout_s=_left_s(deadline))
+            check_expiry(pin, now_ns)
+
+    async def _add_to_stored(
+        self, pin: Pin, fields: JSONObject, listed: Pin | None, deadline: float
+    ) -> None:
+        """Write the options that ``fields`` or the URL give, unless the stored pin has them."""
+
+        def amend(_: Pin, stored: Pin | None) -> Pin:
+            # The commit calls this again. With the earlier pin, it could bring a removed name back.
+            if stored is None:
+                return pin
+            new = with_given_options(stored, pin, fields, self._query, self._pins.reached_ns)
+            return new.replace(pin_update=None)
+
+        stored = await self._pins.ensure(pin, timeout_s=_left_s(deadline), listed=listed)
+        new = self._pins.decided(pin, stored, amend, listed)
+        if new != stored.replace(pin_update=None):
+            await self._check_expiry(new, deadline)
+            wanted = amend(pin, stored)
+            await self._pins.pin(wanted, timeout_s=_left_s(deadline), amend=amend, listed=listed)
 
     def _keeps_options(self, fields: JSONObject) -> bool:
         return not (fields.get("type") or "expected" in fields or self._options.pin_update)
@@ -88,6 +105,7 @@ class PinImport:
             old = decode_pin(encode_pin(old), old.cid)
         if (old.cid, old.type) != (pin.cid, PinType.DATA):
             raise APIError(400, "the expected pin must have the same CID, and the type pin")
+        pin = self._with_names_of(old, pin)
         if old.mode == PinMode.RECURSIVE != pin.mode:
             raise APIError(409, "a recursive pin cannot become a direct one; unpin it first")
         if old.is_everywhere != pin.is_everywhere:
@@ -96,7 +114,7 @@ class PinImport:
         deadline = trio.current_time() + timeout_s
         now_ns = await self._pins.time_for_date(deadline)
         new = new.replace(timestamp=date_of(new, old, old, now_ns) if self._keeps_dates else now_ns)
-        await self._write_over(old, new, deadline - trio.current_time())
+        await self._write_over(old, new, _left_s(deadline))
 
     async def _write_exact(self, fields: JSONObject, timeout_s: float) -> None:
         if "expected" not in fields or not fields.get("type"):
@@ -106,15 +124,28 @@ class PinImport:
             old = None if fields["expected"] is None else pin_from_json(fields["expected"])
         if not new.cid or (old and old.cid != new.cid):
             raise APIError(400, "the pin needs a CID, and the expected pin must have the same one")
+        if old and keeps_names(old):
+            new = self._with_names_of(old, new)
         if old and old.max_depth and not new.max_depth:
             raise APIError(409, "a recursive pin cannot become a direct one; unpin it first")
         await self._write_over(old, new, timeout_s)
+
+    def _with_names_of(self, old: Pin, new: Pin) -> Pin:
+        """Return ``new`` with the names of ``old``. ``check --repair`` may have dropped all metadata."""
+        if old.metadata and keeps_names(old) and not keeps_names(new):
+            new = new.replace(metadata={**(new.metadata or {}), NAMES_KEY: old.metadata[NAMES_KEY]})
+        with bad_request("the pin's name is not Unicode text"):
+            return self._pins.decided(new, old, listed=new)
 
     async def _write_over(self, old: Pin | None, new: Pin, timeout_s: float) -> None:
         deadline = trio.current_time() + timeout_s
         if not all(await self._consensus.log_if_unchanged([(old, new)], timeout_s=timeout_s)):
             raise APIError(409, "the pin was written or removed meanwhile, and stays as it is now")
         await self._pins.finish_write(new, deadline)
+
+
+def _left_s(deadline: float) -> float:
+    return deadline - trio.current_time()
 
 
 def _as_listed(fields: JSONObject) -> Pin:

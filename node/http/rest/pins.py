@@ -19,13 +19,13 @@ from starlette.responses import Response
 from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from node.api.pin_query import KEEP_OPTIONS_PATH, SHOW_REPLACED
+from node.api.pin_query import KEEP_NAMES_PATH, KEEP_OPTIONS_PATH, SHOW_REPLACED
 from node.config import users
 from node.consensus.interface import pinset_of
 from node.consensus.loading import until_loaded
 from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
-from node.http.json_objects import StreamResponse, json_response, marked_if_broken
+from node.http.json_objects import StreamResponse, json_response, marked_if_broken, other_names_json
 from node.http.option_changes import OptionChanges
 from node.http.pin_options import cid_of, flag, wanted_types
 from node.http.roles import REST_ROLES, require_role, role_of
@@ -52,7 +52,9 @@ class PinHandlers:
         return [
             Route("/pins/{path:path}", self._add, methods=["POST"]),
             Route(KEEP_OPTIONS_PATH + "/pins/{path:path}", self._add, methods=["POST"]),
+            Route(KEEP_NAMES_PATH + "/pins/{path:path}", self._add, methods=["POST"]),
             Route("/pins/{path:path}", self._remove, methods=["DELETE"]),
+            Route(KEEP_NAMES_PATH + "/pins/{path:path}", self._remove_name, methods=["DELETE"]),
             Route("/allocations", self._list, methods=["GET"]),
             Route("/allocations/{cid}", self._get, methods=["GET"]),
         ]
@@ -84,7 +86,7 @@ class PinHandlers:
     async def _add(self, request: Request) -> Response:
         options, timeout_s = await self._parse_query(request.scope["query_string"])
         pin = options.replace(cid=await self._backend.resolve(request.path_params["path"]))
-        changes = OptionChanges(self._backend, request)
+        changes = OptionChanges(self._backend, request.scope["path"], request.query_params)
         return json_response(await changes.write(self._backend.pins.pin, pin, timeout_s))
 
     async def _pin(self, path: str, query: bytes) -> Response:
@@ -112,6 +114,14 @@ class PinHandlers:
         cid = await self._backend.resolve(request.path_params["path"])
         pin = await self._backend.pins.unpin(cid, timeout_s=timeout_s, force=force)
         return json_response(pin_to_json(pin))
+
+    async def _remove_name(self, request: Request) -> Response:
+        if len(names := request.query_params.getlist("name")) != 1:
+            raise APIError(400, "give the parameter name once; it may be empty")
+        timeout_s = self._backend.timeout_of(request.query_params)
+        cid = await self._backend.resolve(request.path_params["path"])
+        view, others = await self._backend.pins.unpin_name(cid, names[0], timeout_s=timeout_s)
+        return json_response(pin_to_json(view) | other_names_json(others))
 
     async def _list(self, request: Request) -> StreamResponse:
         types = wanted_types(request.query_params.get("filter") or "all")

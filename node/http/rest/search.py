@@ -15,8 +15,10 @@ from starlette.routing import Route
 
 from keys.peer_id import PeerID
 from node import limits
+from node.api.pin_names import keeps_names, other_names
 from node.api.search_query import SEARCH_PATH
 from node.http.backend import Backend
+from node.http.json_objects import other_names_json
 from node.http.rest.pins import read_pinset
 from node.http.search_options import cursor_of, limit_of, place_of, search_of
 from node.pinset.date_order import first_hits
@@ -48,6 +50,7 @@ class SearchHandlers:
         """Return the page that ``query`` asks for, in JSON. It is from this peer's own copy."""
         own, members = self._backend.consensus.peer_id, self._backend.consensus.peers()
         search, limit = search_of(query, members, self._backend.directory), limit_of(query)
+        search = replace(search, now_ns=await self._backend.pins.time_for_date())
         origin = search, own, self._backend.consensus.index.generation
         after = place_of(query["cursor"], *origin) if "cursor" in query else None
         hits = await self._of_cid(query["q"], search) if "q" in query and not after else []
@@ -57,7 +60,7 @@ class SearchHandlers:
             found = await first_hits(self._backend.consensus.index, search, after, limit + 1)
             hits = [hit for hit, _ in found[:limit]]
             cursor = cursor_of(found[limit - 1][1], *origin) if len(found) > limit else None
-        return {"hits": await self._in_json(hits, members), "cursor": cursor}
+        return {"hits": await self._in_json(hits, members, search.now_ns), "cursor": cursor}
 
     async def _of_cid(self, text: str, search: PinSearch) -> list[Hit]:
         """Return the pin of the CID in ``text``, if it meets the other conditions."""
@@ -66,22 +69,29 @@ class SearchHandlers:
         except InvalidCid:
             return []
         hit = await self._backend.consensus.index.get(cid)
-        return [hit] if hit and replace(search, name_prefix="").admits(hit) else []
+        return replace(search, name_prefix="").matches(hit) if hit else []
 
-    async def _in_json(self, hits: list[Hit], members: list[PeerID]) -> list[object]:
+    async def _in_json(self, hits: list[Hit], members: list[PeerID], now_ns: int) -> list[object]:
         everyone = [peer.multihash for peer in members]
         name_of = cache(self._name_of)
         found: list[object] = []
         for batch in batched(hits, limits.MAX_STREAM_CHUNK_PINS):
+            shared = [hit.pin.cid for hit in batch if keeps_names(hit.pin)]
+            stored = await self._backend.consensus.index.get_all(shared) if shared else []
+            wholes = {hit.pin.cid: hit.pin for hit in stored}
             for pin, created_ms in batch:
                 holders = everyone if pin.is_everywhere else pin.allocations or ()
                 created_ns = min(max(created_ms, 0), _LAST_MS) * _NANOSECONDS_PER_MS
+                whole = wholes.get(pin.cid, pin)  # A view has only one of the names.
+                if whole.timestamp != pin.timestamp:  # The arrival is that of another name's write.
+                    created_ns = pin.timestamp or created_ns
                 found.append(
                     {
                         "pin": pin_to_json(pin),
                         "created": time_text(created_ns),
                         "holders": {peer_text(peer): name_of(peer) for peer in holders},
                     }
+                    | other_names_json(other_names(whole, pin.name, now_ns))
                 )
             await trio.lowlevel.checkpoint()
         return found

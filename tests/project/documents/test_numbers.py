@@ -11,7 +11,7 @@ import pytest
 
 from node import limits
 from node.account import reservations, sizes, space
-from node.api import content_calls, search_query, waiting
+from node.api import content_calls, pin_names, search_query, waiting
 from node.blocks import admission, block_stream, upload_content
 from node.cli import add, ignore_rules, prune, undo
 from node.client import connections
@@ -222,6 +222,9 @@ LIMITS = [
     ("It may have {}, and a rule {}", ignore_rules.MAX_FILE_BYTES, ignore_rules.MAX_RULE_BYTES),
     ("the first {} of the name", search.NAME_KEY_BYTES),
     ("More than {} pins have one name", pinset_limits.MAX_SORTED_PINS),
+    ("has {} names that have not expired", pin_names.MAX_NAMES),
+    ("metadata would exceed {} of JSON", limits.MAX_PIN_JSON_BYTES),
+    ("differ only in case, or after {}", search.NAME_KEY_BYTES),
     ("takes up to {} versions", prune.MAX_VERSIONS),
     ("more than {} in the future", prune._AHEAD_NS / 1e9),
     ("each batch of {} removals", limits.MAX_CLIENT_LIST_PINS),
@@ -280,6 +283,7 @@ LIMITS = [
         "docs/guide/storage.md": STORAGE,
         "docs/guide/files.md": FILES,
         "docs/guide/pins.md": PINS,
+        "docs/guide/names.md": [("can have {} names", pin_names.MAX_NAMES)],
         "docs/guide/guarantees.md": GUARANTEES,
         "docs/guide/monitor.md": MONITOR,
         "docs/reference/errors.md": ERRORS,

@@ -242,7 +242,21 @@ def _uploads(rest: Caller) -> None:
     rest("GET /ipfs/{path}", added["cid"], headers={"accept": "application/vnd.ipld.x"}, status=406)
     rest("GET /ipfs/{path}", added["cid"], headers={"range": "bytes=999999-"}, status=416)
     rest("GET /ipfs/{path}", f"{added['cid']}/a", status=404)
+    _names(rest, added["cid"], files)
     rest("DELETE /pins/{cid}", added["cid"])
+
+
+def _names(rest: Caller, cid: str, files: dict[str, tuple[str, bytes]]) -> None:
+    shown = {"show-replaced": True}
+    rest("POST /raft/keep-names/add", files=files, params=shown | {"name": "a"})
+    rest("POST /raft/keep-names/pins/{cid}", cid, params=shown | {"name": "b"})
+    rest("POST /raft/keep-names/pins", lines=[{"cid": cid, "name": "c"}])
+    [hit] = rest("GET /raft/search", params={"name": "c"})["hits"]
+    rest("DELETE /pins/{cid}", cid, status=409)
+    [line] = rest("DELETE /raft/unchanged-pins", lines=[hit["pin"]])
+    assert ["", "a", "b"] == line["other_names"] == hit["other_names"]
+    for name in ("a", "b"):
+        rest("DELETE /raft/keep-names/pins/{cid}", cid, params={"name": name})
 
 
 def _trailers(client: httpx.Client, method: str, path: str, **options: object) -> dict[str, str]:
@@ -309,6 +323,7 @@ def _leftovers(rest: Caller) -> None:
     rest("POST /raft/leftovers", json={"cids": [leftover["cid"], LOST]})
     rest("POST /raft/adopt/{cid}", leftover["cid"])
     rest("POST /raft/keep-options/adopt/{cid}", leftover["cid"])
+    rest("POST /raft/keep-names/adopt/{cid}", leftover["cid"])
     rest("POST /raft/adopt/{cid}", leftover["cid"], params={"mode": "direct"}, status=409)
     rest("POST /raft/adopt/{cid}", leftover["cid"], params={"pin-update": A}, status=400)
 

@@ -17,9 +17,10 @@ from starlette.types import ASGIApp
 
 from keys.peer_id import PeerID
 from node.account.space import SpaceAccount
+from node.api.pin_names import merged
 from node.config import Folder, ServiceJSON, load_config
 from node.config.settings import APIConfig
-from node.content.cluster_pins import NotPinned
+from node.content.cluster_pins import ClusterPins, NotPinned
 from node.content.members.member_space import MemberSpace
 from node.content.members.member_trackers import MemberTrackers
 from node.content.members.pin_sizes import PinSize
@@ -343,6 +344,12 @@ class FakeClusterPins:
     recovered: list[bytes] = field(default_factory=list)
     moves = holders = trackers = None
     """Drains and repairs take these parts when the API is built. Their tests use real ones."""
+    reached_ns = 0
+    check_one_name = ClusterPins.check_one_name
+
+    def decided(self, wanted: Pin, stored: Pin | None, amend=None, listed=None) -> Pin:
+        request = amend(wanted, stored) if amend else wanted
+        return merged(request, stored, time.time_ns(), 0, listed)
 
     async def time_for_expiry(self, _expire_at: int = 0, *, timeout_s: float) -> int:
         return time.time_ns()

@@ -7,10 +7,11 @@ from pathlib import Path
 import pytest
 
 from keys.peer_id import PeerID
+from node.api.pin_names import keeping_names, merged
 from node.http.rest.pin_status import PinStatusHandlers
 from node.http.rest.search import SearchHandlers
 from node.tracker.interface import PinInfo, TrackerStatus
-from pinstate import PinState
+from pinstate import Pin, PinState
 from tests.support.node.fakes import B, FakeClusterPins, FakeConsensus, api_config, fake_backend
 from tests.support.node.searched_pins import PINS, pin_on
 from tests.system.browser.chromium import BINARY, Browser, chromium
@@ -64,3 +65,23 @@ async def test_search_box_finds_pins_shows_holders_and_pages(tmp_path: Path) -> 
         assert first.startswith("Pins 1 to 20; more match. log 00")
         assert (await _click(browser, "#next")).startswith("Pins 21 to 25 of 25. log 20")
         assert await _click(browser, "#previous") == first
+
+
+async def test_search_box_finds_a_pin_by_each_name_with_its_date_and_expiry(tmp_path: Path) -> None:
+    monthly = merged(keeping_names(Pin.of(PINS[0].cid, name="<b>monthly")), None, 10**18, 0)
+    daily = Pin.of(monthly.cid, name="daily", expire_at=4 * 10**18, timestamp=15 * 10**17)
+    consensus = FakeConsensus(PinState([merged(daily, monthly, daily.timestamp, 0)]))
+    backend = fake_backend(consensus, api_config(tmp_path))
+    routes = [*SearchHandlers(backend).routes(), *PinStatusHandlers(backend).routes()]
+    async with serving(tmp_path, routes) as peer, chromium() as browser:
+        await browser.open(peer.url)
+        await browser.until("document.querySelectorAll('#hits a').length === 1")
+
+        assert (await _search(browser, q="<b>")).startswith(
+            f"1 pin matches. <b>monthly 2001-09-09 01:46:40 UTC {daily.cid_text} "
+            "Also kept as “daily” node-a"
+        )
+        assert (await _search(browser, q="daily")).startswith(
+            "1 pin matches. daily 2017-07-14 02:40:00 UTC, expires 2096-10-02 07:06:40 UTC "
+            f"{daily.cid_text} Also kept as “<b>monthly” node-a"
+        )

@@ -117,7 +117,7 @@ async def test_failed_call_does_not_count_as_a_missing_method(autojump_clock) ->
 @pytest.mark.parametrize("kind", ["current", "0.6"])
 async def test_concurrent_decisions_on_all_peers_lose_no_write(autojump_clock, kind) -> None:
     async def write(writer: PinWriter) -> None:
-        await writer.pin(A.cid, add_letter, soon(), is_blind=False)
+        await writer.commit(A.cid, add_letter, soon())
 
     async with led_by(kind) as world:
         async with trio.open_nursery() as nursery:
@@ -138,7 +138,7 @@ async def test_decision_builds_on_a_write_that_this_peer_has_not_applied(
         await trio.sleep(1)
         await world.leader.log_pin(A.replace(name="late "))
 
-        new = await PinWriter(follower).pin(A.cid, add_letter, soon(), is_blind=False)
+        _, new = await PinWriter(follower).commit(A.cid, add_letter, soon())
 
         assert "late x" == new.name == world.leader.state().get(A.cid).name
 
@@ -182,7 +182,7 @@ async def test_new_cid_needs_no_sync_with_a_go_leader(autojump_clock) -> None:
         await follower.log_pin(B)  # The first write finds out that the leader takes only RPCs.
         began = trio.current_time()
 
-        await PinWriter(follower).pin(A.cid, add_letter, soon(), is_blind=False)
+        await PinWriter(follower).commit(A.cid, add_letter, soon())
 
         assert trio.current_time() - began < 0.01
 
