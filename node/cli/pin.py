@@ -294,11 +294,9 @@ def _change_each(
             else:
                 text = _report_removal(client, pin, flags)
             print_answer(pin, text, is_json=options.is_json)
-    if waits_for_removal:
-        gone = [pin for pin in pins if not pin.get("other_names")]
+    if waits_for_removal and (gone := [pin for pin in pins if not pin.get("other_names")]):
         waiting.until_removed(client, gone, parts, flags["wait_timeout"])
-        return
-    for pin in pins if flags["wait"] else ():
+    for pin in pins if flags["wait"] and method == "POST" else ():
         status = waiting.until_pinned(client, pin, flags["wait_limit"], flags["wait_timeout"])
         print_answer(
             status, f"{pin['cid']}  {waiting.progress_of(status)}", is_json=options.is_json

@@ -381,6 +381,7 @@ class ClusterPins:
         deadline = self._begin_write(timeout_s)
         _check_ordinary(listed)
         if pin_names.keeps_names(listed):
+            await self._clocks.pin_clock.check(deadline)
             self.check_one_name(listed)
             listed = pin_names.without_expired(listed, self.reached_ns)
         elif await self._writer.write_if_unchanged(listed, None, deadline):

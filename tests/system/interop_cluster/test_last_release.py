@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+import node
 from pinstate.cid import parse_cid
 from tests.support.processes.cluster import Cluster, apart, open_cluster
 from tests.support.processes.daemons import Daemon
@@ -121,6 +122,38 @@ def test_verification_heals_the_other_member(members: list[Daemon]) -> None:
     assert "healed       1 copy" in run(asked, "pin", "verify", cid)
 
     assert text == damaged.kubo.read(cid)
+
+
+@pytest.mark.parametrize("cluster", ["0b93c5c"], indirect=True)
+def test_names_that_a_member_stored_under_0_7_are_found_after_its_upgrade(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    old, new = cluster.members
+    cluster.remove_all_pins()
+    (file := tmp_path / "file").write_text("shared")
+    cid = run(new, "add", "-Q", "--keep-names", "--name", "monthly", file).strip()
+    with node.ClusterClient(new.url) as client:
+        client.add(file, name="weekly", keep_names=True)
+    run(old, "--host", new.url, "add", "--name", "daily", file)
+    for command in ("add", "--keep-names", str(file)), ("pin", "rm", "--name", "daily", cid):
+        assert "earlier release" in new.command("--host", old.url, *command).stderr
+    assert cid not in run(old, "pin", "ls", "--name", "monthly")
+
+    released = old.program
+    try:
+        old.stop()
+        old.program = new.program
+        old.start()
+        cluster.wait_until_ready()
+
+        assert cid in run(old, "pin", "ls", "--name", "monthly")
+        assert '"weekly", "daily"' in run(old, "pin", "rm", "--name", "monthly", cid)
+        assert "shared" == run(old, "cat", cid)
+        run(old, "pin", "rm", "--force", cid)
+    finally:
+        old.stop()
+        old.program = released
+        old.start()
 
 
 @pytest.mark.parametrize("cluster", [_RELEASE_0_4], indirect=True)

@@ -9,10 +9,11 @@ import time
 import pytest
 
 from node.api.pin_lists import UNCHANGED_PATH
+from node.api.pin_names import keeping_names, merged
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin, PinMode, PinType
 from pinstate.pin_fields import time_text
-from pinstate.pin_json import pin_to_json
+from pinstate.pin_json import pin_from_json, pin_to_json
 from tests.support.node.fake_daemon import Answer, fake_daemon, ndjson
 
 DAY_S = 86_400
@@ -27,6 +28,8 @@ class Versions:
     def __init__(self, daemon, run) -> None:
         self.daemon, self._run = daemon, run
         self.pins, self.holders, self.sizes, self.failures = {}, {}, {}, {}
+        self.shared = {}
+        """The field ``other_names`` of each CID that has it."""
         self.refusal = None
         """The answer to a linearisable read, if that fails."""
         daemon.answers |= {
@@ -46,6 +49,13 @@ class Versions:
         self.serve(cid, node if entries is None else {"kind": "folder", "entries": entries})
         return cid
 
+    def share(self, cid) -> None:
+        """Let another job write the pin."""
+        stored = pin_from_json(self.pins[cid])
+        pin = merged(keeping_names(stored.replace(name="monthly")), stored, time.time_ns(), 0)
+        self.daemon.answers[f"GET /allocations/{cid}"] = ndjson(pin_to_json(pin))
+        self.shared[cid] = {"other_names": ["monthly"]}
+
     def serve(self, path, node) -> None:
         self.daemon.answers[f"GET /ipfs/{path}"] = ndjson(node)
 
@@ -61,6 +71,7 @@ class Versions:
         assert start or self.refusal or "linearizable" == request.query["consistency"]
         hits = [
             {"pin": pin, "created": time_text((number + 1) * 10**9), "holders": {}}
+            | self.shared.get(pin["cid"], {})
             for number, pin in enumerate(self.pins.values())
         ]
         cursor = str(start + 2) if hits[start + 2 :] else None
@@ -77,7 +88,7 @@ class Versions:
         for pin in map(json.loads, request.body.splitlines()):
             assert pin == self.pins[pin["cid"]]
             outcome, error = self.failures.get(pin["cid"], ("done", ""))
-            results.append({"outcome": outcome, "error": error})
+            results.append({"outcome": outcome, "error": error} | self.shared.get(pin["cid"], {}))
             if not error:
                 del self.pins[pin["cid"]]
         return ndjson(*results)
@@ -101,6 +112,19 @@ def test_newest_versions_stay_and_all_are_listed_with_date_and_size(versions) ->
     assert (0, [*listing, summary], "") == (dry.code, dry.out.splitlines(), dry.err)
     assert (0, [*listing, "2 removed"], "") == (real.code, real.out.splitlines(), real.err)
     assert [new, newest] == list(versions.pins)
+
+
+def test_version_with_another_name_loses_only_this_one_and_is_not_awaited(versions) -> None:
+    old, new = versions.add(20), versions.add(10)
+    versions.share(old)
+    versions.share(new)
+
+    ran = versions.prune(1, "--wait")
+
+    *_, row, summary = ran.out.splitlines()
+    assert (0, True, [new]) == (ran.code, row.endswith('also named "monthly"'), list(versions.pins))
+    assert "1 removed; the content of 1 stays under other names" == summary
+    assert f"GET /pins/{old}" not in [each.name for each in versions.daemon.requests]
 
 
 def test_json_has_one_line_for_each_version(versions) -> None:

@@ -1,0 +1,392 @@
+"""No request to the HTTP APIs drops the name of another job, or takes that job's content."""
+
+from __future__ import annotations
+
+import json
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from node.api.pin_names import NAMES_KEY, keeping_names, merged, names_of, without_record
+from node.content.cluster_pins import PinConflict
+from node.content.placement.replaced_pins import marked, successor_of
+from node.http.pinning_service import build_pinning_service
+from node.http.rest.app import build_app
+from node.pinset.pin_clock import PinClock
+from pinstate.cid import cid_text, raw_sha256_cid
+from pinstate.pin import NANOSECONDS_PER_S as S
+from pinstate.pin import Pin, PinMode, PinType
+from pinstate.pin_json import pin_to_json
+from pinstate.state import PinState
+from tests.support.node.cluster_fakes import OTHER, THIRD
+from tests.support.node.fakes import api_config, client_of, fake_backend
+from tests.unit.node.content.replication.rounds_rig import CID, member_with
+
+TEXT, KEEP = cid_text(CID), "/raft/keep-names"
+NEXT = raw_sha256_cid(b"next")
+NOW_S = 100
+
+
+def named(*names: tuple[str, int], cid: bytes = CID) -> Pin:
+    """Return a pin whose names, each with its expiry, were written at the seconds 1, 2 and so on."""
+    pin = None
+    for date_s, (text, expire_s) in enumerate(names, 1):
+        request = Pin.of(cid, name=text, timestamp=date_s * S, expire_at=expire_s * S or None)
+        pin = merged(keeping_names(request), pin, date_s * S, 0)
+    return pin
+
+
+ONE, TWO = named(("monthly", 0)), named(("monthly", 0), ("daily", 500))
+EXPIRED = named(("monthly", 0), ("daily", 50))
+MONTHLY, DAILY = {"monthly": (1, 0)}, {"daily": (2, 500)}
+
+
+@pytest.fixture
+def serving(tmp_path):
+    @asynccontextmanager
+    async def serving(*pins: Pin, latest: Pin | None = None, knows_time: bool = True):
+        """Serve ``pins``, while the leader has ``latest``."""
+        await trio.sleep_until(NOW_S)
+        member, config = member_with(*pins), api_config(tmp_path)
+        consensus, content = member.consensus, member.content()
+        consensus.unseen = latest and PinState([latest])
+        if not knows_time:
+            member.clock_offsets_s = {OTHER: -60, THIRD: 60}
+        backend = fake_backend(consensus, config, content=content)
+
+        def names(cid: bytes = CID) -> dict[str, tuple[int, int]] | None:
+            pin = consensus.pins.get(cid)
+            return pin and {text: name[1:] for text, name in names_of(pin).items()}
+
+        async with (
+            client_of(build_app(backend)) as rest,
+            client_of(build_pinning_service(backend, config)) as service,
+        ):
+            yield SimpleNamespace(
+                rest=rest, service=service, names=names, pins=content.pins, consensus=consensus
+            )
+
+    return serving
+
+
+async def send(peer, method: str, path: str, *lines: dict) -> list[dict]:
+    body = "\n".join(map(json.dumps, lines))
+    response = await peer.rest.request(method, path, content=body)
+    return [json.loads(line) for line in response.text.splitlines()]
+
+
+async def view(peer, name: str) -> dict:
+    [hit] = (await peer.rest.get("/raft/search", params={"name": name})).json()["hits"]
+    return hit["pin"]
+
+
+@pytest.mark.parametrize(
+    ("path", "line"),
+    [
+        (f"/pins/{TEXT}?name=b", None),
+        (f"/pins/{TEXT}?name=b&mode=direct&replication=1&show-replaced=true", None),
+        (f"/pins/{TEXT}?name=b&meta-{NAMES_KEY}={TWO.metadata[NAMES_KEY]}", None),
+        (f"/pins/{TEXT}?name=b&pin-update={cid_text(NEXT)}", None),
+        (f"/raft/keep-options/pins/{TEXT}?name=b", None),
+        ("/pins?keep-dates=true", {"cid": TEXT, "name": "b"}),
+        ("/pins?keep-dates=true", {"cid": TEXT, "name": "b", "type": "pin"}),
+        ("/pins?name=b", {"cid": TEXT}),
+    ],
+)
+@pytest.mark.parametrize("is_seen", [True, False], ids=["seen", "unseen"])
+async def test_write_without_the_flag_adds_its_name(
+    autojump_clock, serving, path, line, is_seen
+) -> None:
+    model = Pin.of(NEXT)
+    async with serving(model, *[ONE] * is_seen) as peer:
+        peer.consensus.unseen = PinState([model, ONE])
+
+        await send(peer, "POST", path, *[line] * bool(line))
+
+        pin = peer.pins.find(CID)
+        assert MONTHLY | {"b": (NOW_S, 0)} == peer.names()
+        assert (True, PinMode.RECURSIVE) == (pin.is_everywhere, pin.mode)
+        assert ("b", NOW_S * S) == (pin.name, pin.timestamp)
+
+
+@pytest.mark.parametrize("path", [f"/pins/{TEXT}", f"/pins/{TEXT}?keep-options=true", "/pins"])
+@pytest.mark.parametrize("is_stored", [True, False])
+async def test_flag_keeps_the_name_of_a_pin_that_had_no_record(
+    autojump_clock, serving, path, is_stored
+) -> None:
+    async with serving(*[Pin.of(CID, name="monthly", timestamp=S)] * is_stored) as peer:
+        await send(peer, "POST", KEEP + path, {"cid": TEXT})
+        assert 1 == len(peer.consensus.committed)
+        await send(peer, "POST", f"/pins/{TEXT}?name=b")
+
+        assert [*["monthly"] * is_stored, "", "b"] == list(peer.names())
+
+
+async def test_sharded_pin_refuses_the_flag_and_the_removal_of_its_name(
+    autojump_clock, serving
+) -> None:
+    async with serving(Pin.of(CID, name="a").replace(type=PinType.META)) as peer:
+        for method in ("POST", "DELETE"):
+            [error] = await send(peer, method, f"{KEEP}/pins/{TEXT}?name=a")
+            assert (409, True) == (error["code"], "sharded" in error["message"])
+
+
+@pytest.mark.parametrize("path", [f"/raft/keep-options/pins/{TEXT}?", "/pins?keep-dates=true&"])
+@pytest.mark.parametrize(
+    ("stored", "query", "expected"),
+    [
+        (TWO, "meta-a=1", MONTHLY | DAILY),
+        (ONE, "expire-in=9s", MONTHLY | {"": (NOW_S, NOW_S + 9)}),
+        (EXPIRED, "name=daily", MONTHLY | {"daily": (NOW_S, 0)}),
+        (named(("a", 500)), "name=b", {"a": (1, 500), "b": (NOW_S, 0)}),
+    ],
+)
+async def test_kept_options_give_no_name_the_expiry_of_another(
+    autojump_clock, serving, path, stored, query, expected
+) -> None:
+    async with serving(stored) as peer:
+        await send(peer, "POST", path + query, {"cid": TEXT})
+
+        assert expected == peer.names()
+
+
+async def test_only_name_can_lower_its_factors_and_keeps_its_date(autojump_clock, serving) -> None:
+    async with serving(ONE) as peer:
+        await send(peer, "POST", "/pins?keep-dates=true&replication=2", {"cid": TEXT})
+
+        pin = peer.pins.find(CID)
+        assert (2, S, MONTHLY) == (pin.replication_factor_max, pin.timestamp, peer.names())
+
+
+async def test_report_names_the_other_names_and_only_the_own_expiry(
+    autojump_clock, serving
+) -> None:
+    async with serving(TWO) as peer:
+        path = f"/pins/{TEXT}?show-replaced=true&expire-in=1h&name="
+        [new], [again] = [await send(peer, "POST", path + name) for name in ("b", "daily")]
+
+    assert ({}, ["monthly", "daily"]) == (new["replaced"], new["other_names"])
+    assert (["expire_at"], ["monthly", "b"]) == (list(again["replaced"]), again["other_names"])
+
+
+@pytest.mark.parametrize("more", [{}, {"is_exact": True}], ids=["repair", "merge"])
+async def test_correction_without_the_record_drops_no_name(autojump_clock, serving, more) -> None:
+    line = pin_to_json(without_record(TWO)) | {"expected": pin_to_json(TWO)} | more
+    async with serving(TWO) as peer:
+        [result] = await send(peer, "POST", "/pins?keep-dates=true", line)
+
+        assert ("done", MONTHLY | DAILY) == (result["outcome"], peer.names())
+
+
+@pytest.mark.parametrize(
+    ("path", "more"),
+    [(f"{KEEP}/pins", {}), ("/pins", {"is_exact": True, "expected": pin_to_json(ONE)})],
+    ids=["import", "merge"],
+)
+async def test_line_with_a_record_brings_all_its_names(autojump_clock, serving, path, more) -> None:
+    async with serving(ONE) as peer:
+        line = pin_to_json(named(("a", 0), ("b", 0))) | more
+        await send(peer, "POST", f"{path}?keep-dates=true", line)
+
+        assert MONTHLY | {"a": (1, 0), "b": (2, 0)} == peer.names()
+
+
+@pytest.mark.parametrize("kind", [PinType.DATA, PinType.META])
+async def test_unchanged_pin_without_a_record_goes_unless_it_is_sharded(
+    autojump_clock, serving, kind
+) -> None:
+    async with serving(pin := Pin.of(CID).replace(type=kind)) as peer:
+        await send(peer, "DELETE", "/raft/unchanged-pins", pin_to_json(pin))
+
+        assert (kind == PinType.META) == (CID in peer.consensus.pins)
+
+
+async def test_new_version_gets_none_of_the_other_names(autojump_clock, serving) -> None:
+    async with serving(TWO) as peer:
+        [new] = await send(peer, "POST", f"/pins/{cid_text(NEXT)}?pin-update={TEXT}")
+
+    assert ("daily", None) == (new["name"], new["metadata"])
+
+
+@pytest.mark.parametrize(
+    "remove",
+    [
+        lambda peer: send(peer, "DELETE", f"/pins/{TEXT}"),
+        lambda peer: send(peer, "DELETE", "/pins", {"cid": TEXT}),
+        lambda peer: send(peer, "DELETE", "/raft/unchanged-pins", pin_to_json(peer.listed)),
+        lambda peer: peer.service.delete(f"/pins/{TEXT}"),
+        lambda peer: peer.service.post(f"/pins/{TEXT}", json={"cid": cid_text(NEXT)}),
+    ],
+    ids=["one", "list", "unchanged", "service", "replacement"],
+)
+@pytest.mark.parametrize(
+    ("latest", "knows_time", "stays"),
+    [(TWO, True, True), (ONE, True, False), (EXPIRED, True, False), (EXPIRED, False, True)],
+    ids=["two", "one", "expired", "no agreed time"],
+)
+async def test_removal_by_cid_is_refused_while_a_pin_has_several_names(
+    autojump_clock, serving, remove, latest, knows_time, stays
+) -> None:
+    async with serving(ONE, latest=latest, knows_time=knows_time) as peer:
+        peer.listed = latest
+        await remove(peer)
+        await peer.pins.latest_state()
+
+        pin = peer.pins.find(CID)
+        assert stays == bool(pin and not successor_of(pin))
+        assert not stays or PinState([latest]) == peer.consensus.pins
+
+
+async def test_forced_removal_takes_all_names_and_its_answer_restores_them(
+    autojump_clock, serving
+) -> None:
+    async with serving(TWO) as peer:
+        [removed] = await send(peer, "DELETE", f"/pins/{TEXT}?force=true")
+        assert peer.names() is None
+        await send(peer, "POST", "/pins?keep-dates=true", removed)
+
+        assert (MONTHLY | DAILY, TWO.timestamp) == (peer.names(), peer.pins.find(CID).timestamp)
+
+
+async def test_content_goes_with_its_last_name_and_each_answer_restores_its_name(
+    autojump_clock, serving
+) -> None:
+    async with serving(TWO) as peer:
+        [monthly] = await send(peer, "DELETE", f"{KEEP}/pins/{TEXT}?name=monthly")
+        pin = peer.pins.find(CID)
+        assert (["daily"], DAILY) == (monthly.pop("other_names"), peer.names())
+        assert (500 * S, NOW_S * S) == (pin.expire_at, pin.timestamp)
+        [daily] = await send(peer, "DELETE", f"{KEEP}/pins/{TEXT}?name=daily")
+        assert (False, None) == ("other_names" in daily, peer.names())
+
+        for line in (daily, monthly):
+            await send(peer, "POST", "/pins?keep-dates=true", line)
+
+        assert MONTHLY | DAILY == peer.names()
+
+
+@pytest.mark.parametrize(
+    ("stored", "query", "status", "stays"),
+    [
+        (Pin.of(CID, name="a"), "name=a", None, False),
+        (Pin.of(CID), "name=", None, False),
+        (EXPIRED, "name=monthly", None, False),
+        (Pin.of(CID, name="a"), "name=b", 404, True),
+        (EXPIRED, "name=daily", 404, True),
+        (Pin.of(CID), "", 400, True),
+        (TWO, "name=daily&name=monthly", 400, True),
+    ],
+)
+async def test_removal_of_a_name_needs_exactly_that_name(
+    autojump_clock, serving, stored, query, status, stays
+):
+    async with serving(stored) as peer:
+        [answer] = await send(peer, "DELETE", f"{KEEP}/pins/{TEXT}?{query}")
+
+        assert (status, PinState([stored] * stays)) == (answer.get("code"), peer.consensus.pins)
+
+
+@pytest.mark.parametrize("listed", [ONE, without_record(ONE)], ids=["record", "no record"])
+@pytest.mark.parametrize(
+    ("latest", "outcome", "expected"),
+    [
+        (TWO, "done", DAILY),
+        (named(("a", 0), ("monthly", 0)), "not-done", {"a": (1, 0), "monthly": (2, 0)}),
+        (named(("a", 0)), "not-done", {"a": (1, 0)}),
+        (Pin.of(CID, name="monthly", timestamp=S, metadata={"a": "1"}), "not-done", MONTHLY),
+    ],
+    ids=["other name", "written again", "removed", "written by Go"],
+)
+async def test_listed_name_goes_only_if_that_name_is_unchanged(
+    autojump_clock, serving, listed, latest, outcome, expected
+) -> None:
+    async with serving(listed, latest=latest) as peer:
+        line = await view(peer, "monthly")
+
+        [result] = await send(peer, "DELETE", "/raft/unchanged-pins", line)
+
+        assert (outcome, expected) == (result["outcome"], peer.names())
+        assert (["daily"] if outcome == "done" else None) == result.get("other_names")
+
+
+async def test_removal_of_a_name_that_another_request_has_removed_finds_no_pin(
+    autojump_clock, serving
+) -> None:
+    async with serving(ONE) as peer:
+        peer.consensus.unseen = PinState()
+
+        [error] = await send(peer, "DELETE", f"{KEEP}/pins/{TEXT}?name=monthly")
+
+        assert 404 == error["code"]
+
+
+async def test_voters_time_is_unknown_after_a_jump_of_the_own_clock(autojump_clock) -> None:
+    now_ns = 5 * S
+    clock = PinClock(lambda: now_ns)
+    clock.note(clock.read(), 4 * S)
+    assert 4 * S == clock.reached_ns
+
+    now_ns += 60 * S
+
+    assert 0 == clock.reached_ns
+
+
+async def test_search_shows_the_other_live_names_and_no_later_arrival(
+    autojump_clock, serving
+) -> None:
+    async with serving(named(("a", 0), ("old", 50), ("b", 0))) as peer:
+        [hit] = (await peer.rest.get("/raft/search?name=a")).json()["hits"]
+
+        assert (["b"], hit["pin"]["timestamp"]) == (hit["other_names"], hit["created"])
+        assert [] == (await peer.rest.get("/raft/search?name=old")).json()["hits"]
+
+
+async def test_pinning_service_adds_and_lists_a_name_and_hides_the_record(
+    autojump_clock, serving
+) -> None:
+    async with serving(ONE) as peer:
+        await peer.service.post("/pins", json={"cid": TEXT, "name": "b", "meta": TWO.metadata})
+        query = {"name": "monthly", "cid": TEXT, "status": "queued,pinning,pinned,failed"}
+        [found] = (await peer.service.get("/pins", params=query)).json()["results"]
+
+        assert ["monthly", "b"] == list(peer.names())
+        assert {"cid": TEXT, "name": "monthly"} == found["pin"]
+
+
+async def test_replacement_gives_a_shared_successor_the_old_name(autojump_clock, serving) -> None:
+    async with serving(Pin.of(NEXT, name="site"), ONE) as peer:
+        await peer.pins.replace(NEXT, Pin.of(CID), timeout_s=5)
+
+        assert MONTHLY | {"site": (NOW_S, 0)} == peer.names()
+
+
+async def test_name_that_comes_during_a_replacement_keeps_the_old_pin(
+    autojump_clock, serving, nursery
+) -> None:
+    async with serving(ONE) as peer:
+        peer.consensus.commit_s = 1
+
+        async def add_name() -> None:
+            await trio.sleep(0.5)
+            peer.consensus.pins = PinState([TWO])
+
+        nursery.start_soon(add_name)
+        await peer.pins.replace(CID, Pin.of(NEXT), timeout_s=5)
+
+        assert TWO.metadata == peer.pins.find(CID).metadata
+        with pytest.raises(PinConflict, match='"monthly", "daily"'):
+            await peer.pins.replace(CID, Pin.of(NEXT), timeout_s=5)
+
+
+def test_mark_of_release_0_7_replaces_no_pin_with_several_names() -> None:
+    assert [NEXT, None] == [successor_of(marked(pin, NEXT)) for pin in (ONE, TWO)]
+
+
+async def test_refused_deletion_removes_no_replaced_version(autojump_clock, serving) -> None:
+    pins = marked(Pin.of(NEXT), CID), TWO.replace(pin_update=NEXT)
+    async with serving(*pins) as peer:
+        response = await peer.service.delete(f"/pins/{TEXT}")
+
+        assert (409, PinState(pins)) == (response.status_code, peer.consensus.pins)
