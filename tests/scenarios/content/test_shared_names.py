@@ -147,13 +147,17 @@ async def test_concurrent_writes_and_removals_through_all_members_lose_no_name(c
 
 
 @scenario(size=3)
-async def test_upload_sends_its_blocks_to_the_holders_that_another_name_needs(cluster):
+async def test_holders_that_another_name_needs_get_the_blocks_before_the_commit(cluster):
     first, file = cluster.machines[0], File("a")
     await first.request(f"POST {KEEP}/pins/{file.text}?name=contract&replication=3")
 
-    reply = await first.request("POST /add?name=scratch&replication=1", multipart(data_of(file)))
+    async with trio.open_nursery() as nursery:
+        upload = "POST /add?name=scratch&replication=1", multipart(data_of(file))
+        nursery.start_soon(first.request, *upload)
+        while first.backend.pins.find(file.cid).name != "scratch":
+            await first.backend.consensus.raft.changed()
 
-    assert (True, [True] * 3) == (reply.is_success, list(map(file.is_on, cluster.machines)))
+        assert [True] * 3 == list(map(file.is_on, cluster.machines))
 
 
 @pytest.mark.parametrize("size", [2, 3])

@@ -270,7 +270,7 @@ FAULTS = (
     ),
     _fault(
         "a member that is behind denies a pin",
-        "content.cluster_pins:ClusterPins.unpin",
+        "content.cluster_pins:ClusterPins._to_remove",
         "await self._writer.sync(deadline)",
         "pass",
         "responses are true",
