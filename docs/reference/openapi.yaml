@@ -318,7 +318,7 @@ paths:
       operationId: unpinMany
       tags: [Pins]
       summary: Remove many pins
-      description: Python only. It works like `POST /pins`, but only the `cid` of each line counts.
+      description: Python only. It works like `POST /pins`, but only the `cid` of each line counts. A line with `only_name` removes only [that name](../guide/names.md#removing-a-name).
       parameters:
         - {$ref: "#/components/parameters/timeout"}
       requestBody: {$ref: "#/components/requestBodies/PinLines"}

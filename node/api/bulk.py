@@ -21,7 +21,7 @@ from node import limits
 from node.api.batches import Batches
 from node.api.calls import Calls
 from node.api.errors import ClusterError, InvalidRequest, NotDone, Unsupported
-from node.api.pin_lists import groups
+from node.api.pin_lists import groups, removal_of
 from node.api.pin_query import (
     EXPIRE_IN,
     CIDLike,
@@ -33,7 +33,7 @@ from node.api.pin_query import (
     checked_text,
     text_of_cid,
 )
-from node.api.results import Result
+from node.api.results import Result, SearchHit
 from node.escaping import escape_controls
 from pinstate.pin import Pin, PinMode, PinType, check_field_types
 from pinstate.pin_json import pin_to_json
@@ -105,8 +105,9 @@ class BulkCalls(Calls):
         """Remove the pin of each of ``items`` while you iterate, as :meth:`pin_many` adds them.
 
         A CID that is not in the pinset has the outcome ``not-done``, with the error :class:`NotFound`.
+        If a pin keeps its names, a hit of a search by name, or the hit's ``pin``, removes only that name.
         """
-        return self._change_many("DELETE", items, lambda it: {"cid": checked_path(it)}, timeout_s)
+        return self._change_many("DELETE", items, _fields_to_unpin, timeout_s)
 
     def _change_many(
         self,
@@ -177,6 +178,11 @@ def _fields_to_pin(common: PinFields, item: object) -> PinFields:
     }
     direct = {"mode": "direct"} if item.mode == PinMode.DIRECT else {}
     return {key: own[key] for key in applies if applies[key]} | fields | direct
+
+
+def _fields_to_unpin(item: object) -> PinFields:
+    pin = item.pin if isinstance(item, SearchHit) else item
+    return removal_of(checked_path(item), pin.metadata if isinstance(pin, Pin) else None)
 
 
 def _checked(fields_of: Callable[[object], PinFields], item: object) -> PinFields | ClusterError:

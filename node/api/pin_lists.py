@@ -25,6 +25,7 @@ from node.api.errors import (
     causes_in_response,
     error_of,
 )
+from node.api.pin_names import sole_name
 from node.api.pin_query import EXPIRE_IN, KEEP_NAMES, PinFields, query_of
 from node.errors import Cause, ExitCode
 
@@ -35,6 +36,8 @@ RETRIED: Final = frozenset({ExitCode.OUTCOME_UNKNOWN, ExitCode.NO_LEADER})
 """A pin is sent again after an error with one of these exit codes, which an election causes."""
 KEEP_DATES: Final = "keep-dates"
 """The parameter with which ``POST /pins`` keeps and restores dates. Releases up to 0.5 ignore it."""
+ONLY_NAME: Final = "only_name"
+"""The field with which a line of ``DELETE /pins`` removes only one name."""
 UNCHANGED_PATH: Final = "/raft/unchanged-pins"
 """Removes pins only if they are as listed. It is a route of its own, because a Go daemon or an earlier
 release would ignore a condition in ``DELETE /pins``."""
@@ -55,6 +58,12 @@ class Sent(NamedTuple):
 def line_of(pin: PinFields) -> bytes:
     """Return ``pin`` as a line in the body of a request."""
     return json.dumps({name: pin[name] for name in pin if name not in _IN_URL}).encode() + b"\n"
+
+
+def removal_of(cid: str, metadata: object) -> PinFields:
+    """Return the line that removes a listed pin. One that a search by name has found stands for that name."""
+    name = sole_name(cid, metadata)
+    return {"cid": cid} if name is None else {"cid": cid, ONLY_NAME: name}
 
 
 def request_of(method: str, group: Sequence[PinFields]) -> tuple[dict[str, str], bytes]:

@@ -17,7 +17,7 @@ so that one wrong clock drops no name. With 0, no name has expired.
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from typing import Annotated, Final, NamedTuple, TypeAlias
 
 import msgspec
@@ -87,6 +87,13 @@ def names_of(pin: Pin, reached_ns: int = 0) -> dict[str, Name]:
     return {text: name for text, name in names.items() if not 0 < name.expire_s <= reached_s}
 
 
+def sole_name(cid: str, metadata: object) -> str | None:
+    """Return the name in the ``metadata`` of a view of ``cid``. Any other value gives None."""
+    text = metadata.get(NAMES_KEY) if isinstance(metadata, Mapping) else None
+    record = parse_record(text) if isinstance(text, str) else None
+    return record.names[0].text if record and record.cid == cid and len(record.names) == 1 else None
+
+
 def other_names(pin: Pin, text: str, reached_ns: int = 0) -> list[str]:
     """Return the texts of :func:`names_of`, except ``text``."""
     return [each for each in names_of(pin, reached_ns) if each != text]
@@ -114,8 +121,8 @@ def keeping_names(request: Pin) -> Pin:
 
 
 def without_record(pin: Pin) -> Pin:
-    """Return ``pin`` with only the metadata of its users."""
-    if not (pin.metadata and NAMES_KEY in pin.metadata):
+    """Return ``pin`` without a record, even one of another CID."""
+    if not (pin.metadata and NAMES_KEY in pin.metadata and parse_record(pin.metadata[NAMES_KEY])):
         return pin
     return pin.replace(metadata={k: v for k, v in pin.metadata.items() if k != NAMES_KEY} or None)
 
@@ -183,7 +190,7 @@ def _with_options_of_both(request: Pin, stored: Pin) -> Pin:
     least = max(request.replication_factor_min, stored.replication_factor_min)
     most = max(request.replication_factor_max, stored.replication_factor_max)
     if request.is_everywhere or stored.is_everywhere:
-        least = most = -1
+        least, most, request = -1, -1, request.replace(allocations=())
     deeper = request if request.mode == PinMode.RECURSIVE else stored
     return request.replace(
         replication_factor_min=least,
@@ -204,6 +211,12 @@ def without_expired(stored: Pin, reached_ns: int) -> Pin:
     """Return ``stored`` without its expired names, unless it has no others."""
     names = names_of(stored, reached_ns).values()
     return _with_names(stored, names) if names and keeps_names(stored) else stored
+
+
+def only_recorded(stored: Pin) -> Pin:
+    """Return ``stored`` without the name, the expiry and the metadata that a Go peer may have mixed in."""
+    names = _recorded(stored)
+    return _with_names(stored.replace(metadata=None), names) if names else stored
 
 
 def _with_names(pin: Pin, names: Collection[Name]) -> Pin:

@@ -17,6 +17,7 @@ import click
 
 from node import limits
 from node.api.errors import ClusterError
+from node.api.pin_lists import removal_of
 from node.api.pin_query import EXPIRE_IN, PinFields
 from node.cli.cluster_clock import cluster_clock
 from node.cli.console import new_console, print_json, progress_bar, warn
@@ -114,6 +115,8 @@ class ListChange:
         for entry in self._list:
             if entry.position > self._skip:
                 fields = self._defaults | entry.fields
+                if self._is_removal:
+                    fields |= removal_of(fields["cid"], entry.unread_metadata)
                 if "expire_at" in entry.fields or EXPIRE_IN not in self._defaults:
                     fields.pop(EXPIRE_IN, None)
                 else:

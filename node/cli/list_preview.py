@@ -18,7 +18,7 @@ from starlette.datastructures import QueryParams
 from node import limits
 from node.api import pin_names
 from node.api.errors import ClusterError
-from node.api.pin_lists import line_of
+from node.api.pin_lists import ONLY_NAME, line_of
 from node.api.pin_query import EXPIRE_IN, KEEP_NAMES, query_of
 from node.cli.cluster_clock import Clock
 from node.cli.console import warn
@@ -133,6 +133,9 @@ def changes_of(
                     continue
                 cid = entry.pin.cid_text
                 old = pinset.get(cid)
+                if is_removal and old and ONLY_NAME in entry.fields:
+                    yield _remove_name(entry, old, pinset, clock())
+                    continue
                 if is_removal and old and (old.type in _PARTS or _has_several_names(old, clock)):
                     yield Change("refused", entry.line, cid, old.name, {}, {})
                     continue
@@ -141,6 +144,14 @@ def changes_of(
                 yield _change(entry, old, new, pinset)._replace(old=old)
     except sqlite3.Error as error:
         raise NodeError(f"cannot keep the pinset in TMPDIR or /var/tmp: {error}") from error
+
+
+def _remove_name(entry: Entry, old: Pin, pinset: _Pinset, now_ns: int) -> Change:
+    name = entry.fields[ONLY_NAME]
+    view = next((each for each in pin_names.views(old, now_ns) if each.name == name), None)
+    if view:
+        pinset.put(old.cid_text, pin_names.without_name(old, name, now_ns))
+    return Change("removed" if view else "unchanged", entry.line, old.cid_text, name, {}, {}, view)
 
 
 def _has_several_names(pin: Pin, clock: Clock) -> bool:

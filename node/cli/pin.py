@@ -194,7 +194,8 @@ def pin_rm(options: Options, *, items: tuple[str, ...], **flags: object) -> None
 def pin_update(options: Options, *, old: str, new: str, **flags: object) -> None:
     """Pin the CID or IPFS path NEW with the options and at the peers of the pinned CID OLD.
 
-    This is fast if both have much content in common. OLD stays pinned.
+    This is fast if both have much content in common. OLD stays pinned. If OLD has several names, NEW
+    gets only the one that you give with --name.
     """
     with options.client() as client:
         query = query_of(fields_of(flags)) | {"pin-update": old}

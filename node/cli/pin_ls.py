@@ -12,7 +12,7 @@ import click
 import msgspec
 
 from node.api.errors import ClusterError
-from node.api.pin_names import NAMES_KEY, other_names
+from node.api.pin_names import NAMES_KEY, names_of
 from node.api.search_query import MAX_HITS, SEARCH_PATH, HitInJSON, PageInJSON, search_query
 from node.cli.console import warn
 from node.cli.options import Options, api_options, combined
@@ -172,9 +172,12 @@ def _hidden_names(pins: _Batch, *, is_told: bool) -> int:
     for fields in pins:
         if NAMES_KEY in (fields.get("metadata") or ()):
             pin = pin_from_json(fields)
-            count += bool(others := other_names(pin, pin.name, time.time_ns()))
+            names = names_of(pin, time.time_ns())
+            count += bool(others := [name for name in names if name != pin.name])
             if others and is_told:
                 text = f"{pin.cid_text} is also named {quoted_names(others)}"
+                if pin.name not in names:
+                    text += f"; the name {quoted_names([pin.name])} has expired"
                 click.echo(escape_controls(text), err=True)
     return count
 

@@ -24,6 +24,8 @@ Invariants
 5. No checkpoint lies between reading the stored pin and the decision.
 6. A leader counts as a Python leader until it has shown otherwise in its term. That is safe, because a
    write with a condition works under any leader.
+7. If the leader keeps refusing a pin that is in sync, the two copies differ, as after a Go peer's snapshot.
+   The write then fails. Only a caller that allows it overwrites that pin, and never one that keeps its names.
 """
 
 from __future__ import annotations
@@ -38,6 +40,7 @@ from weakref import WeakValueDictionary
 import trio
 
 from keys.peer_id import PeerID
+from node.api.pin_names import keeps_names
 from node.consensus import conditional
 from node.consensus.conditional import MAX_REQUEST_BYTES, MAX_REQUEST_CHANGES, PinLog, Write
 from node.consensus.forwarding import Forwarder, RemoteCall, call_to_commit, leader_lacks
@@ -62,6 +65,8 @@ _MAX_GO_CHANGES: Final = MAX_CONCURRENT_CALLS_OUT // 2
 Each change takes one RPC slot, and the other slots stay free for other requests."""
 _OWN_STATE_S: Final = 2.0
 """For a follower to apply the changes after the leader has responded."""
+_MAX_EQUAL_REFUSALS: Final = 3
+"""Fewer refusals of one pin may have a harmless cause: other writes have changed it, and changed it back."""
 
 _NewPin = TypeVar("_NewPin", bound=Pin | None)
 
@@ -87,7 +92,12 @@ class PinWriter:
         self._locks: WeakValueDictionary[bytes, trio.Lock] = WeakValueDictionary()
 
     async def commit(
-        self, cid: bytes, decide: Callable[[Pin | None], _NewPin], deadline: float
+        self,
+        cid: bytes,
+        decide: Callable[[Pin | None], _NewPin],
+        deadline: float,
+        *,
+        may_overwrite: bool = False,
     ) -> tuple[Pin | None, _NewPin]:
         """Commit a user's pin or unpin. Return the stored pin and the new one.
 
@@ -97,7 +107,7 @@ class PinWriter:
         await look_up(pinset_of(consensus), [cid])
         if not raft.is_disk_full:
             if not leader_lacks(raft, READ_INDEX):
-                return await self.change(cid, decide, deadline)
+                return await self.change(cid, decide, deadline, may_overwrite=may_overwrite)
             # A comparison needs a sync, which takes several of a Go leader's ``commit_timeout``. So a
             # CID that is nowhere in this peer's log is written without either.
             if cid in pinset_of(consensus) or raft.may_apply_soon(cid):
@@ -119,11 +129,17 @@ class PinWriter:
             await self._consensus.log_unpin(stored, timeout_s=deadline - trio.current_time())
 
     async def change(
-        self, cid: bytes, decide: Callable[[Pin | None], _NewPin], deadline: float
+        self,
+        cid: bytes,
+        decide: Callable[[Pin | None], _NewPin],
+        deadline: float,
+        *,
+        may_overwrite: bool = False,
     ) -> tuple[Pin | None, _NewPin]:
         """Decide and write until no other write comes first. Return the stored pin and the new one.
 
-        Nothing is written if ``decide`` returns the very object that it got.
+        Nothing is written if ``decide`` returns the very object that it got. Invariant 7 explains
+        ``may_overwrite``.
         """
         if cid in pinset_of(self._consensus):
             await self.sync(deadline)
@@ -137,11 +153,21 @@ class PinWriter:
             if waiting.cancelled_caught:
                 raise ProposalRefused("earlier writes of this CID did not end in time") from None
         try:
-            while True:
-                new = decide(stored := pinset_of(self._consensus).get(cid))
+            stored, refusals = pinset_of(self._consensus).get(cid), 0
+            while refusals < _MAX_EQUAL_REFUSALS:
+                new = decide(stored)
                 if new is stored or await self.write_if_unchanged(stored, new, deadline):
                     return stored, new
                 await self.sync(deadline)
+                refused, stored = stored, pinset_of(self._consensus).get(cid)
+                refusals = refusals + 1 if stored == refused else 0
+            if not may_overwrite or keeps_names(stored) or keeps_names(new):
+                raise ProposalRefused(
+                    "this peer's copy of the pin differs from the leader's. Ask the leader, or correct "
+                    "the pin with `raft-node check`"
+                )
+            await self.write(stored, new, deadline)
+            return stored, new
         finally:
             lock.release()
 

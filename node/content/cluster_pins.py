@@ -236,7 +236,8 @@ class ClusterPins:
         """Pin the CID of ``pin`` as a new version of the pinned CID ``old``, and return the new pin.
 
         The new pin has the allocations and options of the old one. Only the name, metadata, expiry
-        and origins of ``pin`` replace those of the old one, if it has any. The old pin stays.
+        and origins of ``pin`` replace those of the old one, if it has any. The old pin stays. The new pin
+        inherits none of several names, because it would count as a version of another job.
 
         Raises:
             NotPinned: ``old`` is not pinned.
@@ -244,7 +245,10 @@ class ClusterPins:
 
         """
         deadline = self._begin_write(timeout_s)
-        new = await self._update(await self._model(old, deadline), old, pin, deadline, amend)
+        model = await self._model(old, deadline)
+        if pin_names.other_names(model, model.name):
+            model = pin_names.as_named(model, pin.name)
+        new = await self._update(model, old, pin, deadline, amend)
         await self.finish_write(new, deadline)
         return new
 
@@ -253,12 +257,13 @@ class ClusterPins:
         model = self._get(old)
         if model.type in _SHARDED:
             raise PinConflict("this pin type cannot be updated")  # the text of IPFS Cluster
-        return model
+        await self._clocks.pin_clock.check(deadline)
+        return pin_names.without_expired(model, self.reached_ns)
 
     async def _update(
         self, model: Pin, old: bytes, pin: Pin, deadline: float, amend: Amend | None = None
     ) -> Pin:
-        model = pin_names.without_record(model)  # The other names belong to the old content.
+        model = pin_names.without_record(model)  # The record belongs to the old CID.
         updated = model.replace(
             cid=pin.cid,
             pin_update=old,
@@ -280,7 +285,6 @@ class ClusterPins:
         """
         deadline = self._begin_write(timeout_s)
         model = await self._model(old, deadline)
-        await self._clocks.pin_clock.check(deadline)
         self.check_one_name(model)
         if pin_names.keeps_names(target := self.find(pin.cid)):  # Its name is another job's.
             target = target and target.replace(name=model.name)
@@ -335,7 +339,9 @@ class ClusterPins:
         elif force:
             await self._writer.write(pin, None, deadline)
         else:
-            removed, _ = await self._writer.commit(cid, self.check_one_name, deadline)
+            removed, _ = await self._writer.commit(
+                cid, self.check_one_name, deadline, may_overwrite=True
+            )
             pin = removed or pin
         if waits:
             await self._consensus.until_applied(LogOp.unpin(pin), deadline)
@@ -392,14 +398,16 @@ class ClusterPins:
     async def _remove_name(
         self, cid: bytes, name: str, listed: Pin | None, deadline: float
     ) -> RemovedName:
-        await self._to_remove(cid, deadline)
+        if name not in pin_names.names_of(await self._to_remove(cid, deadline)):
+            await self._writer.sync(deadline)  # With a full disk, the commit would not get in sync.
         reached_ns = self.reached_ns
 
         def decide(stored: Pin | None) -> Pin | None:
             _view_to_remove(stored, name, reached_ns, listed)
             new = stored and pin_names.without_name(stored, name, reached_ns)
-            now_ns = self._clocks.pin_clock()
-            return new and unmarked(new).replace(timestamp=date_of(new, stored, stored, now_ns))
+            return new and unmarked(new).replace(
+                timestamp=date_of(new, stored, stored, self.now_ns)
+            )
 
         stored, new = await self._writer.commit(cid, decide, deadline)
         view = _view_to_remove(stored, name, reached_ns, listed)
@@ -456,7 +464,12 @@ class ClusterPins:
             pin = unmarked(pin).replace(allocations=allocate(pin, stored))
             return pin.replace(timestamp=date_of(pin, stored, listed, clock()))
 
-        _, pin = await self._writer.commit(wanted.cid, decide, deadline)
+        # A recursive pin on all members takes no holder and no block away from a pin that it overwrites.
+        keeps_all = wanted.is_everywhere and wanted.mode == PinMode.RECURSIVE
+        may_overwrite = keeps_all and amend is None and listed is None
+        _, pin = await self._writer.commit(
+            wanted.cid, decide, deadline, may_overwrite=may_overwrite
+        )
         if has_surplus(pin):
             with suppress(RaftError), trio.move_on_after(limits.QUICK_MOVE_S):
                 return next(iter(await self._moves.finish([pin])), pin)
@@ -470,10 +483,14 @@ class ClusterPins:
         if not (pin_names.keeps_names(request) or pin_names.keeps_names(stored)):
             return request  # Most writes take this way, and need not read the clocks.
         try:
-            now_ns = self._clocks.pin_clock()
-            return pin_names.merged(request, stored, now_ns, self.reached_ns, listed)
+            return pin_names.merged(request, stored, self.now_ns, self.reached_ns, listed)
         except pin_names.NameRefused as error:
             raise PinConflict(str(error)) from error
+
+    @property
+    def now_ns(self) -> int:
+        """The time by which a search takes a name for expired. A read waits for no comparison of clocks."""
+        return self._clocks.pin_clock()
 
     @property
     def reached_ns(self) -> int:

@@ -49,6 +49,8 @@ class Entry(NamedTuple):
 
     ``cid`` is empty for a path such as /ipfs/CID/a or /ipns/NAME, which an IPFS daemon must resolve.
     """
+    unread_metadata: object = None
+    """The unchecked metadata, if ``fields`` has only the CID."""
 
 
 class PinList:
@@ -126,7 +128,8 @@ class PinList:
             self.notes += [note for note in notes if note and note not in self.notes]
             del self.notes[MAX_NOTES:]
         if len(fields) <= 1:  # The longest lists have only CIDs, and need no further decoding.
-            return Entry(record.line, position, {"cid": target.text}, _BARE.replace(cid=target.cid))
+            pin, metadata = _BARE.replace(cid=target.cid), record.fields.get("metadata")
+            return Entry(record.line, position, {"cid": target.text}, pin, metadata)
         pin = pin_from_json(fields | {"cid": None})
         depth = fields.get("max_depth")
         pin = pin.replace(

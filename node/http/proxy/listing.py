@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 import msgspec
 import trio
 
+from node.api.pin_names import NAMES_KEY, names_of
 from node.http.errors import APIError
 from node.http.json_objects import Lines
 from node.http.proxy.command import Command
@@ -16,6 +17,7 @@ from node.pinset.stored_state import look_up, reading
 from pinstate import pin_pb2
 from pinstate.cid import cid_texts
 from pinstate.pin import Pin, PinType
+from pinstate.pin_protobuf import decode_pin
 from pinstate.state import PinState
 
 _ENCODER: Final = msgspec.json.Encoder()
@@ -36,9 +38,11 @@ class Listing:
     has_names: bool
     has_lines: bool
     """Whether each pin is an object on a line of its own. Otherwise one object contains all pins."""
+    now_ns: int
+    """``part_of_name`` finds no name that has expired by this time."""
 
     @staticmethod
-    def of(command: Command) -> Listing:
+    def of(command: Command, now_ns: int) -> Listing:
         """Read the options of ``command``, or raise ``APIError``."""
         wanted = command.text("type", "t") or "all"
         if wanted not in {"all", "direct", "recursive"}:
@@ -53,6 +57,7 @@ class Listing:
             part_of_name=part_of_name,
             has_names=command.flag("names") or bool(part_of_name),
             has_lines=command.flag("stream", "s"),
+            now_ns=now_ns,
         )
 
     async def lines(self, state: PinState, paths: Mapping[bytes, str]) -> AsyncGenerator[Lines]:
@@ -87,7 +92,19 @@ class Listing:
                 _Row(text, _type(pin.max_depth, is_meta=pin.type == pin.META), pin.options.name)
                 for text, pin in zip(cid_texts([cid for cid, _ in page]), pins, strict=True)
             )
-            yield [row for row in rows if row.type in self.types and self.part_of_name in row.name]
+            if self.part_of_name:
+                rows = (
+                    each
+                    for row, stored in zip(rows, page, strict=True)
+                    for each in self._named(row, *stored)
+                )
+            yield [row for row in rows if row.type in self.types]
+
+    def _named(self, row: _Row, cid: bytes, value: bytes) -> list[_Row]:
+        """Return ``row`` with the latest of its pin's names that fits, or nothing."""
+        has_record = NAMES_KEY.encode() in value
+        names = names_of(decode_pin(value, cid), self.now_ns) if has_record else [row.name]
+        return [row._replace(name=name) for name in names if self.part_of_name in name][-1:]
 
     def _encode(self, page: list[_Row]) -> bytes:
         fields = {

@@ -115,7 +115,7 @@ class PinCommands:
 
     async def ls(self, command: Command, _request: Request) -> ASGIApp:
         """List this peer's copy of the pinset, or the pins of the arguments."""
-        listing = Listing.of(command)
+        listing = Listing.of(command, self._pins.now_ns)
         cids = {await self._resolve(path): path for path in command.arguments}
         await until_loaded(self._backend.consensus, cids or None)
         state = pinset_of(self._backend.consensus)

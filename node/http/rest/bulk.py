@@ -30,7 +30,7 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from node import limits
-from node.api.pin_lists import UNCHANGED_PATH
+from node.api.pin_lists import ONLY_NAME, UNCHANGED_PATH
 from node.api.pin_query import KEEP_NAMES_PATH
 from node.config.users import Role
 from node.http.backend import Backend
@@ -112,8 +112,14 @@ class BulkHandlers:
             ).add
         return _results(body, change, self._backend.timeout_of(query))
 
-    async def _remove(self, fields: JSONObject, timeout_s: float) -> None:
-        await self._backend.pins.unpin(cid_of(str(fields.get("cid"))), timeout_s=timeout_s)
+    async def _remove(self, fields: JSONObject, timeout_s: float) -> JSONObject:
+        pins, cid = self._backend.pins, cid_of(str(fields.get("cid")))
+        if ONLY_NAME not in fields:
+            await pins.unpin(cid, timeout_s=timeout_s)
+            return {}
+        if not isinstance(name := fields[ONLY_NAME], str):
+            raise APIError(400, f"{ONLY_NAME} must be a string")
+        return other_names_json((await pins.unpin_name(cid, name, timeout_s=timeout_s)).other_names)
 
 
 async def _results(

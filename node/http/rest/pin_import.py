@@ -17,7 +17,7 @@ import trio
 from starlette.datastructures import QueryParams
 
 from node.api.pin_lists import KEEP_DATES
-from node.api.pin_names import NAMES_KEY, keeping_names, keeps_names
+from node.api.pin_names import NAMES_KEY, keeping_names, keeps_names, only_recorded
 from node.content.placement.pin_dates import date_of
 from node.content.placement.replaced_pins import unmarked
 from node.http.backend import Backend
@@ -132,6 +132,7 @@ class PinImport:
 
     def _with_names_of(self, old: Pin, new: Pin) -> Pin:
         """Return ``new`` with the names of ``old``. ``check --repair`` may have dropped all metadata."""
+        old = only_recorded(old)
         if old.metadata and keeps_names(old) and not keeps_names(new):
             new = new.replace(metadata={**(new.metadata or {}), NAMES_KEY: old.metadata[NAMES_KEY]})
         with bad_request("the pin's name is not Unicode text"):

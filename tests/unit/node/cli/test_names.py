@@ -97,6 +97,17 @@ def test_dry_run_of_a_list_shows_the_new_name_and_the_refused_removal(ask) -> No
     assert (1, True) == (removed.code, removed.out.startswith(f"refused     {CID}"))
 
 
+def test_list_from_a_search_removes_and_undoes_only_its_name(run, ask, daemon, monkeypatch) -> None:
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    daemon.answers["DELETE /pins"] = ndjson({"outcome": "done", "error": ""})
+    listed = json.dumps(pin_to_json(views(TWO)[0])).encode()
+
+    ran = run("--host", daemon.url, "pin", "rm", "-", stdin=listed)
+
+    assert {"cid": CID, "only_name": "monthly"} == json.loads(daemon.requests[-1].body)
+    assert (True, False) == ('"name":"monthly"' in ran.out, "daily" in ran.out)
+
+
 def test_listing_tells_of_the_names_that_its_table_lacks(ask, daemon) -> None:
     daemon.answers["GET /allocations"] = ndjson(pin_to_json(ONE), pin_to_json(TWO))
 

@@ -20,6 +20,7 @@ from node.rpc.methods import LOG_IF_UNCHANGED, LOG_PIN
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
 from pinstate import Pin
+from pinstate.state import PinState
 from raft_over_libp2p import OutcomeUnknown, ProposalRefused, RaftError
 from raft_over_libp2p.core.messages import ForwardRequest
 from tests.support.node.cluster_fakes import Member, MetricStore
@@ -141,6 +142,20 @@ async def test_decision_builds_on_a_write_that_this_peer_has_not_applied(
         _, new = await PinWriter(follower).commit(A.cid, add_letter, soon())
 
         assert "late x" == new.name == world.leader.state().get(A.cid).name
+
+
+async def test_write_that_others_keep_overtaking_never_loses_its_condition(autojump_clock) -> None:
+    member = Member()
+    consensus, others = member.consensus, iter("abcdefgh")
+
+    def decide(stored: Pin | None) -> Pin:
+        if letter := next(others, None):
+            consensus.unseen = PinState([A.replace(name=letter)])
+        return add_letter(stored)
+
+    _, new = await PinWriter(consensus).commit(A.cid, decide, soon(), may_overwrite=True)
+
+    assert "hx" == new.name
 
 
 async def test_decision_never_sees_a_pin_that_was_removed_before_the_call(autojump_clock) -> None:

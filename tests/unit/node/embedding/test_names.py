@@ -58,4 +58,4 @@ def test_lists_keep_names_and_bring_removed_ones_back(cluster) -> None:
     assert all(each.is_done for each in cluster.pin_many(removed))
 
     assert ["job-a", "job-b", "job-c"] == names(cluster)
-    cluster.unpin(cid(1), force=True)
+    assert all(each.is_done for each in cluster.unpin_many(cluster.search_all(name_prefix="job")))

@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
 
-from node.api.pin_names import NAMES_KEY, keeping_names, merged, names_of, without_record
+from node.api.pin_lists import removal_of
+from node.api.pin_names import NAMES_KEY, keeping_names, merged, names_of, views, without_record
 from node.content.cluster_pins import PinConflict
 from node.content.placement.replaced_pins import marked, successor_of
 from node.http.pinning_service import build_pinning_service
@@ -20,6 +22,7 @@ from pinstate.pin import NANOSECONDS_PER_S as S
 from pinstate.pin import Pin, PinMode, PinType
 from pinstate.pin_json import pin_to_json
 from pinstate.state import PinState
+from raft_over_libp2p.errors import ProposalRefused
 from tests.support.node.cluster_fakes import OTHER, THIRD
 from tests.support.node.fakes import api_config, client_of, fake_backend
 from tests.unit.node.content.replication.rounds_rig import CID, member_with
@@ -203,11 +206,86 @@ async def test_unchanged_pin_without_a_record_goes_unless_it_is_sharded(
         assert (kind == PinType.META) == (CID in peer.consensus.pins)
 
 
-async def test_new_version_gets_none_of_the_other_names(autojump_clock, serving) -> None:
-    async with serving(TWO) as peer:
-        [new] = await send(peer, "POST", f"/pins/{cid_text(NEXT)}?pin-update={TEXT}")
+@pytest.mark.parametrize(
+    ("old", "query", "name", "expire_s"),
+    [(TWO, "", "", 0), (TWO, "&name=daily", "daily", 500), (EXPIRED, "", "monthly", 0)],
+)
+async def test_new_version_gets_no_name_of_another_job(
+    autojump_clock, serving, old, query, name, expire_s
+) -> None:
+    async with serving(old) as peer:
+        await send(peer, "POST", f"/pins/{cid_text(NEXT)}?pin-update={TEXT}{query}")
 
-    assert ("daily", None) == (new["name"], new["metadata"])
+        assert ({name: (NOW_S, expire_s)}, None) == (
+            peer.names(NEXT),
+            peer.pins.find(NEXT).metadata or None,
+        )
+
+
+async def test_repair_takes_no_name_or_metadata_that_go_has_mixed_in(
+    autojump_clock, serving
+) -> None:
+    right = named(("monthly", 0), ("", 0))
+    mixed = right.replace(name="leaked", metadata={**right.metadata, "leaked": "1"})
+    line = pin_to_json(without_record(right)) | {"expected": pin_to_json(mixed)}
+    async with serving(mixed) as peer:
+        await send(peer, "POST", "/pins?keep-dates=true", line)
+
+        assert PinState([right]) == peer.consensus.pins
+
+
+async def test_users_own_value_of_the_records_key_is_stored(autojump_clock, serving) -> None:
+    async with serving() as peer:
+        [pin] = await send(peer, "POST", f"/pins/{TEXT}?meta-{NAMES_KEY}=mine")
+
+        assert {NAMES_KEY: "mine"} == pin["metadata"]
+
+
+@pytest.mark.parametrize(
+    ("stored", "outcome"), [(TWO, "done"), (ONE, "not-done"), (EXPIRED, "not-done")]
+)
+async def test_list_from_a_search_by_name_removes_no_other_name(
+    autojump_clock, serving, stored, outcome
+) -> None:
+    line = removal_of(TEXT, views(TWO)[1].metadata)
+    async with serving(stored) as peer:
+        [result] = await send(peer, "DELETE", "/pins", line)
+
+        assert (outcome, True) == (result["outcome"], "monthly" in peer.names())
+        assert {"cid": TEXT} == removal_of(TEXT, TWO.metadata) == removal_of(TEXT, {NAMES_KEY: 1})
+
+
+async def test_member_with_a_full_disk_denies_no_name_that_it_has_missed(
+    autojump_clock, serving
+) -> None:
+    async with serving(ONE) as peer:
+        peer.consensus.is_disk_full, peer.consensus.error = True, ProposalRefused("not in sync")
+
+        [error] = await send(peer, "DELETE", f"{KEEP}/pins/{TEXT}?name=daily")
+
+        assert 503 == error["code"]
+
+
+@pytest.mark.parametrize(
+    ("stored", "method", "query", "status"),
+    [
+        (Pin.of(CID), "DELETE", "", 200),
+        (Pin.of(CID), "POST", "replication=-1", 200),
+        (Pin.of(CID), "POST", "replication=1", 503),
+        (ONE, "DELETE", "", 503),
+        (ONE, "POST", "replication=-1", 503),
+    ],
+)
+async def test_copy_that_differs_from_the_leaders_ends_a_write_at_once(
+    autojump_clock, serving, stored, method, query, status
+) -> None:
+    async with serving(stored) as peer:
+        peer.consensus.log_if_unchanged = AsyncMock(return_value=[False])
+
+        response = await peer.rest.request(method, f"/pins/{TEXT}?{query}")
+
+        assert (status, status == 503) == (response.status_code, "differs" in response.text)
+        assert (status == 503) == (PinState([stored]) == peer.consensus.pins)
 
 
 @pytest.mark.parametrize(

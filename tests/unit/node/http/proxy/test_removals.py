@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
+from node.api.pin_names import keeping_names, merged
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
 from pinstate.state import PinState
@@ -35,6 +36,18 @@ async def test_upload_holds_a_collection_back_until_it_is_pinned(
     async with rig.member.gate.closed(waits_for_uploads=True):
         assert NEW.cid in rig.member.consensus.pins
     await trio.sleep(1)
+
+
+async def test_pin_with_several_names_is_listed_by_each_and_stays(autojump_clock, rig: Rig) -> None:
+    pin = merged(keeping_names(OLD.replace(name="daily")), OLD.replace(name="monthly"), 1, 0)
+    rig.member.consensus.pins = PinState([pin])
+
+    for command in ("pin/rm?arg={0}", "pin/update?arg={0}&arg={1}"):
+        assert b"--force" in (await rig.ask(command.format(OLD.cid_text, NEW.cid_text))).body
+
+    assert b'"Name":"monthly"' in (await rig.ask("pin/ls?name=month")).body
+    assert b'{"Keys":{}}\n' == (await rig.ask("pin/ls?name=weekly")).body
+    assert PinState([pin]) == rig.member.consensus.pins
 
 
 @pytest.mark.parametrize("query", ["", "&expire-at=2200-01-01T00:00:00Z"])
