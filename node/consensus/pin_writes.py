@@ -19,13 +19,14 @@ Invariants
    check this, so under it a write that reaches the leader at the same time may be overwritten.
 3. Such a decision sees a stored pin only after a sync. An old pin could make the caller refuse a valid
    request, and the leader checks no refusal. A new CID needs no sync, because the leader checks its absence.
+   Nor does the first attempt of a write with ``may_overwrite``, because a sync would halve the rate of those.
 4. A peer with a full disk applies no entries, so it cannot get in sync. Each write of a ``PinWriter``
    then has a condition, and only the leader's reply tells the outcome.
 5. No checkpoint lies between reading the stored pin and the decision.
 6. A leader counts as a Python leader until it has shown otherwise in its term. That is safe, because a
    write with a condition works under any leader.
 7. If the leader keeps refusing a pin that is in sync, the two copies differ, as after a Go peer's snapshot.
-   The write then fails. Only a caller that allows it overwrites that pin, and never one that keeps its names.
+   The write then fails. With ``may_overwrite`` it drops its condition, unless the pin keeps its names.
 """
 
 from __future__ import annotations
@@ -47,7 +48,6 @@ from node.consensus.forwarding import Forwarder, RemoteCall, call_to_commit, lea
 from node.consensus.interface import ServedConsensus, pinset_of
 from node.consensus.write_groups import WriteGroups
 from node.consensus_config import ConsensusConfig
-from node.pinset.stored_state import look_up
 from node.rpc.limits import MAX_CONCURRENT_CALLS_OUT
 from pinstate.log_op import LogOp
 from pinstate.pin import Pin
@@ -102,11 +102,15 @@ class PinWriter:
         """Commit a user's pin or unpin. Return the stored pin and the new one.
 
         The write has a condition under a Python leader, because an unseen write may have added a name.
+        ``may_overwrite`` means that nothing else in the stored pin changes the decision.
         """
         consensus, raft = self._consensus, self._consensus.raft
-        await look_up(pinset_of(consensus), [cid])
         if not raft.is_disk_full:
             if not leader_lacks(raft, READ_INDEX):
+                if may_overwrite and not keeps_names(stored := pinset_of(consensus).get(cid)):
+                    if await self.write_if_unchanged(stored, new := decide(stored), deadline):
+                        return stored, new
+                    await self.sync(deadline)
                 return await self.change(cid, decide, deadline, may_overwrite=may_overwrite)
             # A comparison needs a sync, which takes several of a Go leader's ``commit_timeout``. So a
             # CID that is nowhere in this peer's log is written without either.

@@ -457,6 +457,7 @@ class ClusterPins:
         """Commit ``wanted`` with the holders that ``allocate`` chooses for it and the stored pin."""
         clock = self._clocks.pin_clock
         await clock.check(deadline)
+        await look_up(pinset_of(self._consensus), [wanted.cid])
 
         def decide(stored: Pin | None) -> Pin:
             pin = self.decided(wanted, stored, amend, listed)
