@@ -406,7 +406,7 @@ class ClusterPins:
             _view_to_remove(stored, name, reached_ns, listed)
             new = stored and pin_names.without_name(stored, name, reached_ns)
             return new and unmarked(new).replace(
-                timestamp=date_of(new, stored, stored, self.now_ns)
+                timestamp=date_of(new, stored, stored, self._clocks.pin_clock())
             )
 
         stored, new = await self._writer.commit(cid, decide, deadline)
@@ -484,14 +484,10 @@ class ClusterPins:
         if not (pin_names.keeps_names(request) or pin_names.keeps_names(stored)):
             return request  # Most writes take this way, and need not read the clocks.
         try:
-            return pin_names.merged(request, stored, self.now_ns, self.reached_ns, listed)
+            now_ns = self._clocks.pin_clock()
+            return pin_names.merged(request, stored, now_ns, self.reached_ns, listed)
         except pin_names.NameRefused as error:
             raise PinConflict(str(error)) from error
-
-    @property
-    def now_ns(self) -> int:
-        """The time by which a search takes a name for expired. A read waits for no comparison of clocks."""
-        return self._clocks.pin_clock()
 
     @property
     def reached_ns(self) -> int:

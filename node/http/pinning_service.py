@@ -148,7 +148,8 @@ class _Handlers:
 
     async def _list(self, request: Request) -> Response:
         """Return the newest pins that match, and the number of all that match."""
-        wanted = ListFilter.of_query(request.query_params, self._pins.now_ns)
+        now_ns = await self._pins.time_for_date() if "name" in request.query_params else 0
+        wanted = ListFilter.of_query(request.query_params, now_ns)
         await self._sync_unless_pinned(wanted.cids)
         count, newest = await self._lister.newest(wanted)
         return json_response({"count": count, "results": [_to_json(*each) for each in newest]})

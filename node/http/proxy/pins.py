@@ -115,7 +115,8 @@ class PinCommands:
 
     async def ls(self, command: Command, _request: Request) -> ASGIApp:
         """List this peer's copy of the pinset, or the pins of the arguments."""
-        listing = Listing.of(command, self._pins.now_ns)
+        now_ns = await self._pins.time_for_date() if command.text("name", "n") else 0
+        listing = Listing.of(command, now_ns)
         cids = {await self._resolve(path): path for path in command.arguments}
         await until_loaded(self._backend.consensus, cids or None)
         state = pinset_of(self._backend.consensus)

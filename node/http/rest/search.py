@@ -50,7 +50,8 @@ class SearchHandlers:
         """Return the page that ``query`` asks for, in JSON. It is from this peer's own copy."""
         own, members = self._backend.consensus.peer_id, self._backend.consensus.peers()
         search, limit = search_of(query, members, self._backend.directory), limit_of(query)
-        search = replace(search, now_ns=self._backend.pins.now_ns)
+        # This peer's own clock may be ahead, and would then hide names that have not expired.
+        search = replace(search, now_ns=await self._backend.pins.time_for_date())
         origin = search, own, self._backend.consensus.index.generation
         after = place_of(query["cursor"], *origin) if "cursor" in query else None
         hits = await self._of_cid(query["q"], search) if "q" in query and not after else []

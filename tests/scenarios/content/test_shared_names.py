@@ -175,3 +175,17 @@ def test_member_whose_clock_is_ahead_drops_no_name(size):
         assert ["kept"] == removed.objects[0]["other_names"]
 
     play()
+
+
+@pytest.mark.parametrize(
+    ("api", "line"),
+    [("rest", "GET /raft/search?name=kept"), ("pinning", "GET /pins?name=kept")],
+)
+@scenario(size=3)
+async def test_member_whose_clock_has_just_jumped_ahead_finds_each_live_name(cluster, api, line):
+    wrong, file = cluster.machines[0], File("a")
+    await wrong.request(f"POST {KEEP}/add?name=kept&expire-in=1h", multipart(data_of(file)))
+    await trio.sleep(5)
+    wrong.set_clock(86_400)
+
+    assert file.text.encode() in (await wrong.request(line, api=api)).body

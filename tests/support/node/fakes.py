@@ -344,7 +344,7 @@ class FakeClusterPins:
     recovered: list[bytes] = field(default_factory=list)
     moves = holders = trackers = None
     """Drains and repairs take these parts when the API is built. Their tests use real ones."""
-    now_ns = reached_ns = 0
+    reached_ns = 0
     check_one_name = ClusterPins.check_one_name
 
     def decided(self, wanted: Pin, stored: Pin | None, amend=None, listed=None) -> Pin:
