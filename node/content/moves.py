@@ -14,6 +14,7 @@ A Go holder unpins as soon as it is no longer allocated. So these invariants hol
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import product, takewhile
@@ -83,6 +84,9 @@ class Moves:
         self._new_pins = Room()
         """The pins that this peer has allocated to each member since that told its free space."""
         self._free_space: Mapping[bytes, Metric] = {}
+        self._is_logging = trio.Lock()
+        self._logged_at = -math.inf
+        """When this peer's latest group of changes ended, if a Go member may have led."""
 
     def allocate(
         self,
@@ -133,15 +137,22 @@ class Moves:
 
     async def commit(self, changes: Sequence[tuple[Pin, Pin | None]]) -> list[bool]:
         """Replace or remove stored pins, and tell for each whether it was still unchanged."""
+        if changes and not self._may_go_lead():
+            return await self._log(changes)
         groups: dict[object, list[int]] = {}
-        are_apart = self._may_go_lead()
         for place, (_, new) in enumerate(changes):
-            groups.setdefault(are_apart and new and new.allocations, []).append(place)
+            groups.setdefault(new and new.allocations, []).append(place)
         done: dict[int, bool] = {}
         for places in groups.values():
-            if done:
-                await trio.sleep(_BETWEEN_GROUPS_S)
-            done.update(zip(places, await self._log([changes[n] for n in places]), strict=True))
+            # A drain and the watcher of moves commit at the same time, so the pause spans all calls.
+            async with self._is_logging:
+                await trio.sleep_until(self._logged_at + _BETWEEN_GROUPS_S)
+                try:
+                    done.update(
+                        zip(places, await self._log([changes[n] for n in places]), strict=True)
+                    )
+                finally:
+                    self._logged_at = trio.current_time()
         return [done[place] for place in range(len(changes))]
 
     async def _log(self, changes: Sequence[tuple[Pin, Pin | None]]) -> list[bool]:
