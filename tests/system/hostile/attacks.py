@@ -103,6 +103,8 @@ async def forged_headers(world: World) -> None:
 async def leadership_claimed_by_nonmembers(world: World) -> None:
     """A nonmember and a removed member send a leader's requests, in possible and impossible terms."""
     _, term = world.standing
+    # An earlier attack may have used up the stranger's rate of new streams. Raft would then get no request.
+    await trio.sleep(1)
     async with world.stranger() as stranger, world.removed_member() as removed:
         for swarm in (stranger, removed):
             name = ServerID(str(swarm.peer_id))
