@@ -33,8 +33,9 @@ import trio
 from node import limits
 from node.account.garbage import GarbageHint
 from node.account.space import SpaceAccount
-from node.errors import IPFSError
+from node.errors import Cause, IPFSError
 from node.ipfs.daemon import HeldPin, IPFSDaemon
+from node.ipfs.disk import DISK_IS_FULL
 from node.pinlist.owner_mark import NAME_PREFIX
 from node.pinset.stored_state import pages_of
 from node.tracker.limits import BATCH_S
@@ -52,6 +53,7 @@ from raft_over_libp2p.errors import OutcomeUnknown, ProposalRefused, StorageErro
 MARKS_LOST: Final = "the record of pins was damaged, so this peer must verify its copies again"
 """The error that the tracker reports until :meth:`OwnedPins.restore_marks` has returned."""
 _UNPIN_DISABLED: Final = "unpin_disable is set on this peer"
+_UNTIL_RESTART: Final = f"{DISK_IS_FULL}: Kubo cannot finish this unpin until it restarts"
 _FOREIGN_ON_DAEMON: Final = (
     "this peer did not make that pin; `ipfs pin rm` removes it, and `raft-node pin add --adopt` at this "
     "peer hands it over to the cluster"
@@ -374,6 +376,9 @@ class OwnedPins:
     async def _remove(
         self, pins: Sequence[tuple[Entry, HeldPin | None]], *, is_moved: bool = False
     ) -> None:
+        if self._ipfs.health.needs_restart and any(held is None for _, held in pins):
+            # The full disk may have cut an unpin short. Kubo then brings that pin back at its restart.
+            raise IPFSError(_UNTIL_RESTART, Cause.NO_SPACE | Cause.JOURNAL_FAILED)
         ours = [entry.cid for entry, held in pins if held and _is_ours(entry, held)]
         # A move or a removal is a write, which takes the pin out of ``made``.
         are_uploads = is_moved and all(entry.cid in self.made for entry, _ in pins)

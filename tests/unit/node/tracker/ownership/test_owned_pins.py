@@ -343,6 +343,28 @@ async def test_unpin_says_that_it_waits_for_an_upload(tmp_path, autojump_clock) 
         assert "an upload may still need" in (await peer.tracker.status(A)).error
 
 
+async def test_pin_that_returns_at_the_restart_after_a_full_disk_is_removed(
+    tmp_path, autojump_clock
+) -> None:
+    """As a leftover without blocks, it would make each garbage collection fail."""
+    async with running(tmp_path, pin("a")) as peer:
+        await peer.until_idle()
+        health, half_removed = peer.tracker._ipfs.health, peer.ipfs.pins.pop(A)
+        health.needs_restart = True
+        peer.consensus.unpin(pin("a"))
+        await trio.sleep(60)
+        assert peer.ipfs.calls.total() < 200  # The unpin backs off.
+        assert "until it restarts" in (await peer.tracker.status(A)).error
+
+        peer.ipfs.pins[A], health.needs_restart = half_removed, False
+        await (
+            peer.tracker.retry_refused()
+        )  # The member's watch of space does this after the restart.
+        await peer.until_idle()
+
+        assert {} == peer.ipfs.pins
+
+
 async def test_confirmation_is_void_if_the_pin_came_back_meanwhile(
     tmp_path, autojump_clock
 ) -> None:
