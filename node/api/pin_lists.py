@@ -61,7 +61,7 @@ def line_of(pin: PinFields) -> bytes:
 
 
 def removal_of(cid: str, metadata: object) -> PinFields:
-    """Return the line that removes a listed pin. One that a search by name has found stands for that name."""
+    """Return the line that removes a listed pin. For a hit of a search by name, it removes only that name."""
     name = sole_name(cid, metadata)
     return {"cid": cid} if name is None else {"cid": cid, ONLY_NAME: name}
 

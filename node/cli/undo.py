@@ -93,7 +93,10 @@ def _is_go(client: JSONClient) -> bool:
 
 
 def _command(pin: PinFields, pin_add: str) -> str:
-    """Return the undo of one pin. A single name takes the flag, because a record has backslashes."""
+    """Return the command that undoes the removal of one pin.
+
+    A single name is restored with ``--keep-names``, because its record in JSON would need backslashes.
+    """
     from node.api.pin_names import keeps_names, views, without_record
 
     if keeps_names(stored := pin_from_json(pin)) and len(seen := views(stored)) == 1:

@@ -19,14 +19,16 @@ Invariants
    check this, so under it a write that reaches the leader at the same time may be overwritten.
 3. Such a decision sees a stored pin only after a sync. An old pin could make the caller refuse a valid
    request, and the leader checks no refusal. A new CID needs no sync, because the leader checks its absence.
-   Nor does the first attempt of a write with ``may_overwrite``, because a sync would halve the rate of those.
+   A write with ``may_overwrite`` also makes its first attempt without a sync, which would halve the rate of
+   repeated pins and unpins. It syncs only if the leader refuses that attempt.
 4. A peer with a full disk applies no entries, so it cannot get in sync. Each write of a ``PinWriter``
    then has a condition, and only the leader's reply tells the outcome.
 5. No checkpoint lies between reading the stored pin and the decision.
 6. A leader counts as a Python leader until it has shown otherwise in its term. That is safe, because a
    write with a condition works under any leader.
-7. If the leader keeps refusing a pin that is in sync, the two copies differ, as after a Go peer's snapshot.
-   The write then fails. With ``may_overwrite`` it drops its condition, unless the pin keeps its names.
+7. A follower's copy of a pin can differ from the leader's even after a sync, as after a Go peer's snapshot.
+   The leader then refuses each conditional write of that pin, so the write fails after a few attempts.
+   A write with ``may_overwrite`` is sent without a condition instead, unless the pin has a record of names.
 """
 
 from __future__ import annotations
@@ -102,7 +104,7 @@ class PinWriter:
         """Commit a user's pin or unpin. Return the stored pin and the new one.
 
         The write has a condition under a Python leader, because an unseen write may have added a name.
-        ``may_overwrite`` means that nothing else in the stored pin changes the decision.
+        Pass ``may_overwrite`` if names are all that the write could wrongly take from the stored pin.
         """
         consensus, raft = self._consensus, self._consensus.raft
         if not raft.is_disk_full:
@@ -110,6 +112,7 @@ class PinWriter:
                 if may_overwrite and not keeps_names(stored := pinset_of(consensus).get(cid)):
                     if await self.write_if_unchanged(stored, new := decide(stored), deadline):
                         return stored, new
+                    # ``change`` does not sync for a CID that this peer has just seen removed.
                     await self.sync(deadline)
                 return await self.change(cid, decide, deadline, may_overwrite=may_overwrite)
             # A comparison needs a sync, which takes several of a Go leader's ``commit_timeout``. So a

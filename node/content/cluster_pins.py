@@ -491,7 +491,7 @@ class ClusterPins:
 
     @property
     def reached_ns(self) -> int:
-        """The time by which a write takes a name for expired (``PinClock.reached_ns``)."""
+        """A write drops the names that have expired by this time (``PinClock.reached_ns``)."""
         return self._clocks.pin_clock.reached_ns
 
     def _begin_write(self, timeout_s: float) -> float:

@@ -84,9 +84,9 @@ class Moves:
         self._new_pins = Room()
         """The pins that this peer has allocated to each member since that told its free space."""
         self._free_space: Mapping[bytes, Metric] = {}
-        self._is_logging = trio.Lock()
-        self._logged_at = -math.inf
-        """When this peer's latest group of changes ended, if a Go member may have led."""
+        self._commit_lock = trio.Lock()
+        self._committed_at = -math.inf
+        """The trio time at which this peer's last commit under a possible Go leader ended."""
 
     def allocate(
         self,
@@ -144,15 +144,16 @@ class Moves:
             groups.setdefault(new and new.allocations, []).append(place)
         done: dict[int, bool] = {}
         for places in groups.values():
-            # A drain and the watcher of moves commit at the same time, so the pause spans all calls.
-            async with self._is_logging:
-                await trio.sleep_until(self._logged_at + _BETWEEN_GROUPS_S)
+            # Several tasks call this method at once. The lock makes them pause between each other's
+            # commits too, so that a Go member does not mix up the holders (invariant 4).
+            async with self._commit_lock:
+                await trio.sleep_until(self._committed_at + _BETWEEN_GROUPS_S)
                 try:
                     done.update(
                         zip(places, await self._log([changes[n] for n in places]), strict=True)
                     )
                 finally:
-                    self._logged_at = trio.current_time()
+                    self._committed_at = trio.current_time()
         return [done[place] for place in range(len(changes))]
 
     async def _log(self, changes: Sequence[tuple[Pin, Pin | None]]) -> list[bool]:

@@ -41,7 +41,7 @@ class PinSearch:
     after_ms: int | None = None
     """Admits the pins whose ``Hit.created_ms`` is higher."""
     now_ns: int = field(default=0, compare=False)
-    """The conditions on the name admit no name that has expired by this time (``pin_names``)."""
+    """A search by name skips the names that have expired by this time (``pin_names``)."""
 
     @property
     def is_by_name(self) -> bool:

@@ -39,7 +39,7 @@ def terms_of(message: pin_pb2.Pin) -> list[bytes]:
         terms.append(NAME + name_key(name))
     for item in options.sorted_metadata[:]:  # A slice is faster than protobuf's iterator.
         terms.append(metadata_term(item.key, item.value))
-        # The message has no CID. So the record of another pin gets terms too, and the search skips them.
+        # ``options`` has no CID, so a record that belongs to another pin is indexed too. Searches skip it.
         if item.key == NAMES_KEY and (record := parse_record(item.value)):
             keys = {name_key(each.text) for each in record.names} - {name_key(name), b""}
             terms += [NAME + key for key in keys]

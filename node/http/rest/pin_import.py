@@ -81,7 +81,7 @@ class PinImport:
         """Write the options that ``fields`` or the URL give, unless the stored pin has them."""
 
         def amend(_: Pin, stored: Pin | None) -> Pin:
-            # The commit calls this again. With the earlier pin, it could bring a removed name back.
+            # Each attempt to commit passes the latest pin. An older one could bring a removed name back.
             if stored is None:
                 return pin
             new = with_given_options(stored, pin, fields, self._query, self._pins.reached_ns)

@@ -84,7 +84,8 @@ class SearchHandlers:
                 holders = everyone if pin.is_everywhere else pin.allocations or ()
                 created_ns = min(max(created_ms, 0), _LAST_MS) * _NANOSECONDS_PER_MS
                 whole = wholes.get(pin.cid, pin)  # A view has only one of the names.
-                if whole.timestamp != pin.timestamp:  # The arrival is that of another name's write.
+                # ``created_ms`` is the time of the pin's last write, which may be another name's.
+                if whole.timestamp != pin.timestamp:
                     created_ns = pin.timestamp or created_ns
                 found.append(
                     {

@@ -377,7 +377,8 @@ class OwnedPins:
         self, pins: Sequence[tuple[Entry, HeldPin | None]], *, is_moved: bool = False
     ) -> None:
         if self._ipfs.health.needs_restart and any(held is None for _, held in pins):
-            # The full disk may have cut an unpin short. Kubo then brings that pin back at its restart.
+            # If its disk fills during an unpin, Kubo stops listing the pin, but restores it at its restart.
+            # So this peer keeps its record of the pin, and unpins it again after that restart.
             raise IPFSError(_UNTIL_RESTART, Cause.NO_SPACE | Cause.JOURNAL_FAILED)
         ours = [entry.cid for entry, held in pins if held and _is_ours(entry, held)]
         # A move or a removal is a write, which takes the pin out of ``made``.

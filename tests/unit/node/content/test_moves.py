@@ -148,7 +148,7 @@ async def test_pin_that_becomes_recursive_at_once_is_another_version(autojump_cl
 async def test_moves_of_different_tasks_stay_apart_under_a_go_leader(
     autojump_clock, leader_is_go, seconds
 ) -> None:
-    """A Go member could take the holders of the next entry for a pin's own, and unpin the only copy."""
+    """Without a pause, a Go member can give a pin the next entry's holders, and unpin its only copy."""
     pins = [_pin(1, OWN, cid=raw_sha256_cid(bytes([n]))) for n in range(3)]
     member = _member(*pins)
     member.consensus.leader_is_go = leader_is_go

@@ -346,7 +346,7 @@ async def test_unpin_says_that_it_waits_for_an_upload(tmp_path, autojump_clock) 
 async def test_pin_that_returns_at_the_restart_after_a_full_disk_is_removed(
     tmp_path, autojump_clock
 ) -> None:
-    """As a leftover without blocks, it would make each garbage collection fail."""
+    """A restored pin may lack its blocks, and Kubo's garbage collection fails while it stays."""
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_idle()
         health, half_removed = peer.tracker._ipfs.health, peer.ipfs.pins.pop(A)
@@ -357,9 +357,8 @@ async def test_pin_that_returns_at_the_restart_after_a_full_disk_is_removed(
         assert "until it restarts" in (await peer.tracker.status(A)).error
 
         peer.ipfs.pins[A], health.needs_restart = half_removed, False
-        await (
-            peer.tracker.retry_refused()
-        )  # The member's watch of space does this after the restart.
+        # A member makes this call when it sees that Kubo has restarted.
+        await peer.tracker.retry_refused()
         await peer.until_idle()
 
         assert {} == peer.ipfs.pins
