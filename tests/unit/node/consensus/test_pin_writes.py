@@ -158,6 +158,35 @@ async def test_write_that_others_keep_overtaking_never_loses_its_condition(autoj
     assert "hx" == new.name
 
 
+@pytest.mark.parametrize(("may_overwrite", "seconds"), [(True, 0), (False, 1)])
+async def test_only_a_write_that_may_overwrite_needs_no_sync_for_a_stored_pin(
+    autojump_clock, may_overwrite, seconds
+) -> None:
+    consensus = Member().consensus
+    consensus.pins, consensus.sync_s, consensus.commit_s = PinState([A]), 1, 0
+    began = trio.current_time()
+
+    await PinWriter(consensus).commit(A.cid, add_letter, soon(), may_overwrite=may_overwrite)
+
+    assert seconds == trio.current_time() - began
+    assert A.name + "x" == consensus.pins.get(A.cid).name
+
+
+async def test_refused_unpin_finds_a_pin_that_was_removed_and_added_again(autojump_clock) -> None:
+    """Without a sync after the refusal, the unpin would report success while the pin stays."""
+    consensus, again = Member().consensus, A.replace(name="again")
+    consensus.pins, consensus.unseen = PinState([A]), PinState([again])
+
+    def remove(_stored: Pin | None) -> None:
+        if consensus.unseen is not None:  # This peer applies the removal, but not yet the new pin.
+            consensus.pins = PinState()
+
+    removed, _ = await PinWriter(consensus).commit(A.cid, remove, soon(), may_overwrite=True)
+
+    assert [A.cid] == consensus.unpinned
+    assert "again" == removed.name
+
+
 async def test_decision_never_sees_a_pin_that_was_removed_before_the_call(autojump_clock) -> None:
     async with three_peers() as world:
         follower = world.followers[0]

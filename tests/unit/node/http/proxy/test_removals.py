@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from unittest.mock import AsyncMock
+
 import pytest
 import trio
 
 from node.api.pin_names import keeping_names, merged
+from node.content.cluster_pins import ClusterPins
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
 from pinstate.state import PinState
@@ -48,6 +51,17 @@ async def test_pin_with_several_names_is_listed_by_each_and_stays(autojump_clock
     assert b'"Name":"monthly"' in (await rig.ask("pin/ls?name=month")).body
     assert b'{"Keys":{}}\n' == (await rig.ask("pin/ls?name=weekly")).body
     assert PinState([pin]) == rig.member.consensus.pins
+
+
+@pytest.mark.parametrize(("voters_s", "is_listed"), [(99, True), (100, False)])
+async def test_name_is_listed_until_it_expires_by_the_time_of_the_voters(
+    autojump_clock, rig: Rig, monkeypatch, voters_s, is_listed
+) -> None:
+    daily = keeping_names(OLD.replace(name="daily", expire_at=100 * 10**9))
+    rig.member.consensus.pins = PinState([merged(daily, OLD.replace(name="monthly"), 1, 0)])
+    monkeypatch.setattr(ClusterPins, "time_for_date", AsyncMock(return_value=voters_s * 10**9))
+
+    assert is_listed == (b'"Name":"daily"' in (await rig.ask("pin/ls?name=daily")).body)
 
 
 @pytest.mark.parametrize("query", ["", "&expire-at=2200-01-01T00:00:00Z"])
