@@ -205,7 +205,9 @@ def test_members_replace_a_holder_that_does_not_respond(cluster: Cluster) -> Non
     lost.stop()
 
     def is_held(cid: str) -> bool:
-        return ours.holds(cid) or go.holds(cid)
+        # Only an allocated member counts, because ``ours`` may still have its temporary pin.
+        holders = ours.get(f"/allocations/{cid}")[0]["allocations"]
+        return any(each.peer_id in holders and each.holds(cid) for each in (ours, go))
 
     cluster.wait_until(lambda: all(map(is_held, cids)), "other members hold the content")
     alerts = [member.ctl("health", "alerts").stdout for member in (ours, go)]
