@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import os
+import signal
 import sys
 from collections.abc import Iterator
 
@@ -27,6 +28,10 @@ settings.register_profile(
     suppress_health_check=[HealthCheck.too_slow],
 )
 settings.load_profile("project")
+
+# A command that a script starts with `&` ignores SIGINT, and so do its children. The tests of Ctrl-C
+# would then fail.
+signal.signal(signal.SIGINT, signal.default_int_handler)
 
 if sys.platform == "darwin":
     # The usual temporary folder of macOS is too long for the Unix sockets that tests put in tmp_path.
