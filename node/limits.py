@@ -227,7 +227,8 @@ CLOCK_TOLERANCE_S: Final = 10.0
 CLOCK_CHECK_S: Final = 10.0
 """Between two comparisons of the members' clocks."""
 CLOCK_WAIT_S: Final = 2.0
-"""How long a write or a search waits for the voters' time, after this peer starts or its clock jumps."""
+"""How long a write or a search waits for this peer to compare its clock with the voters' clocks. It waits
+only after a start, a jump of the clock, or a change of the voters."""
 OVERVIEW_CALL_S: Final = 1.0
 """Time for a member to answer the peer that gathers the overview. After it, the values are unknown."""
 PINSET_LAG_S: Final = 10.0

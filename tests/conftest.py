@@ -29,8 +29,8 @@ settings.register_profile(
 )
 settings.load_profile("project")
 
-# A command that a script starts with `&` ignores SIGINT, and so do its children. The tests of Ctrl-C
-# would then fail.
+# The tests of Ctrl-C need Python's handler of SIGINT. Python does not install it if SIGINT is ignored,
+# as it is when a script starts pytest with `&`.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 if sys.platform == "darwin":

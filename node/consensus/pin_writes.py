@@ -19,8 +19,8 @@ Invariants
    check this, so under it a write that reaches the leader at the same time may be overwritten.
 3. Such a decision sees a stored pin only after a sync. An old pin could make the caller refuse a valid
    request, and the leader checks no refusal. A new CID needs no sync, because the leader checks its absence.
-   A write with ``may_overwrite`` also makes its first attempt without a sync, which would halve the rate of
-   repeated pins and unpins. It syncs only if the leader refuses that attempt.
+   A write with ``may_overwrite`` also makes its first attempt without a sync, because a sync would halve
+   the rate of repeated pins and unpins. It syncs only if the leader refuses that attempt.
 4. A peer with a full disk applies no entries, so it cannot get in sync. Each write of a ``PinWriter``
    then has a condition, and only the leader's reply tells the outcome.
 5. No checkpoint lies between reading the stored pin and the decision.
@@ -104,7 +104,7 @@ class PinWriter:
         """Commit a user's pin or unpin. Return the stored pin and the new one.
 
         The write has a condition under a Python leader, because an unseen write may have added a name.
-        Pass ``may_overwrite`` if names are all that the write could wrongly take from the stored pin.
+        Pass ``may_overwrite`` if the write may replace or remove any stored pin that has no record of names.
         """
         consensus, raft = self._consensus, self._consensus.raft
         if not raft.is_disk_full:

@@ -491,7 +491,7 @@ class ClusterPins:
 
     @property
     def reached_ns(self) -> int:
-        """A write drops the names that have expired by this time (``PinClock.reached_ns``)."""
+        """``PinClock.reached_ns``. A write of a pin drops those of its names that expire at or before it."""
         return self._clocks.pin_clock.reached_ns
 
     def _begin_write(self, timeout_s: float) -> float:

@@ -86,7 +86,7 @@ class Moves:
         self._free_space: Mapping[bytes, Metric] = {}
         self._commit_lock = trio.Lock()
         self._committed_at = -math.inf
-        """The trio time at which this peer's last commit under a possible Go leader ended."""
+        """When the last commit that held ``_commit_lock`` ended, on trio's clock."""
 
     def allocate(
         self,

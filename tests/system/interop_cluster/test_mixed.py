@@ -205,7 +205,8 @@ def test_members_replace_a_holder_that_does_not_respond(cluster: Cluster) -> Non
     lost.stop()
 
     def is_held(cid: str) -> bool:
-        # Only an allocated member counts, because ``ours`` may still have its temporary pin.
+        # The member that receives a request pins the content for a while, even if it is no holder.
+        # So only a member in the pin's allocations shows that the lost holder was replaced.
         holders = ours.get(f"/allocations/{cid}")[0]["allocations"]
         return any(each.peer_id in holders and each.holds(cid) for each in (ours, go))
 

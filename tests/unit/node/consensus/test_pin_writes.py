@@ -173,7 +173,7 @@ async def test_only_a_write_that_may_overwrite_needs_no_sync_for_a_stored_pin(
 
 
 async def test_refused_unpin_finds_a_pin_that_was_removed_and_added_again(autojump_clock) -> None:
-    """Without a sync after the refusal, the unpin would report success while the pin stays."""
+    """A lagging peer must sync after the leader refuses its unpin. Otherwise it misses the new pin."""
     consensus, again = Member().consensus, A.replace(name="again")
     consensus.pins, consensus.unseen = PinState([A]), PinState([again])
 
