@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime, timedelta
 from types import UnionType
 from typing import Any, Final
 
@@ -75,17 +76,18 @@ class Pin(Struct, frozen=True, kw_only=True, gc=False):
         replication_factor_max: int = -1,
         allocations: Sequence[object] = (),
         timestamp: int | None = None,
-        expire_at: int | None = None,
+        expire_at: timedelta | datetime | int | None = None,
         metadata: Mapping[str, str] | None = None,
     ) -> Pin:
         """Return a data pin of ``cid``, by default on all peers.
 
         ``cid`` may be text. ``allocations`` are multihashes, ``PeerID``, libp2p ``ID``, or their texts.
-        ``timestamp`` is the current time in nanoseconds since 1970 UTC.
+        ``timestamp`` is the current time in nanoseconds since 1970 UTC. ``expire_at`` is a ``timedelta``
+        from now, a ``datetime`` with a time zone, or an integer in **nanoseconds** since 1970 UTC.
 
         Raises:
             InvalidCid: ``cid`` is not one whole CID.
-            TypeError, ValueError: an allocation is no peer ID.
+            TypeError, ValueError: an allocation is no peer ID, or ``expire_at`` has no time zone.
 
         """
         cid = cid_bytes(cid)
@@ -100,12 +102,25 @@ class Pin(Struct, frozen=True, kw_only=True, gc=False):
             replication_factor_max=replication_factor_max,
             name=name,
             mode=mode,
-            expire_at=expire_at,
+            expire_at=_time_ns(expire_at),
             metadata=metadata,
         )
 
-    def replace(self, **changes: object) -> Pin:
-        """Return a copy in which the named fields have other values."""
+    def replace(self, **changes: Any) -> Pin:  # noqa: ANN401 - each field has its own type
+        """Return a copy in which the named fields have other values.
+
+        A new ``mode`` sets ``max_depth``, and a new ``max_depth`` sets ``mode``, unless you give both.
+        Every depth but 0 is recursive. ``expire_at`` may have the forms that :meth:`of` takes.
+        """
+        if "max_depth" in changes:
+            mode = PinMode.RECURSIVE if changes["max_depth"] else PinMode.DIRECT
+            changes.setdefault("mode", mode)
+        elif changes.get("mode") == PinMode.DIRECT:
+            changes["max_depth"] = DEPTH_OF_MODE[PinMode.DIRECT]
+        elif changes.get("mode") == PinMode.RECURSIVE:
+            changes["max_depth"] = self.max_depth or DEPTH_OF_MODE[PinMode.RECURSIVE]
+        if "expire_at" in changes:
+            changes["expire_at"] = _time_ns(changes["expire_at"])
         return structs.replace(self, **changes)
 
     @property
@@ -174,6 +189,7 @@ _TYPE_OF_FIELD: Final[dict[str, type | UnionType]] = {
     **dict.fromkeys(("reference", "pin_update"), bytes | None),
 }
 _LIBP2P_KEY_PREFIX: Final = b"\x01\x72"
+_YEAR_1970: Final = datetime.fromtimestamp(0, UTC)
 
 
 def check_field_types(pin: Pin) -> None:
@@ -188,6 +204,18 @@ def check_field_types(pin: Pin) -> None:
     for key, value in pin.metadata.items() if pin.metadata else ():
         if not (isinstance(key, str) and isinstance(value, str)):
             raise TypeError("the keys and values of Pin.metadata must be of type str")
+
+
+def _time_ns(expiry: timedelta | datetime | int | None) -> int | None:
+    if isinstance(expiry, timedelta):
+        since_1970 = datetime.now(UTC) - _YEAR_1970 + expiry
+    elif isinstance(expiry, datetime):
+        if expiry.utcoffset() is None:  # A wrong guess could remove the content hours too early.
+            raise ValueError("expire_at has no time zone; use datetime.now(UTC), or a timedelta")
+        since_1970 = expiry - _YEAR_1970
+    else:
+        return expiry
+    return since_1970 // timedelta(microseconds=1) * 1000
 
 
 def _multihash_of(peer: object) -> bytes:

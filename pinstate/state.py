@@ -32,7 +32,8 @@ class PinState:
     _digest: str
 
     def __init__(self, pins: Iterable[Pin] = ()) -> None:
-        self._pins = HashTrieMap((pin.cid, encode_pin(pin)) for pin in pins)
+        # Given a generator, HashTrieMap can swallow the KeyboardInterrupt of a Ctrl-C. So it gets a dict.
+        self._pins = HashTrieMap({pin.cid: encode_pin(pin) for pin in pins})
         self._digest = ""
 
     def apply(self, ops: Sequence[LogOp]) -> PinState:
@@ -137,7 +138,7 @@ class PinState:
             MalformedSnapshot: ``payload`` is not a rollback entry.
 
         """
-        return _state_of(self._pins.update(read_rollback(payload)))
+        return _state_of(self._pins.update(dict(read_rollback(payload))))
 
     def snapshot_chunks(self, chunk_bytes: int = SNAPSHOT_CHUNK_BYTES) -> Iterator[bytes]:
         """Yield this state as the bytes of a Go snapshot (``state.bin``), in no fixed order."""

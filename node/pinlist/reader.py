@@ -135,6 +135,7 @@ class PinList:
         pin = pin.replace(
             cid=target.cid,
             type=pin.type or PinType.DATA,
+            mode=pin.mode,
             max_depth=DEPTH_OF_MODE[PinMode(pin.mode)] if depth is None else depth,
         )
         return Entry(record.line, position, fields | {"cid": target.text}, pin)
