@@ -16,6 +16,12 @@ import trio
 T = TypeVar("T")
 
 
+def check_trio(name: str, advice: str) -> None:
+    """Raise ``RuntimeError`` unless the caller is a trio task. ``advice`` says what to do without trio."""
+    if not trio.lowlevel.in_trio_task():
+        raise RuntimeError(f"{name} needs trio; in asyncio or without an event loop, {advice}")
+
+
 async def run_in_thread(work: Callable[..., T], *arguments: object) -> T:
     """Start ``work`` in a thread at once, and return its result.
 

@@ -6,6 +6,7 @@ import math
 from collections import defaultdict
 from collections.abc import AsyncIterable, AsyncIterator, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -37,7 +38,7 @@ from node.rpc.wire import (
     encode_response_header,
     encode_service_id,
 )
-from node.swarm.stream_host import SwarmStreams
+from node.swarm.stream_host import SwarmStreams, streams_of
 from raft_over_libp2p.errors import RemoteProtocolError
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.transport.streams import (
@@ -46,6 +47,9 @@ from raft_over_libp2p.transport.streams import (
     StreamBroken,
     StreamRefused,
 )
+
+if TYPE_CHECKING:
+    from libp2p.abc import IHost
 
 
 def _slots(count: int) -> defaultdict[PeerID, trio.Semaphore]:
@@ -79,9 +83,10 @@ class MissingMethods:
 class RpcClient:
     """Calls methods of peers. Calls above the limits of ``node.rpc.limits`` wait."""
 
-    def __init__(self, host: SwarmStreams) -> None:
+    def __init__(self, host: IHost | SwarmStreams) -> None:
+        """Make the calls from ``host``, a running py-libp2p host. Other peers judge them by its peer ID."""
         self.missing = MissingMethods()
-        self._host = host
+        self._host = streams_of(host)
         self._call_slots = _slots(MAX_CONCURRENT_CALLS_OUT)
         self._stream_slots = _slots(MAX_CONCURRENT_STREAMS_OUT)
 

@@ -16,6 +16,7 @@ from node.errors import IPFSError
 from raft_over_libp2p.errors import (
     ChangeConflict,
     ChangeInProgress,
+    LocalProtocolError,
     NoLeader,
     NotAMember,
     NotLeader,
@@ -56,7 +57,7 @@ def encode_error(error: Exception) -> str:
         return str(error) or "the IPFS daemon failed"
     if isinstance(error, NotLeader):
         code = "[not-leader]"
-    elif isinstance(error, RemoteProtocolError | NotReady | ValueError):
+    elif isinstance(error, LocalProtocolError | RemoteProtocolError | NotReady | ValueError):
         code = "[refused]"
     else:
         code = next((code for code, kind in _TYPES.items() if isinstance(error, kind)), "[unknown]")

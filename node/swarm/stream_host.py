@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Iterator
 from contextlib import contextmanager
+from functools import partial
 
 from libp2p.abc import IHost
 
@@ -60,23 +61,23 @@ class SwarmStreams:
         self, protocol_id: str, handler: Callable[[RaftStream, PeerID], Awaitable[None]]
     ) -> None:
         """Call ``handler`` for each inbound stream, with the peer that libp2p authenticated."""
-
-        async def serve_stream(stream: RaftStream) -> None:
-            await handler(stream, PeerID.parse(stream.peer))
-
-        self._adapter.serve(serve_stream, protocol_id)
+        self._adapter.serve(partial(_with_peer, handler), protocol_id)
 
     @contextmanager
     def serving_by_default(
         self, protocol_id: str, handler: Callable[[RaftStream, PeerID], Awaitable[None]]
     ) -> Iterator[None]:
         """Serve ``protocol_id`` until the block ends, unless the host has or gets another handler."""
-        own = None
-        if self._adapter.handler_of(protocol_id) is None:
-            self.serve(protocol_id, handler)
-            own = self._adapter.handler_of(protocol_id)
-        try:
+        with self._adapter.serving(partial(_with_peer, handler), protocol_id, is_default=True):
             yield
-        finally:
-            if own is not None and self._adapter.handler_of(protocol_id) is own:
-                self._adapter.stop_serving(protocol_id)
+
+
+async def _with_peer(
+    handler: Callable[[RaftStream, PeerID], Awaitable[None]], stream: RaftStream
+) -> None:
+    await handler(stream, PeerID.parse(stream.peer))
+
+
+def streams_of(host: SwarmStreams | IHost) -> SwarmStreams:
+    """Return the streams of a py-libp2p host. Anything else is taken for such streams."""
+    return SwarmStreams(host) if isinstance(host, IHost) else host

@@ -232,6 +232,9 @@ class Greeting:
     first_members: str | None = None
     """A digest of the sender's members while they are still the first ones, and otherwise empty. Releases
     before 0.4 do not send it."""
+    first_state: str | None = None
+    """A fingerprint of the state with which the sender's cluster was founded, if the sender knows it
+    (``gate.first_state``). Releases before 0.8 do not send it."""
     uptime_s: float = field(default=0.0, compare=False)
     log_end: LogPosition | None = field(default=None, compare=False)
     """Set in the response of a leader that was confirmed within ``uptime_s`` of the request."""

@@ -1,6 +1,6 @@
 """What one server knows about its cluster and its peers, and which requests it allows therefore.
 
-The rules are in ``identity``, ``admission``, ``first_members`` and ``survivors``.
+The rules are in ``identity``, ``admission``, ``first_members``, ``first_state`` and ``survivors``.
 This module keeps their state.
 """
 
@@ -19,8 +19,8 @@ from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.core.messages import Greeting, Request, RequestVoteRequest
 from raft_over_libp2p.core.ready import Role, Write
 from raft_over_libp2p.core.status import CoreStatus
-from raft_over_libp2p.errors import DiskFull, TooManyOpenFiles
-from raft_over_libp2p.gate import admission, first_members, identity
+from raft_over_libp2p.errors import DiskFull, LocalProtocolError, TooManyOpenFiles
+from raft_over_libp2p.gate import admission, first_members, first_state, identity
 from raft_over_libp2p.gate.admission import FIRST_ENTRY, LeaderRequest, VoteRequest, log_end
 from raft_over_libp2p.gate.survivors import Survivors, is_recovering
 from raft_over_libp2p.storage.cluster_store import (
@@ -37,6 +37,7 @@ _BEHIND = (
     "this server started without a log and has not caught up with a leader, so it does not vote: it may "
     "have lost entries. Start the other voters. If too many of them are lost for good, recover the cluster"
 )
+_SAME_STATE = "Give all founders the same state, and delete the folder of each one that had another"
 
 
 class Server(Protocol):
@@ -162,6 +163,8 @@ class Standing:
         for peer in sorted(self.members):
             if self._is_foreign(peer):
                 unusable[peer] = "belongs to another cluster"
+            elif self._has_other_state(peer):
+                unusable[peer] = "was founded with another state"
             elif self._differ(peer):
                 unusable[peer] = "was founded with another list of members"
             elif peer in self.greetings and self.greetings[peer].has_lost_state:
@@ -261,6 +264,7 @@ class Standing:
             is_founder=record.is_founder,
             has_lost_state=bool(self.loss),
             first_members=first_members.digest_of(core),
+            first_state=self._store.first_state,
             uptime_s=trio.current_time() - self._started_at,
             lists_you=peer in self.members,
             lists_only_you=self._is_second_voter(peer, core),
@@ -321,6 +325,8 @@ class Standing:
                 f"{peer} belongs to another cluster ({self.greetings[peer].cluster_id}) than {own} "
                 f"({self.record.cluster_id}); one of the two runs on the wrong folder"
             )
+        if self._has_other_state(peer):
+            return f"{peer} was founded with another state than {own}. {_SAME_STATE}"
         if self._differ(peer):
             members = ", ".join(self._server.core_status().configuration.ids)
             return (
@@ -334,7 +340,24 @@ class Standing:
         return bool(greeting and identity.is_foreign(self.record, greeting, is_member=is_member))
 
     def _differ(self, peer: ServerID) -> bool:
-        return self.first_members.differ(peer, self.greetings.get(peer))
+        has_other_members = self.first_members.differ(peer, self.greetings.get(peer))
+        return has_other_members or self._has_other_state(peer)
+
+    def _has_other_state(self, peer: ServerID) -> bool:
+        own, greeting = self._store.first_state, self.greetings.get(peer)
+        return first_state.differs(own, self._server.core_status, greeting)
+
+    def _check_first_state(self, leader: ServerID | None = None) -> None:
+        """Apply rule 3 of ``first_state``. ``leader`` is one that is known to have another state."""
+        core = self._server.core_status()
+        voters = core.configuration.voters
+        odd = [leader] if leader else list(filter(self._has_other_state, voters))
+        is_outvoted = odd and len(voters) - len(odd) < core.configuration.quorum()
+        if log_end(core) == FIRST_ENTRY and (leader or is_outvoted):
+            raise LocalProtocolError(
+                f"this founder cannot work with {', '.join(odd)}: they were founded with different "
+                f"states. {_SAME_STATE}. Nothing was committed in {self._store.path}"
+            )
 
     def is_unproven(self, peer: ServerID) -> bool:
         """Return whether this server has only its first entry, and that of ``peer`` may differ."""
@@ -345,8 +368,10 @@ class Standing:
 
         Raises:
             StateLost: this server founded a second cluster.
+            LocalProtocolError: too many founders have another first state.
 
         """
+        self._check_first_state()
         for peer, greeting in list(self.greetings.items()):
             if self.record.is_founder and self._is_claim(peer, greeting):
                 await self._stop(peer)
@@ -426,12 +451,17 @@ class Standing:
 
         Raises:
             StateLost: this server founded a second cluster.
+            LocalProtocolError: ``peer`` leads, and has another first state.
 
         """
         greeting = self.greetings.get(peer)
         is_for_members = isinstance(request, VoteRequest | LeaderRequest)
         if is_for_members and self.record.is_founder and self._is_claim(peer, greeting):
             await self._stop(peer)
+        is_other_snapshot = first_state.is_other_snapshot(self._store.first_state, request)
+        is_odd = is_other_snapshot or self._has_other_state(peer)
+        if is_odd and isinstance(request, LeaderRequest) and self._is_trusted(peer):
+            self._check_first_state(leader=peer)
         if is_for_members and self.is_unproven(peer) and self._is_trusted(peer):
             self.first_members.compare_entry(peer, request)
         if why := await self._check_founding(peer, request):
@@ -462,9 +492,21 @@ class Standing:
     async def _check_founding(self, peer: ServerID, request: Request) -> str:
         if self._differ(peer):
             return self._check_cluster(peer)
+        self._warn_of_unknown_state(peer)
         if isinstance(request, VoteRequest) and self.is_unproven(peer):
             return await self.first_members.check_vote(peer, request)
         return ""
+
+    def _warn_of_unknown_state(self, peer: ServerID) -> None:
+        greeting, core = self.greetings.get(peer), self._server.core_status()
+        is_silent = self.knows(peer) and (greeting is None or greeting.first_state is None)
+        has_state = self._store.first_state not in {None, first_state.EMPTY}
+        if has_state and is_silent and peer in self.members and log_end(core) == FIRST_ENTRY:
+            self._report(
+                peer,
+                f"{peer} does not tell with which state it was founded. A founder that runs Go or an "
+                "earlier release does not get this one's state, so the members may differ",
+            )
 
     def _check_cluster(self, peer: ServerID) -> str:
         mismatch = self.mismatch(peer)
@@ -525,6 +567,8 @@ class Standing:
                 f"this server is a voter, but {self._store.path} has no log: it may have lost its "
                 "folder. It gets the log from the leader, and does not vote until it has caught up",
             )
+        if not self._server.core_status().last_index:  # It gets the first state of this leader.
+            self._store.first_state = leader.first_state
         return await self._admit(admission.admitted_by(leader))
 
     def _note_loss(self) -> str:

@@ -46,6 +46,8 @@ from raft_over_libp2p.host.record_layer import NoiseSecurity, TLSSecurity
 from raft_over_libp2p.host.relay import Relay
 from raft_over_libp2p.host.tcp import TCPTransport
 from raft_over_libp2p.host.yamux import BareHandler, BareProtocols, YamuxMuxer, YamuxStream
+from raft_over_libp2p.raft.single_error import single_error
+from raft_over_libp2p.threads import check_trio
 from raft_over_libp2p.transport.host_checks import BUILT_IN, StreamGuard
 from raft_over_libp2p.transport.streams import PeerUnreachable
 from raft_over_libp2p.types import ServerID
@@ -415,6 +417,11 @@ async def open_swarm(
 
     """
     secret, previous_secret = _secret_of(secret), _secret_of(previous_secret, "previous_secret")
+    check_trio(
+        "a libp2p host",
+        "do not enter open_host(...), but pass it as the host to AsyncioConsensus.open, "
+        "AsyncioRaft.serve or their blocking forms",
+    )
     listen_multiaddrs = _listen_addresses_of(listen_multiaddrs)
     advertised = None if announce_multiaddrs is None else _multiaddrs_of(announce_multiaddrs)
     # This comes last, so that a wrong argument creates no key file.
@@ -434,8 +441,9 @@ async def open_swarm(
     )
     if announce_multiaddrs is not None:
         warn_deprecated("open_swarm(announce_multiaddrs)", "PeerSwarm.advertise")
-    failure: Exception | None = None
+    failure: BaseException | None = None
     async with AsyncExitStack() as stack:
+        stack.enter_context(single_error())  # Ctrl-C can arrive in any task of the host.
         stack.enter_context(libp2p_off_stderr())
         await stack.enter_async_context(aclosing(transport))
         await stack.enter_async_context(host.run(listen_addrs=[]))
@@ -450,7 +458,7 @@ async def open_swarm(
             )
             await peer_swarm.listen(listen_multiaddrs)
             yield peer_swarm
-        except Exception as error:  # noqa: BLE001 - raised below
+        except (Exception, KeyboardInterrupt, SystemExit) as error:  # noqa: BLE001 - raised below
             failure = error
         nursery.cancel_scope.cancel()
     if failure is not None:

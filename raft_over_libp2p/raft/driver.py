@@ -42,7 +42,7 @@ from raft_over_libp2p.core.events import (
 from raft_over_libp2p.core.forks import DISPUTED
 from raft_over_libp2p.core.interfaces import InitialState, Random
 from raft_over_libp2p.core.machine import Machine
-from raft_over_libp2p.core.membership_change import MembershipChange
+from raft_over_libp2p.core.membership_change import ChangeKind, MembershipChange
 from raft_over_libp2p.core.messages import (
     AppendEntriesRequest,
     ErrorResponse,
@@ -97,6 +97,7 @@ from raft_over_libp2p.raft.worker import Worker
 from raft_over_libp2p.storage.bootstrap import bootstrap_cluster
 from raft_over_libp2p.storage.interface import Stores
 from raft_over_libp2p.storage.recovery import load_initial_state
+from raft_over_libp2p.transport.host_claims import host_claim_of
 from raft_over_libp2p.transport.interface import Transport
 from raft_over_libp2p.types import (
     NO_INDEX,
@@ -253,6 +254,7 @@ class Driver:
             is_inline=sync_inline,
         )
         self.standing = Standing(self, getattr(transport, "greeting_key", b""), self.worker.run)
+        self.host_claim = host_claim_of(transport)
         self.transport = Gate(transport, self.standing, self.snapshots.drop)
         self._open(load())
 
@@ -342,7 +344,11 @@ class Driver:
         if now >= deadline:
             raise ProposalRefused("no time was left to change the members; nothing was changed")
         self._check_core()
+        if change.kind not in {ChangeKind.REMOVE_SERVER, ChangeKind.DEMOTE_VOTER}:
+            self.host_claim.check_may_add(change.server_id)
         index, term = self.core.change_membership(change, now, prev_index=prev_index)
+        # The next turn publishes the members. Another server could claim the host before that.
+        self.host_claim.note_members({*self.published.members, change.server_id})
         self.inbox.wake()
         entry = Proposal((b"",), LogType.CONFIGURATION, b"")
         await self._proposals.await_appended(entry, index, term, timeout_s=deadline - now)

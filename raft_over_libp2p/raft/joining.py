@@ -14,6 +14,7 @@ from raft_over_libp2p.types import Index, ServerID
 
 async def check_new_member(driver: Driver, member: ServerID, timeout_s: float) -> None:
     """Raise ``PeerNotAdded`` if a new greeting shows that ``member`` cannot follow this cluster."""
+    driver.host_claim.check_may_add(member)
     greeting = None
     if member != driver.folder.server_id:
         with trio.move_on_after(max(min(timeout_s, limits.GREET_NEW_MEMBER_S), 0)):
@@ -56,7 +57,7 @@ async def wait_for_promotion(
             why = _link_error(driver, member)
             await driver.published.changed()
     raise OutcomeUnknown(
-        f"{member} is a member, and had not caught up in {timeout_s:g} s"
+        f"{member} is a member without a vote, and had not caught up in {timeout_s:.3g} s"
         f"{_link_error(driver, member)}"
     )
 

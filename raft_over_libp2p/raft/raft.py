@@ -84,6 +84,8 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
     raises one of these errors, too. A cancelled operation may still be committed.
     """
 
+    _forms_without_trio = "AsyncioRaft.serve or BlockingRaft.serve"
+
     @staticmethod
     @asynccontextmanager
     async def serve(
@@ -118,7 +120,9 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
                 shows that only later, the block is cancelled.
             LogForked: the leader contradicts committed entries. This cancels the block, and ends each
                 later start on this folder.
-            StorageError, LocalProtocolError: see :meth:`open`.
+            LocalProtocolError: ``host`` runs another Raft server, and one of the two has or awaits
+                other members. See also :meth:`open`.
+            StorageError: see :meth:`open`.
 
         """
         from raft_over_libp2p.raft.serving import serve_driver  # imports py-libp2p, which is slow
@@ -232,7 +236,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
             return
         raise LocalProtocolError(
             f"nothing was done: thread {threading.current_thread().name!r} called from outside the "
-            "trio run that opened this server; use AsyncioRaft.serve or BlockingRaft.serve instead"
+            f"trio run that opened this server; use {self._forms_without_trio} instead"
         )
 
     def _check_open(self) -> None:
@@ -388,7 +392,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
         """
         self._check_open()
         with trio.move_on_after(timeout_s):
-            return RequestID.new(await self._driver.read_index())
+            return RequestID.new(await waiting.read_index(self._driver))
         raise ProposalRefused(f"no majority confirmed a leader within {timeout_s:g} s")
 
     async def apply_once(
@@ -490,7 +494,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
         """
         self._check_open()
         with trio.move_on_after(max(timeout_s, 0)):
-            index = await self._driver.read_index()
+            index = await waiting.read_index(self._driver)
             await self.wait_applied(index, timeout_s=math.inf)
             return index
         raise ProposalRefused(

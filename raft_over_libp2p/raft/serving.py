@@ -24,6 +24,7 @@ from raft_over_libp2p.raft.published import PublishedState
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.raft.state_machine import DecodingFSM
 from raft_over_libp2p.storage.data_folder import DataFolder
+from raft_over_libp2p.threads import check_trio
 from raft_over_libp2p.transport.founders import Stage, answer_founders, ask_founder
 from raft_over_libp2p.transport.libp2p_transport import Libp2pTransport
 from raft_over_libp2p.transport.streams import Host, HostAdapter
@@ -45,6 +46,7 @@ async def serve_driver(
 
     The driver is shielded from the cancellation of the block, so that it can still do that.
     """
+    check_trio("Raft.serve", "use AsyncioRaft.serve or BlockingRaft.serve")
     first = founding_configuration(founders)
     scope = trio.CancelScope()
 
@@ -94,6 +96,8 @@ async def _open_driver(
         stores = stack.enter_context(DataFolder.open(folder, own_id))
         transport = Libp2pTransport(host, TransportTiming.of(config), dial=dial)
         driver = Driver(stores, transport, fsm, config, fsm.codec)
+        driver.host_claim.note_members(driver.published.members or founders.ids)
+        stack.enter_context(driver.host_claim.held())
         _explain_membership(driver, founders)
         founding = Founding(driver, founders, partial(ask_founder, adapter))
         stack.enter_context(answer_founders(adapter, founding.report))

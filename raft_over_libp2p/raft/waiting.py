@@ -72,6 +72,21 @@ async def _wait_to_retry(published: PublishedState, tried: LeaderChanged) -> Non
         await published.changed()
 
 
+async def read_index(driver: Driver) -> Index:
+    """Return ``driver.read_index()``. A follower may read, so no error blames it for not leading."""
+    try:
+        return await driver.read_index()
+    except ReadIndexUnsupported:
+        raise
+    except NotLeader as error:
+        why = (
+            f"the leader has changed or does not answer, as in an election. The latest one is {error.leader}"
+            if error.leader
+            else "there is no leader until an election ends"
+        )
+        raise NotLeader(error.leader, f"nothing was read: {why}; try again") from None
+
+
 async def wait_for_request(
     driver: Driver, request: RequestID, index: Index, deadline: float
 ) -> None:

@@ -50,6 +50,15 @@ def bootstrap_cluster(
         DurabilityLost: stop this server.
 
     """
+    begin_bootstrap(stores, configuration)
+    entry = LogEntry(Index(1), _BOOTSTRAP_TERM, LogType.CONFIGURATION, codec.encode(configuration))
+    encode_entry(entry)
+    stores.log.write(None, (entry,))
+    finish_bootstrap(stores.log, stores.stable)
+
+
+def begin_bootstrap(stores: Stores, configuration: Configuration) -> None:
+    """Raise the errors of :func:`bootstrap_cluster` unless this server may found a cluster."""
     check_configuration(configuration)
     if not configuration.has(stores.server_id):
         raise ProposalRefused(f"the configuration does not contain this server, {stores.server_id}")
@@ -61,10 +70,6 @@ def bootstrap_cluster(
     if (cluster := cluster_store_of(stores)) is not None:
         cluster.check_may_found()
         cluster.save(ClusterRecord())
-    entry = LogEntry(Index(1), _BOOTSTRAP_TERM, LogType.CONFIGURATION, codec.encode(configuration))
-    encode_entry(entry)
-    stores.log.write(None, (entry,))
-    finish_bootstrap(stores.log, stores.stable)
 
 
 def finish_bootstrap(log: LogStore, stable: StableStore) -> None:

@@ -129,6 +129,8 @@ class ClusterStore:
         """Changes whenever this server gives up a state that a leader has contradicted. Empty at first."""
         self.next_fork_id = ""
         """Becomes ``fork_id`` at the next start, or when a leader replaces the state or entries."""
+        self.first_state: str | None = None
+        """What this server tells about its first state (``gate.first_state``). It is not stored."""
 
     def save(self, record: ClusterRecord) -> None:
         """Replace the record. Durable on return.

@@ -57,11 +57,8 @@ def answer_founders(host: HostAdapter, report: Callable[[], FounderReport]) -> I
             await stream.write(bytes([own.stage]) + own.digest, ASK_FOUNDER_S)
         await stream.close()
 
-    host.serve(answer, PROTOCOL_ID)
-    try:
+    with host.serving(answer, PROTOCOL_ID):
         yield
-    finally:
-        host.stop_serving(PROTOCOL_ID)
 
 
 async def ask_founder(host: HostAdapter, peer: ServerID) -> FounderReport | str:

@@ -16,6 +16,7 @@ from libp2p.transport.websocket.transport import WebsocketTransport
 
 from raft_over_libp2p.errors import LocalProtocolError
 from raft_over_libp2p.transport.boundary import Boundary, describe
+from raft_over_libp2p.transport.host_claims import HostClaim
 from raft_over_libp2p.transport.stream_rate import StreamRate
 
 CLOSE_TIMEOUT_S: Final = 1.0
@@ -36,6 +37,8 @@ class StreamGuard:
     An exception that leaves a stream handler ends the whole host (upstream fault 1). py-libp2p's own
     negotiation raises on a protocol name that is not UTF-8, on a handler that was just removed, and on
     some errors of the connection.
+
+    Each host has one guard, so the guard also keeps what the Raft servers of that host must share.
     """
 
     def __init__(self, handler: StreamHandlerFn, *, guards_program: bool) -> None:
@@ -43,16 +46,23 @@ class StreamGuard:
         self._handler = handler
         self._guards_program = guards_program
         self._warnings = StreamRate(per_s=_WARNINGS_PER_S, burst=_WARNINGS_BURST)
+        self.claims: set[HostClaim] = set()
+        self.serving: dict[str, tuple[object, list[Any]]] = {}
+        """For each protocol of ``HostAdapter.serving``: the host's handler, and those of the open blocks."""
 
     async def __call__(self, stream: INetStream) -> None:
         try:
             await self._handler(stream)
         except Exception as error:
-            protocol = stream.get_protocol()
-            if protocol and not protocol.startswith(BUILT_IN) and not self._guards_program:
-                raise
+            protocol, peer = stream.get_protocol(), stream.muxed_conn.peer_id
             level = logging.WARNING if self._warnings.allows(trio.current_time()) else logging.DEBUG
-            _log.log(level, "a stream of %s failed: %r", stream.muxed_conn.peer_id, error)
+            if protocol and not protocol.startswith(BUILT_IN):
+                text = "the handler of %s failed on a stream from %s: %r"
+                _log.log(level, text, protocol, peer, error, exc_info=error)
+                if not self._guards_program:
+                    raise
+            else:
+                _log.log(level, "a stream of %s failed: %r", peer, error)
             await stream.reset()
 
 
@@ -100,15 +110,15 @@ def _limit_close_waits(swarm: Swarm) -> None:
     upgrader.upgrade_security = upgrade_security
 
 
-def prepare_host(swarm: Swarm) -> None:
-    """Check the host of ``swarm``, and give it a :class:`StreamGuard`. A second call does nothing.
+def prepare_host(swarm: Swarm) -> StreamGuard:
+    """Check the host of ``swarm``, and give it a :class:`StreamGuard`. A second call returns the same one.
 
     Raises:
         LocalProtocolError: the host prefers mplex.
 
     """
     if isinstance(swarm.common_stream_handler, StreamGuard):
-        return
+        return swarm.common_stream_handler
     # QUIC brings its own encryption and muxer.
     if not all(each.provides_native_muxing for each in swarm.transport_manager.get_transports()):
         if next(iter(swarm.upgrader.muxer_multistream.transports), None) == MPLEX_PROTOCOL_ID:
@@ -125,4 +135,6 @@ def prepare_host(swarm: Swarm) -> None:
         if isinstance(transport, WebsocketTransport) and swarm.background_nursery is not None:
             transport.set_background_nursery(cast("Any", _WebSocketTasks(swarm.background_nursery)))
             _limit_close_waits(swarm)
-    swarm.set_stream_handler(StreamGuard(swarm.common_stream_handler, guards_program=False))
+    guard = StreamGuard(swarm.common_stream_handler, guards_program=False)
+    swarm.set_stream_handler(guard)
+    return guard

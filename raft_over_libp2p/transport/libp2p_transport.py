@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hmac
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import ExitStack
 from functools import partial
 
 import trio
@@ -49,6 +50,7 @@ class Libp2pTransport:
 
         """
         self._host = HostAdapter(host, dial)
+        self._host_claim = self._host.new_claim()
         self.greeting_key = hmac.digest(host.get_private_key().to_bytes(), b"cluster ID", "sha256")
         self._timing = timing or TransportTiming()
         self._until_ready = until_ready
@@ -78,19 +80,20 @@ class Libp2pTransport:
     ) -> None:
         async with trio.open_nursery() as nursery:
             self._nursery, self._deliver, self._snapshots = nursery, deliver, snapshots
+            serving = ExitStack()
             try:
+                serving.enter_context(self._host_claim.held())
                 self._inbound.open(deliver, snapshots)
                 self._host.open_to(self._connection_changed)
                 for protocol in PROTOCOLS:
                     serve = partial(self._inbound.serve, protocol)
-                    self._host.serve(serve, protocol.protocol_id)
+                    serving.enter_context(self._host.serving(serve, protocol.protocol_id))
                 for peer in self._members:
                     self._peer(peer)
                 task_status.started()
                 await trio.sleep_forever()
             finally:
-                for protocol in PROTOCOLS:
-                    self._host.stop_serving(protocol.protocol_id)
+                serving.close()
                 self._host.close()
                 self._inbound.close()
                 self._peers.clear()
@@ -107,8 +110,10 @@ class Libp2pTransport:
 
     def set_members(self, members: Collection[ServerID]) -> None:
         self._members = frozenset(members) - {self.server_id}
+        self._host_claim.note_members(members)
         self._inbound.set_members(members)
-        self._host.set_members(members)
+        if not self._host_claim.is_contested:  # Otherwise the other server's members must stay.
+            self._host.set_members(members)
         if self._nursery is None:
             return
         for peer in self._members:

@@ -11,8 +11,8 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Awaitable, Callable, Collection, Sequence
-from contextlib import AbstractAsyncContextManager, suppress
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, contextmanager, suppress
 from functools import lru_cache, partial
 from typing import Any, Final, Protocol, TypeAlias, cast
 
@@ -30,6 +30,7 @@ from multiaddr import Multiaddr
 
 from raft_over_libp2p.transport.boundary import Boundary, describe
 from raft_over_libp2p.transport.host_checks import CLOSE_TIMEOUT_S, NO_MPLEX, prepare_host
+from raft_over_libp2p.transport.host_claims import HostClaim
 from raft_over_libp2p.transport.negotiation import Negotiation, NegotiationFailed
 from raft_over_libp2p.transport.priority import Priority
 from raft_over_libp2p.transport.stock_streams import (
@@ -259,7 +260,7 @@ class HostAdapter:
 
         """
         self.swarm = cast("Swarm", host.get_network())
-        prepare_host(self.swarm)
+        self._guard = prepare_host(self.swarm)
         self.server_id = ServerID(str(host.get_id()))
         """The host's peer ID."""
         self._host = host
@@ -315,13 +316,45 @@ class HostAdapter:
                 await handler(stream)
             except Exception:  # noqa: BLE001 - see below
                 # An exception in a stream handler would stop the whole host (fault 1).
-                _log.exception("the handler of a stream from %s failed", stream.peer)
+                _log.exception(
+                    "the handler of %s failed on a stream from %s", protocol, stream.peer
+                )
                 await stream.reset()
 
         # The host in raft_over_libp2p.host can pass muxed streams without py-libp2p's wrapper, which takes
         # several times as long as a call.
         register = getattr(self._host, "set_bare_stream_handler", self._host.set_stream_handler)
         register(TProtocol(protocol), serve_stream)
+
+    @contextmanager
+    def serving(
+        self,
+        handler: Callable[[RaftStream], Awaitable[None]],
+        protocol: str,
+        *,
+        is_default: bool = False,
+    ) -> Iterator[None]:
+        """Call ``handler`` for each inbound stream of ``protocol`` until the block ends.
+
+        If several blocks of one host serve a protocol, the oldest one gets the streams. A handler that the
+        program registers later stays in place. With ``is_default``, an earlier one does, too.
+        """
+        registered, handlers = self._guard.serving.get(protocol, (None, []))
+        if not handlers and not (is_default and self.handler_of(protocol)):
+            self.serve(partial(_pass_to_first, handlers), protocol)
+            registered = self.handler_of(protocol)
+        self._guard.serving[protocol] = registered, handlers
+        handlers.append(handler)
+        try:
+            yield
+        finally:
+            handlers.remove(handler)
+            if not handlers and registered and self.handler_of(protocol) is registered:
+                self.stop_serving(protocol)
+
+    def new_claim(self) -> HostClaim:
+        """Return a claim on this host for one Raft server. It is not held yet."""
+        return HostClaim(self.server_id, self._guard.claims)
 
     def handler_of(self, protocol: str) -> object:
         """Return the host's handler of ``protocol``, or None. Use it only to compare handlers."""
@@ -528,6 +561,13 @@ class _Notifee(INotifee):
 
     async def listen_close(self, network: INetwork, multiaddr: Multiaddr) -> None:
         pass
+
+
+async def _pass_to_first(
+    handlers: Sequence[Callable[[RaftStream], Awaitable[None]]], stream: RaftStream
+) -> None:
+    # The last block may have ended while the stream's protocol was negotiated.
+    await (handlers[0](stream) if handlers else stream.reset())
 
 
 async def _close(

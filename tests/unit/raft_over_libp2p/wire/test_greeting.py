@@ -19,14 +19,15 @@ GREETING = Greeting(
     cluster_id="ab" * 16,
     lists_you=True,
     first_members="cd",
+    first_state="9-ef",
     uptime_s=1.5,
     log_end=LogPosition(2, 7),
 )
 LINE = (
     b'{"cluster_id":"abababababababababababababababab","is_settled":false,"is_founder":false,'
     b'"has_lost_state":false,"lists_you":true,"lists_only_you":false,"counts_your_vote":false,'
-    b'"first_members":"cd","uptime_s":1.5,"log_end":{"term":2,"index":7},"takes_you_as_new":false,'
-    b'"last_entry":null}\n'
+    b'"first_members":"cd","first_state":"9-ef","uptime_s":1.5,"log_end":{"term":2,"index":7},'
+    b'"takes_you_as_new":false,"last_entry":null}\n'
 )
 
 

@@ -1,0 +1,60 @@
+"""Keeps a founder out whose state before the first entry differs from that of its cluster.
+
+A founder stores such a *first state* as a snapshot of the first entry, and its log begins after that entry.
+So a leader can only send the snapshot to a new member, which then has the same bytes and passes them on.
+Another founder gets no snapshot, because Raft takes entries with the same index and term to be equal.
+
+1. Greetings have a fingerprint of the first state. Two servers exchange nothing if their fingerprints
+   differ, while one of them has only the first entry.
+2. A Go leader sends no greeting. If it sends a first snapshot, the size of that stands for the fingerprint.
+3. A founder that has only the first entry stops if it differs from a leader, or from so many founders that
+   it has no majority. It has acknowledged nothing, so its folder can be deleted.
+4. A server tells no fingerprint once it has deleted the first entry or the first snapshot. As a leader, it
+   then sends a later snapshot, which replaces the state of a late founder.
+
+A Go founder, and one of release 0.7 or earlier, cannot be compared. That causes only a warning.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from raft_over_libp2p.core.messages import Greeting, InstallSnapshotRequest, Request
+from raft_over_libp2p.core.status import CoreStatus
+from raft_over_libp2p.gate.admission import FIRST_ENTRY, log_end
+from raft_over_libp2p.gate.survivors import TERM_GAP
+from raft_over_libp2p.storage.interface import Stores
+from raft_over_libp2p.types import LogPosition
+
+EMPTY: Final = "0"
+"""The fingerprint of an empty state. Any other has the size of its snapshot, a dash and the checksum."""
+
+
+def fingerprint_of(stores: Stores) -> str | None:
+    """Return the fingerprint of the first state in ``stores``, or None if they do not show it."""
+    if stores.stable.load().term >= TERM_GAP:  # A recovery can write another snapshot of entry 1.
+        return None
+    for info in stores.snapshots.list():
+        if info.size_bytes and LogPosition(info.meta.term, info.meta.index) == FIRST_ENTRY:
+            return f"{info.size_bytes}-{info.checksum.hex()}"
+    return (
+        EMPTY if stores.log.first_index() == FIRST_ENTRY.index <= stores.log.last_index() else None
+    )
+
+
+def differs(own: str | None, status: Callable[[], CoreStatus], greeting: Greeting | None) -> bool:
+    """Return whether rule 1 parts this server from the sender of ``greeting``."""
+    if own is None or greeting is None or greeting.first_state in {None, own}:
+        return False
+    return FIRST_ENTRY in {log_end(status()), greeting.last_entry}
+
+
+def is_other_snapshot(own: str | None, request: Request) -> bool:
+    """Return whether ``request`` brings a first snapshot of another size than this server's (rule 2)."""
+    return (
+        own is not None
+        and isinstance(request, InstallSnapshotRequest)
+        and LogPosition(request.last_log_term, request.last_log_index) == FIRST_ENTRY
+        and str(request.size_bytes) != own.partition("-")[0]
+    )
