@@ -116,6 +116,7 @@ class Member:
         relay = partial(relay_report, swarm)
         consensus.set_client(client)
         consensus.set_relay_report(relay)
+        consensus._event_log.cancel()  # noqa: SLF001 - RaftMonitor logs these events with names
         directory = Directory(
             consensus, addresses, client, ipfs, peername=peername, version=VERSION
         )

@@ -9,7 +9,8 @@
 - ``history``, ``lineage``, ``digests``: identify a pinset, so that members can compare theirs.
 - ``loading``, ``readiness``: whether this peer can answer about pins, and another one can apply entries.
 - ``services``, ``bare_member``, ``policy``: the RPC methods, and which peer may call them.
-- ``unstored_pins``: warns about pins whose content nobody stores.
+- ``first_pinset``: stores the pinset with which a cluster is founded.
+- ``event_log``, ``unstored_pins``: log leaders and members, and pins whose content nobody stores.
 
 To add a peer, the leader connects to it, checks the majority rule, logs its address, and adds it as a
 learner. A Go leader has no learners, so the asked member removes the peer again if it does not follow.

@@ -19,6 +19,7 @@ from contextlib import (
 )
 from dataclasses import replace
 from functools import partial
+from itertools import compress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -34,6 +35,8 @@ from node.consensus.arguments import (
     peer_multiaddr,
 )
 from node.consensus.bare_member import BareMember
+from node.consensus.event_log import log_events
+from node.consensus.first_pinset import fingerprint_to_tell, store_first_snapshot
 from node.consensus.forwarding import Forwarder
 from node.consensus.history import History, history_of
 from node.consensus.interface import pinset_of
@@ -67,6 +70,7 @@ from raft_over_libp2p.changes import Changes
 from raft_over_libp2p.core.status import CoreStatus
 from raft_over_libp2p.errors import (
     NoState,
+    NotAMember,
     NotReady,
     ProposalRefused,
     RaftError,
@@ -77,8 +81,11 @@ from raft_over_libp2p.raft.metrics import RaftMetrics
 from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.raft.status import RaftStatus
+from raft_over_libp2p.raft.worker import Worker
 from raft_over_libp2p.storage.cluster_store import ClusterStore, MemberFile
 from raft_over_libp2p.storage.data_folder import DataFolder
+from raft_over_libp2p.threads import check_trio
+from raft_over_libp2p.transport.host_claims import host_claim_of
 from raft_over_libp2p.transport.interface import Transport
 from raft_over_libp2p.transport.libp2p_transport import Libp2pTransport
 from raft_over_libp2p.transport.timing import TransportTiming
@@ -90,7 +97,7 @@ if TYPE_CHECKING:
 
     from raft_over_libp2p.storage.filesystem import FileSystem
     from raft_over_libp2p.storage.interface import SnapshotReader
-    from raft_over_libp2p.transport.streams import Dial
+    from raft_over_libp2p.transport.streams import Dial, Host
 
 logger = logging.getLogger(__name__)
 
@@ -98,6 +105,7 @@ SHUTDOWN_STEP_S: Final = 3.0
 """For the transfer of leadership, and for the last snapshot, when this peer stops."""
 MAX_SHUTDOWN_SNAPSHOT_PINS: Final = 100_000
 """A larger database gets no last snapshot. That would take seconds, and a restart does not need it."""
+_FORMS_WITHOUT_TRIO: Final = "AsyncioConsensus or BlockingConsensus"
 
 
 class Consensus:
@@ -117,7 +125,7 @@ class Consensus:
     async def open(
         cls,
         cluster_peers: Sequence[PeerLike] | None,
-        host: IHost,
+        host: Host,
         data_folder: Path | str,
         state: PinState | None = None,
         *,
@@ -130,7 +138,7 @@ class Consensus:
     ) -> AsyncIterator[Consensus]:
         """Take part in a cluster with the identity of ``host`` until the block ends.
 
-        It does not wait for a leader; :meth:`ready` does. ``host`` stays open.
+        It does not wait for a leader; :meth:`ready` does. A running ``host`` stays open.
 
         Go and Python daemons can add this peer, and write while it leads. They see a member that
         stores no content. If ``host`` has a cluster secret, a peer with that secret may add
@@ -141,9 +149,10 @@ class Consensus:
                 voter the same list; an empty one creates a cluster of one. With None this
                 peer waits until a cluster adds it. If ``data_folder`` has Raft data, only the
                 addresses in the list are used.
-            host: any py-libp2p host.
+            host: any running py-libp2p host, or a context manager that runs one (``open_host``).
             data_folder: the folder for the log and the snapshots.
-            state: the pinset before the first log entry, by default an empty one.
+            state: the pinset with which the cluster is founded, by default an empty one. Give every
+                founder the same. A founder's new folder stores it, and each peer that joins gets it.
             config: timeouts and limits.
             dial: connects ``host`` to a member, by default with the host's own dialler.
             addresses: stores the peer addresses in the log, by default in ``data_folder/peerstore``.
@@ -159,8 +168,19 @@ class Consensus:
             StateLost: ``cluster_peers`` would found a cluster, but this peer was a member before.
             StorageError: the folder is locked, damaged, or belongs to another peer or to a Go peer.
                 If the disk fails later, the block is cancelled and this is raised.
+            LocalProtocolError: ``host`` runs another Raft server, and one of the two has or awaits other
+                members. Or the other founders have another ``state``; that cancels the block.
 
         """
+        check_trio("Consensus", f"use {_FORMS_WITHOUT_TRIO}")
+        if isinstance(host, AbstractAsyncContextManager):
+            with single_error():
+                async with host as running, cls.open(
+                    cluster_peers, running, data_folder, state, config=config, dial=dial,
+                    addresses=addresses, member_file=member_file, serves_rpc=serves_rpc, database=database,
+                ) as consensus:  # fmt: skip
+                    yield consensus
+            return
         config = checked("config", config or ConsensusConfig(), ConsensusConfig)
         data_folder = Path(data_folder)
         plain_host = PlainHost(host, dial)
@@ -188,6 +208,7 @@ class Consensus:
             member_file=member_file,
             database=None if database is None else Path(database),
         ) as consensus:
+            consensus._host = host  # noqa: SLF001
             consensus.set_client(RpcClient(streams))
             if serves_rpc:
                 consensus._serve_rpc(streams, plain_host, addresses)  # noqa: SLF001
@@ -230,6 +251,8 @@ class Consensus:
                 # A daemon brings its own member file, and reports a loss among its events.
                 if member_file is None and (status := consensus.status()).has_lost_state:
                     logger.warning("%s", status.obstacle)
+                # This task runs only at the caller's next checkpoint, so a whole peer can cancel it first.
+                consensus._tasks.start_soon(log_events, consensus.raft, consensus._event_log)
                 try:
                     yield consensus
                 finally:
@@ -247,6 +270,7 @@ class Consensus:
         sync_inline: bool = False,
     ) -> None:
         self.peer_id = peer_id
+        self._host: IHost | None = None
         self._config = config
         self._forwarder = Forwarder(config, lambda: self.raft)
         self._initial_state = state or PinState()
@@ -278,6 +302,7 @@ class Consensus:
         self._sender: PinSender
         self._unstored_pins = UnstoredPins()
         self._tasks: trio.Nursery
+        self._event_log = trio.CancelScope()
         self._open_folder = ExitStack()
         self._at_stop = ExitStack()
         self._stop = trio.Event()
@@ -311,13 +336,15 @@ class Consensus:
                 self._opened_index = max([folder.log.last_index(), *covered])
                 if folder.is_fresh and founders is not None:
                     first = first_configuration(list(map(PeerID.of, founders)), self.peer_id)
-                    folder.bootstrap(first, GoConfigurationCodec())
+                    await self._bootstrap(folder, transport, first)
+                self._cluster_store.first_state = fingerprint_to_tell(folder, self._initial_state)
                 self._membership.remember_founders(founders or (), self.peer_id)
                 async with (
                     self._open_oplog(folder, transport) as self._oplog,
                     trio.open_nursery() as nursery,
                 ):
                     self._tasks = nursery
+                    self._oplog.raft._forms_without_trio = _FORMS_WITHOUT_TRIO  # noqa: SLF001
                     self._sender = PinSender(self._oplog, self._forwarder, self._config, nursery)
                     if self._peerstore is not None:
                         await nursery.start(self._peerstore.keep_saving)
@@ -331,6 +358,18 @@ class Consensus:
         finally:
             self._at_stop.close()
             self._stopped.set()
+
+    async def _bootstrap(
+        self, folder: DataFolder, transport: Transport, first: Configuration
+    ) -> None:
+        claim = host_claim_of(transport)
+        claim.note_members(first.ids)
+        self._at_stop.enter_context(claim.held())
+        if self._initial_state:
+            store = partial(store_first_snapshot, folder, first, self._initial_state)
+            await Worker(is_inline=self._sync_inline).run(store)
+        else:
+            folder.bootstrap(first, GoConfigurationCodec())
 
     def _open_oplog(
         self, folder: DataFolder, transport: Transport
@@ -396,8 +435,18 @@ class Consensus:
         """The running Raft server, with its full API."""
         return self._running_oplog().raft
 
+    @property
+    def host(self) -> IHost:
+        """The running py-libp2p host. After :meth:`open_on` there is none, and this raises an error."""
+        if self._host is None:
+            raise AttributeError("this peer was opened on a transport, and has no host")
+        return self._host
+
     def set_client(self, rpc_client: RpcClient) -> None:
-        """Replace the client with which a follower forwards changes of members, and pins to a Go leader."""
+        """Replace the client with which a follower forwards changes of members, and pins to a Go leader.
+
+        :meth:`open` sets one already. Create another with ``RpcClient(consensus.host)``, or a subclass.
+        """
         self._forwarder.client = rpc_client
         if self._oplog is not None:
             compare_founders_by(self._oplog.raft, partial(ask_members, rpc_client))
@@ -421,8 +470,8 @@ class Consensus:
 
         The pin is committed as it is, and nobody chooses holders for it. ``Pin.of(cid)`` is stored on
         all members that store content. A pin that nobody will store, such as ``Pin(cid=cid)``, is
-        committed too, and causes a warning in the log, at most once a minute. Only a time outside
-        0001-01-01 to 9999-12-30 is changed, to the nearest one that a Go member can list.
+        committed too, and causes a warning in the log, at most once a minute. So does a pin that has
+        expired. Only a time outside 0001-01-01 to 9999-12-30 is changed, to the nearest that Go can list.
 
         Args:
             pin: replaces an earlier pin of the same CID.
@@ -471,7 +520,11 @@ class Consensus:
 
         """
         writes = [conditional.write_of(*change) for change in changes]
-        return await self._running_sender().send_if_unchanged(writes, timeout_s)
+        committed = await self._running_sender().send_if_unchanged(writes, timeout_s)
+        for old, new in compress(changes, committed):
+            if new and (old is None or old.expire_at != new.expire_at):
+                self._unstored_pins.check_expiry(new)
+        return committed
 
     async def until_applied(self, op: LogOp, deadline: float) -> None:
         """Wait until this peer has applied the committed ``op``; see ``node.consensus.own_writes``.
@@ -545,7 +598,7 @@ class Consensus:
         Raises:
             NoLeader: there was no leader within ``timeout_s``.
             ReadIndexUnsupported: the leader is a Go peer; ask the leader, or use :meth:`state`.
-            NotLeader, ProposalRefused: no majority confirmed the leader; nothing was read.
+            NotLeader, ProposalRefused: no majority confirmed a leader, as in an election. Try again.
             NoState, InconsistentState: as in :meth:`state`.
 
         """
@@ -714,12 +767,27 @@ class Consensus:
         with it (``Raft.is_in_sync``).
 
         Raises:
-            NoLeader, ProposalRefused: it was not in sync within ``timeout_s`` (None: no limit).
+            NoLeader, ProposalRefused: it was not in sync within ``timeout_s`` (None: no limit), or it is
+                shut down.
+            NotAMember: it was ready, and has since learnt of its removal. A peer that was opened after
+                its removal waits until it is added again.
 
         """
-        raft = self._oplog.raft if self._is_ready and self._oplog else None
-        if raft is None or raft.is_loading or (raft.leader() is not None and not raft.is_in_sync):
-            await self.wait_for_sync(timeout_s=math.inf if timeout_s is None else timeout_s)
+        raft = self._running_oplog().raft
+        raft._driver.check_running()  # noqa: SLF001 - Raft can stop by itself, as with shutdown_on_remove
+        if self._is_ready and not raft.configuration().has(raft.server_id):
+            raise NotAMember("this peer was removed from its cluster, so its pinset is outdated")
+        await self._get_in_sync(math.inf if timeout_s is None else timeout_s)
+
+    async def _get_in_sync(self, timeout_s: float) -> None:
+        raft = self.raft
+        if not self._is_ready or raft.is_loading or (raft.leader() and not raft.is_in_sync):
+            await self.wait_for_sync(timeout_s=timeout_s)
+            if not self._is_ready and self._initial_state and not raft.status().core.snapshot_index:
+                logger.warning(
+                    "the state that was passed to open stays on this peer, because it founded no new "
+                    "folder. Its pinset differs from that of each member that passed another state"
+                )
             self._is_ready = True
 
     async def _keep_ready(self) -> None:
@@ -727,7 +795,7 @@ class Consensus:
         with suppress(ProposalRefused):  # This peer is shut down.
             async with aclosing(self.raft.leader_changes()) as leaders:
                 async for _ in leaders:
-                    await self.ready()
+                    await self._get_in_sync(math.inf)
 
     async def wait_for_sync(self, *, timeout_s: float | None = None) -> None:
         """Return when this peer has a leader, is no learner, and has applied the committed entries.

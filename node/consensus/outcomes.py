@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager
 from functools import wraps
 from http import HTTPStatus
 from typing import Any, ParamSpec, TypeVar
@@ -24,6 +25,21 @@ def raises_node_errors(
         try:
             return await method(*args, **kwargs)
         except raft_errors.OutcomeUnknown as error:
-            raise OutcomeUnknown(str(error), status=HTTPStatus.GATEWAY_TIMEOUT.value) from error
+            raise _of_node(error) from error
 
     return wrapper
+
+
+@contextmanager
+def node_errors() -> Iterator[None]:
+    """Do as :func:`raises_node_errors` for a block."""
+    try:
+        yield
+    except OutcomeUnknown:
+        raise
+    except raft_errors.OutcomeUnknown as error:
+        raise _of_node(error) from error
+
+
+def _of_node(error: raft_errors.OutcomeUnknown) -> OutcomeUnknown:
+    return OutcomeUnknown(str(error), status=HTTPStatus.GATEWAY_TIMEOUT.value)

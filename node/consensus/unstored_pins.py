@@ -1,4 +1,4 @@
-"""Warns about pins whose content the cluster will not store.
+"""Warns about pins whose content the cluster will not store, or will remove at once.
 
 A daemon of IPFS Cluster 1.1.6 stores a pin if both replication factors are -1, or if it is among the
 allocations (``Pin.IsRemotePin`` in ``api/types.go``). Nobody chooses allocations for a committed pin.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import math
+import time
 from collections.abc import Collection
 from contextlib import suppress
 from typing import Final
@@ -16,6 +17,7 @@ import trio
 
 from keys.errors import InvalidPeerID
 from keys.peer_id import PeerID
+from pinstate.listable import listable
 from pinstate.pin import Pin, PinType
 
 logger = logging.getLogger(__name__)
@@ -51,13 +53,14 @@ def _is_allocated(pin: Pin, members: Collection[str]) -> bool:
 
 
 class UnstoredPins:
-    """Logs at most one warning in ``WARN_EVERY_S``."""
+    """Logs at most one warning of each kind in ``WARN_EVERY_S``."""
 
     def __init__(self) -> None:
-        self._next_warning_at = -math.inf
+        self._next_warning_at = self._next_expiry_warning_at = -math.inf
 
     def check(self, pin: Pin, members: Collection[str]) -> None:
         """Warn if ``pin``, which was committed, has a problem."""
+        self.check_expiry(pin)
         if trio.current_time() < self._next_warning_at:
             return
         if problem := problem_of(pin, members):
@@ -67,5 +70,19 @@ class UnstoredPins:
                 "Further such pins are not reported for %g s",
                 pin.cid_text,
                 problem,
+                WARN_EVERY_S,
+            )
+
+    def check_expiry(self, pin: Pin) -> None:
+        """Warn if ``pin``, which was committed, has expired. Its time may have been given in seconds."""
+        has_expired = pin.expire_at and pin.expire_at < time.time_ns()
+        if has_expired and trio.current_time() >= self._next_expiry_warning_at:
+            self._next_expiry_warning_at = trio.current_time() + WARN_EVERY_S
+            logger.warning(
+                "%s was committed with an expiry in the past (%s), so the cluster may remove it at once. "
+                "An integer in expire_at counts nanoseconds since 1970; Pin.of also takes a timedelta. "
+                "Further such pins are not reported for %g s",
+                pin.cid_text,
+                listable(pin).to_json()["expire_at"],
                 WARN_EVERY_S,
             )

@@ -134,6 +134,7 @@ async def run_peer(
                 database=config.data_folder / "pinset",
             )
         )
+        consensus._event_log.cancel()  # noqa: SLF001 - the Member below logs these events with names
         folder_lock.push(consensus.take_folder_lock())
         if store is None:
             ipfs = await start(IPFSDaemon.open(config.ipfs, kubo))

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final
 
 import trio
 
+from node.consensus.event_log import member_changes
 from node.monitoring.events import Events
 from pinstate.state import PinState
 from raft_over_libp2p.core.ready import (
@@ -21,7 +21,7 @@ from raft_over_libp2p.core.ready import (
 )
 from raft_over_libp2p.raft.observers import Observed
 from raft_over_libp2p.raft.raft import Raft
-from raft_over_libp2p.types import Configuration, ServerID, Suffrage, Term
+from raft_over_libp2p.types import Configuration, ServerID, Term
 
 _SHORTEST_SILENCE: Final = 0.5
 """In heartbeat timeouts. If a leader was silent for less time before an election, it transferred its
@@ -37,18 +37,6 @@ class Election:
 
     since: datetime
     reason: str
-
-
-_CHANGES: Final[Mapping[Suffrage | None, str]] = {
-    None: "was removed from the cluster",
-    Suffrage.STAGING: "was added to the cluster, and becomes a voter once it has caught up",
-    Suffrage.VOTER: "is a voter now",
-    Suffrage.NONVOTER: "is a member without a vote now",
-}
-
-
-def _suffrages(configuration: Configuration) -> dict[ServerID, Suffrage]:
-    return {server.id: server.suffrage for server in configuration.servers}
 
 
 class RaftMonitor:
@@ -70,7 +58,7 @@ class RaftMonitor:
         self._last_contact_at: float | None = None
         """When that leader last responded, if it is known."""
         self._was_transferred = self._was_disk_stalled = False
-        self._members: dict[ServerID, Suffrage] = {}
+        self._members = Configuration()
         self._lease_ended_at = self._advises_until = -math.inf
 
     @property
@@ -82,7 +70,7 @@ class RaftMonitor:
         """Report events until cancelled, or until ``raft`` shuts down."""
         with raft.observe() as observations:
             core = raft.status().core
-            self._members = _suffrages(core.configuration)
+            self._members = core.configuration
             self._on_leader(raft, core.leader, core.term)
             async for observation in observations:
                 self._on_observation(raft, observation)
@@ -110,14 +98,13 @@ class RaftMonitor:
 
     def _on_configuration(self, own: ServerID, configuration: Configuration) -> None:
         """Report each change of another member, and the return of this peer."""
-        before, self._members = self._members, _suffrages(configuration)
-        if self.is_removed and own in self._members:
+        before, self._members = self._members, configuration
+        if self.is_removed and configuration.has(own):
             self.is_removed = False
             self._events.add("info", "member", "this peer is a member again")
-        for peer in sorted((before.keys() | self._members.keys()) - {own}):
-            change = _CHANGES.get(self._members.get(peer))
-            if before and change and before.get(peer) != self._members.get(peer):
-                self._events.add("info", "member", f"{peer} {change}")
+        for peer, text in member_changes(before, configuration):
+            if before.servers and peer != own:
+                self._events.add("info", "member", text)
 
     def _on_leader(self, raft: Raft[bytes, PinState], leader: ServerID | None, term: Term) -> None:
         if leader is None:

@@ -43,7 +43,7 @@ from node.work.worker import Worker
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.pin import Pin
 from pinstate.state import PinState
-from raft_over_libp2p.errors import DiskFull, ProposalRefused, StorageError
+from raft_over_libp2p.errors import DiskFull, NotAMember, ProposalRefused, StorageError
 
 _RECOVERABLE: Final = (
     TrackerStatus.PIN_ERROR | TrackerStatus.UNPIN_ERROR | TrackerStatus.UNEXPECTEDLY_UNPINNED
@@ -226,7 +226,10 @@ class IPFSTracker:
     async def _get_ready(self) -> bool:
         """Wait for the first sync. Return False if this peer shuts down before."""
         try:
-            await self._consensus.ready()  # An older pinset may lack pins that must stay.
+            with suppress(
+                NotAMember
+            ):  # Only a peer that was in sync gets it, and it may be added again.
+                await self._consensus.ready()  # An older pinset may lack pins that must stay.
             await self._start.run_until_success()  # This enters the history.
         except ProposalRefused:
             return False

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple, TypeAlias
 
 from node import limits
 from node.monitoring.reachability import reachable_voters
-from raft_over_libp2p.errors import RaftError
+from raft_over_libp2p.errors import NotAMember, RaftError
 from raft_over_libp2p.raft.status import RaftStatus
 from raft_over_libp2p.types import Suffrage
 
@@ -44,6 +44,8 @@ async def find_obstacle(
     if obstacle is None:
         try:
             await consensus.ready(timeout_s=limits.READY_PROBE_S)
+        except NotAMember as error:
+            return Obstacle("not-a-member", str(error))
         except RaftError as error:
             return Obstacle("catching-up", str(error))
         # Until this peer has its vote, a restart of another voter may cost the majority.

@@ -20,6 +20,7 @@ BEYOND_THE_SEED = {
     "changes",
     "open_snapshot",
     "raft",
+    "host",
     "is_trusted",
     "linearizable_state",
     "history",
