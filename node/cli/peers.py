@@ -83,8 +83,8 @@ def peers_add(options: Options, *, peer: str) -> None:
 
     The peer must be running and not belong to a cluster: create its folder with `raft-node init
     --wait`. The cluster changes only if the leader can connect to the peer. The peer then receives
-    the log and becomes a voter once it has caught up. This command waits for that. A non-voter that
-    is added again stays one.
+    the log and becomes a voter once it has caught up. This command waits for that. A peer that does
+    not respond is removed again. A non-voter that is added again stays one.
 
     Exit code 3 if the peer has not caught up within --timeout. `raft-node peers ls` shows its
     progress.
@@ -96,9 +96,11 @@ def peers_add(options: Options, *, peer: str) -> None:
             added = client.change("POST", "/peers", body={name: peer})
         except ClusterError as error:
             raise _with_membership(error, client, peer_id) from error
-        is_non_voter = _suffrages(client).get(peer_id) == "nonvoter"
+        suffrages = _suffrages(client)
     name = f"{added.get('id')} {added.get('peername') or ''}".strip()
-    role = "a non-voter" if is_non_voter else "a voter"
+    # A Go daemon tells no suffrages, and adds only voters.
+    suffrage = suffrages.get(str(added.get("id")), "") if suffrages else "voter"
+    role = {"voter": "a voter", "nonvoter": "a non-voter"}.get(suffrage, "added")
     print_answer(added, f"{name} is {role}", is_json=options.is_json)
 
 
@@ -312,7 +314,7 @@ def _with_membership(error: ClusterError, client: JSONClient, peer: str) -> Clus
     elif members[peer] == "nonvoter":
         now = "it is a non-voter"
     else:
-        now = "it is a member and becomes a voter once it has caught up"
+        now = "it has no vote. It gets one only if it catches up, and is removed if it does not respond"
     return OutcomeUnknown(f"{error}; {now}: see `raft-node peers ls`", status=error.status)
 
 

@@ -139,7 +139,10 @@ def test_a_malformed_peer_is_refused_and_changes_nothing(
     ("suffrages", "known"),
     [
         ({}, "it is a voter now"),
-        ({C: Suffrage.STAGING}, "it is a member and becomes a voter once it has caught up"),
+        (
+            {C: Suffrage.STAGING},
+            "it has no vote. It gets one only if it catches up, and is removed",
+        ),
     ],
 )
 def test_peers_add_with_an_unknown_outcome_reports_the_current_membership(
