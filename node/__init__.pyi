@@ -47,6 +47,8 @@ from .consensus_config import ConsensusConfig as ConsensusConfig
 from .embedding.asyncio_peer import AsyncioClusterPeer as AsyncioClusterPeer
 from .embedding.blocking_peer import BlockingClusterPeer as BlockingClusterPeer
 from .embedding.cluster_peer import ClusterPeer as ClusterPeer
+from .embedding.threaded_consensus import AsyncioConsensus as AsyncioConsensus
+from .embedding.threaded_consensus import BlockingConsensus as BlockingConsensus
 from .errors import ConfigError as ConfigError
 from .errors import FolderError as FolderError
 from .errors import NodeError as NodeError

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass
-from typing import Any, ParamSpec, TypeVar
+from typing import Any, ParamSpec, TypeVar, overload
 from weakref import WeakKeyDictionary
 
 import anyio.to_thread
@@ -14,9 +14,9 @@ import anyio.to_thread
 from node import limits
 from node.api.store import AsyncContentStore, can_verify, check_store
 from node.embedding.cluster_peer import ClusterPeer
-from node.embedding.peer_thread import PeerHandle, PeerThread, ThreadedCluster, describe_like
-from raft_over_libp2p.threaded.asyncio_caller import AsyncioCaller
-from raft_over_libp2p.threaded.server_thread import ServerThread
+from node.embedding.peer_thread import PeerHandle, PeerThread, ThreadedCluster
+from raft_over_libp2p.threaded.asyncio_caller import AsyncioCaller, running
+from raft_over_libp2p.threaded.server_thread import describe_like
 from raft_over_libp2p.threads import result_of
 
 P = ParamSpec("P")
@@ -33,12 +33,8 @@ def _in_thread(
         if isinstance(store := kwargs.get("store"), AsyncContentStore):
             check_store(store)
             kwargs["store"] = AsyncioStore(store, asyncio.get_running_loop())
-        thread = ServerThread(open_peer(*args, **kwargs))
-        try:
-            await asyncio.wrap_future(thread.started)
+        async with running(open_peer(*args, **kwargs)) as thread:
             yield AsyncioClusterPeer(thread)  # type: ignore[abstract]
-        finally:
-            await asyncio.wrap_future(thread.stop())
 
     describe_like(open_in_thread, open_peer, "AbstractAsyncContextManager[AsyncioClusterPeer]")
     return open_in_thread
@@ -73,6 +69,17 @@ class AsyncioClusterPeer(PeerHandle, ThreadedCluster):
         self._caller = AsyncioCaller(thread)
         self._threads = WeakKeyDictionary[asyncio.AbstractEventLoop, anyio.CapacityLimiter]()
         """Any event loop may call the peer, but a limiter works in only one."""
+
+    @overload
+    async def run(self, call: Callable[[ClusterPeer], Awaitable[T]]) -> T: ...
+    @overload
+    async def run(self, call: Callable[[ClusterPeer], T]) -> T: ...
+    async def run(self, call: Callable[[ClusterPeer], object]) -> object:
+        """Pass the :class:`ClusterPeer` to ``call`` in the peer's thread. ``call`` may be async, in trio.
+
+        Use the peer's ``host`` and ``consensus`` only there. A ``call`` that blocks stops the heartbeats.
+        """
+        return await self._run_in_peer(call)
 
     def _bridge(self) -> _LoopBridge:
         return _LoopBridge(self._caller, asyncio.get_running_loop())

@@ -8,21 +8,15 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iter
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
 from queue import SimpleQueue
-from typing import ParamSpec, TypeVar, cast
+from typing import ParamSpec, TypeVar, cast, overload
 
 from node.api.blocking import BlockingCluster
 from node.api.cluster import Cluster
 from node.api.upload import Upload
 from node.client.transport import iterate_now, run_now
 from node.embedding.cluster_peer import ClusterPeer
-from node.embedding.peer_thread import (
-    PeerHandle,
-    PeersOwn,
-    PeerThread,
-    ThreadedCluster,
-    describe_like,
-)
-from raft_over_libp2p.threaded.server_thread import Inbox, ServerThread
+from node.embedding.peer_thread import PeerHandle, PeersOwn, PeerThread, ThreadedCluster
+from raft_over_libp2p.threaded.server_thread import Inbox, describe_like, running
 from raft_over_libp2p.threads import result_of
 
 P = ParamSpec("P")
@@ -34,12 +28,8 @@ def _in_thread(
 ) -> Callable[P, AbstractContextManager[BlockingClusterPeer]]:
     @contextmanager
     def open_in_thread(*args: P.args, **kwargs: P.kwargs) -> Iterator[BlockingClusterPeer]:
-        thread = ServerThread(open_peer(*args, **kwargs))
-        try:
-            thread.started.result()
+        with running(open_peer(*args, **kwargs)) as thread:
             yield BlockingClusterPeer(thread)
-        finally:
-            thread.stop().result()
 
     describe_like(open_in_thread, open_peer, "AbstractContextManager[BlockingClusterPeer]")
     return open_in_thread
@@ -106,6 +96,14 @@ class BlockingClusterPeer(PeerHandle, BlockingCluster):
     def __init__(self, thread: PeerThread) -> None:
         super().__init__(thread)
         self._cluster = _BlockedCluster(thread)  # type: ignore[abstract]
+
+    @overload
+    def run(self, call: Callable[[ClusterPeer], Awaitable[T]]) -> T: ...
+    @overload
+    def run(self, call: Callable[[ClusterPeer], T]) -> T: ...
+    def run(self, call: Callable[[ClusterPeer], object]) -> object:
+        """Pass the :class:`ClusterPeer` to ``call``, as :meth:`AsyncioClusterPeer.run` does."""
+        return run_now(self._cluster._run_in_peer(call))  # noqa: SLF001
 
     def _run(self, call: Callable[[Cluster], Awaitable[T]]) -> T:
         return run_now(call(self._cluster))

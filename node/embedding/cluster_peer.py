@@ -7,7 +7,7 @@ import os
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
@@ -30,6 +30,9 @@ from raft_over_libp2p.errors import RaftError
 from raft_over_libp2p.host.host import libp2p_off_stderr
 from raft_over_libp2p.threads import run_in_thread
 from raft_over_libp2p.types import Suffrage
+
+if TYPE_CHECKING:
+    from libp2p.abc import IHost
 
 logger = logging.getLogger(__name__)
 
@@ -164,6 +167,11 @@ class ClusterPeer(QueuedCluster):
     def consensus(self) -> Consensus:
         """The component below this peer, with the pinset and the Raft server."""
         return self._backend.consensus
+
+    @property
+    def host(self) -> IHost:
+        """The py-libp2p host, for the program's own protocols. Only peers with the secret can connect."""
+        return self.consensus.host
 
     # Each call but a watch asks for its time limit or for the time before it touches the member.
 

@@ -11,8 +11,7 @@ from abc import abstractmethod, update_abstractmethods
 from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, Iterator
 from contextlib import aclosing, closing, contextmanager
 from dataclasses import dataclass
-from functools import update_wrapper
-from inspect import iscoroutinefunction, signature
+from inspect import isawaitable, iscoroutinefunction
 from typing import Any, Final, Generic, Protocol, TypeAlias, TypeVar
 
 import trio
@@ -148,6 +147,21 @@ class ThreadedCluster(_Forwarding):
         with _thread_errors():
             return await self._bridge().in_peer(call)
 
+    async def _run_in_peer(self, call: Callable[[ClusterPeer], object]) -> object:
+        """Run a function of the program. Its own errors stay as they are, also those of ``Consensus``."""
+
+        async def outcome(peer: ClusterPeer) -> tuple[object, Exception | None]:
+            try:
+                result = call(peer)
+                return await result if isawaitable(result) else result, None
+            except Exception as error:  # noqa: BLE001 - raised below
+                return None, error
+
+        result, error = await self._in_peer(outcome)
+        if error is not None:
+            raise error
+        return result
+
     async def _watch(self) -> AsyncGenerator[Event, None]:
         with reading():
             async with aclosing(super()._watch()) as events:  # type: ignore[safe-super]
@@ -229,11 +243,3 @@ def _thread_errors() -> Iterator[None]:
         raise Unavailable(str(error)) from error
     except raft_errors.OutcomeUnknown as error:
         raise OutcomeUnknown(str(error)) from error
-
-
-def describe_like(
-    wrapper: Callable[..., object], model: Callable[..., object], result: str
-) -> None:
-    """Give ``wrapper`` the name, text and arguments of ``model``, for ``help``, and its own ``result``."""
-    update_wrapper(wrapper, model, assigned=("__name__", "__doc__"))
-    vars(wrapper)["__signature__"] = signature(model).replace(return_annotation=result)

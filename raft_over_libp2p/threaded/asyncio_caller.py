@@ -3,13 +3,51 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from contextlib import suppress
+import weakref
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
-from typing import Any, Generic
+from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
 
+from raft_over_libp2p.changes import Change
+from raft_over_libp2p.errors import ProposalRefused
 from raft_over_libp2p.threaded.mailbox import Mailbox
-from raft_over_libp2p.threaded.server_thread import ServerT, ServerThread
+from raft_over_libp2p.threaded.server_thread import (
+    ServerT,
+    ServerThread,
+    change_fetcher,
+    describe_as,
+)
+
+P = ParamSpec("P")
+T = TypeVar("T")
+Op = TypeVar("Op")
+
+
+@asynccontextmanager
+async def running(
+    serving: AbstractAsyncContextManager[ServerT],
+) -> AsyncIterator[ServerThread[ServerT]]:
+    """Run ``serving`` in a thread until the block ends. Raises the errors of its start and of its end."""
+    thread = ServerThread(serving)
+    try:
+        await asyncio.wrap_future(thread.started)
+        yield thread
+    finally:
+        await asyncio.wrap_future(thread.stop())
+
+
+def asyncio_method(
+    method: Callable[Concatenate[Any, P], Awaitable[T]],
+) -> Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]:
+    """Return ``method`` of a server as a method of its form for asyncio, which must have ``run``."""
+
+    async def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> T:  # noqa: ANN401
+        result: T = await self.run(lambda server: method(server, *args, **kwargs))
+        return result
+
+    describe_as(call, method)
+    return call
 
 
 class AsyncioCaller(Generic[ServerT]):
@@ -31,6 +69,35 @@ class AsyncioCaller(Generic[ServerT]):
         except asyncio.CancelledError:
             cancel()
             raise
+
+
+class AsyncioChanges(Generic[T, Op]):
+    """Unlike a generator, this iterator can be used again after a timeout, and loses no change."""
+
+    def __init__(self, thread: ServerThread[Any], *view: Callable[[], T]) -> None:
+        self._fetch = partial(thread.start, change_fetcher(*view))
+        self._next: asyncio.Future[tuple[Change[T, Op] | None, Exception | None]] | None = None
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Change[T, Op]:
+        if self._next is None:
+            loop = asyncio.get_running_loop()
+            self._next = loop.create_future()
+            report = partial(mailbox_of(loop).post, self._next.set_result)
+            cancel = self._fetch(lambda *outcome: report(outcome))
+            self._cancel_when_dropped = weakref.finalize(self, cancel)
+        awaited = self._next
+        change, error = await asyncio.shield(awaited)
+        if self._next is awaited:  # Another task may have asked for the next change already.
+            self._cancel_when_dropped.detach()
+            self._next = None
+        if change is not None:
+            return change
+        if error is None or isinstance(error, ProposalRefused):  # the server is shut down
+            raise StopAsyncIteration
+        raise error
 
 
 def mailbox_of(loop: asyncio.AbstractEventLoop) -> Mailbox:

@@ -2,50 +2,36 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
-import weakref
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
-from functools import partial
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from raft_over_libp2p.changes import Change
 from raft_over_libp2p.config import RaftConfig
-from raft_over_libp2p.errors import ProposalRefused
 from raft_over_libp2p.limits import CALL_TIMEOUT_S
 from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.raft.state_machine import OpCodec, StateMachine
 from raft_over_libp2p.raft.status import RaftStatus
-from raft_over_libp2p.threaded.asyncio_caller import AsyncioCaller, mailbox_of
+from raft_over_libp2p.threaded.asyncio_caller import (
+    AsyncioCaller,
+    AsyncioChanges,
+    asyncio_method,
+    running,
+)
 from raft_over_libp2p.threaded.server_thread import (
     AnyRaft,
     ServerHandle,
     ServerThread,
-    change_fetcher,
-    describe_as,
 )
 
 if TYPE_CHECKING:
     from raft_over_libp2p.transport.streams import Host
 
-P = ParamSpec("P")
 T = TypeVar("T")
 R = TypeVar("R")
 Op = TypeVar("Op")
 Result = TypeVar("Result")
-
-
-def _in_thread(
-    method: Callable[Concatenate[Any, P], Awaitable[T]],
-) -> Callable[Concatenate[AsyncioRaft[Any, Any], P], Coroutine[Any, Any, T]]:
-    """Return ``method`` of ``Raft`` as a method of ``AsyncioRaft``."""
-
-    async def call(self: AsyncioRaft[Any, Any], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return await self.run(lambda raft: method(raft, *args, **kwargs))
-
-    describe_as(call, method)
-    return call
 
 
 class AsyncioRaft(ServerHandle, Generic[Op, Result]):
@@ -75,14 +61,9 @@ class AsyncioRaft(ServerHandle, Generic[Op, Result]):
         ``host`` must be a context manager, which is entered in the server's thread. If the server
         fails, all calls are refused with the reason, and the end of the block raises the error.
         """
-        thread = ServerThread(
-            Raft.serve(host, folder, state_machine, codec, founders=founders, config=config)
-        )
-        try:
-            await asyncio.wrap_future(thread.started)
+        serving = Raft.serve(host, folder, state_machine, codec, founders=founders, config=config)
+        async with running(serving) as thread:
             yield AsyncioRaft(thread)
-        finally:
-            await asyncio.wrap_future(thread.stop())
 
     @overload
     async def run(self, call: Callable[[Raft[Op, Result]], Awaitable[T]]) -> T: ...
@@ -102,52 +83,23 @@ class AsyncioRaft(ServerHandle, Generic[Op, Result]):
 
     def changes(self, view: Callable[[], T]) -> AsyncIterator[Change[T, Op]]:
         """Iterate over the applied operations; see :meth:`Raft.changes`."""
-        return _AsyncioChanges(self._thread, view)
+        return AsyncioChanges(self._thread, view)
 
     async def status(self) -> RaftStatus:
         """Return the status of this server and of its connections to peers."""
         return await self.run(Raft.status)
 
-    join = _in_thread(Raft.join)
-    add_voter = _in_thread(Raft.add_voter)
-    add_nonvoter = _in_thread(Raft.add_nonvoter)
-    demote_voter = _in_thread(Raft.demote_voter)
-    remove_server = _in_thread(Raft.remove_server)
-    leadership_transfer = _in_thread(Raft.leadership_transfer)
-    wait_for_leader = _in_thread(Raft.wait_for_leader)
-    verify_leader = _in_thread(Raft.verify_leader)
-    read_index = _in_thread(Raft.read_index)
-    barrier = _in_thread(Raft.barrier)
-    snapshot = _in_thread(Raft.snapshot)
-    new_request_id = _in_thread(Raft.new_request_id)
-    outcome = _in_thread(Raft.outcome)
-    shutdown = _in_thread(Raft.shutdown)
-
-
-class _AsyncioChanges(Generic[T, Op]):
-    """Unlike a generator, this iterator can be used again after a timeout, and loses no change."""
-
-    def __init__(self, thread: ServerThread[AnyRaft], view: Callable[[], T]) -> None:
-        self._fetch = partial(thread.start, change_fetcher(view))
-        self._next: asyncio.Future[tuple[Change[T, Op] | None, Exception | None]] | None = None
-
-    def __aiter__(self) -> Self:
-        return self
-
-    async def __anext__(self) -> Change[T, Op]:
-        if self._next is None:
-            loop = asyncio.get_running_loop()
-            self._next = loop.create_future()
-            report = partial(mailbox_of(loop).post, self._next.set_result)
-            cancel = self._fetch(lambda *outcome: report(outcome))
-            self._cancel_when_dropped = weakref.finalize(self, cancel)
-        awaited = self._next
-        change, error = await asyncio.shield(awaited)
-        if self._next is awaited:  # Another task may have asked for the next change already.
-            self._cancel_when_dropped.detach()
-            self._next = None
-        if change is not None:
-            return change
-        if error is None or isinstance(error, ProposalRefused):  # the server is shut down
-            raise StopAsyncIteration
-        raise error
+    join = asyncio_method(Raft.join)
+    add_voter = asyncio_method(Raft.add_voter)
+    add_nonvoter = asyncio_method(Raft.add_nonvoter)
+    demote_voter = asyncio_method(Raft.demote_voter)
+    remove_server = asyncio_method(Raft.remove_server)
+    leadership_transfer = asyncio_method(Raft.leadership_transfer)
+    wait_for_leader = asyncio_method(Raft.wait_for_leader)
+    verify_leader = asyncio_method(Raft.verify_leader)
+    read_index = asyncio_method(Raft.read_index)
+    barrier = asyncio_method(Raft.barrier)
+    snapshot = asyncio_method(Raft.snapshot)
+    new_request_id = asyncio_method(Raft.new_request_id)
+    outcome = asyncio_method(Raft.outcome)
+    shutdown = asyncio_method(Raft.shutdown)

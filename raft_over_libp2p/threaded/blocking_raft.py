@@ -4,43 +4,24 @@ from __future__ import annotations
 
 import os
 from collections.abc import Awaitable, Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, overload
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from raft_over_libp2p.changes import Change
 from raft_over_libp2p.config import RaftConfig
-from raft_over_libp2p.errors import ProposalRefused
 from raft_over_libp2p.limits import CALL_TIMEOUT_S
 from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.raft.state_machine import OpCodec, StateMachine
 from raft_over_libp2p.raft.status import RaftStatus
-from raft_over_libp2p.threaded.server_thread import (
-    ServerHandle,
-    ServerThread,
-    change_fetcher,
-    describe_as,
-)
+from raft_over_libp2p.threaded.server_thread import ServerHandle, blocking_method, running
 
 if TYPE_CHECKING:
     from raft_over_libp2p.transport.streams import Host
 
-P = ParamSpec("P")
 T = TypeVar("T")
 R = TypeVar("R")
 Op = TypeVar("Op")
 Result = TypeVar("Result")
-
-
-def _in_thread(
-    method: Callable[Concatenate[Any, P], Awaitable[T]],
-) -> Callable[Concatenate[BlockingRaft[Any, Any], P], T]:
-    """Return ``method`` of ``Raft`` as a method of ``BlockingRaft``."""
-
-    def call(self: BlockingRaft[Any, Any], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return self.run(lambda raft: method(raft, *args, **kwargs))
-
-    describe_as(call, method)
-    return call
 
 
 class BlockingRaft(ServerHandle, Generic[Op, Result]):
@@ -66,14 +47,9 @@ class BlockingRaft(ServerHandle, Generic[Op, Result]):
         ``host`` must be a context manager, which is entered in the server's thread. If the server
         fails, all calls are refused with the reason, and the end of the block raises the error.
         """
-        thread = ServerThread(
-            Raft.serve(host, folder, state_machine, codec, founders=founders, config=config)
-        )
-        try:
-            thread.started.result()
+        serving = Raft.serve(host, folder, state_machine, codec, founders=founders, config=config)
+        with running(serving) as thread:
             yield BlockingRaft(thread)
-        finally:
-            thread.stop().result()
 
     @overload
     def run(self, call: Callable[[Raft[Op, Result]], Awaitable[T]]) -> T: ...
@@ -95,26 +71,23 @@ class BlockingRaft(ServerHandle, Generic[Op, Result]):
 
     def changes(self, view: Callable[[], T]) -> Iterator[Change[T, Op]]:
         """Iterate over the applied operations; see :meth:`Raft.changes`."""
-        fetch = change_fetcher(view)
-        with suppress(ProposalRefused):  # the server is shut down
-            while (change := self.run(fetch)) is not None:
-                yield change
+        return self._thread.changes(view)
 
     def status(self) -> RaftStatus:
         """Return the status of this server and of its connections to peers."""
         return self.run(Raft.status)
 
-    join = _in_thread(Raft.join)
-    add_voter = _in_thread(Raft.add_voter)
-    add_nonvoter = _in_thread(Raft.add_nonvoter)
-    demote_voter = _in_thread(Raft.demote_voter)
-    remove_server = _in_thread(Raft.remove_server)
-    leadership_transfer = _in_thread(Raft.leadership_transfer)
-    wait_for_leader = _in_thread(Raft.wait_for_leader)
-    verify_leader = _in_thread(Raft.verify_leader)
-    read_index = _in_thread(Raft.read_index)
-    barrier = _in_thread(Raft.barrier)
-    snapshot = _in_thread(Raft.snapshot)
-    new_request_id = _in_thread(Raft.new_request_id)
-    outcome = _in_thread(Raft.outcome)
-    shutdown = _in_thread(Raft.shutdown)
+    join = blocking_method(Raft.join)
+    add_voter = blocking_method(Raft.add_voter)
+    add_nonvoter = blocking_method(Raft.add_nonvoter)
+    demote_voter = blocking_method(Raft.demote_voter)
+    remove_server = blocking_method(Raft.remove_server)
+    leadership_transfer = blocking_method(Raft.leadership_transfer)
+    wait_for_leader = blocking_method(Raft.wait_for_leader)
+    verify_leader = blocking_method(Raft.verify_leader)
+    read_index = blocking_method(Raft.read_index)
+    barrier = blocking_method(Raft.barrier)
+    snapshot = blocking_method(Raft.snapshot)
+    new_request_id = blocking_method(Raft.new_request_id)
+    outcome = blocking_method(Raft.outcome)
+    shutdown = blocking_method(Raft.shutdown)

@@ -13,12 +13,12 @@ import inspect
 import logging
 import os
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future, InvalidStateError
-from contextlib import AbstractAsyncContextManager, suppress
+from contextlib import AbstractAsyncContextManager, contextmanager, suppress
 from functools import partial, update_wrapper
 from queue import SimpleQueue
-from typing import Any, Generic, TypeAlias, TypeVar
+from typing import Any, Concatenate, Generic, ParamSpec, TypeAlias, TypeVar
 
 import trio
 
@@ -29,6 +29,7 @@ from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.threaded.mailbox import Mailbox
 from raft_over_libp2p.types import Configuration, ServerID
 
+P = ParamSpec("P")
 T = TypeVar("T")
 ServerT = TypeVar("ServerT")
 
@@ -125,14 +126,11 @@ class ServerThread(Generic[ServerT]):
                 caller is in a forked child.
 
         """
-        if self._is_in_child():
-            raise LocalProtocolError(
-                f"nothing was done: this server runs in process {self.process_id}, and a forked "
-                "child cannot call it"
-            )
+        self._check_process()
         if threading.current_thread() is self._thread:
             raise LocalProtocolError(
-                "nothing was done: a state machine or a view must not call its own server"
+                "nothing was done: a state machine, a view or a function of run() must not call its own "
+                "server, because it would wait for itself. In run(), use the function's argument"
             )
         scope = trio.CancelScope()
         if self._end_reason:
@@ -159,6 +157,27 @@ class ServerThread(Generic[ServerT]):
         if error is not None:
             raise error
         return result
+
+    def changes(self, *view: Callable[[], T]) -> Iterator[Change[T, Any]]:
+        """Yield the items of the server's ``changes(*view)``, and block while there is none."""
+        fetch = change_fetcher(*view)
+        with suppress(ProposalRefused):  # the server is shut down
+            while (change := self.run(fetch)) is not None:
+                yield change
+
+    def running_server(self) -> ServerT:
+        """Return the server, to read an immutable value. Refuses a caller as :meth:`start` does."""
+        self._check_process()
+        if self._end_reason:
+            raise ProposalRefused(self._end_reason)
+        return self.server
+
+    def _check_process(self) -> None:
+        if self._is_in_child():
+            raise LocalProtocolError(
+                f"nothing was done: this server runs in process {self.process_id}, and a forked "
+                "child cannot call it"
+            )
 
     def _is_in_child(self) -> bool:
         return os.getpid() != self.process_id
@@ -197,6 +216,17 @@ class ServerThread(Generic[ServerT]):
             raise
 
 
+@contextmanager
+def running(serving: AbstractAsyncContextManager[ServerT]) -> Iterator[ServerThread[ServerT]]:
+    """Run ``serving`` in a thread until the block ends. Raises the errors of its start and of its end."""
+    thread = ServerThread(serving)
+    try:
+        thread.started.result()
+        yield thread
+    finally:
+        thread.stop().result()
+
+
 def _complete(future: Future[Any], error: BaseException | None = None) -> None:
     """Complete ``future``, unless it is completed or cancelled already."""
     with suppress(InvalidStateError):
@@ -231,20 +261,41 @@ class ServerHandle:
         return self._thread.server.configuration()
 
 
+def blocking_method(
+    method: Callable[Concatenate[Any, P], Awaitable[T]],
+) -> Callable[Concatenate[Any, P], T]:
+    """Return ``method`` of a server as a method of its blocking form, which must have ``run``."""
+
+    def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> T:  # noqa: ANN401
+        result: T = self.run(lambda server: method(server, *args, **kwargs))
+        return result
+
+    describe_as(call, method)
+    return call
+
+
 def describe_as(wrapper: Callable[..., object], method: Callable[..., object]) -> None:
-    """Give ``wrapper`` the name and the signature of a ``method`` of ``Raft``, for ``help``."""
+    """Give ``wrapper`` the name and the signature of a server's ``method``, for ``help``."""
     update_wrapper(wrapper, method, assigned=("__name__",))
     summary = (method.__doc__ or "").partition("\n")[0]
-    wrapper.__doc__ = f"{summary} See :meth:`Raft.{method.__name__}`."
+    wrapper.__doc__ = f"{summary} See :meth:`{method.__qualname__}`."
 
 
-def change_fetcher(view: Callable[[], T]) -> Callable[[AnyRaft], Awaitable[Change[T, Any] | None]]:
-    """Return a call that returns the next item of ``Raft.changes`` each time, and None at the end."""
+def describe_like(
+    wrapper: Callable[..., object], model: Callable[..., object], result: str
+) -> None:
+    """Give ``wrapper`` the name, text and arguments of ``model``, for ``help``, and its own ``result``."""
+    update_wrapper(wrapper, model, assigned=("__name__", "__doc__"))
+    vars(wrapper)["__signature__"] = inspect.signature(model).replace(return_annotation=result)
+
+
+def change_fetcher(*view: Callable[[], T]) -> Callable[[Any], Awaitable[Change[T, Any] | None]]:
+    """Return a call that returns the next item of a server's ``changes(*view)``, and None at the end."""
     changes: Changes[T, Any] | None = None
 
-    async def fetch(raft: AnyRaft) -> Change[T, Any] | None:
+    async def fetch(server: Any) -> Change[T, Any] | None:  # noqa: ANN401 - a ``Raft`` or a ``Consensus``
         nonlocal changes
-        changes = changes or raft.changes(view)
+        changes = changes or server.changes(*view)
         return await anext(changes, None)
 
     return fetch
