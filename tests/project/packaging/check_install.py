@@ -282,6 +282,19 @@ def test_pip_installs_without_uv(user: User, clone: Path) -> None:
     _check_library(user)
 
 
+@_on_pythons()
+def test_pip_installs_from_a_git_url(user: User, clone: Path) -> None:
+    _needs_a_compiler, commands = _commands("With pip, from a git URL")
+    for file in (_LOCK, "requirements/stand-ins.txt"):
+        shutil.copy(clone / file, user.home)
+    commands = commands.replace("git+URL@COMMIT", _git_url(user, clone))
+
+    user.shell(f"python3 -m venv .venv; . .venv/bin/activate; {commands}")
+    shutil.rmtree(clone)
+
+    _check_library(user)
+
+
 @pytest.mark.parametrize("python", ["3.11"])
 @pytest.mark.parametrize(
     "platform", ["x86_64-manylinux_2_28", "aarch64-manylinux_2_28", "aarch64-apple-darwin"]
