@@ -7,12 +7,13 @@ Another founder gets no snapshot, because Raft takes entries with the same index
 1. Greetings have a fingerprint of the first state. Two servers exchange nothing if their fingerprints
    differ, while one of them has only the first entry.
 2. A Go leader sends no greeting. If it sends a first snapshot, the size of that stands for the fingerprint.
-3. A founder that has only the first entry stops if it differs from a leader, or from so many founders that
-   it has no majority. It has acknowledged nothing, so its folder can be deleted.
-4. A server tells no fingerprint once it has deleted the first entry or the first snapshot. As a leader, it
-   then sends a later snapshot, which replaces the state of a late founder.
+3. A founder that has only the first entry stops if it differs from a cluster that has had a leader, or from
+   so many founders that it has no majority. It has acknowledged nothing, so its folder can be deleted.
+4. A server tells no fingerprint once its log no longer begins at the first entry or the first snapshot. As a
+   leader, it then sends a later snapshot, which replaces the state of a late founder.
 
-A Go founder, and one of release 0.7 or earlier, cannot be compared. That causes only a warning.
+Two cases cause only a warning, because a refusal could stop a cluster whose members are equal: a founder
+that runs Go or release 0.7 tells no fingerprint, or two fingerprints differ after both logs have grown.
 """
 
 from __future__ import annotations
@@ -35,12 +36,27 @@ def fingerprint_of(stores: Stores) -> str | None:
     """Return the fingerprint of the first state in ``stores``, or None if they do not show it."""
     if stores.stable.load().term >= TERM_GAP:  # A recovery can write another snapshot of entry 1.
         return None
-    for info in stores.snapshots.list():
+    log, snapshots = stores.log, stores.snapshots.list()
+    last_index = max(log.last_index(), FIRST_ENTRY.index if snapshots else 0)
+    is_replaced = any(info.meta.index > last_index for info in snapshots)
+    if is_replaced or not last_index or log.first_index() > FIRST_ENTRY.index + 1:
+        return None
+    for info in snapshots:
         if info.size_bytes and LogPosition(info.meta.term, info.meta.index) == FIRST_ENTRY:
             return f"{info.size_bytes}-{info.checksum.hex()}"
-    return (
-        EMPTY if stores.log.first_index() == FIRST_ENTRY.index <= stores.log.last_index() else None
+    return EMPTY if log.first_index() == FIRST_ENTRY.index else None
+
+
+def doubt(own: str | None, core: CoreStatus, greeting: Greeting | None) -> str:
+    """Return why the member that sent ``greeting`` may have another state, or an empty text."""
+    if greeting is not None and greeting.first_state is not None:
+        return "was founded with another state" if own not in {None, greeting.first_state} else ""
+    is_founding = log_end(core) == FIRST_ENTRY and (
+        not greeting or greeting.last_entry == FIRST_ENTRY
     )
+    if is_founding and own not in {None, EMPTY}:
+        return "runs Go or an earlier release, and so does not get the state of this founder"
+    return ""
 
 
 def differs(own: str | None, status: Callable[[], CoreStatus], greeting: Greeting | None) -> bool:

@@ -31,7 +31,7 @@ from raft_over_libp2p.storage.cluster_store import (
     cluster_store_of,
 )
 from raft_over_libp2p.storage.interface import Stores
-from raft_over_libp2p.types import NO_TERM, LogPosition, ServerID, Term
+from raft_over_libp2p.types import NO_TERM, Index, LogPosition, ServerID, Term
 
 _BEHIND = (
     "this server started without a log and has not caught up with a leader, so it does not vote: it may "
@@ -248,6 +248,12 @@ class Standing:
         """Note that the leader has replaced the state or the entries that it may have contradicted."""
         self._store.fork_id = self._store.next_fork_id
 
+    def note_snapshot(self, index: Index) -> None:
+        """Note that the leader's snapshot at ``index`` has replaced the state."""
+        self.note_new_state()
+        if index > FIRST_ENTRY.index:  # The state no longer stems from this server's first one.
+            self._store.first_state = None
+
     # -- greetings
 
     def greeting_for(self, peer: ServerID, asked: Greeting | None = None) -> Greeting:
@@ -304,6 +310,7 @@ class Standing:
             self._unsupported_at[peer] = trio.current_time()
         else:
             self.greetings[peer] = greeting
+            self._warn_of_other_state(peer)
             if greeting.last_entry is not None:
                 self._survivors.hear(self._server.core_status(), peer, greeting.last_entry)
 
@@ -347,13 +354,15 @@ class Standing:
         own, greeting = self._store.first_state, self.greetings.get(peer)
         return first_state.differs(own, self._server.core_status, greeting)
 
-    def _check_first_state(self, leader: ServerID | None = None) -> None:
-        """Apply rule 3 of ``first_state``. ``leader`` is one that is known to have another state."""
+    def _check_first_state(self, odd_leader: ServerID | None = None) -> None:
+        """Apply rule 3 of ``first_state``. ``odd_leader`` has sent another first snapshot."""
+        found = [odd_leader] if odd_leader else filter(self._has_other_state, self.greetings)
+        if not (odd := list(filter(self._is_trusted, found))):
+            return
         core = self._server.core_status()
-        voters = core.configuration.voters
-        odd = [leader] if leader else list(filter(self._has_other_state, voters))
-        is_outvoted = odd and len(voters) - len(odd) < core.configuration.quorum()
-        if log_end(core) == FIRST_ENTRY and (leader or is_outvoted):
+        has_led = odd_leader or any(self.greetings[peer].counts_your_vote for peer in odd)
+        is_outvoted = len({*core.configuration.voters} - {*odd}) < core.configuration.quorum()
+        if log_end(core) == FIRST_ENTRY and (has_led or is_outvoted):
             raise LocalProtocolError(
                 f"this founder cannot work with {', '.join(odd)}: they were founded with different "
                 f"states. {_SAME_STATE}. Nothing was committed in {self._store.path}"
@@ -368,13 +377,13 @@ class Standing:
 
         Raises:
             StateLost: this server founded a second cluster.
-            LocalProtocolError: too many founders have another first state.
+            LocalProtocolError: its cluster has another first state.
 
         """
-        self._check_first_state()
         for peer, greeting in list(self.greetings.items()):
             if self.record.is_founder and self._is_claim(peer, greeting):
                 await self._stop(peer)
+        self._check_first_state()
         # A server that has left its cluster adopts no cluster ID. Otherwise it could take a newly
         # founded cluster for the one that wrote its log.
         if self.is_admitted and not (self.record.is_settled or self._store.member_file.has_left()):
@@ -458,10 +467,8 @@ class Standing:
         is_for_members = isinstance(request, VoteRequest | LeaderRequest)
         if is_for_members and self.record.is_founder and self._is_claim(peer, greeting):
             await self._stop(peer)
-        is_other_snapshot = first_state.is_other_snapshot(self._store.first_state, request)
-        is_odd = is_other_snapshot or self._has_other_state(peer)
-        if is_odd and isinstance(request, LeaderRequest) and self._is_trusted(peer):
-            self._check_first_state(leader=peer)
+        if first_state.is_other_snapshot(self._store.first_state, request):
+            self._check_first_state(odd_leader=peer)
         if is_for_members and self.is_unproven(peer) and self._is_trusted(peer):
             self.first_members.compare_entry(peer, request)
         if why := await self._check_founding(peer, request):
@@ -492,21 +499,16 @@ class Standing:
     async def _check_founding(self, peer: ServerID, request: Request) -> str:
         if self._differ(peer):
             return self._check_cluster(peer)
-        self._warn_of_unknown_state(peer)
+        self._warn_of_other_state(peer)
         if isinstance(request, VoteRequest) and self.is_unproven(peer):
             return await self.first_members.check_vote(peer, request)
         return ""
 
-    def _warn_of_unknown_state(self, peer: ServerID) -> None:
-        greeting, core = self.greetings.get(peer), self._server.core_status()
-        is_silent = self.knows(peer) and (greeting is None or greeting.first_state is None)
-        has_state = self._store.first_state not in {None, first_state.EMPTY}
-        if has_state and is_silent and peer in self.members and log_end(core) == FIRST_ENTRY:
-            self._report(
-                peer,
-                f"{peer} does not tell with which state it was founded. A founder that runs Go or an "
-                "earlier release does not get this one's state, so the members may differ",
-            )
+    def _warn_of_other_state(self, peer: ServerID) -> None:
+        if peer in self.members and self.knows(peer) and not self._has_other_state(peer):
+            core, greeting = self._server.core_status(), self.greetings.get(peer)
+            if why := first_state.doubt(self._store.first_state, core, greeting):
+                self._report(peer, f"{peer} {why}, so the states of the two may differ")
 
     def _check_cluster(self, peer: ServerID) -> str:
         mismatch = self.mismatch(peer)

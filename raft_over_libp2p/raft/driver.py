@@ -741,7 +741,7 @@ class Driver:
         self._step(partial(self._process, ready))
 
     def _on_restored(self, snapshot: SnapshotMeta) -> None:
-        self.standing.note_new_state()
+        self.standing.note_snapshot(snapshot.index)
         self._reach(snapshot.index, snapshot.term)
         self._forwarder.fail_all("this server lagged, and got a snapshot instead of the entries")
         self._proposals.on_snapshot_adopted(snapshot)

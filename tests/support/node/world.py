@@ -20,6 +20,7 @@ from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
+from pinstate.state import PinState
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.storage.cluster_store import MemberFile
 from raft_over_libp2p.transport.memory import MemoryNetwork
@@ -74,6 +75,7 @@ class World:
         first: Sequence[PeerID] | None = PEERS,
         database: Path | None = None,
         member_file: MemberFile | None = None,
+        state: PinState | None = None,
         **knobs: object,
     ) -> AsyncIterator[Consensus]:
         """Run ``peer``; ``first`` are the first voters if its disk is empty, None to wait."""
@@ -82,6 +84,7 @@ class World:
             first,
             peer,
             PurePosixPath("/peer/raft"),
+            state,
             config=ConsensusConfig(**knobs),
             addresses=self.addresses[peer],
             fs=self.disks[peer],
