@@ -5,19 +5,32 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from raft_over_libp2p.errors import OutcomeUnknown, ProposalRefused
+
 
 @contextmanager
 def single_error() -> Iterator[None]:
     """Raise the error itself instead of an exception group that contains only that error.
 
     So a caller can write ``except NotLeader`` around a context manager that runs a nursery.
+
+    Ctrl-C can hit the task of a server, whose waiting calls then fail. Their errors are left out of the
+    group, so that ``except KeyboardInterrupt`` works.
     """
     try:
         yield
     except BaseExceptionGroup as group:
-        error: BaseException = group
+        exits, rest = group.split((KeyboardInterrupt, SystemExit))
+        has_only_exits = rest is None or rest.split(_is_of_a_stop)[1] is None
+        error: BaseException = exits if exits and has_only_exits else group
         while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
             error = error.exceptions[0]
         if isinstance(error, BaseExceptionGroup):
             raise
         raise error from error.__cause__
+
+
+def _is_of_a_stop(error: BaseException) -> bool:
+    """Tell whether ``error``, or its cause, is one with which a stopping server fails a call."""
+    kinds = (OutcomeUnknown, ProposalRefused)
+    return isinstance(error, kinds) or isinstance(error.__cause__, kinds)
