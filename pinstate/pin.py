@@ -82,8 +82,8 @@ class Pin(Struct, frozen=True, kw_only=True, gc=False):
         """Return a data pin of ``cid``, by default on all peers.
 
         ``cid`` may be text. ``allocations`` are multihashes, ``PeerID``, libp2p ``ID``, or their texts.
-        ``timestamp`` is the current time in nanoseconds since 1970 UTC. ``expire_at`` is a ``timedelta``
-        from now, a ``datetime`` with a time zone, or an integer in **nanoseconds** since 1970 UTC.
+        ``expire_at`` is a ``timedelta`` from now, a ``datetime`` with a time zone, or an integer in
+        **nanoseconds** since 1970 UTC. The pin has a ``timestamp`` only if you give one, in that unit.
 
         Raises:
             InvalidCid: ``cid`` is not one whole CID.
@@ -96,7 +96,7 @@ class Pin(Struct, frozen=True, kw_only=True, gc=False):
             cid=cid,
             type=PinType.DATA,
             allocations=tuple(map(_multihash_of, allocations)),
-            max_depth=DEPTH_OF_MODE[mode],
+            max_depth=DEPTH_OF_MODE[PinMode(mode)],
             timestamp=timestamp,
             replication_factor_min=replication_factor_min,
             replication_factor_max=replication_factor_max,

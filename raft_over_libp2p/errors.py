@@ -12,7 +12,7 @@ or there was no operation.
     |- NoLeader                    not applied: no leader was found in time
     |- ProposalRefused             not applied: a limit, a full disk, or a shutdown
     |  |- TransferInProgress       not applied: the leader transfers its leadership; try again
-    |  |- NotAMember               not removed: the peer is not in the configuration
+    |  |- NotAMember               not done: the peer is not in the configuration
     |  |- PeerNotAdded             not added: the peer does not answer or does not follow the leader
     |  `- ChangeConflict           not changed: the current members or leader do not allow it
     |     `- ChangeInProgress      not changed: another change is open, or a peer is loading; try again
@@ -130,7 +130,7 @@ class TransferInProgress(ProposalRefused):
 
 
 class NotAMember(ProposalRefused):
-    """The peer to remove is not in the cluster's configuration."""
+    """The peer to remove, or the one that was to be ready, is not in the cluster's configuration."""
 
 
 class PeerNotAdded(ProposalRefused):

@@ -102,6 +102,8 @@ class Forwarder:
             raise ProposalRefused(
                 "this peer is not the leader, and has no RPC client to forward the operation"
             )
+        if isinstance(self._client, type) or not hasattr(self._client, "call"):
+            raise TypeError(f"set_client takes an RpcClient(host), but got {self._client!r}")
         return self._client
 
     @client.setter

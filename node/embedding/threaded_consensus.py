@@ -8,6 +8,7 @@ from contextlib import (
     AbstractContextManager,
     asynccontextmanager,
     contextmanager,
+    suppress,
 )
 from inspect import signature
 from typing import Any, ParamSpec, TypeVar, overload
@@ -21,7 +22,7 @@ from node.swarm.plain_host import PlainHost
 from pinstate.log_op import LogOp
 from pinstate.state import PinState
 from raft_over_libp2p.changes import Change
-from raft_over_libp2p.errors import NoLeader
+from raft_over_libp2p.errors import NoLeader, ProposalRefused
 from raft_over_libp2p.raft.metrics import RaftMetrics
 from raft_over_libp2p.raft.status import RaftStatus
 from raft_over_libp2p.threaded import asyncio_caller, server_thread
@@ -34,11 +35,7 @@ T = TypeVar("T")
 
 def _check_host(*args: Any, **kwargs: Any) -> None:  # noqa: ANN401 - the arguments of ``Consensus.open``
     host = signature(Consensus.open).bind(*args, **kwargs).arguments["host"]
-    if not isinstance(host, AbstractAsyncContextManager):
-        raise TypeError(
-            f"host must be a context manager, such as open_host(...), not {type(host).__name__}. "
-            "The member enters it in its own thread, so do not enter it yourself"
-        )
+    server_thread.check_host(host, is_strict=True)
 
 
 def _open_for_asyncio(
@@ -137,6 +134,11 @@ class AsyncioConsensus(_ConsensusHandle):
         """Replace the client for calls to the leader; see :meth:`Consensus.set_client`."""
         await self.run(lambda member: member.set_client(rpc_client))
 
+    async def shutdown(self) -> None:
+        """Stop this peer; see :meth:`Consensus.shutdown`. It may be called again."""
+        with suppress(ProposalRefused):  # Its thread has ended already.
+            await self.run(Consensus.shutdown)
+
     ready = asyncio_method(Consensus.ready)
     wait_for_sync = asyncio_method(Consensus.wait_for_sync)
     linearizable_state = asyncio_method(Consensus.linearizable_state)
@@ -152,7 +154,6 @@ class AsyncioConsensus(_ConsensusHandle):
     promote_peer = asyncio_method(Consensus.promote_peer)
     demote_peer = asyncio_method(Consensus.demote_peer)
     transfer_leadership = asyncio_method(Consensus.transfer_leadership)
-    shutdown = asyncio_method(Consensus.shutdown)
 
 
 class BlockingConsensus(_ConsensusHandle):
@@ -189,6 +190,11 @@ class BlockingConsensus(_ConsensusHandle):
         """Replace the client for calls to the leader; see :meth:`Consensus.set_client`."""
         self.run(lambda member: member.set_client(rpc_client))
 
+    def shutdown(self) -> None:
+        """Stop this peer; see :meth:`Consensus.shutdown`. It may be called again."""
+        with suppress(ProposalRefused):  # Its thread has ended already.
+            self.run(Consensus.shutdown)
+
     ready = blocking_method(Consensus.ready)
     wait_for_sync = blocking_method(Consensus.wait_for_sync)
     linearizable_state = blocking_method(Consensus.linearizable_state)
@@ -204,4 +210,3 @@ class BlockingConsensus(_ConsensusHandle):
     promote_peer = blocking_method(Consensus.promote_peer)
     demote_peer = blocking_method(Consensus.demote_peer)
     transfer_leadership = blocking_method(Consensus.transfer_leadership)
-    shutdown = blocking_method(Consensus.shutdown)

@@ -186,6 +186,9 @@ class RpcClient:
                 slots.release()
 
     async def _open(self, peer: PeerID) -> RaftStream:
+        # The constructor must not check this: a program that makes no call works with any value.
+        if not hasattr(self._host, "open_stream"):
+            raise TypeError(f"RpcClient takes a running py-libp2p host, but got {self._host!r}")
         try:
             return await self._host.open_stream(peer, PROTOCOL_ID)
         except PeerUnreachable as error:

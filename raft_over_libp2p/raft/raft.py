@@ -864,7 +864,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
             while (leader := self._driver.published.leader) is None:
                 await self.changed()
             return leader
-        raise self.no_leader(f"no leader was elected within {timeout_s:g} s")
+        raise self.no_leader(f"no leader was elected within {round(timeout_s, 3):g} s")
 
     @contextmanager
     def observe(

@@ -29,6 +29,12 @@ async def running(
     serving: AbstractAsyncContextManager[ServerT],
 ) -> AsyncIterator[ServerThread[ServerT]]:
     """Run ``serving`` in a thread until the block ends. Raises the errors of its start and of its end."""
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        raise RuntimeError(
+            "this class needs asyncio; in trio, leave Asyncio out of its name"
+        ) from None
     thread = ServerThread(serving)
     try:
         await asyncio.wrap_future(thread.started)
@@ -110,7 +116,9 @@ def mailbox_of(loop: asyncio.AbstractEventLoop) -> Mailbox:
     return Mailbox(schedule)
 
 
-def _set_outcome(future: asyncio.Future[object], result: object, error: Exception | None) -> None:
+def _set_outcome(
+    future: asyncio.Future[object], result: object, error: BaseException | None
+) -> None:
     if future.cancelled():
         return
     if error is None:

@@ -23,6 +23,7 @@ from raft_over_libp2p.threaded.server_thread import (
     AnyRaft,
     ServerHandle,
     ServerThread,
+    check_host,
 )
 
 if TYPE_CHECKING:
@@ -61,6 +62,7 @@ class AsyncioRaft(ServerHandle, Generic[Op, Result]):
         ``host`` must be a context manager, which is entered in the server's thread. If the server
         fails, all calls are refused with the reason, and the end of the block raises the error.
         """
+        check_host(host, is_strict=False)
         serving = Raft.serve(host, folder, state_machine, codec, founders=founders, config=config)
         async with running(serving) as thread:
             yield AsyncioRaft(thread)

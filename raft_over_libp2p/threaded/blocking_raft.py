@@ -13,7 +13,12 @@ from raft_over_libp2p.limits import CALL_TIMEOUT_S
 from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.raft.state_machine import OpCodec, StateMachine
 from raft_over_libp2p.raft.status import RaftStatus
-from raft_over_libp2p.threaded.server_thread import ServerHandle, blocking_method, running
+from raft_over_libp2p.threaded.server_thread import (
+    ServerHandle,
+    blocking_method,
+    check_host,
+    running,
+)
 
 if TYPE_CHECKING:
     from raft_over_libp2p.transport.streams import Host
@@ -47,6 +52,7 @@ class BlockingRaft(ServerHandle, Generic[Op, Result]):
         ``host`` must be a context manager, which is entered in the server's thread. If the server
         fails, all calls are refused with the reason, and the end of the block raises the error.
         """
+        check_host(host, is_strict=False)
         serving = Raft.serve(host, folder, state_machine, codec, founders=founders, config=config)
         with running(serving) as thread:
             yield BlockingRaft(thread)

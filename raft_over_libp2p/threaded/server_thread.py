@@ -34,9 +34,9 @@ T = TypeVar("T")
 ServerT = TypeVar("ServerT")
 
 AnyRaft: TypeAlias = Raft[Any, Any]
-Report: TypeAlias = Callable[[Any, Exception | None], object]
+Report: TypeAlias = Callable[[Any, BaseException | None], object]
 """Receives the result of a call, or its error. It must not block or raise."""
-Inbox: TypeAlias = "SimpleQueue[tuple[object, Exception | None] | Callable[[], object]]"
+Inbox: TypeAlias = "SimpleQueue[tuple[object, BaseException | None] | Callable[[], object]]"
 """What a thread gets while it waits for a call: functions to run, and then the outcome."""
 
 _log = logging.getLogger(__name__)
@@ -209,7 +209,7 @@ class ServerThread(Generic[ServerT]):
                 report(await result if inspect.isawaitable(result) else result, None)
         except StopIteration:  # asyncio's futures do not accept it
             report(None, RuntimeError("the function raised StopIteration"))
-        except Exception as error:  # noqa: BLE001 - raised in the thread that waits
+        except (Exception, KeyboardInterrupt, SystemExit) as error:  # noqa: BLE001 - raised in the caller
             report(None, error)
         except BaseException:
             report(None, OutcomeUnknown("the server stopped during the call"))
@@ -225,6 +225,19 @@ def running(serving: AbstractAsyncContextManager[ServerT]) -> Iterator[ServerThr
         yield thread
     finally:
         thread.stop().result()
+
+
+def check_host(host: object, *, is_strict: bool) -> None:
+    """Raise ``TypeError`` for a host that runs in another thread, whose tasks a server would corrupt.
+
+    A host of ``open_host`` always runs. One of py-libp2p may not, so only ``is_strict`` refuses it.
+    """
+    is_own = hasattr(host, "set_bare_stream_handler")
+    if is_own or (is_strict and not isinstance(host, AbstractAsyncContextManager)):
+        raise TypeError(
+            f"host must be a context manager, such as open_host(...), not {type(host).__name__}. "
+            "The server enters it in its own thread, so do not enter it yourself"
+        )
 
 
 def _complete(future: Future[Any], error: BaseException | None = None) -> None:
@@ -277,6 +290,9 @@ def blocking_method(
 def describe_as(wrapper: Callable[..., object], method: Callable[..., object]) -> None:
     """Give ``wrapper`` the name and the signature of a server's ``method``, for ``help``."""
     update_wrapper(wrapper, method, assigned=("__name__",))
+    wrapper.__qualname__ = (
+        method.__name__
+    )  # Python's warning about a forgotten await shows this name.
     summary = (method.__doc__ or "").partition("\n")[0]
     wrapper.__doc__ = f"{summary} See :meth:`{method.__qualname__}`."
 
