@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import time
+from datetime import timedelta
+
 import pytest
 import trio
 
@@ -9,7 +12,7 @@ from keys.identity import Identity
 from node.consensus.unstored_pins import WARN_EVERY_S, problem_of
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin, PinMode, PinType
-from tests.support.node.world import PEERS, pin, three_peers
+from tests.support.node.world import PEERS, a_world, pin, three_peers
 
 CID = raw_sha256_cid(b"content")
 MEMBERS = ["not a peer ID", *map(str, PEERS)]
@@ -65,3 +68,24 @@ async def test_unstored_pins_are_committed_with_one_warning_a_minute(
         assert 5 == len(follower.state())
     warned = [r.getMessage() for r in caplog.records if r.name.endswith("unstored_pins")]
     assert [pin("a").cid_text, pin("d").cid_text] == [text.split()[0] for text in warned]
+
+
+async def test_pin_that_has_expired_is_committed_with_a_warning_about_the_unit(
+    autojump_clock, caplog: pytest.LogCaptureFixture
+) -> None:
+    in_seconds, soon = int(time.time()) + 86400, timedelta(days=1)
+    first, second, third = (EVERYWHERE.replace(cid=pin(name).cid) for name in "abc")
+    async with a_world() as world, world.peer(PEERS[0], []) as member:
+        for expiry in (None, 0, soon):
+            await member.log_pin(EVERYWHERE.replace(expire_at=expiry))
+        await member.log_pin(first.replace(expire_at=in_seconds))
+        await member.log_pin(second.replace(expire_at=in_seconds))
+        await trio.sleep(WARN_EVERY_S)
+        expired = member.state().get(second)
+        await member.log_if_unchanged([(expired, expired.replace(name="only renamed"))])
+        await member.log_if_unchanged([(None, third.replace(expire_at=in_seconds))])
+
+        assert 4 == len(member.state())
+    warned = [r.getMessage() for r in caplog.records if r.name.endswith("unstored_pins")]
+    assert [first.cid_text, third.cid_text] == [text.split()[0] for text in warned]
+    assert all("1970-01-01" in text and "nanoseconds" in text for text in warned)

@@ -21,7 +21,7 @@ from pinstate.cid import cid_text
 from pinstate.log_op import LogOp
 from pinstate.pin import PinMode, PinType
 from pinstate.state import PinState
-from raft_over_libp2p.errors import DiskFull, StorageError
+from raft_over_libp2p.errors import DiskFull, NotAMember, StorageError
 from tests.support.kubo.model import KuboPin
 from tests.support.kubo.stocked import MALFORMED, PEER_IDS, stocked_kubo
 from tests.support.node.accounts import account_of
@@ -264,6 +264,20 @@ async def test_nothing_is_compared_before_the_peer_is_in_sync(
         await restarted.until_idle()
 
         assert "pin/rm" not in restarted.ipfs.commands
+
+
+@pytest.mark.slow
+async def test_peer_that_is_removed_while_it_starts_stores_pins_after_its_return(
+    tmp_path: Path, autojump_clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def removed(_consensus: object) -> None:
+        raise NotAMember("this peer was removed")
+
+    monkeypatch.setattr("tests.support.node.tracker_rig.FakeConsensus.ready", removed)
+    async with running(tmp_path, pin("a")) as peer:
+        await peer.until_pinned("a")
+
+        assert "pin/add" in peer.ipfs.commands
 
 
 @pytest.mark.slow

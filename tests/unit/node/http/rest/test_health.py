@@ -16,7 +16,7 @@ from node.http.rest.app import build_app
 from node.rpc.errors import CallNotSent
 from node.rpc.peer_description import IPFSDescription, PeerDescription, encode_description
 from raft_over_libp2p.core.ready import Role
-from raft_over_libp2p.errors import ProposalRefused
+from raft_over_libp2p.errors import NotAMember, ProposalRefused
 from raft_over_libp2p.types import Suffrage
 from tests.support.node.fakes import (
     CID_ABSENT,
@@ -192,6 +192,7 @@ def _without_leader(**changes: Any) -> FakeConsensus:
         (_without_leader(unreachable=(B, C)), "no-quorum", "reaches 1 of 3 voters"),
         (FakeConsensus(is_disk_full=True), "disk-full", "free some space"),
         (FakeConsensus(is_removed=True), "not-a-member", "raft-node peers add"),
+        (FakeConsensus(error=NotAMember("it was removed")), "not-a-member", "it was removed"),
         (FakeConsensus(error=ProposalRefused("applied 3 of 9")), "catching-up", "applied 3 of 9"),
         (FakeConsensus(suffrages={A: Suffrage.STAGING}), "catching-up", "has no vote yet"),
     ],
