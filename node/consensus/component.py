@@ -785,8 +785,8 @@ class Consensus:
             await self.wait_for_sync(timeout_s=timeout_s)
             if not self._is_ready and self._initial_state and not raft.status().core.snapshot_index:
                 logger.warning(
-                    "the state that was passed to open stays on this peer, because it founded no new "
-                    "folder. Its pinset differs from that of each member that passed another state"
+                    "the state that was passed to open stays on this peer, because only a founder's new "
+                    "folder stores it. The pinsets differ unless every member passes the same state"
                 )
             self._is_ready = True
 

@@ -60,7 +60,7 @@ def doubt(own: str | None, core: CoreStatus, greeting: Greeting | None) -> str:
 
 
 def differs(own: str | None, status: Callable[[], CoreStatus], greeting: Greeting | None) -> bool:
-    """Return whether rule 1 parts this server from the sender of ``greeting``."""
+    """Return whether this server and the sender of ``greeting`` must exchange nothing (rule 1)."""
     if own is None or greeting is None or greeting.first_state in {None, own}:
         return False
     return FIRST_ENTRY in {log_end(status()), greeting.last_entry}

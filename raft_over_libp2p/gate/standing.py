@@ -251,8 +251,11 @@ class Standing:
     def note_snapshot(self, index: Index) -> None:
         """Note that the leader's snapshot at ``index`` has replaced the state."""
         self.note_new_state()
-        if index > FIRST_ENTRY.index:  # The state no longer stems from this server's first one.
-            self._store.first_state = None
+        # After a later snapshot, the state no longer stems from this server's own first state.
+        is_first = index == FIRST_ENTRY.index
+        self._store.first_state = (
+            first_state.fingerprint_of(self._server.folder) if is_first else None
+        )
 
     # -- greetings
 
@@ -569,7 +572,9 @@ class Standing:
                 f"this server is a voter, but {self._store.path} has no log: it may have lost its "
                 "folder. It gets the log from the leader, and does not vote until it has caught up",
             )
-        if not self._server.core_status().last_index:  # It gets the first state of this leader.
+        if (
+            not self._server.core_status().last_index
+        ):  # A blank server gets this leader's first state.
             self._store.first_state = leader.first_state
         return await self._admit(admission.admitted_by(leader))
 

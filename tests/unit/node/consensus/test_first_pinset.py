@@ -187,6 +187,14 @@ async def test_late_founder_with_another_state_stops_under_a_leader_that_joined(
         await expect_refusal(world, THREE, odd)
 
 
+async def test_member_that_joined_under_go_compares_late_founders(autojump_clock) -> None:
+    async with led_by_a_joiner(speaks_only_go=True) as world, world.peer(E, None) as joiner:
+        await world.leader.raft.join(str(E))
+        await world.leader.transfer_leadership(joiner.peer_id)
+
+        await expect_refusal(world, THREE, SAME_SIZE)
+
+
 @pytest.mark.parametrize("state", [OLD, SAME_SIZE], ids=["right", "wrong"])
 async def test_late_founder_that_meets_only_a_go_leader_is_compared_afterwards(
     autojump_clock, caplog, state: PinState
