@@ -141,6 +141,10 @@ class _DiskFails(FakeConsensus):
                 nursery.start_soon(fail)
                 yield cls()
 
+    @property
+    def _event_log(self) -> trio.CancelScope:
+        return trio.CancelScope()
+
     def take_folder_lock(self) -> ExitStack:
         return ExitStack()
 
