@@ -247,4 +247,4 @@ async def test_handler_that_always_fails_does_not_flood_the_log(
         server.swarm.host.set_stream_handler(HELD, fail)
         assert 0 == await server.admitted(await server.caller(), 200)
 
-    assert 0 < caplog.text.count("a bug in a handler") < 130
+    assert 0 < sum("a bug in a handler" in message for message in caplog.messages) < 130
