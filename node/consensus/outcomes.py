@@ -18,28 +18,22 @@ _T = TypeVar("_T")
 def raises_node_errors(
     method: Callable[_P, Coroutine[Any, Any, _T]],
 ) -> Callable[_P, Coroutine[Any, Any, _T]]:
-    """Replace Raft's ``OutcomeUnknown`` by its subclass in ``node``, so that handlers of both catch it."""
+    """Run ``method`` in a block of :func:`node_errors`."""
 
     @wraps(method)
     async def wrapper(*args: _P.args, **kwargs: _P.kwargs) -> _T:
-        try:
+        with node_errors():
             return await method(*args, **kwargs)
-        except raft_errors.OutcomeUnknown as error:
-            raise _of_node(error) from error
 
     return wrapper
 
 
 @contextmanager
 def node_errors() -> Iterator[None]:
-    """Do as :func:`raises_node_errors` for a block."""
+    """Replace Raft's ``OutcomeUnknown`` by its subclass in ``node``, so that handlers of both catch it."""
     try:
         yield
     except OutcomeUnknown:
         raise
     except raft_errors.OutcomeUnknown as error:
-        raise _of_node(error) from error
-
-
-def _of_node(error: raft_errors.OutcomeUnknown) -> OutcomeUnknown:
-    return OutcomeUnknown(str(error), status=HTTPStatus.GATEWAY_TIMEOUT.value)
+        raise OutcomeUnknown(str(error), status=HTTPStatus.GATEWAY_TIMEOUT.value) from error
