@@ -19,6 +19,7 @@ from tests.support.paths import PROJECT
 from tests.support.processes.cluster import ADDRESS, PATIENCE_S, Cluster, open_cluster
 from tests.support.processes.daemons import free_ports
 from tests.support.waiting import until
+from tests.system.interop_cluster.manual import secret_of
 
 pytestmark = pytest.mark.ipfs_cluster
 
@@ -31,11 +32,6 @@ def cluster(network: None, tmp_path: Path) -> Iterator[Cluster]:
     """Go daemons that are not started, and their Kubos."""
     with open_cluster(tmp_path, "go go", founders=0) as cluster:
         yield cluster
-
-
-def secret_of(cluster: Cluster) -> str:
-    with cluster.members[0].settings() as service:
-        return service["cluster"]["secret"]
 
 
 class Service:
@@ -88,7 +84,8 @@ def running_service(folder: Path, port: int, **environment: str) -> Iterator[Ser
 def test_three_services_and_a_go_member_survive_the_kill_of_their_leader(
     cluster: Cluster, tmp_path: Path
 ) -> None:
-    go, given = cluster.members[0], {"CLUSTER_SECRET": secret_of(cluster)}
+    go = cluster.members[0]
+    given = {"CLUSTER_SECRET": secret_of(go)}
     before, after, gone = (go.kubo.add(text) for text in ("before", "after", "gone"))
     with ExitStack() as stack:
         leader, second, third = services = [
@@ -132,7 +129,7 @@ def test_go_member_gets_the_first_pinset_and_passes_it_on(cluster: Cluster, tmp_
     first = PinState([Pin.of(cid, name="first")])
 
     def host(name: str):
-        return open_host(tmp_path / f"{name}.key", _ANY_PORT, secret=secret_of(cluster))
+        return open_host(tmp_path / f"{name}.key", _ANY_PORT, secret=secret_of(go))
 
     with (
         BlockingConsensus.open([], host("a"), tmp_path / "a", first) as founder,

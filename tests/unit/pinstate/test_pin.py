@@ -69,3 +69,8 @@ def test_error_among_the_pins_of_a_new_state_is_not_swallowed(monkeypatch) -> No
         PinState().apply([]).merge(b"")
 
     assert [] == asked
+
+
+def test_mode_as_text_is_refused_with_the_name_of_its_type() -> None:
+    with pytest.raises(ValueError, match="PinMode"):
+        Pin.of(CID, mode="direct")

@@ -157,6 +157,20 @@ def test_peers_add_with_an_unknown_outcome_reports_the_current_membership(
     assert known in ran.err
 
 
+@pytest.mark.parametrize(
+    ("suffrage", "role"),
+    [(Suffrage.VOTER, "a voter"), (Suffrage.NONVOTER, "a non-voter"), (Suffrage.STAGING, "added")],
+)
+def test_peers_add_calls_a_peer_a_voter_only_if_it_has_the_vote(
+    run: Run, url: str, consensus: FakeConsensus, suffrage: Suffrage, role: str
+) -> None:
+    consensus.suffrages = {C: suffrage}
+
+    ran = run("--host", url, "peers", "add", WHERE)
+
+    assert ran.out.endswith(f" is {role}\n")
+
+
 def test_status_of_a_removed_peer_says_what_to_do(
     run: Run, url: str, consensus: FakeConsensus
 ) -> None:

@@ -142,6 +142,11 @@ def test_form_has_each_call_of_consensus_with_its_arguments(form: type) -> None:
         assert is_async == asyncio_coroutine(ours), name
 
 
+def test_warning_about_a_forgotten_await_names_the_call() -> None:
+    with pytest.warns(RuntimeWarning, match="'log_pin' was never awaited"):
+        AsyncioConsensus.log_pin(None, pin("a"))
+
+
 def asyncio_coroutine(call: Callable) -> bool:
     return bool(call.__code__.co_flags & inspect.CO_COROUTINE)
 

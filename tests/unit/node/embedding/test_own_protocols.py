@@ -46,6 +46,11 @@ async def stream_to(host, address: str):
     return await host.new_stream(info.peer_id, [ECHO])
 
 
+def waiting_to_join(peer: ClusterPeer, folder: Path):
+    host = open_host(folder / "key", ANY_PORT, secret=peer.secret)
+    return Consensus.open(None, host, folder / "new")
+
+
 def asking(address: str):
     async def ask(peer: ClusterPeer) -> bytes:
         stream = await stream_to(peer.host, address)
@@ -97,9 +102,7 @@ async def test_streams_to_a_whole_peer_have_the_limit_of_the_manual(
 async def test_peer_with_a_second_server_on_its_host_adds_no_member(tmp_path: Path) -> None:
     async with (
         ClusterPeer.open(tmp_path / "peer", **local()) as peer,
-        Consensus.open(
-            None, open_host(tmp_path / "key", ANY_PORT, secret=peer.secret), tmp_path / "new"
-        ) as new,
+        waiting_to_join(peer, tmp_path) as new,
     ):
         address = str(new.host.get_addrs()[0])
         async with Raft.serve(peer.host, tmp_path / "counters", Counters()):
@@ -116,9 +119,7 @@ async def test_whole_peer_logs_each_leader_and_member_once(tmp_path: Path, caplo
     caplog.set_level(logging.INFO, "node")
     async with (
         ClusterPeer.open(tmp_path / "peer", **local()) as peer,
-        Consensus.open(
-            None, open_host(tmp_path / "key", ANY_PORT, secret=peer.secret), tmp_path / "new"
-        ) as new,
+        waiting_to_join(peer, tmp_path) as new,
     ):
         new._event_log.cancel()
         await peer.add_peer(str(new.host.get_addrs()[0]))
