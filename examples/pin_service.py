@@ -1,6 +1,6 @@
 """A FastAPI service that votes in an IPFS Cluster, and serves the pinset. It stores no content.
 
-Run each copy in a folder of its own, with the same CLUSTER_SECRET (64 hex digits):
+Start each service in its own folder. Set CLUSTER_SECRET to the same 64 hex digits for all of them:
 
     FOUNDER=yes uvicorn pin_service:app --port 8000
     LISTEN=/ip4/0.0.0.0/tcp/9197 uvicorn pin_service:app --port 8001

@@ -77,7 +77,8 @@ class AsyncioClusterPeer(PeerHandle, ThreadedCluster):
     async def run(self, call: Callable[[ClusterPeer], object]) -> object:
         """Pass the :class:`ClusterPeer` to ``call`` in the peer's thread. ``call`` may be async, in trio.
 
-        Use the peer's ``host`` and ``consensus`` only there. A ``call`` that blocks stops the heartbeats.
+        The peer's ``host`` and ``consensus`` are not thread-safe, so use them only inside ``call``.
+        ``call`` must not block, because the same thread sends Raft's heartbeats.
         """
         return await self._run_in_peer(call)
 

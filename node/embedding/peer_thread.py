@@ -148,7 +148,10 @@ class ThreadedCluster(_Forwarding):
             return await self._bridge().in_peer(call)
 
     async def _run_in_peer(self, call: Callable[[ClusterPeer], object]) -> object:
-        """Run a function of the program. Its own errors stay as they are, also those of ``Consensus``."""
+        """Run the program's ``call`` in the peer's thread, and raise its errors unchanged.
+
+        ``_in_peer`` alone would turn a ``ProposalRefused`` of ``call`` into ``Unavailable``.
+        """
 
         async def outcome(peer: ClusterPeer) -> tuple[object, Exception | None]:
             try:

@@ -79,5 +79,5 @@ async def _with_peer(
 
 
 def streams_of(host: SwarmStreams | IHost) -> SwarmStreams:
-    """Return the streams of a py-libp2p host. Anything else is taken for such streams."""
+    """Wrap a py-libp2p host in ``SwarmStreams``. Return any other value unchanged."""
     return SwarmStreams(host) if isinstance(host, IHost) else host

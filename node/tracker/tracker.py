@@ -226,9 +226,8 @@ class IPFSTracker:
     async def _get_ready(self) -> bool:
         """Wait for the first sync. Return False if this peer shuts down before."""
         try:
-            with suppress(
-                NotAMember
-            ):  # Only a peer that was in sync gets it, and it may be added again.
+            # A peer that was removed after its first sync may be added again, so its tracker must start.
+            with suppress(NotAMember):
                 await self._consensus.ready()  # An older pinset may lack pins that must stay.
             await self._start.run_until_success()  # This enters the history.
         except ProposalRefused:

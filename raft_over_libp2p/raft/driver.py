@@ -347,7 +347,7 @@ class Driver:
         if change.kind not in {ChangeKind.REMOVE_SERVER, ChangeKind.DEMOTE_VOTER}:
             self.host_claim.check_may_add(change.server_id)
         index, term = self.core.change_membership(change, now, prev_index=prev_index)
-        # The next turn publishes the members. Another server could claim the host before that.
+        # Tell the claim now. Until the next turn, a second server would take this one for a cluster of one.
         self.host_claim.note_members({*self.published.members, change.server_id})
         self.inbox.wake()
         entry = Proposal((b"",), LogType.CONFIGURATION, b"")

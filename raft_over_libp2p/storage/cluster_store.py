@@ -130,7 +130,7 @@ class ClusterStore:
         self.next_fork_id = ""
         """Becomes ``fork_id`` at the next start, or when a leader replaces the state or entries."""
         self.first_state: str | None = None
-        """What this server tells about its first state (``gate.first_state``). It is not stored."""
+        """The fingerprint that this server sends in greetings (``gate.first_state``). It is not stored."""
 
     def save(self, record: ClusterRecord) -> None:
         """Replace the record. Durable on return.

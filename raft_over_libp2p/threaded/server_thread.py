@@ -166,7 +166,7 @@ class ServerThread(Generic[ServerT]):
                 yield change
 
     def running_server(self) -> ServerT:
-        """Return the server, to read an immutable value. Refuses a caller as :meth:`start` does."""
+        """Return the server, whose immutable values any thread may read. Raises if it has stopped."""
         self._check_process()
         if self._end_reason:
             raise ProposalRefused(self._end_reason)
@@ -230,7 +230,8 @@ def running(serving: AbstractAsyncContextManager[ServerT]) -> Iterator[ServerThr
 def check_host(host: object, *, is_strict: bool) -> None:
     """Raise ``TypeError`` for a host that runs in another thread, whose tasks a server would corrupt.
 
-    A host of ``open_host`` always runs. One of py-libp2p may not, so only ``is_strict`` refuses it.
+    A host object from ``open_host`` is always running. A plain py-libp2p host may not have been started,
+    and ``AsyncioRaft`` and ``BlockingRaft`` have always accepted one. So only ``is_strict`` refuses it.
     """
     is_own = hasattr(host, "set_bare_stream_handler")
     if is_own or (is_strict and not isinstance(host, AbstractAsyncContextManager)):
@@ -290,9 +291,8 @@ def blocking_method(
 def describe_as(wrapper: Callable[..., object], method: Callable[..., object]) -> None:
     """Give ``wrapper`` the name and the signature of a server's ``method``, for ``help``."""
     update_wrapper(wrapper, method, assigned=("__name__",))
-    wrapper.__qualname__ = (
-        method.__name__
-    )  # Python's warning about a forgotten await shows this name.
+    # Python's warning about a forgotten await shows the qualified name.
+    wrapper.__qualname__ = method.__name__
     summary = (method.__doc__ or "").partition("\n")[0]
     wrapper.__doc__ = f"{summary} See :meth:`{method.__qualname__}`."
 
@@ -306,7 +306,10 @@ def describe_like(
 
 
 def change_fetcher(*view: Callable[[], T]) -> Callable[[Any], Awaitable[Change[T, Any] | None]]:
-    """Return a call that returns the next item of a server's ``changes(*view)``, and None at the end."""
+    """Return a function with which another thread reads a server's changes, one at a time.
+
+    Its first call subscribes with ``server.changes(*view)``. It returns None after the last change.
+    """
     changes: Changes[T, Any] | None = None
 
     async def fetch(server: Any) -> Change[T, Any] | None:  # noqa: ANN401 - a ``Raft`` or a ``Consensus``
