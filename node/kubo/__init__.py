@@ -16,6 +16,6 @@ Its files are in the folder ``kubo`` of the peer. Invariants:
 prepares its files. ``process`` runs it once, below the script ``guard``. ``supervisor`` restarts it,
 and ``reserve`` keeps disk space for that.
 ``health`` tells the supervisor what the peer's commands have shown. ``durability`` syncs the
-``block_files``, and has ``torn_blocks`` removed after a power failure. ``files_root`` then
-repairs ``ipfs files``.
+``block_files``, and has ``torn_blocks`` removed after a power failure. That search skips
+the ``synced_shards``. ``files_root`` then repairs ``ipfs files``.
 """

@@ -42,7 +42,7 @@ _THREADS: Final = 48
 _TRUSTED_FILE_SYSTEMS: Final = frozenset({0xEF53, 0x58465342, 0x9123683E})
 """The magic numbers of ext4, XFS and Btrfs. On others, such as FUSE, ``syncfs`` may not reach the disk."""
 _FIRST_TRUSTED_LINUX: Final = (5, 8)
-"""An older ``syncfs`` reports no write error."""
+"""An older ``syncfs`` does not report that it has failed to write a file."""
 _IN_MOVED_TO: Final = 0x80
 _IN_CREATE: Final = 0x100
 _IN_Q_OVERFLOW: Final = 0x4000
@@ -75,6 +75,21 @@ def sync_file_system(folder: Path) -> None:
         os.close(descriptor)
 
 
+def check_mounted(repository: Path) -> None:
+    """Raise ``OSError`` if the folder ``blocks`` is not the real one, as when its disk is not mounted.
+
+    A search for torn files would find none there, and Kubo would fill the empty mount point.
+    """
+    blocks = repository / "blocks"
+    # A repository with another datastore has neither that folder nor the mark.
+    is_expected = os.path.lexists(blocks) or (repository / MARK_NAME).exists()
+    if is_expected and not (blocks / "SHARDING").exists():
+        raise OSError(
+            f"{blocks}/SHARDING is missing; is its disk mounted? If the blocks are lost, move "
+            f"{repository} away to get a new repository"
+        )
+
+
 def block_path(repository: Path, multihash: bytes) -> Path:
     """Return where Kubo stores a block."""
     key = b32encode(multihash).decode().rstrip("=")
@@ -100,6 +115,7 @@ class BlockFiles:
             # ``syncfs`` reports each write error since this descriptor was opened.
             self._descriptor = os.open(self._blocks, os.O_RDONLY)
             opened.callback(os.close, self._descriptor)
+            self._status = os.fstat(self._descriptor)
             self._events = _checked(self._libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
             opened.callback(os.close, self._events)
             self._poll = select.poll()
@@ -122,7 +138,13 @@ class BlockFiles:
     @property
     def has_new(self) -> bool:
         """Whether Kubo has written a block that no call of :meth:`sync` has taken yet."""
-        return self._needs_syncfs or bool(self._poll.poll(0))
+        return self._needs_syncfs or bool(self._poll.poll(0)) or self._is_replaced()
+
+    def _is_replaced(self) -> bool:
+        """Tell whether Kubo now writes to a folder that is not watched, as after a new mount of its disk."""
+        with suppress(OSError):
+            return not os.path.samestat(self._status, self._blocks.stat())
+        return True
 
     async def wait_for_new(self) -> None:
         """Wait until :attr:`has_new` is true."""
@@ -131,6 +153,8 @@ class BlockFiles:
 
     def sync(self) -> None:
         """Make all blocks durable that Kubo has written before. This blocks, and raises ``OSError``."""
+        if self._is_replaced():
+            raise OSError(f"{self._blocks} was replaced or unmounted")
         began_s = time.time()
         if began_s < self._mark.stat().st_mtime:
             # The clock has stepped back. A search for torn files would take the new ones for old.
@@ -182,10 +206,13 @@ class BlockFiles:
 
 
 def shard_folders(blocks: Path) -> list[Path]:
-    """Return the folders that contain block files."""
-    with suppress(FileNotFoundError), os.scandir(blocks) as entries:
-        return [Path(each.path) for each in entries if each.is_dir() and each.name[0] != "."]
-    return []
+    """Return the folders that contain block files. Raises ``OSError``."""
+    with os.scandir(blocks) as entries:
+        others = (
+            ".",
+            "lost+found",
+        )  # Only root may read the latter, if ``blocks`` is a mount point.
+        return [Path(e.path) for e in entries if e.is_dir() and not e.name.startswith(others)]
 
 
 def _are_large(files: set[Path]) -> bool:

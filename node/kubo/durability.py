@@ -4,12 +4,14 @@ A power failure can lose or tear each block that no finished sync covers. Invari
 
 1. Kubo leaves its syncs to the peer only while the mark ``block_files.MARK_NAME`` is on the disk. The mark
    is removed only after Kubo has ended, and all its blocks are synced.
-2. If a start finds the mark, ``torn_blocks`` runs before Kubo does.
+2. If a start finds the mark, ``torn_blocks`` runs before Kubo does. Neither runs while the disk of the blocks
+   is not mounted.
 3. Kubo then replaces no block file, because ``WriteThrough`` is off. So a durable block stays durable.
 4. A pin or a verification ends only after :meth:`Durability.covering`, when each block that it has read is
    durable. Kubo records a pin before that, so ``node.tracker.ownership.unsynced_pins`` guards the gap.
 5. A sync after a failed one can succeed although data is lost. So a failure ends all syncs of this run of
-   Kubo, and leaves the mark.
+   Kubo, and leaves the mark. From its next start, Kubo syncs by itself until the peer restarts. A bad disk
+   then fails single writes, while each failure of the peer's syncs would cost a restart of Kubo.
 6. New blocks are synced without a request, too. One large flush at the end of an upload would delay the
    syncs of Raft's log. For the same reason, the peer's own writes wait for a disk that falls behind.
 """
@@ -27,7 +29,13 @@ import trio
 
 from node.config.folder_access import explain
 from node.errors import IPFSUnavailable
-from node.kubo.block_files import MARK_NAME, BlockFiles, has_trusted_syncfs, sync_file_system
+from node.kubo.block_files import (
+    MARK_NAME,
+    BlockFiles,
+    check_mounted,
+    has_trusted_syncfs,
+    sync_file_system,
+)
 from node.kubo.torn_blocks import remove_torn_blocks
 from raft_over_libp2p.limits import MIB
 from raft_over_libp2p.threads import run_in_thread
@@ -40,15 +48,14 @@ _REST_S: Final = 0.25
 """The pause between two syncs while blocks keep arriving, unless a pin or a verification waits."""
 
 
-def open_block_files(repository: Path) -> BlockFiles | None:
+def open_block_files(repository: Path, *, has_failed: bool = False) -> BlockFiles | None:
     """Prepare the blocks for a start of Kubo. Return None if Kubo must sync them itself.
 
-    This blocks, and raises ``OSError``. No Kubo may use the repository meanwhile.
+    ``has_failed`` tells that an earlier sync has failed. This blocks, and raises ``OSError``. No Kubo may use
+    the repository meanwhile.
     """
-    mark = repository / MARK_NAME
-    if may_be_torn := mark.exists():
-        remove_torn_blocks(repository)
-    if has_trusted_syncfs(repository / "blocks"):
+    _search_if_marked(repository)
+    if not has_failed and has_trusted_syncfs(repository / "blocks"):
         try:
             return BlockFiles(repository)
         except OSError as error:
@@ -58,15 +65,35 @@ def open_block_files(repository: Path) -> BlockFiles | None:
                 repository,
                 explain(error),
             )
-    if may_be_torn:
-        sync_file_system(repository)
-    mark.unlink(missing_ok=True)
+    _sync_and_unmark(repository)
     return None
 
 
+def settle_blocks(repository: Path) -> None:
+    """Leave only whole and durable blocks, for a Kubo that will sync by itself.
+
+    This blocks, and raises ``OSError``. No Kubo may use the repository meanwhile.
+    """
+    _search_if_marked(repository)
+    _sync_and_unmark(repository)
+
+
+def _search_if_marked(repository: Path) -> None:
+    check_mounted(repository)
+    if (repository / MARK_NAME).exists():
+        remove_torn_blocks(repository)
+
+
+def _sync_and_unmark(repository: Path) -> None:
+    if (mark := repository / MARK_NAME).exists():
+        sync_file_system(repository / "blocks")
+        mark.unlink()
+
+
 def can_sync(repository: Path) -> bool:
-    """Tell whether the disk works again. If not, a restart of Kubo would only end its reads. This blocks."""
+    """Tell whether the disks work again. If not, a restart of Kubo would only end its reads. This blocks."""
     try:
+        sync_file_system(repository / "blocks")  # It may be a link to another disk.
         sync_file_system(repository)
     except OSError:
         return False
@@ -79,6 +106,8 @@ class Durability:
     def __init__(self) -> None:
         self.error = ""
         """Why a sync has failed. Kubo must then be started again."""
+        self.past_error = ""
+        """Why a sync has failed before Kubo's present run. Kubo syncs by itself since."""
         self.sync_count = 0
         """The number of syncs that had new blocks to write. A caller compares it to notice such blocks."""
         self._files: BlockFiles | None = None
@@ -94,9 +123,20 @@ class Durability:
         """Each event is set at the end of its sync."""
         self._pause = trio.CancelScope()
 
+    @property
+    def peer_syncs(self) -> bool:
+        """Whether this peer syncs the blocks of a running Kubo."""
+        return self._files is not None
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether a sync has failed since this peer has started."""
+        return bool(self.error or self.past_error)
+
     def begin(self, files: BlockFiles | None) -> None:
         """Take over the result of :func:`open_block_files`, before Kubo starts."""
         self._recoveries += bool(self.error)
+        self.past_error = self.error or self.past_error
         self._files, self.error = files, ""
         self._pause.cancel()
 
@@ -118,7 +158,7 @@ class Durability:
         if (synced := self._request()) is not None:
             await synced.wait()
         if self.error or recoveries != self._recoveries:
-            reason = self.error or "a sync has failed"
+            reason = self.error or self.past_error
             raise IPFSUnavailable(
                 f"the managed Kubo stores nothing until it is restarted: {reason}"
             )

@@ -37,7 +37,6 @@ class FilesRoot:
         self._config = config
         self._durability = durability
         self._saved = ""
-        self._syncs = 0
         self._is_lost = False
 
     def note_end(self, error: str) -> None:
@@ -47,19 +46,15 @@ class FilesRoot:
     async def remember(self) -> None:
         """Save the root CID of ``ipfs files``, once its blocks are on the disk.
 
-        This does nothing unless blocks were synced since the last success, because a new root is a new block.
-        A failure is ignored, and the next call tries again.
+        Each call asks Kubo, because the tree can return to an earlier root without a new block. A garbage
+        collection then deletes the saved root. A failure is ignored, and the next call tries again.
         """
-        syncs = self._durability.sync_count
-        if syncs == self._syncs:
-            return
         with suppress(OSError, trio.BrokenResourceError, IPFSUnavailable):
             with trio.move_on_after(_ANSWER_S):
                 if (root := await self._ask()) and root != self._saved:
                     await self._durability.sync()
                     await run_in_thread(replace_private_file, self._config.repository / _NAME, root)
                     self._saved = root
-                self._syncs = syncs if root else self._syncs
 
     async def _ask(self) -> str:
         answer = b""
@@ -71,6 +66,7 @@ class FilesRoot:
 
     def restore(self, program: Path) -> str:
         """Replace a lost root by the remembered one, and return a message if that has worked. This blocks."""
+        self._saved = ""  # The repository may be a new one.
         if not self._is_lost:
             return ""
         with suppress(OSError, ValueError):

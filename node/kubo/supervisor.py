@@ -7,6 +7,7 @@ import math
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Final
 
 import trio
@@ -26,6 +27,7 @@ from node.kubo.repository import (
     set_up,
 )
 from node.kubo.reserve import has_room_for_start, release_reserve
+from node.kubo.synced_shards import SyncedShards
 from node.work.backoff import Backoff
 from node.work.task import TaskFailed
 from node.work.worker import Worker
@@ -78,6 +80,7 @@ class ManagedKubo:
         self.health = Health()
         self.durability = Durability()
         self._files_root = FilesRoot(config, self.durability)
+        self._shards = SyncedShards(config.repository, self.durability.sync)
         self._process: KuboProcess | None = None
         self._first_start = trio.move_on_at(trio.current_time() + FIRST_START_S)
         self._is_searching = False
@@ -112,7 +115,7 @@ class ManagedKubo:
         except (NodeError, OSError) as failure:
             error = str(failure)
         self._files_root.note_end(error)
-        if error := _reportable(error):
+        if error := reportable(error):
             if error != self.last_error or not self.task.consecutive_failures:
                 logger.warning("the managed Kubo is down, and will be restarted: %s", error)
             self.last_error, self.last_error_at = error, trio.current_time()
@@ -136,7 +139,7 @@ class ManagedKubo:
         return await KuboProcess.start(program, self.config)
 
     def _note_repair(self, message: str) -> None:
-        if message := _reportable(message):
+        if message := reportable(message):
             logger.warning("%s", message)
             self.last_error, self.last_error_at = message, trio.current_time()
 
@@ -146,7 +149,8 @@ class ManagedKubo:
         if self._is_searching:
             self._first_start.deadline = min(deadline, trio.current_time() + SHORT_SEARCH_S)
         try:
-            self.durability.begin(await run_in_thread(open_block_files, repository))
+            opening = partial(open_block_files, repository, has_failed=self.durability.has_failed)
+            self.durability.begin(await run_in_thread(opening))
         finally:
             self._is_searching, self._first_start.deadline = False, deadline
 
@@ -176,8 +180,10 @@ class ManagedKubo:
             if reason := await self._why_restart():
                 self.health.planned_stops += 1
                 return reason
-            if self.is_ready:
+            # A Kubo that syncs by itself needs neither record, and would write its root for each request.
+            if self.is_ready and self.durability.peer_syncs:
                 await self._files_root.remember()
+                await self._shards.remember(self.durability.sync_count)
             with trio.move_on_after(_CHECK_S):
                 if end := await process.read():
                     return end
@@ -201,5 +207,6 @@ class ManagedKubo:
         await self.durability.end()
 
 
-def _reportable(text: str) -> str:
+def reportable(text: str) -> str:
+    """Return ``text`` so that it fits into a report to other members."""
     return text[:_MAX_ERROR_CHARS].encode(errors="replace").decode()

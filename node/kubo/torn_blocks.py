@@ -6,6 +6,7 @@ a user uploaded the good data again. These functions block, and run only while n
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
 import sys
@@ -18,7 +19,8 @@ from typing import Final
 import trio
 
 from node import multihash
-from node.kubo.block_files import MARK_NAME, shard_folders
+from node.kubo.block_files import MARK_NAME
+from node.kubo.synced_shards import changed_shards
 
 logger = logging.getLogger(__name__)
 
@@ -27,26 +29,42 @@ _MARGIN_S: Final = 60.0
 _MAX_BLOCK_BYTES: Final = 256 * 1024 * 1024
 """The search leaves a larger file unchecked, because it hashes each file in memory. Such a block is rare:
 IPFS daemons cannot exchange one of over 4 MiB."""
+_CURABLE_ERRORS: Final = frozenset({errno.EACCES, errno.EMFILE, errno.ENFILE, errno.ENOMEM})
+"""These errors fail the search, so that it is repeated. Kubo could use an unchecked file after the cure."""
 
 
 def remove_torn_blocks(repository: Path) -> None:
-    """Remove wrongly empty files of any age, and new ones with a wrong hash. Raises ``OSError``."""
+    """Remove wrongly empty files, and new ones with a wrong hash, from the folders that may be unsynced.
+
+    Raises:
+        OSError: the search is not complete.
+
+    """
     since_s, count = _unsynced_since_s(repository), 0
-    logger.info("the managed Kubo's blocks may not have been synced; looking for torn files")
-    for shard in shard_folders(repository / "blocks"):
+    before, shards = (blocks := repository / "blocks").stat(), changed_shards(repository)
+    logger.info(
+        "the managed Kubo's blocks may not have been synced; looking for torn files in %d folders",
+        len(shards),
+    )
+    for shard in shards:
         with suppress(RuntimeError):  # This is no thread of trio.
             trio.from_thread.check_cancelled()
         torn: list[Path] = []
         try:
             with os.scandir(shard) as entries:
                 torn.extend(Path(entry.path) for entry in entries if _is_torn(entry, since_s))
-        except OSError as error:  # One bad sector must not keep all other content from being read.
+        except OSError as error:
+            if error.errno in _CURABLE_ERRORS or error.errno == errno.ENOENT:
+                raise
+            # One bad sector must not keep all other content from being read.
             logger.warning(
                 "cannot look for torn files in %s: %s; run `raft-node pin verify`", shard, error
             )
         for path in torn:
             path.unlink()
         count += len(torn)
+    if not os.path.samestat(before, blocks.stat()):
+        raise OSError(f"{blocks} was replaced or unmounted during the search for torn files")
     if count:
         logger.warning(
             "block files removed, because a power failure or a disk error had torn them: %d", count
@@ -68,13 +86,16 @@ def _unsynced_since_s(repository: Path) -> float:
 def _is_torn(entry: os.DirEntry[str], since_s: float) -> bool:
     """Tell whether the file certainly lacks the hash in its name. A file that cannot be checked stays."""
     key, _, suffix = entry.name.partition(".")
-    with suppress(ValueError, OSError):
+    try:
         status = entry.stat()
         is_new = max(status.st_mtime, status.st_ctime) >= since_s
         if suffix == "data" and (is_new or not status.st_size):
             expected = b32decode(key + "=" * (-len(key) % 8))
             if multihash.can_check(expected) and status.st_size <= _MAX_BLOCK_BYTES:
                 return not multihash.matches(expected, _read_from_disk(Path(entry.path)))
+    except (ValueError, OSError) as error:
+        if isinstance(error, OSError) and error.errno in _CURABLE_ERRORS:
+            raise
     return False
 
 

@@ -9,7 +9,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node.kubo.settings import key_fingerprint
-from node.kubo.supervisor import ManagedKubo
+from node.kubo.supervisor import ManagedKubo, reportable
 from node.manual_pages import page_for_clients
 from node.monitoring.overview_body import MemberView
 from node.rpc.peer_report import KuboReport, PeerReport
@@ -26,6 +26,8 @@ def kubo_report(kubo: ManagedKubo | None) -> KuboReport | None:
     return KuboReport(
         key_fingerprint=key_fingerprint(kubo.config),
         restart_cause=kubo.last_error if is_recent and kubo.is_ready else "",
+        sync_error=reportable(kubo.durability.error),
+        past_sync_error=reportable(kubo.durability.past_error),
     )
 
 
@@ -49,7 +51,12 @@ def kubo_notes(
     if any(member["ipfs"] in {"down", "full"} for member, _ in managed):
         yield f"to repair a managed Kubo or to give it room, see {page_for_clients('docs/guide/storage.md')}"
     for member, report in managed:
-        if report.restart_cause:
+        if report.past_sync_error:
+            yield (
+                f"{member['name']}: its Kubo syncs each block itself, which is slower, after this error: "
+                f"{report.past_sync_error}. Check that disk, and then restart the peer"
+            )
+        if report.restart_cause not in {"", report.past_sync_error}:
             yield f"{member['name']}: its Kubo was restarted in the last hour: {report.restart_cause}"
 
 

@@ -245,7 +245,7 @@ class Overview:
             is_loading=core.is_loading,
             can_elect=not status.obstacle,
         )
-        reported = *_gc_obstacles(members, answers), *task_problems(body, answers)
+        reported = *_obstacles(members, answers), *task_problems(body, answers)
         body["problems"] += [_with_names(text, members) for text in reported]
         if not core.has_heard_leader and core.last_index > 1:
             has_applied = core.applied_index >= core.last_index
@@ -455,11 +455,14 @@ def _limit_bytes(space: SpaceReport) -> int | None:
     return space.limit_bytes
 
 
-def _gc_obstacles(members: Sequence[MemberView], answers: _Answers) -> Iterator[str]:
+def _obstacles(members: Sequence[MemberView], answers: _Answers) -> Iterator[str]:
     for member in members:
         report = answers.get(PeerID.parse(member["id"]))
-        if report and report.content and report.content.gc_obstacle:
-            yield f"{member['name']}: {report.content.gc_obstacle}"
+        content = report.content if report else None
+        if content and content.gc_obstacle:
+            yield f"{member['name']}: {content.gc_obstacle}"
+        if content and content.kubo and (error := content.kubo.sync_error):
+            yield f"{member['name']}: its Kubo takes no pins until its disk works again: {error}"
 
 
 def _add_pinsets(members: Sequence[MemberView], answers: _Answers) -> None:

@@ -107,6 +107,10 @@ class KuboReport:
     """Equal for the Kubos of one private network, and empty in the public network."""
     restart_cause: Annotated[str, msgspec.Meta(max_length=1024)] = ""
     """Empty unless Kubo runs again after a recent failure."""
+    sync_error: Annotated[str, msgspec.Meta(max_length=1024)] = ""
+    """Why a sync of its blocks has failed. Kubo takes no pins until it is restarted."""
+    past_sync_error: Annotated[str, msgspec.Meta(max_length=1024)] = ""
+    """That error after the restart. Kubo then syncs by itself, until its peer restarts."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -796,7 +796,7 @@ FAULTS = (
     _fault(
         "no search for torn files",
         "support.kubo.blockstore:Blockstore.remove_torn",
-        "cid in self.lost or not block",
+        "cid in self.lost or (not block and cid[-1] % 2)",
         "False",
         durable_copies.PINNED,
         package="tests",  # The real search needs real files.

@@ -90,6 +90,13 @@ class ManagedDisk:
                 self._note(self._machine, "removes torn files", " ".join(map(cid_text, torn)))
             kubo.restart()
             kubo.is_held_back = False
+        if durability.has_failed:
+            kubo.take_syncs_back()
+            self._note(self._machine, "leaves the syncs to its Kubo")
+            old.close(is_synced=True)
+            durability.begin(None)
+            return
+        kubo.leave_syncs_to_peer()
         self._files = ModelFiles(kubo, self._flush, MAX_SINGLE_FILES)
         durability.begin(self._files)
 

@@ -109,7 +109,9 @@ class Blockstore:
             self._keys.setdefault(as_raw(cid), cid)
             if cid not in self._cache and (self.has_write_through or cid not in self.blocks):
                 self.blocks[cid] = block
-                if not self.syncs_itself:
+                if self.syncs_itself:
+                    self.lost.discard(cid)
+                else:
                     self.unsynced[cid] = self.unsynced_writes = self.unsynced_writes + 1
                     self.unwritten.pop(cid, None)
                     self.on_unsynced()
@@ -131,6 +133,11 @@ class Blockstore:
     def leave_syncs_to_peer(self) -> None:
         """Take the settings of a managed Kubo."""
         self.syncs_itself = self.has_write_through = False
+
+    def take_syncs_back(self) -> None:
+        """Take the settings of a managed Kubo after a failed sync. The peer first syncs the whole disk."""
+        self.end_sync(dict(self.unsynced), has_succeeded=True)
+        self.syncs_itself = self.has_write_through = True
 
     def is_unsafe(self, cid: bytes) -> bool:
         """Tell whether a power failure can tear the block, or a lack of a sync has left it damaged."""
@@ -165,11 +172,14 @@ class Blockstore:
         return lost
 
     def remove_torn(self) -> list[bytes]:
-        """Do as ``remove_torn_blocks``: remove the torn files, and wrongly empty ones of any age."""
+        """Do as ``remove_torn_blocks``: remove the torn files, and wrongly empty ones in changed folders.
+
+        An odd hash stands for a folder that has changed since the peer has recorded it.
+        """
         torn = [
             cid
             for cid, block in self.blocks.items()
-            if (cid in self.lost or not block)
+            if (cid in self.lost or (not block and cid[-1] % 2))
             and not (self.has_intact(cid) or block in READ_FAULTS.values())
         ]
         for cid in torn:

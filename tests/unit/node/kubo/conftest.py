@@ -3,7 +3,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from node.kubo import durability, files_root, supervisor
+from node.kubo import durability, files_root, supervisor, synced_shards
 from tests.support.kubo.stand_in import config_of
 from tests.support.rattler_stand_in import BUILDS, write_stand_in
 from tests.unit.node.kubo.fakes import Kubo
@@ -29,7 +29,7 @@ def kubo(tmp_path, monkeypatch):
 
     kubo = Kubo(config_of(tmp_path))
     kubo.config.repository.mkdir(parents=True)
-    for module in (durability, files_root, supervisor):
+    for module in (durability, files_root, supervisor, synced_shards):
         monkeypatch.setattr(module, "run_in_thread", call)
     monkeypatch.setattr(supervisor, "set_up", lambda *_: "ipfs")
     for name in ("maintain", "renew_config"):

@@ -59,9 +59,11 @@ class Kubo:
         self.root = root
         self.files.write(root)
 
-    def open_block_files(self, _repository):
+    def open_block_files(self, _repository, *, has_failed):
         durable, self.files = self.files.durable, Files(lambda: SYNC_S)
         self.files.durable |= durable
+        if has_failed:
+            return None
         self.files.write("first")  # The first sync of a run always has work.
         return self.files
 

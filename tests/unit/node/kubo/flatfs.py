@@ -11,5 +11,6 @@ def write_block(repository, data, *, stored=None, multihash=None):
     temporary, shard = repository / "blocks/.temp/new", repository / "blocks" / key[-3:-1]
     for folder in (temporary.parent, shard):
         folder.mkdir(parents=True, exist_ok=True)
+    (repository / "blocks/SHARDING").touch()
     temporary.write_bytes(data if stored is None else stored)
     return temporary.rename(shard / f"{key}.data")

@@ -20,7 +20,7 @@ from node.kubo.block_files import (
     has_trusted_syncfs,
 )
 from node.kubo.commands import sync_path
-from node.kubo.durability import can_sync, open_block_files
+from node.kubo.durability import can_sync, open_block_files, settle_blocks
 from tests.unit.node.kubo.flatfs import write_block
 
 pytestmark = pytest.mark.linux
@@ -159,21 +159,23 @@ def test_next_start_searches_unless_the_last_sync_has_ended(tmp_path, monkeypatc
     assert is_synced == torn.exists()
 
 
-@pytest.mark.parametrize("cause", ["file system", "inotify"])
+@pytest.mark.parametrize("cause", ["file system", "inotify", "failed sync"])
 def test_kubo_syncs_itself_where_the_peer_cannot(tmp_path, monkeypatch, caplog, cause):
     def fail(*_):
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(durability, "has_trusted_syncfs", lambda _: cause == "inotify")
-    monkeypatch.setattr(BlockFiles, "_watch", fail)
+    monkeypatch.setattr(durability, "has_trusted_syncfs", lambda _: cause != "file system")
+    if cause == "inotify":
+        monkeypatch.setattr(BlockFiles, "_watch", fail)
     syncs = []
-    monkeypatch.setattr(durability, "sync_file_system", lambda _: syncs.append(1))
+    monkeypatch.setattr(durability, "sync_file_system", syncs.append)
     torn = write_block(tmp_path, b"data", stored=b"")
     (tmp_path / MARK_NAME).touch()
 
-    assert open_block_files(tmp_path) is None
+    assert open_block_files(tmp_path, has_failed=cause == "failed sync") is None
 
-    assert (False, False, [1]) == (torn.exists(), (tmp_path / MARK_NAME).exists(), syncs)
+    assert (False, False) == (torn.exists(), (tmp_path / MARK_NAME).exists())
+    assert [tmp_path / "blocks"] == syncs  # It may be a link to another disk.
     assert (cause == "inotify") == ("fs.inotify.max_user_watches" in caplog.text)
 
 
@@ -266,7 +268,71 @@ def test_disk_works_again_only_if_it_takes_a_write_and_a_sync(tmp_path, monkeypa
     if fault == "read-only":
         monkeypatch.setattr(os, "utime", Mock(side_effect=OSError(errno.EROFS, "Read-only")))
 
+    (tmp_path / "blocks").mkdir()
+
     assert (fault == "none") == can_sync(tmp_path)
+
+
+@pytest.mark.parametrize("bad", ["", "blocks"], ids=["repository", "blocks"])
+def test_disks_work_again_only_if_both_do(tmp_path, monkeypatch, bad):
+    def sync(folder):
+        if folder == tmp_path / bad:
+            raise OSError(errno.EIO, "Input/output error")
+
+    monkeypatch.setattr(durability, "sync_file_system", sync)
+
+    assert not can_sync(tmp_path)
+
+
+@pytest.mark.parametrize("start", [open_block_files, settle_blocks])
+@pytest.mark.parametrize("stand_in", ["link", "mount point", "nothing"])
+def test_search_waits_for_the_disk_of_the_blocks(tmp_path, start, stand_in):
+    torn, blocks = write_block(tmp_path, b"data", stored=b""), tmp_path / "blocks"
+    (tmp_path / MARK_NAME).touch()
+    real = blocks.rename(tmp_path / "elsewhere")
+    if stand_in == "link":
+        blocks.symlink_to("unmounted/blocks")
+    elif stand_in == "mount point":
+        blocks.mkdir()
+
+    with pytest.raises(OSError, match="is its disk mounted"):
+        start(tmp_path)
+
+    if stand_in == "link":
+        blocks.unlink()
+    real.rename(blocks)
+    settle_blocks(tmp_path)
+    assert not torn.exists()
+
+
+def test_kubo_does_not_start_in_an_empty_mount_point_after_an_orderly_stop(tmp_path):
+    assert open_block_files(tmp_path) is None  # A repository with another datastore.
+    (tmp_path / "blocks").mkdir()
+
+    with pytest.raises(OSError, match="is its disk mounted"):
+        open_block_files(tmp_path)
+
+
+@pytest.mark.parametrize("is_back", [True, False], ids=["mounted anew", "unmounted"])
+def test_sync_fails_if_kubo_writes_to_another_folder_than_the_watched_one(tmp_path, files, is_back):
+    (tmp_path / "blocks").rename(tmp_path / "old")
+    if is_back:
+        write_block(tmp_path, b"unreported")
+
+    assert files.has_new
+    with pytest.raises(OSError, match="was replaced or unmounted"):
+        files.sync()
+
+
+def test_mark_stays_if_the_last_sync_before_kubos_own_fails(tmp_path, monkeypatch):
+    write_block(tmp_path, b"data")
+    (tmp_path / MARK_NAME).touch()
+    monkeypatch.setattr(durability, "sync_file_system", Mock(side_effect=OSError(errno.EIO, "I/O")))
+
+    with pytest.raises(OSError, match="I/O"):
+        settle_blocks(tmp_path)
+
+    assert (tmp_path / MARK_NAME).exists()
 
 
 def test_system_without_syncfs_syncs_all_its_disks(tmp_path, monkeypatch):
@@ -275,4 +341,6 @@ def test_system_without_syncfs_syncs_all_its_disks(tmp_path, monkeypatch):
     monkeypatch.setattr(block_files.ctypes, "CDLL", lambda *_, **__: libc)
     monkeypatch.setattr(os, "sync", sync := Mock())
 
-    assert (False, True, 1) == (has_trusted_syncfs(tmp_path), can_sync(tmp_path), sync.call_count)
+    block_files.sync_file_system(tmp_path)
+
+    assert (False, 1) == (has_trusted_syncfs(tmp_path), sync.call_count)

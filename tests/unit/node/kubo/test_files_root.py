@@ -1,9 +1,11 @@
 """After a power failure, the managed Kubo starts with the last root of ``ipfs files`` that was synced."""
 
+from unittest.mock import Mock
+
 import pytest
 import trio
 
-from node.kubo import supervisor
+from node.kubo import files_root, supervisor
 from node.kubo.supervisor import ManagedKubo
 from tests.unit.node.kubo.fakes import SYNC_S
 
@@ -91,10 +93,34 @@ async def test_root_is_remembered_although_the_first_request_for_it_fails(
     assert (True, "synced") == (is_ready, kubo.root)
 
 
-async def test_idle_kubo_is_asked_for_its_root_only_once(autojump_clock, kubo):
+async def test_return_to_an_earlier_root_is_remembered(autojump_clock, kubo):
+    async def work():
+        kubo.write("collected")
+        await trio.sleep(LONG_S)
+        kubo.root = "first"  # Its block exists, so Kubo writes none.
+        kubo.files.durable.remove("collected")
+        await trio.sleep(LONG_S)
+        kubo.write("lost")
+
+    await kubo.run_until_power_fails(work)
+
+    is_ready, _ = await restart(kubo)
+    assert (True, "first") == (is_ready, kubo.root)
+
+
+async def test_unchanged_root_is_written_only_once(autojump_clock, kubo, monkeypatch):
+    monkeypatch.setattr(files_root, "replace_private_file", write := Mock())
+
     await restart(kubo)
 
-    assert 1 == kubo.requests
+    assert 1 == write.call_count
+
+
+async def test_kubo_that_syncs_by_itself_is_not_asked(autojump_clock, kubo, monkeypatch):
+    monkeypatch.setattr(supervisor, "open_block_files", Mock(return_value=None))
+    kubo.prepared_for = kubo.files
+
+    assert ((True, ""), 0) == (await restart(kubo), kubo.requests)
 
 
 @pytest.mark.parametrize("saved", [None, "", "collected"], ids=["missing", "empty", "collected"])

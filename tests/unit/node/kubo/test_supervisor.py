@@ -2,6 +2,7 @@
 
 import math
 import random
+import re
 from dataclasses import replace
 from itertools import pairwise
 from types import SimpleNamespace
@@ -15,6 +16,7 @@ from node.ipfs.daemon import IPFSDaemon
 from node.kubo import durability, supervisor
 from node.kubo.block_files import MARK_NAME
 from node.kubo.supervisor import FIRST_START_S, SHORT_SEARCH_S, SILENCE_S, STABLE_S, ManagedKubo
+from node.monitoring.managed_kubo import kubo_notes, kubo_report
 from tests.support.kubo.client import CONFIG
 from tests.support.kubo.stand_in import config_of
 from tests.support.long_cases import first_in_ci
@@ -185,7 +187,7 @@ async def test_long_search_for_torn_files_delays_kubo_but_not_the_peer(
     tmp_path, monkeypatch, autojump_clock, search_s, opens_at
 ):
     async def call(work, *arguments):
-        await trio.sleep(search_s if work is supervisor.open_block_files else 0)
+        await trio.sleep(search_s if getattr(work, "func", 0) is supervisor.open_block_files else 0)
         return work(*arguments)
 
     runs = []
@@ -197,6 +199,7 @@ async def test_long_search_for_torn_files_delays_kubo_but_not_the_peer(
     (config.repository / MARK_NAME).touch()
     monkeypatch.setattr(durability, "has_trusted_syncfs", lambda _: False)
     monkeypatch.setattr(durability, "sync_file_system", lambda _: None)
+    monkeypatch.setattr(supervisor, "renew_config", lambda *_: "")
 
     async with ManagedKubo.open(config) as kubo:
         assert opens_at == trio.current_time()
@@ -222,6 +225,35 @@ async def test_failed_sync_restarts_kubo_when_the_disk_works_again(
         await trio.sleep(30)
 
     assert (2, "its blocks cannot be synced") == (start.call_count, kubo.last_error)
+
+
+def notes_about(managed):
+    """Return what the status says about this Kubo, apart from its network."""
+    report = SimpleNamespace(content=SimpleNamespace(kubo=kubo_report(managed)))
+    return list(kubo_notes([{"id": "ID", "name": "a", "ipfs": "up"}], {"ID": report}))[1:]
+
+
+async def test_kubo_syncs_by_itself_after_a_failed_sync_until_the_peer_restarts(
+    autojump_clock, kubo, monkeypatch
+):
+    monkeypatch.setattr(supervisor, "can_sync", lambda _: trio.current_time() > 100)
+    monkeypatch.setattr("node.monitoring.managed_kubo._RECENT_S", 0)
+    async with ManagedKubo.open(kubo.config) as managed:
+        kubo.files.fails = True
+        await trio.sleep(10)
+        assert "Input/output error" in kubo_report(managed).sync_error
+        await trio.sleep(100)
+        kubo.end = "it was killed by signal 9"  # A later restart of Kubo changes nothing.
+        await trio.sleep(60)
+        assert (True, False) == (managed.is_ready, managed.durability.peer_syncs)
+        [slow] = notes_about(managed)
+        assert not kubo_report(managed).sync_error
+        assert re.match(
+            r"a: its Kubo syncs each block itself.*output error.*restart the peer", slow
+        )
+
+    async with ManagedKubo.open(kubo.config) as managed:
+        assert (True, []) == (managed.durability.peer_syncs, notes_about(managed))
 
 
 @pytest.mark.parametrize("end", ["", "it was killed by signal 9"], ids=["stop", "crash"])

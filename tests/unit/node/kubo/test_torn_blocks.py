@@ -4,6 +4,7 @@ import errno
 import os
 import time
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -37,7 +38,7 @@ def test_new_file_with_a_wrong_hash_is_removed(tmp_path, monkeypatch, caplog, st
     assert "had torn them: 1" in caplog.text
 
 
-def test_old_file_is_removed_only_if_it_is_wrongly_empty(tmp_path, monkeypatch):
+def test_old_file_in_a_changed_folder_is_removed_only_if_it_is_wrongly_empty(tmp_path, monkeypatch):
     emptied = write_block(tmp_path, b"data", stored=b"")
     altered, empty = write_block(tmp_path, b"other", stored=b"othes"), write_block(tmp_path, b"")
 
@@ -119,6 +120,52 @@ def test_folder_that_cannot_be_listed_keeps_no_other_from_the_search(tmp_path, m
 
     assert not torn.exists()
     assert f"cannot look for torn files in {unlisted.parent}" in caplog.text
+
+
+@pytest.mark.parametrize("number", [errno.EACCES, errno.EMFILE, errno.ENOENT])
+def test_search_fails_if_it_misses_a_folder_that_kubo_may_read_later(tmp_path, monkeypatch, number):
+    def scandir(path, real=os.scandir):
+        if path == torn.parent:
+            raise OSError(number, "cured later")
+        return real(path)
+
+    torn = write_block(tmp_path, b"data", stored=b"")
+    monkeypatch.setattr(os, "scandir", scandir)
+
+    with pytest.raises(OSError, match="cured later"):
+        search(tmp_path, monkeypatch)
+
+
+def test_search_fails_if_it_misses_a_file_that_kubo_may_read_later(tmp_path, monkeypatch):
+    write_block(tmp_path, b"data", stored=b"")
+    monkeypatch.setattr(torn_blocks, "_read_from_disk", Mock(side_effect=OSError(errno.EMFILE, "")))
+
+    with pytest.raises(OSError):
+        search(tmp_path, monkeypatch)
+
+
+def test_search_fails_if_the_disk_is_unmounted_before_it_has_listed_the_folders(
+    tmp_path, monkeypatch
+):
+    def unmount_and_list(repository, real=torn_blocks.changed_shards):
+        (repository / "blocks").rename(repository / "real")
+        (repository / "blocks").mkdir()
+        return real(repository)
+
+    write_block(tmp_path, b"data", stored=b"")
+    monkeypatch.setattr(torn_blocks, "changed_shards", unmount_and_list)
+
+    with pytest.raises(OSError, match="unmounted during the search"):
+        search(tmp_path, monkeypatch)
+
+
+def test_lost_and_found_of_a_mount_point_is_not_searched(tmp_path, monkeypatch):
+    found = write_block(tmp_path, b"data", stored=b"")
+    folder = found.parent.rename(tmp_path / "blocks/lost+found")
+
+    search(tmp_path, monkeypatch)
+
+    assert (folder / found.name).exists()
 
 
 def test_block_is_removed_by_the_name_that_kubo_gives_it(tmp_path):

@@ -216,6 +216,17 @@ async def test_managed_kubo_on_a_full_disk_needs_no_other_limit() -> None:
     assert [f"node-b: {DISK_FULL}"] == body["problems"][1:]
 
 
+async def test_kubo_that_waits_for_its_disk_is_a_problem_of_its_member() -> None:
+    kubo = KuboReport(key_fingerprint="", sync_error="I/O error")
+    content = ContentReport(why_full="", leftovers=0, is_draining=False, kubo=kubo)
+    report = PeerReport(has_ipfs=True, is_disk_full=False, leader=None, content=content)
+
+    body = await gathered(Client({(OTHER, "Cluster.Report"): encode_report(report)}))
+
+    problem = "node-b: its Kubo takes no pins until its disk works again: I/O error"
+    assert problem in body["problems"]
+
+
 async def test_obstacle_of_the_automatic_collection_is_a_problem_of_its_member() -> None:
     content = ContentReport(why_full="", leftovers=0, is_draining=False, gc_obstacle="theirs")
     report = PeerReport(has_ipfs=True, is_disk_full=False, leader=None, content=content)
