@@ -91,8 +91,11 @@ class Receivers:
         connected = {peer for peer, link in links.items() if link.is_connected}
         return [peer for peer in self._consensus.peers() if peer == own or str(peer) in connected]
 
-    def lacking_blocks(self, peer: PeerID) -> LackingBlocks:
-        """Return a new count of the blocks that ``peer`` lacks. This peer follows the links for it."""
+    def lacking_blocks(self, peer: PeerID | None) -> LackingBlocks:
+        """Return a new count of the blocks that ``peer`` lacks. This peer follows the links for it.
+
+        Without ``peer``, every block counts.
+        """
         sources = BlockSources(self._consensus.peer_id, self.connected, self._client)
         search = BlockSearch(sources, self._ipfs, None, asks_own=self._may_read())
         absent_among = partial(self._absent_among, peer)
@@ -105,7 +108,9 @@ class Receivers:
         room = await POSSIBLE_ROOM.call(self._client, peer, None, timeout_s=limits.CONFIRM_S)
         return room.size_bytes
 
-    async def _absent_among(self, peer: PeerID, cids: Sequence[bytes]) -> set[bytes]:
+    async def _absent_among(self, peer: PeerID | None, cids: Sequence[bytes]) -> set[bytes]:
+        if peer is None:
+            return set(cids)
         if peer != self._consensus.peer_id:
             return await absent_at(self._client, peer, cids)
         absent = set[bytes]()

@@ -10,6 +10,8 @@ A copy that does not fit has two more chances:
 2. If the pin would stay below its minimum, it goes to a managed Kubo whose garbage is in the way. The pin
    waits there for the collection that it causes, so the repair needs no further command.
 
+A program's store keeps a direct pin with all its links. So that pin counts with its whole DAG on a store.
+
 After a restore, a pin is allocated only to former members. A pin without a copy blocks garbage collections,
 so it cannot wait for one. A full member therefore gets such a pin only if it already has all the blocks.
 """
@@ -24,6 +26,7 @@ from typing import Final
 import trio
 
 from keys.peer_id import PeerID
+from node.blocks.dag_repair import may_have_links
 from node.content.members.member_trackers import MemberTrackers
 from node.content.members.receivers import Receivers
 from node.content.members.stored_sizes import MAX_MEASURING_S, StoredSizes
@@ -63,6 +66,8 @@ class Budget:
         self._is_measured = False
         self._measuring_s = MEASURING_S
         self._silent: set[bytes] = set()
+        self._daemons: set[bytes] = set()
+        """The members that have reported used bytes. A store reports none, so any other member may be one."""
         self._shared = SharedBlocks(self._receivers)
         self._possible_bytes: dict[bytes, int] = {}
         """A member that can make room is asked again for each batch, because its collection may end."""
@@ -121,9 +126,13 @@ class Budget:
         too_small = {member for member in doubtful if not shared.can_count(member)}
         among = candidates.with_full(refusing).within(room, too_small)
         plan = plan_among(among, pin)
+        is_root_only = not copy.is_recursive and may_have_links(pin.cid)
+        stores = set(candidates.members) - self._daemons if is_root_only else set()
+        doubtful |= stores
         while member := min(plan.added & doubtful, default=None):
             doubtful.remove(member)
-            if not await shared.admit(room, member, copy):
+            admit = shared.admit_with_links if member in stores else shared.admit
+            if not await admit(room, member, copy):
                 among = replace(among, too_small=among.too_small | {member})
                 plan = plan_among(among, pin)
         if pin.allocations and not any(member in candidates.members for member in pin.allocations):
@@ -206,6 +215,7 @@ class Budget:
             with trio.move_on_after(REPO_STAT_S) as waiting:
                 await ask_all(self._receivers.connected(), ask)
             self._room.measure(repos, has_all=not waiting.cancelled_caught)
+            self._daemons = {member for member, repo in repos.items() if repo.size_bytes}
             self._is_measured = True
         for member, metric in candidates.metrics.get(FREE_SPACE, {}).items():
             if member in candidates.able:

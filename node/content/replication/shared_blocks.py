@@ -12,7 +12,9 @@ Each receiver has a list of the blocks that it stores, or for which it has been 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import Final
 
 import trio
@@ -20,6 +22,7 @@ import trio
 from keys.peer_id import PeerID
 from node.blocks.lacking import LackingBlocks
 from node.content.members.receivers import Receivers
+from node.ipfs.block_list import scratch_errors
 from node.rpc.errors import CALL_FAILED
 from node.space.room import Copy, Room
 
@@ -70,6 +73,21 @@ class SharedBlocks:
                 return False
         self._vain_s += trio.current_time() - began
         return False
+
+    async def admit_with_links(self, room: Room, member: bytes, copy: Copy) -> bool:
+        """Charge ``member`` for all blocks below the root of a direct ``copy``, if the whole DAG fits.
+
+        The caller books the root. If no block states the size of the DAG, only an ample member is admitted.
+        """
+        size_bytes, left_bytes = math.inf, room.left_bytes(member)
+        with trio.move_on_at(self._deadline), suppress(*CALL_FAILED), scratch_errors():
+            blocks = self._receivers.lacking_blocks(None)
+            size_bytes = await blocks.count(copy.cid, 0, left_bytes, is_recursive=True)
+        if size_bytes == math.inf:
+            return member in room.ample
+        if fits := size_bytes <= room.left_bytes(member):
+            room.counted_bytes[member] += int(size_bytes) - copy.size_bytes
+        return fits
 
     async def _charge(self, room: Room, member: bytes, copy: Copy, extra_bytes: float) -> bool:
         blocks, earlier = self._lists[member], room.whole_copies[member]

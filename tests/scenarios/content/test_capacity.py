@@ -10,6 +10,7 @@ from tests.simulation.content.cluster import Cluster
 from tests.simulation.content.machine import Machine
 from tests.simulation.content.rebalances import rebalance
 from tests.simulation.content.stage import File, pin, scenario
+from tests.support.kubo.blockstore import DISK_BYTES
 from tests.support.long_cases import first_in_ci
 
 _METRICS_S = 35
@@ -108,3 +109,30 @@ async def test_repair_ends_a_move_from_a_full_member_to_a_full_disk(cluster: Clu
     for file in files:
         holders = {each.peer.multihash for each in cluster.machines if file.cid in each.kubo.pins}
         assert (2, holders) == (len(holders), set(first.backend.pins.find(file.cid).allocations))
+
+
+@pytest.mark.parametrize(
+    ("has_store", "lacking_bytes", "moved_count"), [(True, 1, 1), (True, 0, 2), (False, 1, 2)]
+)
+def test_drain_counts_the_links_of_direct_pins_only_for_a_store(
+    has_store: bool, lacking_bytes: int, moved_count: int
+) -> None:
+    @scenario(has_store=has_store, is_quick=True)
+    async def play(cluster: Cluster) -> None:
+        (new, old), files = cluster.machines, [File("a"), File("b")]
+        cluster.connect_kubos(cluster.machines)
+        old.kubo.limit_bytes = DISK_BYTES
+        new.kubo.add_blocks(File("garbage").blocks)
+        for file in files:
+            old.kubo.add_blocks(file.blocks)
+            await pin(old, file.cid, old, options="mode=direct")
+        new.kubo.limit_bytes = new.kubo.size_bytes + old.kubo.size_bytes - lacking_bytes
+        await trio.sleep(_METRICS_S)
+
+        await old.request(f"POST /raft/drain/{old.peer}")
+        await trio.sleep(10)
+
+        assert moved_count == len(new.kubo.pins)
+        assert new.kubo.size_bytes <= new.kubo.limit_bytes
+
+    play()
