@@ -1,6 +1,7 @@
 """Remembers why copies that still count may be unreadable. These doubts keep the verdict from being safe.
 
 - The table ``daemon_deaths`` counts how often the IPFS daemon has died under the check of a pin.
+  If the checks read an unfinished pin, the deaths during the attempts to make that pin count, too.
 - The table ``recheck`` has a row while any copy may have lost a block.
 """
 

@@ -8,6 +8,8 @@ Invariants:
 4. If a walk finds a block nowhere, later pulls ask only for that block. The whole DAG is read again when
    that block has arrived, or when the pin is retried.
 5. Missing root blocks are pulled together, and so is what arrives below them within ``_SHARED_WALK_S``.
+6. A walk reads the stored blocks, and a damaged one can crash the daemon. So a pull is not retried after the
+   daemon has stopped. Only a new stall of the pin begins another one.
 """
 
 from __future__ import annotations
@@ -26,6 +28,7 @@ from node.account.space import NoRoom, SpaceAccount
 from node.blocks.admission import refresh_if_tight
 from node.blocks.dag_repair import DagRepair, may_have_links
 from node.blocks.sources import BlockSearch, BlockSources
+from node.errors import IPFSUnavailable
 from node.ipfs.block_list import BlockList, scratch_errors
 from node.ipfs.car import Block
 from node.ipfs.commands import suppress_unless_outage
@@ -51,6 +54,7 @@ class BlockPulls:
     _scratch: Path
     _on_arrival: Callable[[bytes, bool], None]
     """Called with a CID whose pin must start again, and with whether blocks came."""
+    _on_daemon_stop: Callable[[bytes, IPFSUnavailable], None]
 
     def __post_init__(self) -> None:
         self._queue = WorkQueue(
@@ -167,6 +171,12 @@ class BlockPulls:
                     await walk.run()
         except NoRoom:
             self._on_arrival(cid, True)  # noqa: FBT003 - The pin starts again, and then waits for room.
+            return
+        except IPFSUnavailable as error:
+            if self._ipfs.is_connected:
+                raise
+            self._queue.pause(cid)
+            self._on_daemon_stop(cid, error)
             return
         finally:
             self._walks.pop(cid, None)

@@ -262,9 +262,12 @@ class Operation:
         if how is Failure.INCOMPLETE:
             self.supply = Supply.SLOW
 
-    def meet_outage(self, *, has_daemon_stopped: bool) -> None:
-        """Repeat the attempt after the outage, unless it may be the cause. Pebble exits at a bad block."""
-        self.daemon_stops += self.is_pin and has_daemon_stopped
+    def meet_outage(self, *, has_daemon_stopped: bool, deaths: int = 0) -> None:
+        """Repeat the attempt after the outage, unless it may be the cause. Pebble exits at a bad block.
+
+        ``deaths`` is the count of a pin whose attempts share ``DaemonDeaths`` with its checks.
+        """
+        self.daemon_stops = max(self.daemon_stops + (self.is_pin and has_daemon_stopped), deaths)
         if self.may_kill_daemon:
             count = self.daemon_stops
             self.fail(f"the IPFS daemon has stopped during {count} attempts; read its log")
@@ -302,6 +305,10 @@ class Operation:
             # The blocks of earlier attempts may be gone, so the next block is progress.
             self.blocks, self.progress_time = blocks, now
         return min(now - self.progress_time, since_removal_s)
+
+    def note_stop_in_pull(self) -> None:
+        """Count a stop of the IPFS daemon during a pull like one during the first attempt."""
+        self.daemon_stops = max(self.daemon_stops, 1)
 
     def note_daemon_survived(self) -> None:
         """Note that the IPFS daemon has outlasted a whole attempt."""

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -45,7 +46,7 @@ from node.work.batches import batched
 from node.work.queue import QUICK_RETRY, WorkQueue
 from node.work.worker import Worker
 from pinstate.pin import NANOSECONDS_PER_S, Pin
-from raft_over_libp2p.errors import DiskFull, RaftError
+from raft_over_libp2p.errors import DiskFull, RaftError, StorageError
 
 _MAX_STALLED_PINS: Final = 65_536
 """A further stalled pin gets its error only in its next attempt."""
@@ -94,7 +95,7 @@ class Scheduler:
         """Pins that fetched nothing. They fail after ``pin_timeout``, also while they wait for a worker."""
         self._admission = Admission(ipfs, account, self._sources, self._scratch)
         self.pulls = BlockPulls(
-            ipfs, account, share, self._sources, self._scratch, self._start_again
+            ipfs, account, share, self._sources, self._scratch, self._start_again, self._note_stop
         )
         self._unpin_batches = UnpinBatches(
             owned_pins, share, operations, self._unpin_queue, self._end, report_outage
@@ -316,6 +317,13 @@ class Scheduler:
         elif operation.supply is not Supply.USUAL or operation.is_taken:
             self._renew(operation)
 
+    def _note_stop(self, cid: bytes, error: IPFSUnavailable) -> None:
+        """Note that the daemon has stopped during a pull. A running attempt counts that stop by itself."""
+        self._daemon.report_outage(error)
+        if (operation := self._operations.get(cid)) and operation.is_pin and not operation.is_taken:
+            operation.note_stop_in_pull()
+            self._operations.save(operation)
+
     def _await_roots(self, operations: list[Operation]) -> None:
         """Let pins wait for their root blocks. They fail after ``pin_timeout``, and go on waiting."""
         new = [operation for operation in operations if not operation.lacks_root]
@@ -354,7 +362,7 @@ class Scheduler:
         cid = operation.cid
         pin = self._share.wanted(cid)
         self.running.add(operation)
-        has_root = True
+        has_root, planned_stops = True, self._ipfs.health.planned_stops
         with operation.running(pin):
             self._operations.save(operation)  # The attempt may have cleared an error.
             try:
@@ -370,8 +378,7 @@ class Scheduler:
                     operation.interrupt()
             except IPFSUnavailable as error:
                 self._daemon.report_outage(error)
-                is_running = self._ipfs.is_store or self._ipfs.is_connected
-                operation.meet_outage(has_daemon_stopped=not is_running)
+                await self._meet_outage(operation, planned_stops)
             except (IPFSError, RaftError) as error:
                 causes = Cause.NO_SPACE if isinstance(error, DiskFull) else causes_of(error)
                 operation.fail(str(error), causes)
@@ -382,6 +389,21 @@ class Scheduler:
             self._end(operation)
         else:
             self._await_roots([operation])
+
+    async def _meet_outage(self, operation: Operation, planned_stops: int) -> None:
+        """End an attempt that has lost the daemon. ``planned_stops`` is the count at its beginning."""
+        cid, damage, deaths = operation.cid, self._owned_pins.damage, 0
+        has_stopped = not (self._ipfs.is_store or self._ipfs.is_connected)
+        if has_stopped and operation.is_pin:
+            self.pulls.discard(cid)  # A pull would read the same blocks as this attempt.
+            is_death = planned_stops == self._ipfs.health.planned_stops
+            with suppress(StorageError):
+                # The checks read an unfinished pin if it is damaged, or has had a death under a check.
+                # The attempts and the checks of such a pin share one count.
+                if is_death and (damage.deaths.count(cid) or damage.error_of(cid)):
+                    deaths = damage.deaths.count(cid) + 1
+                    await damage.deaths.note({cid: deaths})
+        operation.meet_outage(has_daemon_stopped=has_stopped, deaths=deaths)
 
     def _end(self, operation: Operation) -> None:
         if operation.must_repeat:

@@ -11,7 +11,7 @@ import trio
 from node.ipfs.daemon import IPFSDaemon
 from node.tracker.integrity import failed_pins
 from node.tracker.tracker import IPFSTracker
-from node.tracker.verification import UNHEALABLE, Finding
+from node.tracker.verification import DAMAGED, UNHEALABLE, Finding
 from tests.simulation.content.cluster import Cluster
 from tests.simulation.content.machine import Machine
 from tests.simulation.content.stage import File, pin, scenario
@@ -161,6 +161,29 @@ async def test_healing_kills_kubo_at_most_twice(cluster: Cluster, reader: str) -
 
     assert 2 == len(machine.kubo.ends)
     assert (await tracker_of(machine).status(file.cid)).error.startswith(UNHEALABLE)
+
+
+@pytest.mark.parametrize("check_deaths", [0, 1, 2])
+@with_kubo(scrub_interval_s=0, pin_recover_interval_s=720, is_quick=True)
+async def test_checks_and_attempts_to_pin_share_three_deaths(
+    cluster: Cluster, check_deaths: int
+) -> None:
+    [machine] = cluster.machines
+    [file], damage = await stored("a", machine), tracker_of(machine).damage
+    cluster.damage.cause(machine, leaf_of(file), "fatal")
+    machine.kubo.pins.clear()
+    await damage.mark(file.cid, f"{DAMAGED}: a block is missing")
+    if check_deaths:
+        await damage.deaths.note({file.cid: check_deaths})
+
+    machine.kubo.restart()
+    await trio.sleep(90)
+
+    assert 3 == check_deaths + len(machine.kubo.ends)
+    machine.kubo.blocks.update(file.blocks)
+    await machine.request(f"POST /pins/{file.text}/recover")
+    await trio.sleep(2)
+    assert 1 == (await pin_verify(machine, file))["healed"]
 
 
 @with_kubo()

@@ -134,6 +134,27 @@ async def test_pin_that_kills_the_daemon_rests_until_it_is_recovered(cluster: Cl
     assert file.cid in holder.kubo.pins
 
 
+@pytest.mark.parametrize("first_reader", ["block/get", "pin/add"])
+@scenario(has_transfers=True, pin_recover_interval_s=720, scrub_interval_s=0, is_quick=True)
+async def test_pulls_and_attempts_to_pin_share_three_deaths(
+    cluster: Cluster, first_reader: str
+) -> None:
+    holder, file = cluster.machines[1], File("gap")
+    incomplete_on(holder, file)
+    await pin(holder, file.cid, holder)
+    await trio.sleep(70)
+    pulls = holder.backend.tracker._scheduler.pulls
+
+    cluster.damage.cause(holder, next(iter(file.leaves)), "fatal")
+    pulls.allow(file.cid)
+    pulls._queue.add(file.cid, after_s=0 if first_reader == "block/get" else 2)
+    if first_reader == "pin/add":
+        await holder.request(f"POST /pins/{file.text}/recover")
+    await trio.sleep(60)
+
+    assert [first_reader, "pin/add", "pin/add"] == [end.command for end in holder.kubo.ends]
+
+
 @scenario(has_transfers=True, has_go_holder=True)
 async def test_copy_whose_check_is_stopped_is_not_pushed(cluster: Cluster) -> None:
     source, go = cluster.machines
