@@ -259,6 +259,8 @@ class CalmPhase(Users):
         if all(m.group != leaving.group for m in cluster.machines if m is not leaving):
             # The drain of a group's only member takes each moved pin out of that group.
             for pin in self._pinset.state.list():
-                if not is_allocated(leaving, pin):
+                # A cancelled drain completes the moves that have begun. Their old holder comes last.
+                staying = (pin.allocations or ())[: pin.replication_factor_max]
+                if not (pin.is_everywhere or leaving.peer.multihash in staying):
                     cluster.groups_before_outage.get(pin.cid, set()).discard(leaving.group)
         await upkeep.cancel_drain(cluster, leaving)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import trio
 
 from pinstate.cid import cid_text
+from tests.simulation.content.copies import is_allocated
 from tests.simulation.content.journal import BLOCKS
 from tests.simulation.content.machine import Machine
 
@@ -41,9 +42,13 @@ def check_ends(machine: Machine, block: bytes, since: float) -> None:
     cluster, kubo = machine.cluster, machine.kubo
     since = max(since, trio.current_time() - cluster.profile.scrub_interval_s)
     commands = [end.command for end in kubo.ends if end.at > since]
-    pins = sum(block in BLOCKS[pin.cid] for pin in cluster.pinset.state.list())
+    pins = [pin for pin in cluster.pinset.state.list() if block in BLOCKS[pin.cid]]
+    # A member gives up a pin only at the third death, and so one death later than a check.
+    unfinished = sum(is_allocated(machine, pin) and pin.cid not in kubo.pins for pin in pins)
+    third_attempts = min(unfinished, commands.count("pin/add"))
+    readers = max(len(pins), 1) + ("repo/verify" in commands)
     cluster.journal.check(
-        len(commands) <= MAX_ENDS * (max(pins, 1) + ("repo/verify" in commands)),
+        len(commands) <= MAX_ENDS * readers + third_attempts,
         "no Kubo ends",
-        f"{cid_text(block)} is in {pins} pins, and {machine} read it with {commands}",
+        f"{cid_text(block)} is in {len(pins)} pins, and {machine} read it with {commands}",
     )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 import trio
@@ -12,8 +12,16 @@ from node.content.placement.replaced_pins import marked
 from node.content.replication.reconciler import Reconciler
 from node.ipfs.daemon import IPFSDaemon
 from node.tracker.verification import DAMAGED
+from tests.simulation.content import upkeep
+from tests.simulation.content.calm_phase import CalmPhase
 from tests.simulation.content.cluster import Cluster
-from tests.simulation.content.final_checks import check_all, check_repaired, check_status
+from tests.simulation.content.final_checks import (
+    check_all,
+    check_placed,
+    check_repaired,
+    check_status,
+)
+from tests.simulation.content.harm import check_ends
 from tests.simulation.content.machine import Machine
 from tests.simulation.content.patience import Patience
 from tests.simulation.content.rest import CHECK, Rest
@@ -197,3 +205,48 @@ async def test_store_may_keep_its_place_only_while_it_cannot_pin(cluster: Cluste
     store.kubo.blocks.update(file.blocks)
     with pytest.raises(Violation, match="pins get their copies"):
         await check_repaired(cluster, cluster.machines)
+
+
+@scenario(size=3, groups="aba", is_quick=True)
+async def test_cancelled_drain_excuses_only_the_moves_that_have_begun(cluster: Cluster) -> None:
+    (first, leaving, _), moved, kept = cluster.machines, File("moved"), File("kept")
+    for file in moved, kept:
+        cluster.groups_before_outage[file.cid] = {"a", "b"}
+    await _store(moved, first, leaving)
+    assert not await upkeep.drain(cluster, leaving)  # The new holder cannot fetch the content.
+    await upkeep.cancel_drain(cluster, leaving)
+    await trio.sleep(20)
+    await _store(kept, first, leaving)
+
+    await CalmPhase(cluster, None)._cancel_drain(leaving)
+    cluster.connect_kubos(cluster.machines)
+    await trio.sleep(90)
+
+    assert {moved.cid: {"a"}, kept.cid: {"a", "b"}} == cluster.groups_before_outage
+    await check_placed(cluster)
+
+
+@pytest.mark.parametrize(
+    ("is_stored", "command", "count", "violates"),
+    [
+        (False, "pin/add", 3, ""),
+        (False, "pin/add", 4, "no Kubo ends"),
+        (False, "block/get", 3, "no Kubo ends"),
+        (True, "pin/add", 3, "no Kubo ends"),
+    ],
+)
+def test_only_an_attempt_at_an_unfinished_pin_may_end_kubo_a_third_time(
+    is_stored: bool, command: str, count: int, violates: str
+) -> None:
+    @scenario(scrub_interval_s=30, violates=violates, is_quick=True)
+    async def play(cluster: Cluster) -> None:
+        holder, file, now = cluster.machines[0], File("fatal"), trio.current_time()
+        if is_stored:
+            holder.kubo.add_blocks(file.blocks)
+        await pin(holder, file.cid, holder)
+        await trio.sleep(5)
+
+        with patch.object(holder.kubo, "ends", [Mock(command=command, at=now + 1)] * count):
+            check_ends(holder, file.cid, now)
+
+    play()
