@@ -8,15 +8,17 @@ neither. So a folder with its recorded inode and ctime has got no block since. I
    kernel's clock share a ctime, so a fresh ctime could hide the next block.
 3. Times are compared only for equality, so the clock may be wrong. A ctime in whole seconds is not
    recorded, because a clock that steps back could repeat it.
-4. An entry stays true for ever. So an old, lost or damaged record only widens the search.
+4. An ext4 without a journal may store a name before the ctime. There, an entry also has a hash of the names.
+5. An entry stays true for ever. So an old, lost or damaged record only widens the search.
 """
 
 from __future__ import annotations
 
+import hashlib
 import json
 import math
 import os
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -27,6 +29,7 @@ from keys.private_file import replace_private_file
 from node.config.folder import read_limited
 from node.errors import IPFSUnavailable, NodeError
 from node.kubo.block_files import shard_folders
+from node.kubo.commands import attempts
 from raft_over_libp2p.threads import run_in_thread
 
 RECORD_NAME: Final = "raft-node.synced-shards"
@@ -36,6 +39,8 @@ BUSY_S: Final = 60.0
 """The pause while blocks arrive. It is longer, so that the record's own syncs rarely delay an upload."""
 _SYNC_S: Final = 2.0
 """The longest wait for a sync. The caller supervises Kubo, and cannot do so meanwhile."""
+_LISTING_S: Final = 0.5
+"""One update hashes names for at most this time, and leaves the other folders to the next update."""
 
 _Stamps = dict[str, str]
 """The inode and the ctime of each shard folder, by its name."""
@@ -43,11 +48,10 @@ _Stamps = dict[str, str]
 
 def changed_shards(repository: Path) -> list[Path]:
     """Return the shard folders that may have unsynced blocks. This blocks, and raises ``OSError``."""
-    record = {}
-    with suppress(OSError, NodeError, ValueError, TypeError, RecursionError):
-        record = dict(json.loads(read_limited(repository / RECORD_NAME)))
-    unchanged = _agreed(_observe(repository), record)
-    return [shard for shard in shard_folders(repository / "blocks") if shard.name not in unchanged]
+    record, blocks = _read_record(repository), repository / "blocks"
+    recorded = {n: stamp for n, stamp in _observe(blocks).items() if _has(record, n, stamp)}
+    unchanged = {n for n, entry in _entries(blocks, recorded, math.inf) if entry == record[n]}
+    return [shard for shard in shard_folders(blocks) if shard.name not in unchanged]
 
 
 class SyncedShards:
@@ -58,7 +62,6 @@ class SyncedShards:
         self._sync = sync
         self._observed: _Stamps = {}
         self._observed_at = -math.inf
-        self._saved: _Stamps = {}
         self._sync_count = 0
 
     async def remember(self, sync_count: int) -> None:
@@ -72,34 +75,65 @@ class SyncedShards:
             return
         with suppress(OSError, IPFSUnavailable):
             try:
-                stamps = await run_in_thread(_observe, self._repository)
+                record = await run_in_thread(self._next_record)
             finally:
                 self._observed_at = trio.current_time()
-            settled, self._observed = _agreed(stamps, self._observed), stamps
-            if not settled.items() <= self._saved.items():
+            if record:
                 with trio.move_on_after(_SYNC_S):
                     await self._sync()
-                    path = self._repository / RECORD_NAME
-                    await run_in_thread(replace_private_file, path, json.dumps(settled))
-                    self._saved = settled
+                    await run_in_thread(
+                        replace_private_file, self._repository / RECORD_NAME, record
+                    )
+
+    def _next_record(self) -> str:
+        """Observe the folders. Return a record that is true after the next sync, or "" if it has no news."""
+        record, blocks = _read_record(self._repository), self._repository / "blocks"
+        earlier, self._observed = self._observed, _observe(blocks)
+        settled = {
+            name: stamp
+            for name, stamp in self._observed.items()
+            if stamp == earlier.get(name) and not _has(record, name, stamp)
+        }
+        news = dict(_entries(blocks, settled, _LISTING_S))
+        return json.dumps(record | news) if news else ""
 
 
-def _agreed(stamps: _Stamps, earlier: _Stamps) -> _Stamps:
-    return {name: stamp for name, stamp in stamps.items() if stamp == earlier.get(name)}
+def _read_record(repository: Path) -> dict[str, object]:
+    with suppress(OSError, NodeError, ValueError, RecursionError):
+        if isinstance(record := json.loads(read_limited(repository / RECORD_NAME)), dict):
+            return record
+    return {}
 
 
-def _observe(repository: Path) -> _Stamps:
-    """Return the stamps of the folders in which each new block changes the stamp."""
-    stamps, blocks = {}, repository / "blocks"
-    for shard in () if _lacks_journal(blocks) else shard_folders(blocks):
+def _has(record: dict[str, object], name: str, stamp: str) -> bool:
+    return str(record.get(name)).startswith(f"{stamp} ")
+
+
+def _observe(blocks: Path) -> _Stamps:
+    stamps = {}
+    for shard in shard_folders(blocks):
         with suppress(OSError):
             if (status := shard.stat()).st_ctime_ns % 10**9:
                 stamps[shard.name] = f"{status.st_ino} {status.st_ctime_ns}"
     return stamps
 
 
+def _entries(blocks: Path, stamps: _Stamps, limit_s: float) -> Iterator[tuple[str, str]]:
+    """Yield the name and the entry of each folder in ``stamps`` that can be read within ``limit_s``."""
+    lacks_journal = _lacks_journal(blocks)
+    for (name, stamp), _ in zip(stamps.items(), attempts(limit_s), strict=False):
+        with suppress(OSError):
+            yield name, f"{stamp} {_hash_names(blocks / name) if lacks_journal else '-'}"
+
+
+def _hash_names(shard: Path) -> str:
+    """Read only the folder itself. A look at each file's inode would take most of a search's time."""
+    with os.scandir(os.fsencode(shard)) as entries:
+        lines = sorted(b"%d %b" % (entry.inode(), entry.name) for entry in entries)
+    return hashlib.sha256(b"/".join(lines)).hexdigest()[:16]
+
+
 def _lacks_journal(folder: Path) -> bool:
-    """Tell whether ``folder`` is on an ext4 without a journal, which may store a name before the ctime."""
     with suppress(OSError):
         number = folder.stat().st_dev
         device = Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}").readlink().name

@@ -1,10 +1,12 @@
 """The search for torn files skips a folder only if a finished sync covers all its blocks."""
 
 import inspect
+import json
 import os
 import random
 import shutil
 from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -151,6 +153,35 @@ async def test_copy_of_a_folder_is_searched_even_with_the_same_ctime(
     assert [shard] == changed
 
 
+@pytest.mark.parametrize("data", [b"data", b"other"], ids=["old name", "new name"])
+async def test_name_that_reaches_a_disk_without_journal_before_the_ctime_is_noticed(
+    tmp_path, autojump_clock, monkeypatch, data
+):
+    shard = write_block(tmp_path, b"data").parent
+    monkeypatch.setattr(synced_shards, "_lacks_journal", lambda _: True)
+    monkeypatch.setattr(synced_shards, "_observe", lambda _: {shard.name: "1 1"})
+    await record(tmp_path)
+    assert [] == changed_shards(tmp_path)
+
+    path = write_block(tmp_path, data, stored=b"")
+    path.rename(shard / path.name)
+
+    assert shard in changed_shards(tmp_path)
+
+
+async def test_large_repository_is_recorded_in_steps(tmp_path, autojump_clock, monkeypatch):
+    for data in (b"first", b"second", b"third"):
+        write_block(tmp_path, data)
+    with monkeypatch.context() as patch:
+        patch.setattr(synced_shards, "attempts", lambda _: [None])
+        async with supervised(tmp_path, Files()):
+            await trio.sleep(IDLE_S + 1)
+            assert 1 == len(json.loads((tmp_path / RECORD_NAME).read_text()))
+            await trio.sleep(2 * IDLE_S)
+
+    assert [] == changed_shards(tmp_path)
+
+
 async def test_folder_is_recorded_again_after_a_garbage_collection(tmp_path, autojump_clock):
     path = write_block(tmp_path, b"data")
     async with supervised(tmp_path, Files()):
@@ -185,15 +216,14 @@ async def test_all_folders_are_searched_without_a_whole_record(tmp_path, autojum
     assert [shard] == changed_shards(tmp_path)
 
 
-@pytest.mark.parametrize("cause", ["no journal", "failed sync", "endless sync"])
+@pytest.mark.parametrize("cause", ["failed sync", "endless sync"])
 async def test_folder_is_not_recorded_without_a_sync_that_can_be_trusted(
-    tmp_path, autojump_clock, monkeypatch, cause
+    tmp_path, autojump_clock, cause
 ):
     write_block(tmp_path, b"data")
     files = Files(lambda: 1000 if cause == "endless sync" else IDLE_S + 1)
     files.fails = cause == "failed sync"
     files.write("data")
-    monkeypatch.setattr(synced_shards, "_lacks_journal", lambda _: cause == "no journal")
 
     async with supervised(tmp_path, files):
         await trio.sleep(100)
@@ -209,7 +239,7 @@ async def test_supervisor_records_only_the_folders_that_it_syncs(
         monkeypatch.setattr(supervisor, "open_block_files", Mock(return_value=None))
         kubo.prepared_for = kubo.files
 
-    await kubo.run_until_power_fails(lambda: trio.sleep(QUIET_S))
+    await kubo.run_until_power_fails(partial(trio.sleep, QUIET_S))
 
     assert ([] if peer_syncs else [shard]) == changed_shards(kubo.config.repository)
 
@@ -217,7 +247,8 @@ async def test_supervisor_records_only_the_folders_that_it_syncs(
 async def test_record_is_written_rarely_while_blocks_arrive_and_never_while_idle(
     tmp_path, autojump_clock, monkeypatch
 ):
-    monkeypatch.setattr(synced_shards, "replace_private_file", write := Mock())
+    write = Mock(wraps=synced_shards.replace_private_file)
+    monkeypatch.setattr(synced_shards, "replace_private_file", write)
     write_block(tmp_path, b"first")
 
     async with supervised(tmp_path, files := Files(lambda: 0.01)):
