@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.system.power.disk import missing_for_disks, private_mounts
+from tests.support.long_cases import first_in_ci
+from tests.system.power.disk import BTRFS, EMPTY_FILES, XFS, missing_for_disks, private_mounts
 
 
 @pytest.fixture(autouse=True)
@@ -11,3 +12,9 @@ def mounts():
         pytest.skip(missing)
     with private_mounts():
         yield
+
+
+@pytest.fixture(params=first_in_ci(1, [EMPTY_FILES, XFS, BTRFS]), ids=["ext4", "XFS", "Btrfs"])
+def kind(request):
+    """The file system of a test that names no others."""
+    return request.param

@@ -1,7 +1,8 @@
-"""A real ext4 on a loop device, whose power can be cut.
+"""A real ext4, XFS or Btrfs on a loop device, whose power can be cut.
 
 The cut is the ioctl that xfstests uses. It stops all writes to the device, and flushes neither data nor
-journal. The next mount therefore finds only what had reached the device.
+journal. The next mount therefore finds only what had reached the device. Most kernels lack that ioctl for
+Btrfs, so its next mount gets a copy of the device.
 """
 
 from __future__ import annotations
@@ -18,16 +19,34 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+import pytest
+
 from tests.support.processes.namespaces import keep_mounts_private, missing_for_namespaces
 
-EMPTY_FILES: Final = "data=ordered"
+
+@dataclass(frozen=True, slots=True)
+class Kind:
+    """A file system, with its options for ``mount`` and for ``mkfs``."""
+
+    name: str
+    options: str = "defaults"
+    creation: tuple[str, ...] = ()
+
+
+_EXT4: Final = ("-b", "4096", "-E", "lazy_journal_init=1")
+EMPTY_FILES: Final = Kind("ext4", "data=ordered", _EXT4)
 """The default of ext4. An unsynced file whose name has reached the journal is empty after a cut."""
-WRONG_BYTES: Final = "data=writeback,nodelalloc"
+WRONG_BYTES: Final = Kind("ext4", "data=writeback,nodelalloc", _EXT4)
 """With these mount options, such a file has its full size, but not its data."""
+XFS: Final = Kind("xfs")
+BTRFS: Final = Kind("btrfs")
+"""On both, such a file is empty."""
 
 _SIZE_BYTES: Final = 512 << 20
 """The image is sparse."""
-_EXT4_IOC_SHUTDOWN: Final = 0x8004587D
+_FS_IOC_SHUTDOWN: Final = 0x8004587D
+_BTRFS_IOC_START_SYNC: Final = 0x80089418
+_BTRFS_IOC_WAIT_SYNC: Final = 0x40089416
 _NOLOGFLUSH: Final = 2
 _CLONE_FS: Final = 0x00000200
 _CLONE_NEWNS: Final = 0x00020000
@@ -37,8 +56,8 @@ def missing_for_disks() -> str | None:
     """Return what this machine lacks for :func:`open_disk`, or None."""
     if missing := missing_for_namespaces():
         return missing
-    if absent := [tool for tool in ("losetup", "mkfs.ext4") if shutil.which(tool) is None]:
-        return f"not installed: {', '.join(absent)}"
+    if shutil.which("losetup") is None:
+        return "not installed: losetup"
     tried = subprocess.run(["losetup", "--find"], capture_output=True, text=True, check=False)
     return f"no loop device: {tried.stderr.strip()}" if tried.returncode else None
 
@@ -68,11 +87,19 @@ class Disk:
 
     folder: Path
     image: Path
-    options: str
+    kind: Kind
 
     def mount(self) -> None:
         """The loop device detaches itself at the unmount."""
-        _run("mount", "-t", "ext4", "-o", f"loop,{self.options}", self.image, self.folder)
+        _run(
+            "mount",
+            "-t",
+            self.kind.name,
+            "-o",
+            f"loop,{self.kind.options}",
+            self.image,
+            self.folder,
+        )
 
     def sync(self) -> None:
         _run("sync", "--file-system", self.folder)
@@ -82,17 +109,27 @@ class Disk:
         with (self.folder / "other-program").open("ab", 0) as file:
             file.write(b".")
             os.fsync(file.fileno())
+            if self.kind is BTRFS:  # It saves other names only with its commit, every 30 s.
+                commit = fcntl.ioctl(file, _BTRFS_IOC_START_SYNC, bytes(8))
+                fcntl.ioctl(file, _BTRFS_IOC_WAIT_SYNC, commit)
 
     def cut_power(self) -> None:
         """Lose all that is not on the device, and mount the disk again. No process may still use it."""
+        if self.kind is BTRFS:
+            _run("cp", "--sparse=always", self.image, copy := self.image.with_suffix(".cut"))
+            copy.replace(self.image)  # The unmount flushes into the deleted file.
+        else:
+            self._shut_down()
+        _run("umount", self.folder)
+        self.mount()
+
+    def _shut_down(self) -> None:
         root = os.open(self.folder, os.O_RDONLY | os.O_DIRECTORY)
         try:
             self._check_is_ours(root)
-            fcntl.ioctl(root, _EXT4_IOC_SHUTDOWN, struct.pack("I", _NOLOGFLUSH))
+            fcntl.ioctl(root, _FS_IOC_SHUTDOWN, struct.pack("I", _NOLOGFLUSH))
         finally:
             os.close(root)
-        _run("umount", self.folder)
-        self.mount()
 
     def _check_is_ours(self, root: int) -> None:
         """Without the mount, the ioctl would stop the machine's own file system."""
@@ -103,16 +140,18 @@ class Disk:
 
 
 @contextmanager
-def open_disk(folder: Path, options: str = EMPTY_FILES) -> Iterator[Disk]:
-    """Create ``folder`` with an empty ext4 on it. Call this within :func:`private_mounts`."""
-    disk = Disk(folder, folder.with_suffix(".img"), options)
+def open_disk(folder: Path, kind: Kind = EMPTY_FILES) -> Iterator[Disk]:
+    """Create ``folder`` with an empty file system on it. Call this within :func:`private_mounts`."""
+    if shutil.which(mkfs := f"mkfs.{kind.name}") is None:
+        pytest.skip(f"not installed: {mkfs}")
+    disk = Disk(folder, folder.with_suffix(".img"), kind)
     folder.mkdir()
     with disk.image.open("xb") as image:
         image.truncate(_SIZE_BYTES)
-    _run("mkfs.ext4", "-q", "-b", "4096", "-E", "lazy_journal_init=1", disk.image)
+    _run(mkfs, "-q", *kind.creation, disk.image)
     disk.mount()
     try:
-        (folder / "lost+found").rmdir()
+        shutil.rmtree(folder / "lost+found", ignore_errors=True)
         folder.chmod(0o700)
         yield disk
     finally:

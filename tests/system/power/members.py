@@ -1,4 +1,4 @@
-"""Managed members, each on an ext4 of its own, and the failure of their power."""
+"""Managed members, each on a disk of its own, and the failure of their power."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.support.processes.daemons import Daemon, made_peers
 from tests.support.processes.pidfds import pidfd_open, pidfd_send_signal
 from tests.support.waiting import PATIENCE_S, until
 from tests.system.power.content import FORM, Content
-from tests.system.power.disk import Disk, open_disk
+from tests.system.power.disk import Disk, Kind, open_disk
 
 _CREDENTIALS: Final = struct.Struct("iII")
 _EMPTY_FOLDER: Final = "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn"
@@ -181,16 +181,14 @@ def wait_for_metrics(*members: Member) -> None:
 
 
 @contextmanager
-def open_members(
-    folder: Path, count: int, gate: Path, mount_options: str
-) -> Iterator[list[Member]]:
+def open_members(folder: Path, count: int, gate: Path, kind: Kind) -> Iterator[list[Member]]:
     """Run a cluster whose scrub is off. ``gate`` is the result of :func:`build_gate`.
 
     Only the last member can hold its syncs, because a peer with that library cannot start as a fork.
     """
     with ExitStack() as stack:
         disks = [
-            stack.enter_context(open_disk(folder / f"node-{number + 1}", mount_options))
+            stack.enter_context(open_disk(folder / f"node-{number + 1}", kind))
             for number in range(count)
         ]
         daemons = stack.enter_context(made_peers(folder, count, ipfs=("managed",) * count))

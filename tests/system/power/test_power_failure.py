@@ -1,10 +1,11 @@
-"""The power fails under managed members, each of which has a real Kubo on a real ext4.
+"""The power fails under managed members, each of which has a real Kubo on a real file system.
 
 A copy is judged by its block files, because Kubo and the peer may both be wrong about it. The scrub is off.
 """
 
 import json
 import os
+import re
 import shutil
 import signal
 from concurrent.futures import ThreadPoolExecutor
@@ -14,11 +15,15 @@ from time import monotonic
 
 import pytest
 
+from node.kubo.block_files import shard_folders
+from node.kubo.synced_shards import changed_shards
 from pinstate.cid import cid_text
+from tests.support.long_cases import first_in_ci
 from tests.support.processes.go_build import build_ipfs
 from tests.support.waiting import until
+from tests.system.content_chaos.disks import block_file
 from tests.system.power.content import FORM, Content
-from tests.system.power.disk import EMPTY_FILES, WRONG_BYTES
+from tests.system.power.disk import BTRFS, EMPTY_FILES, WRONG_BYTES, XFS
 from tests.system.power.members import build_gate, cut_power, open_members, start, wait_for_metrics
 
 pytestmark = [
@@ -52,13 +57,11 @@ def background(mounts):
 
 
 @pytest.fixture
-def cluster(tmp_path, monkeypatch, gate, background):
+def cluster(tmp_path, monkeypatch, gate, background, kind):
     """Starts members. They end before ``background``, whose request may wait for them."""
     monkeypatch.setenv("PATH", f"{build_ipfs().parent}{os.pathsep}{os.environ['PATH']}")
     with ExitStack() as stack:
-        yield lambda count, options=EMPTY_FILES: stack.enter_context(
-            open_members(tmp_path, count, gate, options)
-        )
+        yield lambda count: stack.enter_context(open_members(tmp_path, count, gate, kind))
 
 
 def held_by(*holders):
@@ -121,13 +124,13 @@ def test_acknowledged_uploads_survive(cluster, background):
 
 
 @pytest.mark.parametrize(
-    "options",
-    [EMPTY_FILES, pytest.param(WRONG_BYTES, marks=pytest.mark.long)],
-    ids=["empty", "wrong bytes"],
+    "kind",
+    first_in_ci(1, [EMPTY_FILES, WRONG_BYTES, XFS, BTRFS]),
+    ids=["empty", "wrong bytes", "XFS", "Btrfs"],
 )
-def test_repeated_upload_replaces_the_torn_blocks_of_a_holder(cluster, background, options):
+def test_repeated_upload_replaces_the_torn_blocks_of_a_holder(cluster, background):
     """The holder has no pin of the torn blocks, so only the search at its start finds them."""
-    members = first, stalled, holder = cluster(3, options)
+    members = first, stalled, holder = cluster(3)
     content = Content.random(_MANY)
     holder.hold_syncs()
     os.kill(stalled.kubo_pid(), signal.SIGSTOP)  # The upload waits for it, and so commits no pin.
@@ -147,12 +150,12 @@ def test_repeated_upload_replaces_the_torn_blocks_of_a_holder(cluster, backgroun
 
 
 @pytest.mark.parametrize(
-    "options",
-    [pytest.param(EMPTY_FILES, marks=pytest.mark.long), WRONG_BYTES],
-    ids=["empty", "wrong bytes"],
+    "kind",
+    first_in_ci(1, [WRONG_BYTES, EMPTY_FILES, XFS, BTRFS]),
+    ids=["wrong bytes", "empty", "XFS", "Btrfs"],
 )
-def test_repeated_upload_replaces_the_torn_blocks_of_the_uploader(cluster, background, options):
-    [member] = cluster(1, options)
+def test_repeated_upload_replaces_the_torn_blocks_of_the_uploader(cluster, background):
+    [member] = cluster(1)
     content, is_cut = Content.random(_MANY), Event()
 
     def stalling_body():
@@ -199,16 +202,18 @@ def test_upload_is_not_acknowledged_before_a_holder_has_synced(cluster, backgrou
 
 
 @pytest.mark.parametrize(
-    ("count", "options"),
+    ("count", "kind"),
     [
         pytest.param(_MANY, EMPTY_FILES, id="many"),
         pytest.param(_FEW, EMPTY_FILES, id="few"),
         pytest.param(_FEW, WRONG_BYTES, id="wrong bytes", marks=pytest.mark.long),
+        pytest.param(_MANY, XFS, id="XFS", marks=pytest.mark.long),
+        pytest.param(_MANY, BTRFS, id="Btrfs", marks=pytest.mark.long),
     ],
 )
-def test_fetched_pin_without_synced_blocks_counts_only_when_it_is_healed(cluster, count, options):
+def test_fetched_pin_without_synced_blocks_counts_only_when_it_is_healed(cluster, count):
     """Kubo has synced its record of the pin, so it lists the pin after the cut."""
-    source, voter, holder = cluster(3, options)
+    source, voter, holder = cluster(3)
     content = Content.random(count)
     cid = source.upload(content, held_by(source))
     holder.hold_syncs()
@@ -235,6 +240,28 @@ def test_fetched_pin_without_synced_blocks_counts_only_when_it_is_healed(cluster
         http.delete(f"/pins/{cid}").raise_for_status()
     # The peer removes only its own pins, so this shows that it has not taken the pin for the operator's.
     until(lambda: cid not in holder.kubo_pins(), explain=holder.daemon.said)
+
+
+def test_search_skips_the_synced_folders_and_misses_no_torn_file_in_them(cluster):
+    """Many of the new blocks enter folders that the peer has recorded as synced."""
+    [member] = cluster(1)
+    old, new = Content.random(3 * _MANY), Content.random(_MANY)
+    cid = member.upload(old)
+    until(lambda: not changed_shards(member.repository), explain=member.daemon.said)
+    member.disk.sync()  # The peer may still be syncing the record.
+    recorded = set(shard_folders(member.repository / "blocks"))
+    member.hold_syncs()
+    member.ask_kubo("add?pin=false&raw-leaves=true", content=new.form(), headers=FORM)
+
+    tear(new, member)
+
+    entered = {block_file(member.repository, leaf).parent for leaf in new.leaves}
+    assert recorded & entered
+    start(member)
+    assert 0 == new.count_torn(member.repository)
+    [searched] = re.findall(r"torn files in (\d+) folders", member.daemon.said())
+    assert int(searched) <= len(entered) + 2  # The two folders of the upload have blocks, too.
+    assert old == member.read(cid, old)
 
 
 def test_operators_torn_pin_counts_only_when_it_is_healed(cluster):
