@@ -159,6 +159,7 @@ class Member:
         managed = config.ipfs.managed if ipfs.is_managed else None
         kubo = (managed.repository, account) if managed else None
         disk = DiskSpace(consensus, (folder.path, config.data_folder), kubo)
+        disk.found_full.listen(space.note_full_folder)
 
         # Which members can take a pin.
         floodsub = Floodsub(

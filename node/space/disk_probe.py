@@ -28,7 +28,9 @@ from node.work.backoff import Backoff
 logger = logging.getLogger("node.monitoring.disk_probe")
 
 PAUSES: Final = Backoff(5.0, 60.0)
-"""The pauses before the probes. They also grow if the disk is full again soon after a successful probe."""
+"""The pauses before the first probe. They grow if the disk is full again soon after a successful probe."""
+_REPEATS: Final = Backoff(5.0, 10.0)
+"""The pauses between the probes. They stay short, because no measurement shows when a quota is raised."""
 _HURRIED_PAUSE_S: Final = 2.0
 _PROBE_S: Final = 60.0
 _FREE_PROBES: Final = 4
@@ -45,7 +47,7 @@ class DiskProbe:
         self._was_full = bool(flag and ipfs.is_configured and exists(flag))
         if self._was_full:
             account.set_disk_full()
-        self._pause_s = 0.0
+        self._pause_s = self._first_pause_s = 0.0
         self._paused_at = self._succeeded_at = -math.inf
         self._restarts = 0
         """``IPFSDaemon.restarts`` when the disk became full, or at the latest probe."""
@@ -76,7 +78,8 @@ class DiskProbe:
             is_relapse = now - self._succeeded_at < PAUSES.longest_s
             if self._ipfs.is_store:
                 self._relapses = self._relapses + 1 if is_relapse else 0
-            self._paused_at, self._pause_s = now, PAUSES.after(self._pause_s if is_relapse else 0)
+            self._first_pause_s = PAUSES.after(self._first_pause_s if is_relapse else 0)
+            self._paused_at, self._pause_s = now, self._first_pause_s
         else:
             logger.info("the IPFS disk has room again")
         # The peer's folder may be on the full disk. Without the file, the next refusal tells again.
@@ -94,7 +97,7 @@ class DiskProbe:
                 return await self._may_write() and await self._write()
             raise IPFSError(f"the IPFS daemon has not stored a block in {_PROBE_S:g} s")
         finally:
-            self._paused_at, self._pause_s = trio.current_time(), PAUSES.after(self._pause_s)
+            self._paused_at, self._pause_s = trio.current_time(), _REPEATS.after(self._pause_s)
 
     async def _may_write(self) -> bool:
         if self._restarts != self._ipfs.restarts:

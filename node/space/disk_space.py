@@ -22,6 +22,7 @@ import trio
 from node.account.space import SpaceAccount
 from node.rpc.peer_report import DiskReport
 from node.work.backoff import Backoff
+from node.work.notice import Notice
 from node.work.task import TaskFailed
 from node.work.worker import Worker
 from raft_over_libp2p.limits import MIB, RESERVED_DISK_BYTES
@@ -96,6 +97,8 @@ class DiskSpace:
         self._kubo = kubo
         self._consensus = consensus
         self._folders = folders
+        self.found_full = Notice[[]]()
+        """Sent after each check that finds the disk full."""
         self._measured = DiskReport(is_full=False)
         self._error = ""
         """Why the latest measurement lacks a folder."""
@@ -122,6 +125,8 @@ class DiskSpace:
             abandon_on_cancel=True,
             limiter=self._one_thread,
         )
+        if self.report().is_full:
+            self.found_full.send()
         pause_s = CHECK_S
         if self._kubo and found:
             repository, account = self._kubo

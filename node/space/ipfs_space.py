@@ -5,6 +5,8 @@
    asked directly: before it admits content near its limit, and around a garbage collection.
 2. A slow daemon is asked rarely, and callers get its latest size. They still get an error if it is down.
 3. This peer's disk is full from a refused write (``node.ipfs.disk``) until a successful probe.
+4. A full disk under the peer's folder fails pins and unpins, too, because each of them is recorded there.
+   They are retried ``CHECK_S`` after the last sign of that full disk, and never more often.
 """
 
 from __future__ import annotations
@@ -73,6 +75,8 @@ class IPFSSpace:
         self._collections = self._measured_collections = 0
         """The garbage collections that have ended, and how many had when the latest measurement began."""
         self._is_wanted = self._was_at_floor = self._has_grown = False
+        self._retry_at = math.inf
+        """When the operations that have failed for lack of space are retried without a probe."""
         self._woken, self._answered = trio.Event(), trio.Event()
         self._probe = DiskProbe(ipfs, account, flag)
         self.tasks: tuple[Worker, ...] = ()
@@ -82,6 +86,8 @@ class IPFSSpace:
             ipfs.health.started.listen(self._hurry_probe)
             ipfs.disk.written.listen(self._note_write)
             ipfs.disk.collected.listen(self._note_collection)
+            if parts.owned_pins:
+                parts.owned_pins.histories.write_refused.listen(self.note_full_folder)
             # The step waits for its own work, so that a caller need not wait for a pause after a failure.
             worker = Worker(
                 "ipfs-space", self._step, errors=CALL_FAILED, interval_s=0, retry=Backoff(0, 0)
@@ -179,6 +185,11 @@ class IPFSSpace:
                     break
         return not waiting.cancelled_caught
 
+    def note_full_folder(self) -> None:
+        """Note that the disk of this peer's folder is full now. Each call postpones the retry."""
+        self._retry_at = trio.current_time() + CHECK_S
+        self._woken.set()
+
     def _note_change(self) -> None:
         self._probe.follow_disk()
         self._was_at_floor |= self.account.is_at_floor
@@ -207,7 +218,8 @@ class IPFSSpace:
         return self._asked_at + max(interval_s, self._pause_s)
 
     def _due_at(self) -> float:
-        return min(self._measurement_due_at(), self._probe.due_at, self.account.waiting.retry_at)
+        retry_at = min(self._retry_at, self.account.waiting.retry_at)
+        return min(self._measurement_due_at(), self._probe.due_at, retry_at)
 
     async def _step(self) -> None:
         """Wait until a measurement, a probe or a retry of the waiting pins is due, and make it."""
@@ -215,6 +227,10 @@ class IPFSSpace:
             self._woken = trio.Event()
             with trio.move_on_at(due_at):
                 await self._woken.wait()
+        if self._retry_at <= trio.current_time():
+            self._retry_at = math.inf
+            self._probe.hurry()  # Kubo may be on the same disk.
+            await self._parts.retry_refused(Cause.NO_SPACE)
         if self._was_at_floor and not self.account.is_at_floor:
             # A full disk may have failed the record of pins, and not Kubo. No probe retries those pins.
             self._was_at_floor = False

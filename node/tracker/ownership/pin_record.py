@@ -17,12 +17,14 @@ import trio
 from node import limits
 from node.config.folder import PINNED_BY_GO
 from node.consensus.history import History
+from node.errors import Cause, CausedError
 from node.pinset.connections import connect
 from node.pinset.database import SQLITE_ERRORS, DatabaseDamaged, is_disk_full, is_passing
 from node.pinset.scratch_tables import marks
 from node.tracker.ownership.record_file import condemn, create_if_missing, replace_if_damaged
 from node.tracker.ownership.record_schema import create_tables
 from node.work.batches import batched
+from node.work.notice import Notice
 from pinstate.cid import parse_cid
 from pinstate.pin import PinMode
 from raft_over_libp2p.errors import DiskFull, StorageError
@@ -70,6 +72,10 @@ class Entry(NamedTuple):
     """The operator's name for an adopted pin, which may be empty. None if the daemon tells no names."""
 
 
+class _WriteFailed(CausedError, StorageError):
+    """A write has failed, perhaps at a quota. SQLite has one code for a quota and for a broken disk."""
+
+
 @dataclass(slots=True)
 class _Transaction:
     writes: list[Write] = field(default_factory=list)
@@ -102,6 +108,8 @@ class PinRecord:
             yield record
 
     def __init__(self, path: Path, applied_index: Callable[[], int], *, inline: bool) -> None:
+        self.write_refused = Notice[[]]()
+        """Sent when a write has failed, and a lack of space may be the cause."""
         self._path = path
         self._applied_index = applied_index
         self._is_inline = inline
@@ -153,6 +161,8 @@ class PinRecord:
         if is_disk_full(cause):  # This is no outage, because unpins must go on to free space.
             return storage_error(what, cause)
         self._has_failed = True
+        if getattr(cause, "sqlite_errorcode", 0) == sqlite3.SQLITE_IOERR_WRITE:
+            return _WriteFailed(f"{what}: {cause}. {_CURE}", Cause.NO_SPACE)
         if not _is_damage(cause):
             return StorageError(f"{what}: {cause}. {_CURE}")
         if not self._damage:
@@ -376,7 +386,10 @@ class PinRecord:
                     else:
                         await run_in_thread(self._commit, transaction, index)
         if transaction.error is not None:
-            raise self._error_of("write", transaction.error)
+            error = self._error_of("write", transaction.error)
+            if isinstance(error, (DiskFull, _WriteFailed)):
+                self.write_refused.send()
+            raise error
 
     def _commit(self, transaction: _Transaction, applied_index: int | None) -> None:
         try:

@@ -82,6 +82,8 @@ class PinsetHistories:
         """The pinset at the first sync in this history, until the record was compared with it."""
         self._no_pinset = PinState()
         """Takes its place after :meth:`release_first_pinset`."""
+        self.write_refused = Notice[[]]()
+        """See ``PinRecord.write_refused``. The record opens later than its listeners are built."""
 
     @asynccontextmanager
     async def open(self, record: Path, *, inline: bool) -> AsyncIterator[None]:
@@ -91,6 +93,7 @@ class PinsetHistories:
         with ExitStack() as stack:
             enter = partial(stack.enter_context, opening)
             self._open_record = enter() if inline else await run_in_thread(enter)
+            self._open_record.write_refused.listen(self.write_refused.send)
             try:
                 yield
             finally:

@@ -27,7 +27,7 @@ from node.monitoring import digest_check, slow_disks, timeout_advice, watches
 from node.peers import clones, leaving
 from node.peers import founders as founding
 from node.pinset.limits import DATABASE_SIZE_RATIO
-from node.space import automatic_collection, disk_probe, disk_space
+from node.space import automatic_collection, disk_probe, disk_space, ipfs_space
 from node.tracker.integrity import healer
 from node.tracker.ownership import record_schema
 from raft_over_libp2p import RaftConfig
@@ -173,6 +173,8 @@ TROUBLESHOOTING = [
     ("Raft log take {} or more", slow_disks.SLOW_S),
     ("or {} without writes", slow_disks._RECOVERED_S),
     ("after {} to nine election timeouts", disk_pace.STALL_TIMEOUTS),
+    ("has had space for {}", ipfs_space.CHECK_S),
+    ("probes its disk every {}", disk_probe._REPEATS.longest_s),
     ("grow from {} to {}", disk_probe.PAUSES.first_s, disk_probe.PAUSES.longest_s),
     ("Free {} times the record's size", record_schema._ROOM_FACTOR),
     ("takes over {} to read its repository", healer._LONG_RUN_S),

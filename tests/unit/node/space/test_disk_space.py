@@ -16,6 +16,10 @@ from node.work.task import TaskFailed
 MIB = 2**20
 
 
+def consensus_with(database: SimpleNamespace | None) -> SimpleNamespace:
+    return SimpleNamespace(database=database, raft=SimpleNamespace(is_disk_full=False))
+
+
 @pytest.fixture
 def disks(monkeypatch) -> dict:
     """A fake of ``disk_usage``. A test maps each folder to its disk's size and free space, in MiB."""
@@ -84,7 +88,7 @@ def test_failed_write_means_full_although_the_disk_shows_space(log, database) ->
 
 
 async def test_folder_that_cannot_be_measured_fails_the_task_and_hides_no_other(disks) -> None:
-    consensus = SimpleNamespace(database=None, raft=SimpleNamespace(is_disk_full=False))
+    consensus = consensus_with(None)
     space, disks["full"] = DiskSpace(consensus, ["missing", "full"]), (200, 0)
 
     with pytest.raises(TaskFailed, match="missing"):
@@ -136,7 +140,7 @@ async def test_check_tells_the_slack_to_a_managed_kubo(tmp_path) -> None:
     (tmp_path / "blocks/AA/block.data").touch()
     account = SpaceAccount(is_enforced=True)
 
-    await DiskSpace(SimpleNamespace(database=None), [], (tmp_path, account))._check()
+    await DiskSpace(consensus_with(None), [], (tmp_path, account))._check()
 
     assert 0 < account.slack_bytes == slack_bytes(tmp_path)
 
@@ -145,7 +149,7 @@ async def test_slack_is_sampled_again_only_after_the_repository_has_changed(
     tmp_path, mock_clock
 ) -> None:
     account = SpaceAccount(is_enforced=True)
-    space = DiskSpace(SimpleNamespace(database=None), [], (tmp_path, account))
+    space = DiskSpace(consensus_with(None), [], (tmp_path, account))
     await space._check()  # This sample fails, because the folder of blocks is missing.
     (tmp_path / "blocks/AA").mkdir(parents=True)
     samples = []
@@ -169,7 +173,7 @@ async def test_measurement_tells_the_account_the_free_space_above_the_floor(
     monkeypatch.setattr("node.space.disk_space.content_disk", lambda _: (total_bytes, free_bytes))
     (database := tmp_path / "pins.sqlite").write_bytes(bytes(1000))
     account = SpaceAccount(is_enforced=True)
-    consensus = SimpleNamespace(database=SimpleNamespace(path=database))
+    consensus = consensus_with(SimpleNamespace(path=database, is_disk_full=False))
 
     await DiskSpace(consensus, [], (tmp_path, account))._check()
 

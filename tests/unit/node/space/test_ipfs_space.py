@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import sqlite3
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -20,12 +21,13 @@ from node.errors import Cause, IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.disk import DISK_IS_FULL, PROBE_BYTES
 from node.ipfs.store import StoreConnector
-from node.rpc.peer_report import SpaceReport
+from node.rpc.peer_report import DiskReport, SpaceReport
 from node.space.advice import DISK_FULL, LIMIT_REACHED, STORE_FULL, advice
 from node.space.disk_probe import PAUSES
+from node.space.disk_space import DiskSpace
 from node.space.ipfs_space import CHECK_S, FRESH_S, PAUSE_FACTOR, IPFSSpace
 from node.tracker.ownership.pin_record import PinRecord
-from node.tracker.parts import parts_of
+from node.tracker.parts import TrackerParts, parts_of
 from node.work.task import run_all
 from raft_over_libp2p.errors import DiskFull
 from tests.support.kubo import stocked
@@ -39,6 +41,8 @@ from tests.support.node.tracker_rig import pin, running
 OWN = PeerID.parse(A)
 CID = stocked.cid("data")
 NO_SPACE = "write /ipfs/blocks/.temp/temp-1: no space left on device"
+RETURN_S = 15
+"""A member stores its failed pins within this time after its disk has space again."""
 JOURNAL_FAILED = "pin: write /ipfs/datastore/000003.log: no space left on device"
 
 
@@ -176,7 +180,7 @@ async def test_full_disk_is_noticed_beside_a_thousand_dead_pins(tmp_path, autoju
 
 
 @pytest.mark.slow
-async def test_disk_stays_full_until_a_probe_succeeds_and_failing_probes_slow_down(
+async def test_disk_stays_full_until_a_probe_succeeds_and_probes_are_paced(
     autojump_clock,
 ) -> None:
     async with measured() as (kubo, ipfs, space):
@@ -185,12 +189,14 @@ async def test_disk_stays_full_until_a_probe_succeeds_and_failing_probes_slow_do
         await fill(kubo, ipfs)
 
         await trio.sleep(10 * PAUSES.longest_s)
-        assert (0, 12) == (space.report().free_bytes, kubo.commands.count("block/put"))
+        assert (0, 60) == (space.report().free_bytes, kubo.commands.count("block/put"))
         assert not space.tasks[0].total_failures
 
         kubo.is_full = False
+        await trio.sleep(RETURN_S)
+        assert "" == space.why_full()
         await trio.sleep(10 * PAUSES.longest_s)
-        assert ("", 13) == (space.why_full(), kubo.commands.count("block/put"))
+        assert 61 == kubo.commands.count("block/put")
 
 
 @pytest.mark.slow
@@ -255,7 +261,7 @@ async def test_probe_runs_soon_after_the_recovery_of_one_pin(tmp_path, autojump_
         peer.nursery.start_soon(run_all, space.tasks)
         peer.ipfs.is_full = True
         peer.consensus.pin(refused := pin("refused"))
-        await trio.sleep(40)  # The next probe is due at 75 s.
+        await trio.sleep(40)  # The next probe is due at 45 s.
 
         peer.ipfs.is_full = False
         await peer.tracker.recover(refused.cid)
@@ -278,7 +284,7 @@ async def test_probe_runs_soon_after_a_collection(autojump_clock, cause: str) ->
     async with measured() as (kubo, ipfs, space):
         kubo.overhead_bytes = 2 * PROBE_BYTES
         await fill(kubo, ipfs)
-        await trio.sleep(140)  # The next probe is due at 195 s.
+        await trio.sleep(138)  # The next probe is due at 145 s.
 
         kubo.is_full = False
         if cause == "collection":
@@ -361,6 +367,94 @@ async def test_store_that_refuses_the_same_pin_gets_it_ever_more_rarely(
                         await ipfs.pin(CID, max_depth=-1)
                 await trio.sleep(1)
     assert 5 < refuse.call_count < 15
+
+
+# -- the disk of the peer's folder
+
+
+def fail_record(monkeypatch: pytest.MonkeyPatch, code: int) -> None:
+    """Fail each transaction of the record of pins with SQLite's ``code``."""
+    error = sqlite3.OperationalError("cannot write")
+    error.sqlite_errorcode = code
+
+    def commit(_record: PinRecord, transaction, _index: object) -> None:
+        transaction.error = error
+
+    monkeypatch.setattr(PinRecord, "_commit", commit)
+
+
+def watch_space(peer) -> IPFSSpace:
+    ipfs = peer.tracker._ipfs
+    space = IPFSSpace(ipfs, account_of(ipfs), parts_of(peer.tracker))
+    peer.nursery.start_soon(run_all, space.tasks)
+    return space
+
+
+@pytest.mark.parametrize(
+    "code", [sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR_WRITE], ids=["full", "quota"]
+)
+async def test_pins_and_unpins_that_the_record_refused_are_retried_without_a_measurement(
+    tmp_path, autojump_clock, monkeypatch, code: int
+) -> None:
+    old, new = pin("old"), pin("new")
+    async with running(tmp_path, old) as peer:
+        watch_space(peer)
+        await peer.until_idle()
+        with monkeypatch.context() as patches:
+            fail_record(patches, code)
+            # A peer at its quota falls out of sync, and then makes no check that would report an outage.
+            patches.setattr(PinRecord, "check_writable", AsyncMock())
+            peer.consensus.pin(new)
+            peer.consensus.unpin(old)
+            await trio.sleep(200)
+            assert 1 <= (await peer.tracker.status(new.cid)).attempts <= 1 + 200 / CHECK_S
+            assert new.cid not in peer.ipfs.pinned
+
+        await trio.sleep(RETURN_S)
+
+        assert ([new.cid], 0) == (list(peer.ipfs.pinned), peer.tracker.failures[0])
+
+
+async def test_failed_pin_is_retried_only_after_the_folder_has_stayed_free(
+    tmp_path, autojump_clock, monkeypatch
+) -> None:
+    consensus = SimpleNamespace(database=None, raft=SimpleNamespace(is_disk_full=False))
+    disk, is_full = DiskSpace(consensus, []), True
+    monkeypatch.setattr(disk, "_measure", lambda _: DiskReport(is_full=is_full))
+    monkeypatch.setattr("trio.to_thread.run_sync", AsyncMock(side_effect=lambda call, **_: call()))
+    async with running(tmp_path) as peer:
+        disk.found_full.listen(watch_space(peer).note_full_folder)
+        peer.nursery.start_soon(run_all, disk.tasks)
+        await peer.until_idle()
+        with monkeypatch.context() as patches:
+            fail_record(patches, sqlite3.SQLITE_FULL)
+            peer.consensus.pin(pin("data"))
+            for is_full in [False, True] * 30:  # noqa: B007 - the measurement reads it
+                await trio.sleep(2)
+        assert 1 == (await peer.tracker.status(CID)).attempts
+
+        is_full = False
+        await trio.sleep(RETURN_S)
+
+        assert [CID] == list(peer.ipfs.pinned)
+
+
+async def test_space_in_the_folder_ends_the_long_pause_of_a_disk_that_was_full_again(
+    autojump_clock,
+) -> None:
+    async with measured() as (_, ipfs, space):
+        for pause_s in (5, 10, 20):
+            ipfs.disk.note_error(NO_SPACE)
+            await trio.sleep(pause_s - 1)
+            assert space.account.is_full
+            await trio.sleep(2)
+            assert not space.account.is_full
+
+        ipfs.disk.note_error(NO_SPACE)
+        space.note_full_folder()
+        await trio.sleep(RETURN_S)
+
+        assert not space.account.is_full
 
 
 # -- measurements
@@ -504,7 +598,9 @@ async def test_pins_that_a_full_disk_has_failed_are_retried_above_the_floor(auto
     async with stocked_kubo() as (_, ipfs), trio.open_nursery() as nursery:
         account_of(ipfs).is_enforced = True
         space = IPFSSpace(
-            ipfs, account_of(ipfs), SimpleNamespace(retry_refused=retry_refused, sizes=None)
+            ipfs,
+            account_of(ipfs),
+            TrackerParts(tracker=None, retry_failed=None, retry_refused=retry_refused),
         )
         nursery.start_soon(run_all, space.tasks)
         for free_bytes, expected in ((0, []), (150, [Cause.NO_SPACE])):
