@@ -23,6 +23,7 @@ from node.http.services import REST_API, Servers
 from node.http.starting import explaining_slow_start
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.store import StoreConnector
+from node.kubo.handover import release_unmanaged
 from node.kubo.supervisor import ManagedKubo
 from node.maintenance.folder_setup import NO_SECRET_WARNING
 from node.maintenance.lost_state import member_file_of
@@ -202,6 +203,14 @@ def _warnings(peer: StoredPeer, *, has_store: bool) -> Iterator[str]:
         )
 
 
+async def _release_former_kubo(config: NodeConfig, events: Events) -> None:
+    """Make a formerly managed Kubo sync again, because its operator may now run it."""
+    if not config.ipfs.managed and (
+        warning := await run_in_thread(release_unmanaged, config.folder)
+    ):
+        events.add("warning", "daemon", warning)
+
+
 @asynccontextmanager
 async def _serve(running: RunningPeer, member: Member, swarm: PeerSwarm) -> AsyncIterator[None]:
     config, backend = running.stored.config, running.backend
@@ -215,6 +224,7 @@ async def _serve(running: RunningPeer, member: Member, swarm: PeerSwarm) -> Asyn
             for service, server in running.servers.items():
                 await serving.start(server.run, service.build(backend, config), api_stop)
             background.start_soon(member.run)
+            background.start_soon(_release_former_kubo, config, running.events)
             dial_s = config.consensus.dial_timeout_s
             background.start_soon(
                 let_go_dial_first, swarm, SwarmStreams(swarm.host), member.client, dial_s

@@ -27,7 +27,7 @@ _FATAL: Final = re.compile(r"^(?:Error: |(?=panic: |fatal error: )|\S+\tFATAL\t)
 _READ_BYTES: Final = 65536
 _MAX_LINE_BYTES: Final = 2000
 _PROC: Final = Path("/proc/self")
-_PRIVATE: Final = {
+PRIVATE_VARIABLES: Final = {
     "LIBP2P_FORCE_PNET": "1",  # Kubo refuses to run without a swarm key.
     "LIBP2P_TCP_MUX": "false",
     "LIBP2P_TCP_REUSEPORT": "false",  # Otherwise two Kubos could listen on one port.
@@ -51,7 +51,8 @@ class KuboProcess:
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
                 cwd=socket.parent,
-                env=kubo_environment(config.repository) | (_PRIVATE if config.is_private else {}),
+                env=kubo_environment(config.repository)
+                | (PRIVATE_VARIABLES if config.is_private else {}),
                 start_new_session=True,  # After Ctrl-C, the peer's running requests still need Kubo.
             )
 

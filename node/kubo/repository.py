@@ -163,7 +163,7 @@ def prepare_start(config: KuboConfig) -> None:
         change = partial(
             apply_settings, config=config, was_public=was_public, peer_syncs=peer_syncs
         )
-        _edit(repository, change)
+        edit_config(repository, change)
         if not config.is_private:
             key.unlink(missing_ok=True)
     except OSError as error:
@@ -196,7 +196,7 @@ def _create(program: Path, config: KuboConfig) -> Iterator[Path]:
         )
         if code:
             raise OSError(f"`ipfs init` has failed: {' '.join(output.split())}")
-        _edit(new, configure)
+        edit_config(new, configure)
         if config.is_private:
             replace_private_file(new / "swarm.key", swarm_key(config))
         yield new
@@ -204,7 +204,8 @@ def _create(program: Path, config: KuboConfig) -> Iterator[Path]:
         shutil.rmtree(new, ignore_errors=True)
 
 
-def _edit(repository: Path, change: Callable[[dict[str, Any]], None]) -> None:
+def edit_config(repository: Path, change: Callable[[dict[str, Any]], None]) -> None:
+    """Apply ``change`` to Kubo's configuration, durably. Raises ``FolderError`` and ``OSError``."""
     path = repository / "config"
     try:
         data = read_limited(path)
@@ -222,6 +223,15 @@ def _edit(repository: Path, change: Callable[[dict[str, Any]], None]) -> None:
     # Kubo reads only UTF-8 without a BOM.
     if document != before or json.detect_encoding(data) != "utf-8":
         replace_private_file(path, json.dumps(document, indent=2))
+
+
+@contextmanager
+def holding_lock(repository: Path) -> Iterator[None]:
+    """Wait until no Kubo uses ``repository``, and keep each Kubo from starting during the block."""
+    _wait_until_unlocked(repository)
+    with (repository / "repo.lock").open("ab") as lock:
+        fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        yield
 
 
 def _wait_until_unlocked(repository: Path) -> None:

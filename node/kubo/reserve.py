@@ -48,6 +48,11 @@ def release_reserve(repository: Path) -> int:
     return 0
 
 
+def remove_reserve(repository: Path) -> None:
+    """Delete the reserve of a Kubo that no peer will start. Raises ``OSError``."""
+    (repository / _NAME).unlink(missing_ok=True)
+
+
 def has_room_for_start(repository: Path) -> bool:
     """Tell whether Kubo could start again. If not, a restart would end its reads, too."""
     room_bytes = shutil.disk_usage(repository).free

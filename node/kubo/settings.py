@@ -43,8 +43,6 @@ def apply_settings(
     values: dict[str, object] = {
         "Addresses.API": [],  # A flag names the socket, because the folder may move.
         "Addresses.Swarm": list(config.listen_multiaddrs),
-        # With WriteThrough, Kubo would replace a durable block file by one that is not synced yet.
-        "Datastore.WriteThrough": False if peer_syncs else None,
         # Kubo still writes the buffered blocks of a CAR file after the disk's floor has ended the upload.
         "Import.BatchMaxSize": 4 * MIB,
         "Plugins.Plugins.telemetry.Disabled": True,
@@ -55,6 +53,18 @@ def apply_settings(
         values |= {name: public for name, (_, public) in _NETWORK.items()}
     for name, value in values.items():
         _set(document, name, value)
+    _set_syncs(document, peer_syncs=peer_syncs)
+
+
+def undo_settings(document: dict[str, Any]) -> None:
+    """Give Kubo its own way to write blocks again. The addresses and the network's settings stay."""
+    _set(document, "Import.BatchMaxSize", None)
+    _set_syncs(document, peer_syncs=False)
+
+
+def _set_syncs(document: dict[str, Any], *, peer_syncs: bool) -> None:
+    # With WriteThrough, Kubo would replace a durable block file by one that is not synced yet.
+    _set(document, "Datastore.WriteThrough", False if peer_syncs else None)
     for mount in document["Datastore"]["Spec"].get("mounts", ()):
         if (store := mount.get("child", mount))["type"] == "flatfs":
             store["sync"] = not (peer_syncs and store.get("path") == "blocks")
