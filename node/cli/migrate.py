@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import TYPE_CHECKING
 
 import click
@@ -55,8 +56,8 @@ def from_go_command(options: Options, *, folder: str, dry_run: bool) -> None:
 def to_go_command(options: Options, *, target: str | None, dry_run: bool) -> None:
     """Convert the peer in the folder given with -c for ipfs-cluster-service.
 
-    Converts the folder in place, or into the new folder FOLDER. If the command is interrupted, run it
-    again.
+    Converts the folder in place, or into the new folder FOLDER. It prepares a managed Kubo to run by
+    itself, and prints the commands for that. If the command is interrupted, run it again.
     """
     _migrate("to-go", options.config, target, options, dry_run=dry_run)
 
@@ -69,9 +70,11 @@ def _migrate(
     from pathlib import Path
 
     from node.cli.go_peer_check import check_go_peer
-    from node.config import Folder
+    from node.config import Folder, load_config
     from node.errors import FolderError
+    from node.kubo.handover import plan_handover
     from node.migration.from_go import migrate_from_go
+    from node.migration.go_checks import check_settings_for_go
     from node.migration.go_settings import check_variables_for_go
     from node.migration.peer_folder import read_peer_folder
     from node.migration.steps import find_unfinished, resume
@@ -104,8 +107,11 @@ def _migrate(
         stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
         if direction == "to-go":
             check_variables_for_go(os.environ)
+            config = load_config(folder)
+            check_settings_for_go(config, os.environ, f"{target}/raft" if target else peer.raft)
+            kubo = plan_handover(config)
             summary, migration = migrate_to_go(
-                RealFileSystem(), peer, target, stamp, is_rehearsal=dry_run
+                RealFileSystem(), peer, target, stamp, kubo=kubo, is_rehearsal=dry_run
             )
         else:
             summary, migration = migrate_from_go(fs, peer, target, stamp, is_rehearsal=dry_run)
@@ -116,14 +122,15 @@ def _migrate(
 
 def _print_resumed(migration: Migration, options: Options) -> None:
     if options.is_json:
-        print_json({"id": migration.peer_id, "resumed": migration.stamp, **_paths(migration)})
+        resumed = {"id": migration.peer_id, "resumed": migration.stamp}
+        print_json({**resumed, **_paths(migration), "next_steps": _next_steps(migration)})
         return
     print_fields(
         {
             "peer ID": migration.peer_id,
             "finished": f"the migration begun at {migration.stamp}",
             "backup": migration.backup,
-            "next": _next_command(migration),
+            **_next_steps(migration),
         }
     )
 
@@ -173,7 +180,7 @@ def _print_result(
         fields["verified"] = "term, vote, snapshot and every entry equal the old data"
         fields["took"] = f"{took_s:.2f} s"
         fields["backup"] = migration.backup
-        fields["next"] = _next_command(migration)
+        fields |= _next_steps(migration)
     print_fields(fields)
 
 
@@ -199,6 +206,7 @@ def _as_json(
         "dry_run": dry_run,
         "seconds": round(took_s, 3),
         **_paths(migration),
+        "next_steps": {} if dry_run else _next_steps(migration),
     }
 
 
@@ -211,8 +219,33 @@ def _paths(migration: Migration) -> dict[str, object]:
     }
 
 
-def _next_command(migration: Migration) -> str:
-    folder = migration.target or migration.base
+def _next_steps(migration: Migration) -> dict[str, str]:
+    """Return what the operator does after the finished ``migration``, in order."""
+    folder = shlex.quote(migration.target or migration.base)
     if migration.direction == "from-go":
-        return f"raft-node daemon -c {folder}"
-    return f"ipfs-cluster-service --config {folder} daemon"
+        return {"next": f"raft-node daemon -c {folder}"}
+    from pathlib import Path
+
+    from node.config import Folder, load_config
+    from node.escaping import json_text
+    from node.kubo.handover import find_handover
+    from node.swarm.own_addresses import own_addresses
+
+    steps = {"next": f"ipfs-cluster-service --config {folder} daemon"}
+    config = load_config(Folder(Path(migration.target or migration.base)))
+    if kubo := find_handover(Folder(Path(migration.base)), config.ipfs.node_multiaddr):
+        steps = {"start Kubo": kubo.command("daemon --migrate=true"), **steps}
+    if kubo and kubo.is_private:
+        # The machine of a member behind NAT does not have the address at which the others reach it.
+        hosts = (each.partition("/tcp/")[0] for each in config.cluster.announce_multiaddrs)
+        ports = {each.partition("/tcp/")[2] for each in kubo.listen_multiaddrs} - {""}
+        addresses = [f"{host}/tcp/{port}" for host in hosts for port in sorted(ports)]
+        addresses += own_addresses((), kubo.listen_multiaddrs)
+        steps |= {
+            "Kubo entry": json_text({"ID": kubo.kubo_id, "Addrs": addresses}),
+            "at the end": "Private Kubos need a list to find each other after a restart. When all members "
+            "have moved, set ENTRIES to all their Kubo entries, with commas between them. Then run this "
+            "command of each member, and restart its Kubo:",
+            "connect": kubo.command('config --json Peering.Peers "[${ENTRIES:?}]"'),
+        }
+    return steps

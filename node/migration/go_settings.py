@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Final, TypeAlias
 
@@ -11,11 +12,12 @@ from node.config import ServiceJSON
 from node.config.document import decode_text, parse_document
 from node.config.findings import Findings
 from node.config.sections.api import PINSVCAPI, RESTAPI
-from node.config.sections.consensus import RAFT_NODE
-from node.config.sections.content import DISK, IPFSHTTP, MANAGED
+from node.config.sections.consensus import RAFT, RAFT_NODE
+from node.config.sections.content import DISK, IPFSHTTP
 from node.config.sections.proxy import IPFSPROXY
 from node.config.users import API_USERS, Role, User, users_of
 from node.errors import ConfigError
+from node.kubo.handover import Handover
 from node.limits import MAX_CONFIG_FILE_BYTES
 from node.migration.peer_folder import PeerFolder, text_of
 from raft_over_libp2p.storage.filesystem import FileSystem, read_file, replace_file
@@ -25,8 +27,6 @@ Adapt: TypeAlias = Callable[[Mapping[str, bytes]], tuple[dict[str, bytes], list[
 
 _SERVICE: Final = "service.json"
 _NODE: Final = "node_multiaddress"
-_KUBO_FOR_GO: Final = "/ip4/127.0.0.1/tcp/5011"
-"""Not the usual port, where a public Kubo may run, on which Go would then pin private content."""
 _LISTEN_KEYS: Final = (
     (RESTAPI, "http_listen_multiaddress"),
     (PINSVCAPI, "http_listen_multiaddress"),
@@ -34,9 +34,12 @@ _LISTEN_KEYS: Final = (
 )
 
 
-def files_for_go(files: Mapping[str, bytes]) -> tuple[dict[str, bytes], list[str]]:
-    """Adapt the files of a peer of this program."""
-    adapted, notes = _with_settings(files, _change_for_go)
+def files_for_go(
+    files: Mapping[str, bytes], *, kubo: Handover | None = None, data_folder: str = ""
+) -> tuple[dict[str, bytes], list[str]]:
+    """Adapt the files of a peer of this program. ``data_folder`` is the absolute path of its Raft data."""
+    change = partial(_change_for_go, kubo=kubo, data_folder=data_folder)
+    adapted, notes = _with_settings(files, change)
     for name, content in adapted.items():
         if content.startswith((b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff")) or b"\0" in content:
             adapted[name] = decode_text(content).encode()
@@ -74,15 +77,19 @@ def _with_settings(
     return {**files, _SERVICE: text_of(service.document) if notes else files[_SERVICE]}, notes
 
 
-def _change_for_go(service: ServiceJSON) -> Iterator[str]:
-    if service.table(IPFSHTTP.path).get(_NODE) == MANAGED:
-        service.set(IPFSHTTP.path, _NODE, _KUBO_FOR_GO)
+def _change_for_go(
+    service: ServiceJSON, *, kubo: Handover | None, data_folder: str
+) -> Iterator[str]:
+    if kubo:
+        service.set(IPFSHTTP.path, _NODE, kubo.api_multiaddr)
         yield (
-            "ipfs-cluster-service runs no Kubo. The content stays in kubo/repo. Start Kubo in the peer's "
-            f"folder with `PATH=$PATH:kubo IPFS_PATH=kubo/repo ipfs daemon --api {_KUBO_FOR_GO}`; "
-            "service.json gets that address. All users of this machine can reach it. If you return "
-            f"to raft-node, stop that Kubo, and set {IPFSHTTP.name}.{_NODE} to {MANAGED} again."
+            f"ipfs-cluster-service runs no Kubo, so you must run it. Its API is {kubo.api_multiaddr}, "
+            f"which all users of this machine can reach. The content stays in {kubo.repository}, so keep "
+            "that folder. Go collects garbage only on `ipfs-cluster-ctl ipfs gc`."
         )
+    if not Path(str(service.table(RAFT.path).get("data_folder") or "/")).is_absolute():
+        service.set(RAFT.path, "data_folder", data_folder)
+        yield "data_folder becomes absolute, because Go would look for it in its working directory."
     if service.fit_lease():
         yield "leader_lease_timeout is lowered, because Go refuses one above heartbeat_timeout."
     if not service.has_informer():

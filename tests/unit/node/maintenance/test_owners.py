@@ -75,7 +75,8 @@ def prepare(run: Run, out: Path, kind: str, command: str) -> list[str]:
     elif kind == "crdt":
         crdt_peer(lambda *arguments: run("-c", str(peer), *arguments), out)
     else:
-        assert 0 == run("-c", str(peer), "init", "--ipfs", "none").code
+        # Go needs the address of an IPFS daemon. No daemon answers at this one.
+        assert 0 == run("-c", str(peer), "init", "--ipfs", "/ip4/127.0.0.1/tcp/1").code
     if kind == "member":
         stopped = StoppedPeer(run, peer)
         stopped.was_member([], LogOp.pin(pin("stored")))

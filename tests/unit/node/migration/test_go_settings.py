@@ -26,6 +26,7 @@ from tests.support.node.go_service import go_service, patched
 from tests.unit.node.migration.go_folder import CLUSTER, GO_ID, LEADER_ID, look, make_go_peer
 
 _FREE = {"http_listen_multiaddress": "/ip4/127.0.0.1/tcp/0"}
+_NO_ANSWER = "/ip4/127.0.0.1/tcp/1"
 _ALONE = {
     "cluster": {"listen_multiaddress": "/ip4/127.0.0.1/tcp/0"},
     "api": {"restapi": _FREE, "pinsvcapi": _FREE, "ipfsproxy": None},
@@ -251,7 +252,8 @@ def test_all_reasons_are_listed_and_nothing_is_changed(run: Run, tmp_path: Path)
 
 @pytest.mark.slow
 def test_linked_files_are_migrated_and_never_written_through(run: Run, tmp_path: Path) -> None:
-    folder = _go_peer(tmp_path, {"api": {"restapi": {"http_listen_multiaddress": ""}}})
+    patch = {"api": {"restapi": {"http_listen_multiaddress": ""}}, **_kubo_at(_NO_ANSWER)}
+    folder = _go_peer(tmp_path, patch)
     links = [folder / name for name in ("identity.json", "service.json", "peerstore")]
     mounted = {link.rename(tmp_path / link.name): link for link in links}
     for file, link in mounted.items():
@@ -267,7 +269,7 @@ def test_linked_files_are_migrated_and_never_written_through(run: Run, tmp_path:
 
 @pytest.mark.slow
 def test_files_with_a_bom_are_migrated_and_go_gets_none_back(run: Run, tmp_path: Path) -> None:
-    folder = _go_peer(tmp_path, {})
+    folder = _go_peer(tmp_path, _kubo_at(_NO_ANSWER))
     encodings = {"service.json": "utf-16", "identity.json": "utf-8-sig", "peerstore": "utf-8-sig"}
     plain = {name: (folder / name).read_bytes() for name in encodings}
     for name, encoding in encodings.items():
