@@ -243,6 +243,7 @@ async def test_kubo_syncs_by_itself_after_a_failed_sync_until_the_peer_restarts(
         await trio.sleep(10)
         assert "Input/output error" in kubo_report(managed).sync_error
         await trio.sleep(100)
+        assert (True, False) == (managed.is_ready, managed.durability.peer_syncs)
         kubo.end = "it was killed by signal 9"  # A later restart of Kubo changes nothing.
         await trio.sleep(60)
         assert (True, False) == (managed.is_ready, managed.durability.peer_syncs)

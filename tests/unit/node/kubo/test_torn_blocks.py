@@ -68,7 +68,7 @@ def test_file_that_got_its_name_long_after_its_data_is_new(tmp_path, monkeypatch
     assert not torn.exists()
 
 
-def test_file_that_cannot_be_checked_stays(tmp_path, monkeypatch):
+def test_file_that_cannot_be_checked_stays(tmp_path, monkeypatch, caplog):
     unknown = write_block(tmp_path, b"data", multihash=b"\x7f\x20" + bytes(32))
     strangers = [unknown.with_name(name) for name in ("notes.txt", "1.data", "ä.data", ".data")]
     strangers.append(write_block(tmp_path, b"damaged").with_suffix(".damaged"))
@@ -80,6 +80,7 @@ def test_file_that_cannot_be_checked_stays(tmp_path, monkeypatch):
     search(tmp_path, monkeypatch)
 
     assert all(path.exists() for path in (unknown, unreadable, *strangers))
+    assert not [record for record in caplog.records if record.levelname == "WARNING"]
 
 
 @pytest.mark.linux
