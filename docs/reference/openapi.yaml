@@ -2515,7 +2515,7 @@ components:
         repair_after_s:
           type: [number, "null"]
           description: It is 0 if its automatic repair is off, and null in follower mode.
-        used_bytes: {type: [integer, "null"], description: The size of its IPFS repository. It is null for a store.}
+        used_bytes: {type: [integer, "null"], description: The size of its IPFS repository. It is null for a store or a miscounted size.}
         free_bytes: {type: [integer, "null"], description: "The rest of `Datastore.StorageMax`, or the free space of its store."}
         limit_bytes: {type: [integer, "null"], description: "`Datastore.StorageMax`. It is null for a store, and about 2^63 without a limit."}
         pinned_bytes: {type: [integer, "null"], description: "The sum of the known sizes of its pins. Go, and 0.4 or older, report no sizes."}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import re
 import secrets
 from collections.abc import (
@@ -12,7 +13,7 @@ from collections.abc import (
     Sequence,
 )
 from contextlib import aclosing
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import groupby, takewhile
 from typing import Any, Final
 
@@ -27,6 +28,8 @@ from node.rpc.causes import ipfs_error
 from node.rpc.iteration import closing
 from pinstate.cid import cid_text, cid_texts, parse_cid, read_varint
 
+logger = logging.getLogger(__name__)
+
 _QUESTIONS_AT_ONCE: Final = 256
 _RAW_PREFIX: Final = b"\x01\x55"
 """The start of a CID of version 1 with the codec raw."""
@@ -35,6 +38,9 @@ _V0_PREFIX: Final = b"\x12\x20"
 """The start of a CID of version 0, which is a bare SHA-256 multihash."""
 _END_MARK: Final = cid_text(_RAW_PREFIX + _V0_PREFIX + bytes(32))
 """A block that nobody has. As the last argument of ``refs``, its error marks the end of the answer."""
+MISCOUNTED: Final = (
+    "Kubo has miscounted its size; delete its blocks/diskUsage.cache while it is stopped"
+)
 _DIRECT_TCP: Final = re.compile(r"/ip[46]/[^/]+/tcp/\d+/p2p/[^/]+")
 
 
@@ -44,6 +50,8 @@ class RepoStat:
 
     size_bytes: int
     max_bytes: int
+    is_miscounted: bool = field(default=False, compare=False)
+    """Whether Kubo's count was negative, so that ``size_bytes`` is a lower bound. No message carries this."""
 
     @property
     def free_bytes(self) -> int:
@@ -71,6 +79,9 @@ class RemovedBlock:
 
 class BlockCommands(Commands):
     """The part of ``IPFSDaemon`` that knows no pins."""
+
+    _uncounted = (0, 0)
+    """The number of a run of the daemon, and the least that its size is too low by."""
 
     # -- content
 
@@ -278,14 +289,25 @@ class BlockCommands(Commands):
         Some datastores take many seconds for that, and concurrent questions would pile up. So the other
         parts of a member call ``IPFSSpace.repo_stat``, which shares one answer. A managed Kubo is asked
         directly, too, because its datastore keeps a running total.
+
+        After a kill, that total can be too low, and a collection can then make it negative. The lowest
+        total counts as a size of 0. So new blocks still count against the limit, and as garbage.
         """
-        stat = await self._ask(
+        size_bytes, max_bytes = await self._ask(
             "repo/stat",
             {"size-only": "true"},
-            lambda a: RepoStat(size_bytes=int(a["RepoSize"]), max_bytes=int(a["StorageMax"])),
+            lambda a: (signed_size(int(a["RepoSize"])), int(a["StorageMax"])),
         )
-        self.disk.measured.send(stat.size_bytes, stat.max_bytes)
-        return stat
+        run = self._http.apart.hang_ups  # A start of Kubo replaces a negative total by a new count.
+        known_bytes = self._uncounted[1] if self._uncounted[0] == run else 0
+        if size_bytes < 0 and not known_bytes:
+            logger.warning("%s", MISCOUNTED)
+        self._uncounted = run, (uncounted_bytes := max(known_bytes, -size_bytes))
+        size_bytes += uncounted_bytes
+        self.disk.measured.send(size_bytes, max_bytes)
+        return RepoStat(
+            size_bytes=size_bytes, max_bytes=max_bytes, is_miscounted=uncounted_bytes > 0
+        )
 
     async def probe_disk(self) -> list[bytes]:
         """Store ``PROBE_BYTES`` of new data without a pin, and return the CIDs of its blocks."""
@@ -319,6 +341,11 @@ class BlockCommands(Commands):
         if self.is_private:  # Other addresses of a public daemon lead to relays and name servers.
             addresses = list(filter(_DIRECT_TCP.fullmatch, addresses))
         await self._ask("swarm/connect", {"arg": addresses}, ignore)
+
+
+def signed_size(size_bytes: int) -> int:
+    """Return the count behind Kubo's ``RepoSize``. Kubo reports a negative count as nearly 2**64."""
+    return size_bytes - 2**64 if size_bytes >= 2**63 else size_bytes
 
 
 def _put_query(cid: bytes) -> dict[str, str]:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from keys.peer_id import PeerID
-from node.ipfs.blocks import RemovedBlock, RepoStat
+from node.ipfs.blocks import RemovedBlock, RepoStat, signed_size
 from node.rpc.codecs import EMPTY, Codec
 from node.rpc.limits import MAX_GARBAGE_REPLY_BYTES
 from node.rpc.methods import REPO_GC_LOCAL, REPO_STAT
@@ -76,9 +76,12 @@ def encode_repo_stat(stat: RepoStat) -> bytes:
 def _parse_repo_stat(data: bytes) -> RepoStat:
     """Decode the reply of ``IPFSConnector.RepoStat``; unknown fields are ignored."""
     fields = _fields(go_msgpack.unpack_first(data), b"r", b"s")
+    # Go members and earlier releases pass on a negative count of their Kubo.
+    size_bytes = signed_size(go_msgpack.read_uint(fields.get(b"r")))
     return RepoStat(
-        size_bytes=go_msgpack.read_uint(fields.get(b"r")),
+        size_bytes=max(size_bytes, 0),
         max_bytes=go_msgpack.read_uint(fields.get(b"s")),
+        is_miscounted=size_bytes < 0,
     )
 
 

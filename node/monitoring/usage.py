@@ -15,6 +15,7 @@ from msgspec import UNSET, structs
 from node.api.sizes import NO_LIMIT_BYTES
 from node.api.usage_results import LargePin, MemberUsage, Space, Usage
 from node.consensus.interface import pinset_of
+from node.ipfs.blocks import MISCOUNTED
 from node.monitoring.overview_body import MemberView
 from node.pinset.stored_state import look_up
 from pinstate.cid import cid_text
@@ -162,7 +163,7 @@ def _why_unknown(view: MemberView) -> str:
     if view.get("ipfs_id") == view["id"]:
         return "a program's store tells neither its limit nor the space that it uses"
     if view.get("used_bytes") is None:
-        return "the space is not measured yet"
+        return "the space is not measured yet" if view.get("limit_bytes") is None else MISCOUNTED
     if view.get("implementation") == "go":
         return "Go peers tell no sizes of pins"
     has_sizes = view.get("pinned_bytes") is not None

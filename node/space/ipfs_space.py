@@ -132,17 +132,17 @@ class IPFSSpace:
         """Return the latest measurement, unless it has failed."""
         if self._stat is None or self._error:
             return SpaceReport()
-        stat, is_store = self._within_disk(), self._ipfs.is_store
+        stat, is_store = self._within_disk(self._stat), self._ipfs.is_store
         report = space_report(
             stat, self.totals, is_store=is_store, is_disk_full=self.account.is_disk_full
         )
         return report if is_store else replace(report, limit_bytes=_in_range(self._stat.max_bytes))
 
-    def _within_disk(self) -> RepoStat:
-        """Return the latest size, and the size that the repository may reach."""
+    def _within_disk(self, stat: RepoStat) -> RepoStat:
+        """Return ``stat`` with the latest size, and with the size that the repository may reach."""
         # A maximum of 0 would look like a missing limit, although the disk of an empty Kubo is at its floor.
         max_bytes = max(int(self.account.capacity_bytes), int(self.account.is_enforced))
-        return RepoStat(size_bytes=self.account.size_bytes, max_bytes=max_bytes)
+        return replace(stat, size_bytes=self.account.size_bytes, max_bytes=max_bytes)
 
     async def repo_stat(self, wait_s: float | None = None) -> RepoStat:
         """Return the size of this peer's repository, after at most ``wait_s``. Raises ``IPFSError``."""
@@ -160,7 +160,7 @@ class IPFSSpace:
             self._ipfs.recent.forget()
         if is_cached or is_overdue:  # Callers take the answer as a sign of life.
             await self._ipfs.recent.identity()
-        return self._within_disk()
+        return self._within_disk(self._stat)
 
     async def refresh(self) -> None:
         """Have this peer's daemon measured unless that was done within ``CHECK_S``, and wait briefly."""
@@ -274,7 +274,7 @@ def space_report(
 ) -> SpaceReport:
     """Return what ``stat`` says about a member. A store tells neither its size nor a limit."""
     return SpaceReport(
-        used_bytes=None if is_store else _in_range(stat.size_bytes),
+        used_bytes=None if is_store or stat.is_miscounted else _in_range(stat.size_bytes),
         free_bytes=0 if is_disk_full else _in_range(stat.free_bytes),
         limit_bytes=None if is_store else _in_range(stat.max_bytes),
         pinned_bytes=_in_range(totals.pinned_bytes) if totals else None,

@@ -42,6 +42,7 @@ def test_rest_is_not_negative_if_pins_share_blocks() -> None:
         (NOTHING | {"ipfs": "down"}, "b: the IPFS daemon is down"),
         (NOTHING | {"ipfs_id": "b", "free_bytes": 5}, "b: a program's store"),
         (NOTHING, "b: the space is not measured"),
+        (NOTHING | {"limit_bytes": 100, "free_bytes": 100}, "b: Kubo has miscounted"),
         ({"pinned_bytes": 0, "unsized_pins": 7}, "unknown size: 7"),
     ],
 )

@@ -18,14 +18,16 @@ from keys.peer_id import PeerID
 from node.account.garbage import SizeTotals
 from node.account.space import SpaceAccount
 from node.errors import Cause, IPFSError, IPFSUnavailable
+from node.ipfs.blocks import RepoStat
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.disk import DISK_IS_FULL, PROBE_BYTES
+from node.ipfs.repo_info import REPO_SIZE, encode_repo_stat
 from node.ipfs.store import StoreConnector
 from node.rpc.peer_report import DiskReport, SpaceReport
 from node.space.advice import DISK_FULL, LIMIT_REACHED, STORE_FULL, advice
 from node.space.disk_probe import PAUSES
 from node.space.disk_space import DiskSpace
-from node.space.ipfs_space import CHECK_S, FRESH_S, PAUSE_FACTOR, IPFSSpace
+from node.space.ipfs_space import CHECK_S, CURRENT_S, FRESH_S, PAUSE_FACTOR, IPFSSpace, space_report
 from node.tracker.ownership.pin_record import PinRecord
 from node.tracker.parts import TrackerParts, parts_of
 from node.work.task import run_all
@@ -537,6 +539,60 @@ async def test_limit_is_noticed_soon_after_a_write(autojump_clock) -> None:
         await trio.sleep(CHECK_S)
 
         assert LIMIT_REACHED == space.why_full()
+
+
+@pytest.mark.parametrize("is_managed", [True, False])
+async def test_negative_size_is_unknown_and_only_new_blocks_fill_the_member(
+    autojump_clock, caplog, is_managed: bool
+) -> None:
+    async with measured() as (kubo, ipfs, space):
+        space.account.is_enforced, kubo.limit_bytes = is_managed, 1000
+        for count, size_bytes in ((-300, 0), (-5000, 0), (-4001, 999), (-4000, 1000)):
+            kubo.overhead_bytes = 2**64 + count
+            await trio.sleep(2 * FRESH_S)
+
+            assert size_bytes == (await space.repo_stat()).size_bytes
+            assert (size_bytes == 1000) == space.account.is_full
+            assert SpaceReport(free_bytes=1000 - size_bytes, limit_bytes=1000) == space.report()
+        assert 1 == caplog.text.count("diskUsage.cache")
+
+        kubo.overhead_bytes = 10
+        assert 5010 == (await ipfs.repo_stat()).size_bytes
+
+
+async def test_size_is_known_again_after_the_restart_of_kubo(autojump_clock) -> None:
+    async with measured() as (kubo, ipfs, space):
+        await ipfs.identity()
+        kubo.overhead_bytes = 2**64 - 5000
+        await space.repo_stat()
+
+        kubo.stop()
+        await trio.sleep(1)
+        kubo.overhead_bytes = 10
+        kubo.start()
+        await ipfs.identity()
+        await trio.sleep(CURRENT_S + 1)
+
+        assert 10 == space.report().used_bytes
+
+
+async def test_floor_holds_although_the_size_is_negative(autojump_clock) -> None:
+    async with measured() as (kubo, _, space):
+        space.account.is_enforced, kubo.overhead_bytes = True, 2**64 - 5000
+        await space.repo_stat()
+
+        for free_bytes, is_full in ((150, False), (100, True)):
+            space.account.note_disk(free_bytes, 100)
+            assert is_full == space.account.is_full
+
+
+def test_negative_size_of_another_member_is_unknown() -> None:
+    stat = REPO_SIZE.reply.decode(encode_repo_stat(RepoStat(size_bytes=2**64 - 1, max_bytes=100)))
+
+    report = space_report(stat, None, is_store=False, is_disk_full=False)
+
+    assert not stat.is_at_limit
+    assert SpaceReport(free_bytes=100, limit_bytes=100) == report
 
 
 @pytest.mark.parametrize("is_full", [True, False])
