@@ -31,6 +31,8 @@ class Kind:
     name: str
     options: str = "defaults"
     creation: tuple[str, ...] = ()
+    size_bytes: int = 512 << 20
+    """The image is sparse."""
 
 
 _EXT4: Final = ("-b", "4096", "-E", "lazy_journal_init=1")
@@ -39,11 +41,9 @@ EMPTY_FILES: Final = Kind("ext4", "data=ordered", _EXT4)
 WRONG_BYTES: Final = Kind("ext4", "data=writeback,nodelalloc", _EXT4)
 """With these mount options, such a file has its full size, but not its data."""
 XFS: Final = Kind("xfs")
-BTRFS: Final = Kind("btrfs")
-"""On both, such a file is empty."""
+BTRFS: Final = Kind("btrfs", size_bytes=64 << 30)
+"""A small Btrfs writes new files early to regain room for metadata, so a cut would tear few of them."""
 
-_SIZE_BYTES: Final = 512 << 20
-"""The image is sparse."""
 _FS_IOC_SHUTDOWN: Final = 0x8004587D
 _BTRFS_IOC_START_SYNC: Final = 0x80089418
 _BTRFS_IOC_WAIT_SYNC: Final = 0x40089416
@@ -147,7 +147,7 @@ def open_disk(folder: Path, kind: Kind = EMPTY_FILES) -> Iterator[Disk]:
     disk = Disk(folder, folder.with_suffix(".img"), kind)
     folder.mkdir()
     with disk.image.open("xb") as image:
-        image.truncate(_SIZE_BYTES)
+        image.truncate(kind.size_bytes)
     _run(mkfs, "-q", *kind.creation, disk.image)
     disk.mount()
     try:

@@ -15,13 +15,11 @@ from time import monotonic
 
 import pytest
 
-from node.kubo.block_files import shard_folders
 from node.kubo.synced_shards import changed_shards
 from pinstate.cid import cid_text
 from tests.support.long_cases import first_in_ci
 from tests.support.processes.go_build import build_ipfs
 from tests.support.waiting import until
-from tests.system.content_chaos.disks import block_file
 from tests.system.power.content import FORM, Content
 from tests.system.power.disk import BTRFS, EMPTY_FILES, WRONG_BYTES, XFS
 from tests.system.power.members import build_gate, cut_power, open_members, start, wait_for_metrics
@@ -244,23 +242,27 @@ def test_fetched_pin_without_synced_blocks_counts_only_when_it_is_healed(cluster
 
 def test_search_skips_the_synced_folders_and_misses_no_torn_file_in_them(cluster):
     """Many of the new blocks enter folders that the peer has recorded as synced."""
+
+    def block_files():
+        return set(member.repository.glob("blocks/[!.]*/*.data"))
+
     [member] = cluster(1)
     old, new = Content.random(3 * _MANY), Content.random(_MANY)
     cid = member.upload(old)
     until(lambda: not changed_shards(member.repository), explain=member.daemon.said)
     member.disk.sync()  # The peer may still be syncing the record.
-    recorded = set(shard_folders(member.repository / "blocks"))
+    recorded = block_files()
     member.hold_syncs()
     member.ask_kubo("add?pin=false&raw-leaves=true", content=new.form(), headers=FORM)
 
     tear(new, member)
 
-    entered = {block_file(member.repository, leaf).parent for leaf in new.leaves}
-    assert recorded & entered
+    entered = {file.parent for file in block_files() - recorded}
+    assert entered & {file.parent for file in recorded}
     start(member)
     assert 0 == new.count_torn(member.repository)
     [searched] = re.findall(r"torn files in (\d+) folders", member.daemon.said())
-    assert int(searched) <= len(entered) + 2  # The two folders of the upload have blocks, too.
+    assert len(entered) == int(searched)
     assert old == member.read(cid, old)
 
 
