@@ -17,5 +17,6 @@ prepares its files. ``process`` runs it once, below the script ``guard``. ``supe
 and ``reserve`` keeps disk space for that.
 ``health`` tells the supervisor what the peer's commands have shown. ``durability`` syncs the
 ``block_files``, and has ``torn_blocks`` removed after a power failure. That search skips
-the ``synced_shards``. ``files_root`` then repairs ``ipfs files``.
+the ``synced_shards``. ``files_root`` then repairs ``ipfs files``. ``handover`` prepares the repository
+for a Kubo that its operator runs.
 """

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import math
+import re
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -36,6 +37,8 @@ from raft_over_libp2p.threads import run_in_thread
 logger = logging.getLogger(__name__)
 
 PAUSES: Final = Backoff(1.0, 60.0)
+FULL_DISK_PAUSES: Final = Backoff(1.0, 8.0)
+"""The pauses while Kubo fails for lack of space. They stay short, so that it returns soon after the space."""
 STABLE_S: Final = 30.0
 """After Kubo has been ready for this time, the pause before its next restart is the shortest again."""
 SILENCE_S: Final = 600.0
@@ -44,6 +47,7 @@ FIRST_START_S: Final = 30.0
 """The peer waits this long for Kubo's first start, and then starts without it."""
 SHORT_SEARCH_S: Final = 1.0
 """If the search for torn block files takes longer, the peer starts without Kubo, so that it can vote."""
+_NO_SPACE: Final = re.compile("(?i)no space left on device|quota exceeded")
 _CHECK_S: Final = 2.0
 _DOWNLOAD_PAUSES: Final = Backoff(60.0, 6 * 3600.0)
 _MAX_ERROR_CHARS: Final = 600
@@ -121,6 +125,7 @@ class ManagedKubo:
             self.last_error, self.last_error_at = error, trio.current_time()
             await self._stop()
             self._has_tried.set()
+            self.task.retry = FULL_DISK_PAUSES if _NO_SPACE.search(error) else PAUSES
             raise TaskFailed(error)
 
     async def _start(self) -> KuboProcess:

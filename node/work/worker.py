@@ -52,7 +52,8 @@ class Worker(BackgroundTask):
         self._step = step
         self._interval_s = interval_s
         self._delay_s = delay_s
-        self._retry = retry
+        self.retry = retry
+        """A step that fails may replace these pauses."""
         self._queue_length = queue_length
         self._has_failed_work = has_failed_work
         self._at_once = at_once
@@ -74,7 +75,7 @@ class Worker(BackgroundTask):
 
     async def run_until_success(self) -> None:
         """Repeat the step until it returns."""
-        for pause_s in self._retry:
+        for pause_s in self.retry:
             if await self._attempt() is not None:
                 return
             await trio.sleep(pause_s)
@@ -88,7 +89,7 @@ class Worker(BackgroundTask):
             if self._woken.is_set():
                 self._woken = trio.Event()
             wait_s = await self._attempt()
-            retry_s = self._retry.after(retry_s) if wait_s is None else 0.0
+            retry_s = self.retry.after(retry_s) if wait_s is None else 0.0
             due_at = trio.current_time() + (wait_s or 0.0)
             await trio.sleep(retry_s)
 

@@ -107,6 +107,21 @@ async def test_kubo_is_restarted_only_for_a_cause_and_with_growing_pauses(
         assert pause_s == following.started_at - run.stopped_at
 
 
+@pytest.mark.parametrize("cause", ["no space left on device", "Disk quota exceeded"])
+async def test_kubo_that_cannot_start_on_a_full_disk_is_tried_again_soon(
+    tmp_path, monkeypatch, autojump_clock, cause
+):
+    monkeypatch.setattr(supervisor.KuboProcess, "start", start := AsyncMock())
+    start.side_effect = OSError(cause)
+
+    async with ManagedKubo.open(config_of(tmp_path)) as kubo:
+        await trio.sleep(600)
+        assert start.call_count < 80
+        start.side_effect = lambda *_: Run("none", SimpleNamespace(choice=min))
+        await trio.sleep(10)
+        assert kubo.is_ready
+
+
 async def test_failing_download_becomes_rare_and_keeps_its_error(
     tmp_path, monkeypatch, autojump_clock, caplog
 ):
