@@ -102,6 +102,8 @@ def _migrate(
         if resumed is not None:
             _print_resumed(resumed, options)
             return
+        if direction == "to-go" and _print_steps_again(base, target, options):
+            return
         warnings, content = check_go_peer(folder, {}) if direction == "from-go" else ([], "")
         peer = read_peer_folder(folder, os.environ)
         stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
@@ -118,6 +120,26 @@ def _migrate(
     took_s = time.monotonic() - started_s
     summary.notes.extend(warnings)
     _print_result(summary, migration, options, content, dry_run=dry_run, took_s=took_s)
+
+
+def _print_steps_again(base: str, target: str | None, options: Options) -> bool:
+    """If an earlier ``to-go`` has handed a managed Kubo over, print its steps, and return True."""
+    from pathlib import Path
+
+    from node.config import Folder, load_config
+    from node.config.file_status import is_file
+
+    new = Folder(Path(target or base))
+    if (target and not is_file(Folder(Path(base)).raft)) or not is_file(new.service_json):
+        return False
+    is_converted = is_file(load_config(new).data_folder / "raft.db")
+    if not is_converted or "start Kubo" not in (steps := _steps_for_go(base, target)):
+        return False
+    if options.is_json:
+        print_json({"direction": "to-go", "folder": str(new.path), "next_steps": steps})
+    else:
+        print_fields({"finished": "this peer was converted before; nothing was changed", **steps})
+    return True
 
 
 def _print_resumed(migration: Migration, options: Options) -> None:
@@ -221,20 +243,30 @@ def _paths(migration: Migration) -> dict[str, object]:
 
 def _next_steps(migration: Migration) -> dict[str, str]:
     """Return what the operator does after the finished ``migration``, in order."""
-    folder = shlex.quote(migration.target or migration.base)
     if migration.direction == "from-go":
-        return {"next": f"raft-node daemon -c {folder}"}
+        return {"next": f"raft-node daemon -c {shlex.quote(migration.target or migration.base)}"}
+    return _steps_for_go(migration.base, migration.target)
+
+
+def _steps_for_go(base: str, target: str | None) -> dict[str, str]:
+    import os
     from pathlib import Path
 
     from node.config import Folder, load_config
+    from node.config.folder_access import user_name
     from node.escaping import json_text
     from node.kubo.handover import find_handover
     from node.swarm.own_addresses import own_addresses
 
-    steps = {"next": f"ipfs-cluster-service --config {folder} daemon"}
-    config = load_config(Folder(Path(migration.target or migration.base)))
-    if kubo := find_handover(Folder(Path(migration.base)), config.ipfs.node_multiaddr):
-        steps = {"start Kubo": kubo.command("daemon --migrate=true"), **steps}
+    steps, config = {}, load_config(Folder(Path(target or base)))
+    if not os.geteuid() and (owner := config.folder.owner()):
+        steps["user"] = (
+            f"Run the next commands as {user_name(owner.st_uid)}, who could not use the files of root."
+        )
+    if kubo := find_handover(Folder(Path(base)), config.ipfs.node_multiaddr):
+        steps["start Kubo"] = kubo.command("daemon --migrate=true")
+        steps["wait"] = f"Go on only when Kubo says `Daemon is ready`. Keep {kubo.repository}."
+    steps["next"] = f"ipfs-cluster-service --config {shlex.quote(target or base)} daemon"
     if kubo and kubo.is_private:
         # The machine of a member behind NAT does not have the address at which the others reach it.
         hosts = (each.partition("/tcp/")[0] for each in config.cluster.announce_multiaddrs)

@@ -166,6 +166,11 @@ class Folder:
     def check_initialised(self) -> None:
         """Raise FolderError unless ``raft-node init`` was run here."""
         self.check_no_migration()
+        if is_file(self.raft) and not is_file(self.identity_json):
+            raise FolderError(
+                f"this peer was migrated to another folder, which {self.raft} names. Keep {self.path} "
+                "if it has a folder kubo, because that holds the content."
+            )
         for file in (self.service_json, self.identity_json):
             if not is_file(file):
                 raise FolderError(

@@ -23,7 +23,7 @@ from raft_over_libp2p.threads import run_in_thread
 
 _LOST_ROOT: Final = "error loading filesroot"
 """Kubo exits with this text in its error if it cannot read the root of ``ipfs files``."""
-_NAME: Final = "raft-node.files-root"
+SAVED_ROOT: Final = "raft-node.files-root"
 _REQUEST: Final = b"POST /api/v0/files/stat?arg=/ HTTP/1.0\r\nHost: localhost\r\n\r\n"
 _HASH: Final = re.compile(rb'"Hash":"(\w+)"')
 _ANSWER_S: Final = 2.0
@@ -53,7 +53,9 @@ class FilesRoot:
             with trio.move_on_after(_ANSWER_S):
                 if (root := await self._ask()) and root != self._saved:
                     await self._durability.sync()
-                    await run_in_thread(replace_private_file, self._config.repository / _NAME, root)
+                    await run_in_thread(
+                        replace_private_file, self._config.repository / SAVED_ROOT, root
+                    )
                     self._saved = root
 
     async def _ask(self) -> str:
@@ -70,7 +72,7 @@ class FilesRoot:
         if not self._is_lost:
             return ""
         with suppress(OSError, ValueError):
-            root = (self._config.repository / _NAME).read_text()
+            root = (self._config.repository / SAVED_ROOT).read_text()
             command = [str(program), "files", "chroot", "--confirm", "--", root]
             environment = kubo_environment(self._config.repository)
             if root and not run_command(command, environment=environment)[0]:

@@ -12,10 +12,12 @@ Invariants:
 from __future__ import annotations
 
 import json
+import logging
 import os
 import re
 import shlex
 import socket
+import zlib
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
@@ -31,19 +33,23 @@ from node.errors import FolderError
 from node.kubo.block_files import MARK_NAME, check_mounted
 from node.kubo.commands import kubo_environment, run_command
 from node.kubo.durability import Durability, settle_blocks
-from node.kubo.files_root import FilesRoot
+from node.kubo.files_root import SAVED_ROOT, FilesRoot
 from node.kubo.process import PRIVATE_VARIABLES
 from node.kubo.program import find_program
-from node.kubo.repository import edit_config, holding_lock, may_have_torn_blocks
+from node.kubo.repository import check_link, edit_config, holding_lock, may_have_torn_blocks
 from node.kubo.reserve import remove_reserve
 from node.kubo.settings import undo_settings
 from node.manual_pages import page_path
 
-_USUAL_PEER_PORT: Final = 9096
+logger = logging.getLogger(__name__)
+
+_USUAL_PEER: Final = re.compile(r"/ip4/(0\.0\.0\.0|127\.0\.0\.1)/tcp/9096")
+"""Only one peer on a machine can listen at these addresses."""
 _SWARM_PORT: Final = 4011
 _API_PORT: Final = 5011
 """Not the usual port, where a public Kubo may run, on which Go would then pin private content."""
-_PORT_RANGE: Final = _API_PORT - _SWARM_PORT
+_OTHER_PORTS: Final = 20_000
+_PORT_RANGE: Final = 5000
 _ANY_PORT: Final = re.compile(r"(/(?:tcp|udp)/)0\b")
 
 
@@ -78,6 +84,7 @@ def plan_handover(config: NodeConfig) -> Handover | None:
     if (kubo := config.ipfs.managed) is None:
         return None
     with _explained(kubo.folder):
+        check_link(kubo.folder.kubo)
         check_mounted(kubo.repository)
         now = _read(kubo.folder)
     if kubo.is_private and not now.is_private:
@@ -85,14 +92,16 @@ def plan_handover(config: NodeConfig) -> Handover | None:
             f"{kubo.repository} has no swarm.key, so Kubo would be public, against ipfs_network. "
             "Nothing was changed. Start and stop this peer once."
         )
-    # Peers on one machine have different ports. So their Kubos get different ones, even if none runs yet.
-    own = re.search(r"/tcp/(\d+)", config.cluster.listen_multiaddrs[0])
-    offset = (int(own[1]) - _USUAL_PEER_PORT) % _PORT_RANGE if own else 0
-    swarm = rf"\g<1>{_free_port(_SWARM_PORT + offset)}"
+    swarm_port, api_port = _SWARM_PORT, _API_PORT
+    if not _USUAL_PEER.fullmatch(config.cluster.listen_multiaddrs[0]):
+        # The other Kubos of this machine may not run yet. With one port, two Go peers would share a Kubo.
+        swarm_port = _OTHER_PORTS + zlib.crc32(now.kubo_id.encode()) % _PORT_RANGE
+        api_port = swarm_port + _PORT_RANGE
+    swarm = rf"\g<1>{_free_port(swarm_port)}"
     return replace(
         now,
-        api_multiaddr=f"/ip4/127.0.0.1/tcp/{_free_port(_API_PORT + offset)}",
-        listen_multiaddrs=tuple(_ANY_PORT.sub(swarm, each) for each in now.listen_multiaddrs),
+        api_multiaddr=f"/ip4/127.0.0.1/tcp/{_free_port(api_port)}",
+        listen_multiaddrs=tuple(_ANY_PORT.sub(swarm, each) for each in kubo.listen_multiaddrs),
     )
 
 
@@ -103,32 +112,47 @@ def hand_over(kubo: Handover, *, is_rehearsal: bool) -> list[str]:
         FolderError: a Kubo runs, or the disk has failed. The peer can still start, and this can be repeated.
 
     """
-    notes, repository = [], kubo.repository
+    repository = kubo.repository
     with _explained(kubo.folder):
-        if may_have_torn_blocks(repository):
-            notes.append(
-                "The peer did not stop in order, so its newest pins may lack blocks, which Go does not "
-                f"notice. {page_path('docs/guide/beside-go.md')} tells how to fetch them."
-            )
+        notes = [_unorderly_stop()] if may_have_torn_blocks(repository) else []
         if is_rehearsal:
             return notes
+        for note in notes:  # The mark goes now, so a repetition after a kill could not tell this.
+            logger.warning("%s", note)
         addresses = {"API": [kubo.api_multiaddr], "Swarm": list(kubo.listen_multiaddrs)}
         with holding_lock(repository):
             _release(repository)
             edit_config(repository, lambda document: document["Addresses"].update(addresses))
-        # Kubo does not start if a power failure has taken the root of `ipfs files`.
-        if kubo.program:
-            root, probe = FilesRoot(kubo, Durability()), (kubo.program, "files", "stat", "/")
-            root.note_end(run_command(probe, environment=kubo_environment(repository))[1])
-            notes += filter(None, [root.restore(kubo.program)])
-    return notes
+        return [*notes, *filter(None, [_repair_files_root(kubo, may_be_lost=bool(notes))])]
+
+
+def _unorderly_stop() -> str:
+    return (
+        "The peer did not stop in order, so its newest pins may lack blocks, which Go does not "
+        f"notice. {page_path('docs/guide/beside-go.md')} tells how to fetch them."
+    )
+
+
+def _repair_files_root(kubo: Handover, *, may_be_lost: bool) -> str:
+    """Put back a lost root of ``ipfs files``, without which Kubo does not start. Return a note, or ""."""
+    if kubo.program is None:
+        cure = kubo.command(
+            f'files chroot --confirm "$(cat {shlex.quote(str(kubo.repository / SAVED_ROOT))})"'
+        )
+        return (
+            f"If Kubo ends with `error loading filesroot`, run this as its user: {cure}"
+            * may_be_lost
+        )
+    root, probe = FilesRoot(kubo, Durability()), (kubo.program, "files", "stat", "/")
+    root.note_end(run_command(probe, environment=kubo_environment(kubo.repository))[1])
+    return root.restore(kubo.program)
 
 
 def release_unmanaged(folder: Folder) -> str:
-    """Make Kubo sync in a repository that the peer no longer manages. Return a warning if that fails."""
-    repository, relies_on_peer = folder.kubo / "repo", False
+    """Make Kubo sync in a repository that the peer no longer manages. Return a warning, or ""."""
+    repository, is_marked, relies_on_peer = folder.kubo / "repo", False, False
     with suppress(FolderError), _explained(folder):  # Most such peers have no repository.
-        relies_on_peer = exists(repository / MARK_NAME) or (
+        relies_on_peer = (is_marked := exists(repository / MARK_NAME)) or (
             _document(repository)["Datastore"].get("WriteThrough") is False
         )
     try:
@@ -140,6 +164,9 @@ def release_unmanaged(folder: Folder) -> str:
             f"a power failure can damage the blocks in {repository}, which this peer no longer syncs: "
             f"{error}. {page_path('docs/guide/storage.md')} tells how to take that repository over"
         )
+    if is_marked:
+        with suppress(FolderError), _explained(folder):  # The operator's Kubo may have started.
+            return _repair_files_root(_read(folder), may_be_lost=True)
     return ""
 
 

@@ -52,8 +52,7 @@ def set_up(config: KuboConfig, tell: Callable[[str], None]) -> Path:
     check_socket(config)
     folder = config.folder.kubo
     try:
-        if is_symlink(folder):
-            _check_link(folder)
+        check_link(folder)
         folder.mkdir(mode=0o700, exist_ok=True)
         folder.chmod(0o700)  # Kubernetes gives a group access at each start of a pod.
         with locked(folder):
@@ -78,9 +77,11 @@ def set_up(config: KuboConfig, tell: Callable[[str], None]) -> Path:
     return program
 
 
-def _check_link(folder: Path) -> None:
+def check_link(folder: Path) -> None:
+    """Raise ``FolderError`` if ``folder`` is a link that leads nowhere."""
     try:
-        folder.stat()
+        if is_symlink(folder):
+            folder.stat()
     except FileNotFoundError as error:
         raise FolderError(
             f"{folder} is a link to the missing folder {folder.readlink()}; is its disk mounted?"

@@ -12,7 +12,7 @@ from node.config.endpoint import parse_endpoint
 from node.config.findings import Findings
 from node.config.schema import COMPONENTS, JSONValue, Kind, Setting
 from node.config.sections.consensus import RAFT
-from node.config.sections.content import MANAGED
+from node.config.sections.content import IPFSHTTP, MANAGED
 from node.escaping import json_text
 
 _NODE: Final = "ipfs_connector.ipfshttp.node_multiaddress"
@@ -29,12 +29,14 @@ _REQUIRED_IN: Final = {
 """Go has no default for these keys if their object exists."""
 _WITHOUT_ZERO: Final = ("cluster.", "informer.", "monitor.", "pin_tracker.")
 """Go refuses a duration of zero in these sections, except for ``mdns_interval``."""
+_NO_ZERO: Final = "Go refuses a duration of zero; write a longer one"
+_TRACING: Final = ("observations", "tracing")
 
 
 def check_settings_for_go(config: NodeConfig, environ: Mapping[str, str], raft: str) -> None:
     """Raise ConfigError with each reason why Go could not run the peer, whose data will be in ``raft``."""
     service, findings = ServiceJSON.read(config.folder.service_json), Findings()
-    for name, problem in _problems(service, config):
+    for name, problem in (*_problems_of_form(service), *_problems_of_values(service, config)):
         findings.refuse(service.path, name, f"{problem}. Nothing was changed")
     for name, is_wrong in (
         ("CLUSTER_IPFSHTTP_NODEMULTIADDRESS", config.ipfs.managed),
@@ -43,10 +45,15 @@ def check_settings_for_go(config: NodeConfig, environ: Mapping[str, str], raft: 
         if is_wrong and environ.get(name):
             advice = "Nothing was changed. Write it into service.json, and unset the variable"
             findings.refuse("environment", name, f"Go cannot run with this value. {advice}")
+    for component in COMPONENTS:
+        for setting in component.settings:
+            name, variable = f"{component.name}.{setting.key}", component.variable(setting)
+            if _needs_duration(name, setting) and _is_not_positive(environ.get(variable)):
+                findings.refuse("environment", variable, f"{_NO_ZERO}. Nothing was changed")
     findings.raise_refusals()
 
 
-def _problems(service: ServiceJSON, config: NodeConfig) -> Iterator[tuple[str, str]]:
+def _problems_of_form(service: ServiceJSON) -> Iterator[tuple[str, str]]:
     for path in (("cluster",), RAFT.path):
         if not service.has(path):
             yield ".".join(path), "Go needs this section; add it"
@@ -58,7 +65,14 @@ def _problems(service: ServiceJSON, config: NodeConfig) -> Iterator[tuple[str, s
             problem = _problem_of(name, setting, table.get(setting.key))
             if problem and not name.startswith(_IGNORED_BY_GO):
                 yield name, problem
+    if service.has(_TRACING) and not service.table(_TRACING).get("jaeger_agent_endpoint"):
+        yield ".".join(_TRACING), "Go needs jaeger_agent_endpoint here; remove the section"
+
+
+def _problems_of_values(service: ServiceJSON, config: NodeConfig) -> Iterator[tuple[str, str]]:
     address = config.ipfs.node_multiaddr
+    if address != MANAGED == service.table(IPFSHTTP.path).get("node_multiaddress"):
+        yield _NODE, "Go fails on this value before it reads the variable; write the address here"
     if address not in {"", MANAGED} and getattr(parse_endpoint(address), "tls_name", None):
         yield _NODE, "Go cannot reach an IPFS daemon over TLS; write an address without TLS"
     if config.metrics_multiaddr.startswith("/unix/"):
@@ -81,8 +95,19 @@ def _problem_of(name: str, setting: Setting, value: JSONValue) -> str:
         return "Go needs a list in place of a single string; put the string in brackets"
     if isinstance(value, dict) and not all(map(value.get, _REQUIRED_IN.get(name, ()))):
         return f"Go needs {', '.join(_REQUIRED_IN[name])} in this object; add the missing ones"
-    if setting.kind is Kind.DURATION and name.startswith(_WITHOUT_ZERO):
-        with suppress(ValueError):  # The value is absent.
-            if setting.key != "mdns_interval" and parse_duration(str(value)) <= 0:
-                return "Go refuses a duration of zero; write a longer one"
-    return ""
+    inner = value.values() if isinstance(value, dict) and setting.kind is Kind.OBJECT else ()
+    if name.startswith("cluster.") and any(isinstance(n, int) and n < 0 for n in inner):
+        return "Go refuses a negative number; correct it"
+    durations = inner if name in _REQUIRED_IN else [value] * _needs_duration(name, setting)
+    return _NO_ZERO if any(map(_is_not_positive, durations)) else ""
+
+
+def _needs_duration(name: str, setting: Setting) -> bool:
+    is_duration = setting.kind is Kind.DURATION and setting.key != "mdns_interval"
+    return is_duration and name.startswith(_WITHOUT_ZERO)
+
+
+def _is_not_positive(duration: JSONValue) -> bool:
+    with suppress(ValueError):
+        return isinstance(duration, str) and parse_duration(duration) <= 0
+    return False

@@ -83,7 +83,8 @@ def _change_for_go(
     if kubo:
         service.set(IPFSHTTP.path, _NODE, kubo.api_multiaddr)
         yield (
-            f"ipfs-cluster-service runs no Kubo, so you must run it. Its API is {kubo.api_multiaddr}, "
+            f"ipfs-cluster-service runs no Kubo, so you must run it. That Kubo syncs each block itself, and "
+            f"listens on {', '.join(kubo.listen_multiaddrs)}. Its API is {kubo.api_multiaddr}, "
             f"which all users of this machine can reach. The content stays in {kubo.repository}, so keep "
             "that folder. Go collects garbage only on `ipfs-cluster-ctl ipfs gc`."
         )

@@ -8,6 +8,7 @@ import re
 import signal
 import subprocess
 from contextlib import ExitStack, suppress
+from functools import partial
 
 import httpx
 import pytest
@@ -180,3 +181,25 @@ def test_repository_syncs_again_when_its_peer_gets_a_kubo_of_the_operator(stack,
     member.start()
 
     until(lambda: '"sync": false' not in (repository / "config").read_text(), explain=member.said)
+
+
+def test_operators_kubo_starts_although_a_crash_has_taken_the_root_of_its_files(stack, tmp_path):
+    [member] = stack.enter_context(made_peers(tmp_path, ipfs=("managed",)))
+    repository = member.folder / "kubo/repo"
+    ipfs = partial(
+        subprocess.check_output, env=os.environ | {"IPFS_PATH": str(repository)}, text=True
+    )
+    start(member)
+    until((repository / "raft-node.files-root").exists)
+    member.stop()
+    ipfs(["ipfs", "files", "mkdir", "/lost"])
+    root = parse_cid(ipfs(["ipfs", "files", "stat", "--hash", "/"]).strip())
+    block_path(repository, codec_and_multihash(root)[1]).write_bytes(b"")
+    (repository / MARK_NAME).touch()
+    with member.settings() as service:
+        service["ipfs_connector"]["ipfshttp"]["node_multiaddress"] = "/ip4/127.0.0.1/tcp/1"
+
+    member.start()
+
+    until(lambda: "is back at its synced root" in member.said(), explain=member.said)
+    assert "" == ipfs(["ipfs", "files", "ls", "/"])

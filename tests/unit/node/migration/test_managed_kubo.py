@@ -6,6 +6,7 @@ import socket
 import subprocess
 import sys
 from contextlib import contextmanager
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -27,6 +28,7 @@ from tests.unit.node.migration.go_folder import look
 
 pytestmark = pytest.mark.slow
 
+_PUBSUB = {"d_factor": 4, "history_gossip": 2, "history_length": 6}
 _HOLD = """import fcntl, sys
 fcntl.lockf(lock := open(sys.argv[1], "a"), fcntl.LOCK_EX | fcntl.LOCK_NB)
 print(flush=True)
@@ -44,7 +46,7 @@ class Peer:
         self.torn = write_block(self.repository, b"torn", stored=b"")
         for name in ("blocks/SHARDING", MARK_NAME):
             (self.repository / name).touch()
-        known = {"Identity": {"PeerID": "kubo"}}
+        known = {"Identity": {"PeerID": path.name}}
         edit_config(self.repository, lambda config: config.update(known))
         edit_config(self.repository, lambda c: _store(c).update(path="blocks"))
         prepare_start(load_config(self.folder, {}).ipfs.managed)
@@ -119,7 +121,6 @@ def test_kubo_syncs_has_fixed_addresses_and_stays_private_after_to_go(peer):
 def test_kubo_entry_has_the_announced_host_and_the_operators_port(peer):
     own = {"raft_node": {"ipfs_listen_multiaddress": "/ip4/127.0.0.1/tcp/4001"}}
     peer.change({"cluster": {"announce_multiaddress": ["/dns4/a/tcp/1/ws"]}, "consensus": own})
-    prepare_start(load_config(peer.folder, {}).ipfs.managed)
 
     entry = json.loads(peer.to_go("--json").out)["next_steps"]["Kubo entry"]
 
@@ -132,12 +133,21 @@ def test_public_kubo_gets_no_steps_of_a_private_one(peer):
 
     steps = json.loads(peer.to_go("--json").out)["next_steps"]
 
-    assert ["start Kubo", "next"] == list(steps)
+    assert ["start Kubo", "wait", "next"] == list(steps)
     assert "PNET" not in steps["start Kubo"]
 
 
-def test_stopped_members_of_one_machine_get_different_free_ports(peer, tmp_path, run):
-    other = Peer(tmp_path / "other", run, listen_multiaddrs=("/ip4/0.0.0.0/tcp/9196",))
+@pytest.mark.parametrize(
+    "addresses",
+    [
+        ("0.0.0.0/tcp/9096", "0.0.0.0/tcp/10096"),
+        ("0.0.0.0/tcp/19096", "0.0.0.0/tcp/29096"),
+        ("127.0.0.1/tcp/9096", "127.0.0.2/tcp/9096"),
+    ],
+)
+def test_stopped_members_of_one_machine_get_different_free_ports(peer, tmp_path, run, addresses):
+    peer.change({"cluster": {"listen_multiaddress": [f"/ip4/{addresses[0]}"]}})
+    other = Peer(tmp_path / "other", run, listen_multiaddrs=(f"/ip4/{addresses[1]}",))
     plans = [handover.plan_handover(load_config(each.folder, {})) for each in (peer, other)]
     assert plans[0].api_multiaddr != plans[1].api_multiaddr
     assert plans[0].listen_multiaddrs != plans[1].listen_multiaddrs
@@ -145,6 +155,47 @@ def test_stopped_members_of_one_machine_get_different_free_ports(peer, tmp_path,
     with socket.create_server(("127.0.0.1", int(plans[1].api_multiaddr.rpartition("/")[2]))):
         assert 0 == other.to_go().code
     assert [plans[1].api_multiaddr] != other.kubo["Addresses"]["API"]
+
+
+@pytest.mark.parametrize("has_target", [False, True])
+def test_repeated_to_go_prints_the_steps_again_and_changes_nothing(peer, tmp_path, has_target):
+    arguments = [str(tmp_path / "new")] * has_target
+    steps, before = json.loads(peer.to_go("--json", *arguments).out)["next_steps"], peer.contents()
+
+    assert steps == json.loads(peer.to_go("--json", *arguments).out)["next_steps"]
+    assert steps["connect"] in peer.to_go(*arguments).out
+    assert before == peer.contents()
+
+
+def test_old_folder_tells_that_it_still_has_the_content(peer, tmp_path):
+    peer.to_go(str(tmp_path / "new"))
+
+    with pytest.raises(NodeError, match=r"migrated to another folder.*holds the content"):
+        peer.folder.check_initialised()
+
+
+def test_unorderly_stop_is_told_before_its_mark_is_removed(peer, monkeypatch, caplog):
+    monkeypatch.setattr("node.migration.to_go.begin", Mock(side_effect=StorageError("bad")))
+
+    assert "may lack blocks" in peer.to_go().err + caplog.text
+
+
+def test_root_is_told_whose_commands_the_steps_are(peer, monkeypatch):
+    monkeypatch.setattr("os.geteuid", lambda: 0)
+    monkeypatch.setattr(Folder, "owner", lambda _: SimpleNamespace(st_uid=1, st_gid=1))
+    monkeypatch.setattr("node.cli.folder_owner._create_files_as", lambda *_: True)
+
+    ran = peer.to_go("--json")
+
+    assert ["user", "start Kubo"] == list(json.loads(ran.out)["next_steps"])[:2]
+    assert "files chroot --confirm" in ran.err  # Root must not run the user's program.
+
+
+def test_unmounted_disk_of_kubo_is_named(peer):
+    peer.folder.kubo.rename(peer.folder.path / "away")
+    peer.folder.kubo.symlink_to("unmounted")
+
+    assert "is its disk mounted" in peer.to_go().err
 
 
 def test_dry_run_of_to_go_leaves_the_repository(peer):
@@ -260,6 +311,11 @@ def test_relative_data_folder_becomes_absolute_for_go(peer):
         ("informer.disk.metric_ttl", None),
         ("cluster.state_sync_interval", "0s"),
         ("cluster.pubsub", {"d_factor": 0}),
+        ("cluster.pubsub", _PUBSUB | {"heartbeat_interval": "0s"}),
+        ("cluster.resource_manager", {"memory_limit_bytes": -1}),
+        ("observations.tracing", {}),
+        ("CLUSTER_PINRECOVERINTERVAL", "0s"),
+        ("CLUSTER_IPFSHTTP_NODEMULTIADDRESS", "/ip4/127.0.0.1/tcp/1"),
         ("allocator.balanced.allocate_by", "freespace"),
         ("api.restapi.headers", {"Server": "cluster"}),
         ("observations.metrics", {"enable_stats": True, "prometheus_endpoint": "/unix/run/m"}),
