@@ -40,7 +40,7 @@ def remove_torn_blocks(repository: Path) -> None:
         OSError: the search is not complete.
 
     """
-    since_s, count = _unsynced_since_s(repository), 0
+    since_s, count, unread = _unsynced_since_s(repository), 0, 0
     before, shards = (blocks := repository / "blocks").stat(), changed_shards(repository)
     logger.info(
         "the managed Kubo's blocks may not have been synced; looking for torn files in %d folders",
@@ -52,7 +52,10 @@ def remove_torn_blocks(repository: Path) -> None:
         torn: list[Path] = []
         try:
             with os.scandir(shard) as entries:
-                torn.extend(Path(entry.path) for entry in entries if _is_torn(entry, since_s))
+                for entry in entries:
+                    is_torn = _is_torn(entry, since_s)
+                    torn += [Path(entry.path)] if is_torn else []
+                    unread += is_torn is None
         except OSError as error:
             if error.errno in _CURABLE_ERRORS or error.errno == errno.ENOENT:
                 raise
@@ -65,6 +68,10 @@ def remove_torn_blocks(repository: Path) -> None:
         count += len(torn)
     if not os.path.samestat(before, blocks.stat()):
         raise OSError(f"{blocks} was replaced or unmounted during the search for torn files")
+    if unread:
+        logger.warning(
+            "new block files that cannot be read: %d; run `raft-node pin verify`", unread
+        )
     if count:
         logger.warning(
             "block files removed, because a power failure or a disk error had torn them: %d", count
@@ -83,8 +90,8 @@ def _unsynced_since_s(repository: Path) -> float:
     return min(times_s) - _MARGIN_S
 
 
-def _is_torn(entry: os.DirEntry[str], since_s: float) -> bool:
-    """Tell whether the file certainly lacks the hash in its name. A file that cannot be checked stays."""
+def _is_torn(entry: os.DirEntry[str], since_s: float) -> bool | None:
+    """Tell whether the file certainly lacks the hash in its name. Return None after an error of the disk."""
     key, _, suffix = entry.name.partition(".")
     try:
         status = entry.stat()
@@ -94,8 +101,10 @@ def _is_torn(entry: os.DirEntry[str], since_s: float) -> bool:
             if multihash.can_check(expected) and status.st_size <= _MAX_BLOCK_BYTES:
                 return not multihash.matches(expected, _read_from_disk(Path(entry.path)))
     except (ValueError, OSError) as error:
-        if isinstance(error, OSError) and error.errno in _CURABLE_ERRORS:
+        if (number := getattr(error, "errno", None)) in _CURABLE_ERRORS:
             raise
+        if number == errno.EIO:
+            return None
     return False
 
 

@@ -1,12 +1,14 @@
 """The cut loses what a power failure loses. Otherwise the tests of the members would prove nothing."""
 
+import json
 import math
 import os
 import re
 
 import pytest
 
-from node.kubo.synced_shards import _entries, _observe
+from node.kubo.commands import sync_path
+from node.kubo.synced_shards import RECORD_NAME, _entries, _observe, changed_shards
 from tests.support.long_cases import first_in_ci
 from tests.system.power.disk import BTRFS, EMPTY_FILES, WRONG_BYTES, XFS, Kind, open_disk
 
@@ -46,14 +48,46 @@ def test_unsynced_file_is_torn_if_another_sync_has_committed_the_journal(tmp_pat
 
 
 @pytest.mark.parametrize(
-    ("creation", "entry"),
-    [("-I 256", r"\d+ \d+ -"), ("-I 128", ""), ("-I 256 -O ^has_journal", r"\d+ \d+ \w{16}")],
-    ids=["default", "whole seconds", "no journal"],
+    ("kind", "entry"),
+    [
+        (Kind("ext4", creation=("-I", "256")), r"\d+ \d+ -"),
+        (Kind("ext4", creation=("-I", "128")), ""),
+        (Kind("ext4", creation=("-I", "256", "-O", "^has_journal")), r"\d+ \d+ \w{16}"),
+        pytest.param(XFS, r"\d+ \d+ -", marks=pytest.mark.long),
+        pytest.param(BTRFS, r"\d+ \d+ \w{16}", marks=pytest.mark.long),
+    ],
+    ids=["ext4", "whole seconds", "no journal", "XFS", "Btrfs"],
 )
-def test_ctime_suffices_only_where_it_shows_each_new_block(tmp_path, creation, entry):
-    with open_disk(tmp_path / "disk", Kind("ext4", creation=tuple(creation.split()))) as disk:
+def test_ctime_suffices_only_where_it_shows_each_new_block(tmp_path, kind, entry):
+    with open_disk(tmp_path / "disk", kind) as disk:
         (disk.folder / "AA").mkdir()
 
         entries = dict(_entries(disk.folder, _observe(disk.folder), math.inf))
 
     assert re.fullmatch(entry, entries.get("AA", ""))
+
+
+@pytest.mark.long
+def test_torn_file_that_the_log_of_btrfs_brings_back_is_noticed(tmp_path):
+    """The log has the new folder ``.temp``. So it gets each rename from there, but not the target's ctime."""
+    with open_disk(tmp_path / "disk", BTRFS) as disk:
+        blocks = disk.folder / "blocks"
+        (shard := blocks / "AA").mkdir(parents=True)
+        disk.sync()
+        record = dict(_entries(blocks, _observe(blocks), math.inf))
+        (disk.folder / RECORD_NAME).write_text(json.dumps(record))
+        disk.sync()
+        (blocks / ".temp").mkdir()
+        for name, target in (("size", blocks / "size"), ("torn", shard / "torn")):
+            (temporary := blocks / ".temp" / name).write_bytes(_DATA)
+            if name == "size":
+                sync_path(temporary)
+            temporary.rename(target)
+        sync_path(blocks / "size")
+        (disk.folder / "log").write_bytes(_DATA)
+        sync_path(disk.folder / "log")
+
+        disk.cut_power()
+
+        assert b"" == (shard / "torn").read_bytes()
+        assert [shard] == changed_shards(disk.folder)

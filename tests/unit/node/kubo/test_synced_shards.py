@@ -39,7 +39,7 @@ def _without_threads(monkeypatch):
 
     monkeypatch.setattr(durability_module, "run_in_thread", call)
     monkeypatch.setattr(synced_shards, "run_in_thread", call)
-    monkeypatch.setattr(synced_shards, "_lacks_journal", lambda _: False)
+    monkeypatch.setattr(synced_shards, "_has_journal", lambda _: True)
 
 
 @asynccontextmanager
@@ -158,7 +158,7 @@ async def test_name_that_reaches_a_disk_without_journal_before_the_ctime_is_noti
     tmp_path, autojump_clock, monkeypatch, data
 ):
     shard = write_block(tmp_path, b"data").parent
-    monkeypatch.setattr(synced_shards, "_lacks_journal", lambda _: True)
+    monkeypatch.setattr(synced_shards, "_has_journal", lambda _: False)
     monkeypatch.setattr(synced_shards, "_observe", lambda _: {shard.name: "1 1"})
     await record(tmp_path)
     assert [] == changed_shards(tmp_path)

@@ -145,6 +145,15 @@ def test_search_fails_if_it_misses_a_file_that_kubo_may_read_later(tmp_path, mon
         search(tmp_path, monkeypatch)
 
 
+def test_new_file_on_a_bad_sector_stays_and_is_reported(tmp_path, monkeypatch, caplog):
+    path = write_block(tmp_path, b"data")
+    monkeypatch.setattr(torn_blocks, "_read_from_disk", Mock(side_effect=OSError(errno.EIO, "")))
+
+    search(tmp_path, monkeypatch)
+
+    assert (True, True) == (path.exists(), "cannot be read: 1" in caplog.text)
+
+
 def test_search_fails_if_the_disk_is_unmounted_before_it_has_listed_the_folders(
     tmp_path, monkeypatch
 ):
