@@ -193,6 +193,7 @@ class Member:
             config.metrics,
             peer_id=own,
             peername=peername,
+            durability=ipfs.durability,
         )
 
         # Who holds what, in the whole cluster.

@@ -36,6 +36,7 @@ from node.kubo.block_files import (
     has_trusted_syncfs,
     sync_file_system,
 )
+from node.kubo.reserve import write_as_for_start
 from node.kubo.torn_blocks import remove_torn_blocks
 from raft_over_libp2p.limits import MIB
 from raft_over_libp2p.threads import run_in_thread
@@ -95,6 +96,7 @@ def can_sync(repository: Path) -> bool:
     try:
         sync_file_system(repository / "blocks")  # It may be a link to another disk.
         sync_file_system(repository)
+        write_as_for_start(repository)
     except OSError:
         return False
     return True
@@ -158,10 +160,11 @@ class Durability:
         if (synced := self._request()) is not None:
             await synced.wait()
         if self.error or recoveries != self._recoveries:
-            reason = self.error or self.past_error
-            raise IPFSUnavailable(
-                f"the managed Kubo stores nothing until it is restarted: {reason}"
-            )
+            raise self._refusal()
+
+    def _refusal(self) -> IPFSUnavailable:
+        reason = self.error or self.past_error
+        return IPFSUnavailable(f"the managed Kubo stores nothing until it is restarted: {reason}")
 
     async def sync(self) -> None:
         """Wait until all blocks that Kubo has written are durable. Raises as :meth:`covering`."""
@@ -172,7 +175,13 @@ class Durability:
         """Wait for the disk, if necessary, before the caller gives Kubo ``size_bytes`` more to store.
 
         Kubo may receive one portion of ``PACE_BYTES`` while the portion before it is synced.
+
+        Raises:
+            IPFSUnavailable: a sync has failed. The sender can then choose another holder in time.
+
         """
+        if self.error:
+            raise self._refusal()
         self._handed_bytes += size_bytes
         if self._handed_bytes >= PACE_BYTES:
             synced, self._last_portion = self._last_portion, self._request()

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import tempfile
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -59,3 +60,16 @@ def has_room_for_start(repository: Path) -> bool:
     with suppress(FileNotFoundError):
         room_bytes += (repository / _NAME).stat().st_size
     return room_bytes >= _START_BYTES
+
+
+def write_as_for_start(repository: Path) -> None:
+    """Write and sync as much as a start of Kubo does, and delete it again. Raises ``OSError``.
+
+    A full thin volume shows free space and syncs old files, but refuses new data. If the file system itself
+    is nearly full, this writes nothing, because Raft needs the rest.
+    """
+    if shutil.disk_usage(repository).free >= _RAFT_BYTES:
+        with tempfile.TemporaryFile(dir=repository) as file:
+            file.write(os.urandom(_START_BYTES))
+            file.flush()
+            os.fsync(file.fileno())

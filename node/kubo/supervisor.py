@@ -49,6 +49,8 @@ SHORT_SEARCH_S: Final = 1.0
 """If the search for torn block files takes longer, the peer starts without Kubo, so that it can vote."""
 _NO_SPACE: Final = re.compile("(?i)no space left on device|quota exceeded")
 _CHECK_S: Final = 2.0
+_PROBE_PAUSES: Final = Backoff(1.0, 8.0)
+"""The pauses between the trial writes to a disk that has failed a sync."""
 _DOWNLOAD_PAUSES: Final = Backoff(60.0, 6 * 3600.0)
 _MAX_ERROR_CHARS: Final = 600
 
@@ -91,6 +93,7 @@ class ManagedKubo:
         self._has_tried = trio.Event()
         self._answered_at = 0.0
         self._released_bytes = 0
+        self._probe_pauses, self._probe_at = iter(_PROBE_PAUSES), -math.inf
         self._download_pauses, self._download_at = iter(_DOWNLOAD_PAUSES), -math.inf
         self._download_error = ""
         """Why the last download has failed. ``last_error`` may name a later fault, which may be over."""
@@ -197,7 +200,10 @@ class ManagedKubo:
     async def _why_restart(self) -> str:
         """Return why the running Kubo needs a restart, if it could start again."""
         repository, error = self.config.repository, self.durability.error
+        if error and trio.current_time() < self._probe_at:
+            return ""
         if error and not await run_in_thread(can_sync, repository):
+            self._probe_at = trio.current_time() + next(self._probe_pauses)
             return ""
         if (error or self.health.needs_restart) and await run_in_thread(
             has_room_for_start, repository

@@ -27,7 +27,7 @@ def kubo_report(kubo: ManagedKubo | None) -> KuboReport | None:
         key_fingerprint=key_fingerprint(kubo.config),
         restart_cause=kubo.last_error if is_recent and kubo.is_ready else "",
         sync_error=reportable(kubo.durability.error),
-        past_sync_error=reportable(kubo.durability.past_error),
+        past_sync_error=reportable(kubo.durability.past_error) if kubo.is_ready else "",
     )
 
 

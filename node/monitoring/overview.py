@@ -462,7 +462,10 @@ def _obstacles(members: Sequence[MemberView], answers: _Answers) -> Iterator[str
         if content and content.gc_obstacle:
             yield f"{member['name']}: {content.gc_obstacle}"
         if content and content.kubo and (error := content.kubo.sync_error):
-            yield f"{member['name']}: its Kubo takes no pins until its disk works again: {error}"
+            yield (
+                f"{member['name']}: its Kubo takes no pins until its disk works again, which may need "
+                f"a new mount: {error}"
+            )
 
 
 def _add_pinsets(members: Sequence[MemberView], answers: _Answers) -> None:

@@ -20,6 +20,7 @@ from node.content.placement.metric_store import PING, WITHDRAWN, Metric, MetricS
 from node.errors import IPFSError
 from node.ipfs.blocks import RepoStat
 from node.ipfs.recent import RecentAnswers
+from node.kubo.durability import Durability
 from node.rpc.peer_description import IPFSDescription
 from node.space.ipfs_space import REFRESH_S, IPFSSpace
 from node.swarm.floodsub import Floodsub
@@ -49,8 +50,8 @@ class Informer:
     """Tells the members that this peer runs, and whether it can store content.
 
     Content is allocated only to peers with current metrics. Without an answer of the IPFS daemon,
-    and while it drains or its disk is full, this peer publishes nothing but its ping. At the limit of its
-    repository, this peer publishes no disk metric.
+    and while it drains or its disk is full or has failed a sync, this peer publishes nothing but its ping. At
+    the limit of its repository, this peer publishes no disk metric.
     """
 
     _monitor: MetricStore
@@ -64,6 +65,7 @@ class Informer:
     peer_id: PeerID
     peername: str
     clock: Callable[[], int] = time.time_ns
+    durability: Durability | None = None
 
     def __post_init__(self) -> None:
         self._was_closed = self._was_full = self._was_measured = False
@@ -79,7 +81,8 @@ class Informer:
         self._cordon.closed.listen(self._close)
 
     def _is_closed(self) -> bool:
-        return self._space.account.is_disk_full or self._cordon.is_draining
+        has_failed_sync = bool(self.durability and self.durability.error)
+        return self._space.account.is_disk_full or self._cordon.is_draining or has_failed_sync
 
     def _is_full(self) -> bool:
         """Tell whether only a lack of space keeps new pins away. The ping then says ``ipfs_full``."""

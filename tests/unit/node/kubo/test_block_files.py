@@ -261,16 +261,27 @@ def test_sync_of_a_path_reaches_the_kernel(tmp_path, monkeypatch):
     assert [file.stat().st_ino, file.parent.stat().st_ino] == inodes
 
 
-@pytest.mark.parametrize("fault", ["none", "write error", "read-only"])
+@pytest.mark.parametrize("fault", ["none", "write error", "read-only", "full thin volume"])
 def test_disk_works_again_only_if_it_takes_a_write_and_a_sync(tmp_path, monkeypatch, fault):
     libc = SimpleNamespace(syncfs=lambda _: -1 if fault == "write error" else 0)
     monkeypatch.setattr(block_files.ctypes, "CDLL", lambda *_, **__: libc)
     if fault == "read-only":
         monkeypatch.setattr(os, "utime", Mock(side_effect=OSError(errno.EROFS, "Read-only")))
+    if fault == "full thin volume":
+        monkeypatch.setattr(os, "fsync", Mock(side_effect=OSError(errno.ENOSPC, "No space")))
 
     (tmp_path / "blocks").mkdir()
 
     assert (fault == "none") == can_sync(tmp_path)
+
+
+def test_trial_write_leaves_the_last_space_to_raft(tmp_path, monkeypatch):
+    (tmp_path / "blocks").mkdir()
+    monkeypatch.setattr(durability, "sync_file_system", Mock())
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=10**7))
+    monkeypatch.setattr(os, "fsync", sync := Mock())
+
+    assert (True, False) == (can_sync(tmp_path), sync.called)
 
 
 @pytest.mark.parametrize("bad", ["", "blocks"], ids=["repository", "blocks"])

@@ -117,6 +117,8 @@ async def test_nothing_counts_after_a_failure_until_the_next_start(autojump_cloc
         with pytest.raises(IPFSUnavailable, match=r"cannot be synced: .*Input/output error"):
             async with durability.covering():
                 pass
+        with pytest.raises(IPFSUnavailable, match="Input/output error"):
+            await durability.pace(1)
         with pytest.raises(IPFSUnavailable, match="restarted"):
             async with durability.covering():  # It may have read a block that the start removes.
                 durability.begin(Files())

@@ -6,7 +6,7 @@ import re
 from dataclasses import replace
 from itertools import pairwise
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import trio
@@ -232,11 +232,13 @@ async def test_failed_sync_restarts_kubo_when_the_disk_works_again(
     start = AsyncMock(side_effect=lambda *_: Run("none", SimpleNamespace(choice=min)))
     monkeypatch.setattr(supervisor.KuboProcess, "start", start)
     monkeypatch.setattr(supervisor, "has_room_for_start", lambda _: True)
-    monkeypatch.setattr(supervisor, "can_sync", lambda _: trio.current_time() > 100)
+    probe = Mock(side_effect=lambda _: trio.current_time() > 100)
+    monkeypatch.setattr(supervisor, "can_sync", probe)
     async with ManagedKubo.open(config_of(tmp_path)) as kubo:
         kubo.durability.error = "its blocks cannot be synced"
         await trio.sleep(90)
         assert (1, True) == (start.call_count, kubo.is_ready)  # It still serves reads.
+        assert probe.call_count < 16
         await trio.sleep(30)
 
     assert (2, "its blocks cannot be synced") == (start.call_count, kubo.last_error)

@@ -223,7 +223,7 @@ async def test_kubo_that_waits_for_its_disk_is_a_problem_of_its_member() -> None
 
     body = await gathered(Client({(OTHER, "Cluster.Report"): encode_report(report)}))
 
-    problem = "node-b: its Kubo takes no pins until its disk works again: I/O error"
+    problem = "node-b: its Kubo takes no pins until its disk works again, which may need a new mount: I/O error"
     assert problem in body["problems"]
 
 

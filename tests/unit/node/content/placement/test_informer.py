@@ -36,7 +36,7 @@ class World:
         self.ipfs = IPFSDaemon(KuboClient(kubo), CONFIG)
         self.queue_length = 0
         self.is_draining = self.is_full = self.is_disk_full = self.is_measured = False
-        self.account = self
+        self.account, self.durability = self, SimpleNamespace(error="")
         self.changed, self.closed = Notice(), Notice()
         self.published: list[Metric] = []
 
@@ -61,6 +61,7 @@ class World:
             peer_id=OWN,
             peername="node0",
             clock=wall_clock,
+            durability=self.durability,
         )
         self._nursery.start_soon(run_all, informer.tasks)
         await trio.sleep(seconds)
@@ -251,6 +252,18 @@ async def test_drained_member_withdraws_all_metrics_but_its_ping(
         await trio.sleep(seconds)
         latest = {metric.name: metric.expires for metric in world.published}
         assert ["ping"] == [name for name, expires in latest.items() if expires != WITHDRAWN]
+
+
+async def test_member_offers_no_space_between_a_failed_sync_and_the_restart_of_kubo(
+    autojump_clock, world: World
+) -> None:
+    await world.run(2.5)
+
+    for error, offered in (("I/O error", ["ping"]), ("", ALL)):
+        world.durability.error = error
+        await trio.sleep(2)
+        latest = {metric.name: metric.expires for metric in world.published}
+        assert set(offered) == {name for name, expires in latest.items() if expires != WITHDRAWN}
 
 
 async def test_metrics_are_withdrawn_at_once_while_the_ipfs_daemon_hangs(
