@@ -90,6 +90,7 @@ STORAGE = [
     ("needs Linux {} or later", _release(*block_files._FIRST_TRUSTED_LINUX)),
     ("waits up to {} for Kubo", supervisor.FIRST_START_S),
     ("restarts Kubo after pauses of up to {}", supervisor.PAUSES.longest_s),
+    ("or {} on a full disk", supervisor.FULL_DISK_PAUSES.longest_s),
     ("a Kubo that has not responded for {}", supervisor.SILENCE_S),
     ("as the whole cluster, within {}", balance.TOLERANCE),
     ("is {} away from its share", balance_advice._ADVISED_FROM),
