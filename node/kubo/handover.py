@@ -128,7 +128,7 @@ def hand_over(kubo: Handover, *, is_rehearsal: bool) -> list[str]:
 
 def _unorderly_stop() -> str:
     return (
-        "The peer did not stop in order, so its newest pins may lack blocks, which Go does not "
+        "The last stop was not orderly, so the newest pins may lack blocks, which Go does not "
         f"notice. {page_path('docs/guide/beside-go.md')} tells how to fetch them."
     )
 
