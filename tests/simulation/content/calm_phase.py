@@ -66,7 +66,8 @@ class CalmPhase(Users):
             began_at = trio.current_time()
             await self._play_step(step)
             await self._settle()
-            space_checks.check_returns(cluster, began_at, allowed=0)
+            absent = self._favourite if step == "fill_disk" else None
+            space_checks.check_returns(cluster, began_at, allowed=0, absent=absent)
 
     async def _prepare(self) -> None:
         async with trio.open_nursery() as nursery:

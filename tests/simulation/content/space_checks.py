@@ -136,10 +136,13 @@ def check_limits(cluster: Cluster, sizes_before: Mapping[Machine, int]) -> None:
         )
 
 
-def check_returns(cluster: Cluster, since: float, allowed: int) -> None:
+def check_returns(
+    cluster: Cluster, since: float, allowed: int, absent: Machine | None = None
+) -> None:
     """Check that after ``since`` no member has lost and regained a pin more than ``allowed`` times.
 
-    A user's request gives a pin a new name, and begins a new count.
+    A user's request gives a pin a new name, and begins a new count. The member ``absent`` could take no pins
+    for a while. It may take a pin back once more, if the pin has had no holder in its group.
     """
     for pin in cluster.pinset.state.list():
         versions = [v for v in cluster.pinset.versions(pin.cid, since) if v and v.name == pin.name]
@@ -150,8 +153,12 @@ def check_returns(cluster: Cluster, since: float, allowed: int) -> None:
                 for v in versions
             ]
             arrivals = stays[0] + sum(new > old for old, new in pairwise(stays))
+            group = {m.peer.multihash for m in cluster.machines if m.group == machine.group}
+            restores_group = machine is absent and any(
+                group.isdisjoint(v.allocations or ()) for v in versions
+            )
             cluster.journal.check(
-                arrivals <= 1 + allowed,
+                arrivals <= 1 + allowed + restores_group,
                 BACK_AND_FORTH,
                 f"{machine} got {'; '.join(map(describe, versions))}",
             )

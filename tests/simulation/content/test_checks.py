@@ -25,6 +25,7 @@ from tests.simulation.content.harm import check_ends
 from tests.simulation.content.machine import Machine
 from tests.simulation.content.patience import Patience
 from tests.simulation.content.rest import CHECK, Rest
+from tests.simulation.content.space_checks import BACK_AND_FORTH, check_returns
 from tests.simulation.content.stage import File, pin, scenario
 from tests.simulation.core.violation import Violation
 from tests.support.kubo.blockstore import DISK_BYTES
@@ -248,5 +249,30 @@ def test_only_an_attempt_at_an_unfinished_pin_may_end_kubo_a_third_time(
 
         with patch.object(holder.kubo, "ends", [Mock(command=command, at=now + 1)] * count):
             check_ends(holder, file.cid, now)
+
+    play()
+
+
+@pytest.mark.parametrize(
+    ("groups", "was_absent", "returns", "violates"),
+    [
+        ("aba", True, 1, ""),
+        ("aba", True, 2, BACK_AND_FORTH),
+        ("aba", False, 1, BACK_AND_FORTH),
+        ("aaa", True, 1, BACK_AND_FORTH),
+    ],
+)
+def test_only_an_absent_member_may_take_a_pin_back_and_only_for_its_group(
+    groups: str, was_absent: bool, returns: int, violates: str
+) -> None:
+    @scenario(size=3, groups=groups, violates=violates, is_quick=True)
+    async def play(cluster: Cluster) -> None:
+        (first, member, _), file = cluster.machines, File("moved")
+        await _store(file, first, member)
+        held = cluster.pinset.state.get(file.cid)
+        versions = [held, *[held.replace(allocations=(first.peer.multihash,)), held] * returns]
+
+        with patch.object(cluster.pinset, "versions", return_value=versions):
+            check_returns(cluster, 0, allowed=0, absent=member if was_absent else None)
 
     play()
