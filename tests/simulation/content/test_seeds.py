@@ -108,11 +108,13 @@ def test_short_run_with_power_failures_counts_only_durable_copies() -> None:
     fixed = _SHORT | {"requests": requests, "kubo_s": 0.002, "fault_pause_s": 4}
     calm = {"has_go_holder": False, "loses_member": False, "procedures": ()}
     managed = {"is_managed": True, "sync_s": 5, "undoes_record": True}
-    journal = run_seed(1, **fixed, **calm, **managed, faults=POWER_FAULTS)
+    journals = [run_seed(n, **fixed, **calm, **managed, faults=POWER_FAULTS) for n in (1, 2)]
 
-    assert journal.violation is None, "\n".join(journal.lines)
-    assert journal.events["loses unsynced blocks"]
-    assert journal.events["upload succeeds"]
+    for journal in journals:
+        assert journal.violation is None, "\n".join(journal.lines)
+        assert journal.events["loses unsynced blocks"]
+    # The faults can hit each upload of one short run.
+    assert any(journal.events["upload succeeds"] for journal in journals)
 
 
 @pytest.mark.parametrize("seed", first_in_ci(1, range(3)))
