@@ -23,6 +23,7 @@ BORDERS = {
     "node/ipfs/integrity.py": "altered_blocks _check_report",
     "node/ipfs/refusals.py": "blaming_the_client explaining_damage",
     "node/kubo/files_root.py": "note_end",
+    "node/kubo/supervisor.py": "_step",
     # a member, or a program's own tracker
     "node/rpc/errors.py": "__init__",
     "node/rpc/pin_status.py": "has_cause",
