@@ -113,7 +113,12 @@ class Clones:
         is_missed = has_moved and is_visible and original.listens_since < began
         journal.check(not was_refused, "a refusal is remembered", site.name)
         journal.check(not is_missed, "a clone is refused", site.name)
-        journal.check(trio.current_time() - began <= 5, "a moved peer starts soon", site.name)
+        longest_s = (
+            3 + _DIAL_S
+        )  # The manual's wait for multicast DNS, and a dial of its last answer.
+        journal.check(
+            trio.current_time() - began <= longest_s, "a moved peer starts soon", site.name
+        )
         site.listens_since = trio.current_time()
         check.record(())
         if site.files.capacity_bytes is None:
