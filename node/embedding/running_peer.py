@@ -204,7 +204,7 @@ def _warnings(peer: StoredPeer, *, has_store: bool) -> Iterator[str]:
 
 
 async def _release_former_kubo(config: NodeConfig, events: Events) -> None:
-    """Make a formerly managed Kubo sync again, because its operator may now run it."""
+    """Switch fsync on in a repository that this peer no longer manages, and so no longer syncs."""
     if not config.ipfs.managed and (
         warning := await run_in_thread(release_unmanaged, config.folder)
     ):

@@ -344,7 +344,7 @@ class BlockCommands(Commands):
 
 
 def signed_size(size_bytes: int) -> int:
-    """Return the count behind Kubo's ``RepoSize``. Kubo reports a negative count as nearly 2**64."""
+    """Read Kubo's ``RepoSize`` as a signed 64-bit number. Kubo's counter of bytes can become negative."""
     return size_bytes - 2**64 if size_bytes >= 2**63 else size_bytes
 
 

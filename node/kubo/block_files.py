@@ -141,7 +141,7 @@ class BlockFiles:
         return self._needs_syncfs or bool(self._poll.poll(0)) or self._is_replaced()
 
     def _is_replaced(self) -> bool:
-        """Tell whether Kubo now writes to a folder that is not watched, as after a new mount of its disk."""
+        """Tell whether ``blocks`` was unmounted or replaced, so that inotify reports no new block."""
         with suppress(OSError):
             return not os.path.samestat(self._status, self._blocks.stat())
         return True

@@ -47,9 +47,10 @@ _USUAL_PEER: Final = re.compile(r"/ip4/(0\.0\.0\.0|127\.0\.0\.1)/tcp/9096")
 """Only one peer on a machine can listen at these addresses."""
 _SWARM_PORT: Final = 4011
 _API_PORT: Final = 5011
-"""Not the usual port, where a public Kubo may run, on which Go would then pin private content."""
+"""A public Kubo may listen on the default port 5001, and Go would then pin private content on it."""
 _OTHER_PORTS: Final = 20_000
 _PORT_RANGE: Final = 5000
+"""A peer with another address gets Kubo ports from the two ranges of this size above ``_OTHER_PORTS``."""
 _ANY_PORT: Final = re.compile(r"(/(?:tcp|udp)/)0\b")
 
 
@@ -94,7 +95,7 @@ def plan_handover(config: NodeConfig) -> Handover | None:
         )
     swarm_port, api_port = _SWARM_PORT, _API_PORT
     if not _USUAL_PEER.fullmatch(config.cluster.listen_multiaddrs[0]):
-        # The other Kubos of this machine may not run yet. With one port, two Go peers would share a Kubo.
+        # A free port may belong to another member's stopped Kubo, and two Go peers would then share one.
         swarm_port = _OTHER_PORTS + zlib.crc32(now.kubo_id.encode()) % _PORT_RANGE
         api_port = swarm_port + _PORT_RANGE
     swarm = rf"\g<1>{_free_port(swarm_port)}"
@@ -117,7 +118,8 @@ def hand_over(kubo: Handover, *, is_rehearsal: bool) -> list[str]:
         notes = [_unorderly_stop()] if may_have_torn_blocks(repository) else []
         if is_rehearsal:
             return notes
-        for note in notes:  # The mark goes now, so a repetition after a kill could not tell this.
+        # The handover deletes the mark of unsynced blocks. After a kill, a second run could not warn.
+        for note in notes:
             logger.warning("%s", note)
         addresses = {"API": [kubo.api_multiaddr], "Swarm": list(kubo.listen_multiaddrs)}
         with holding_lock(repository):

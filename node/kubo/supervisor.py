@@ -219,5 +219,5 @@ class ManagedKubo:
 
 
 def reportable(text: str) -> str:
-    """Return ``text`` so that it fits into a report to other members."""
+    """Shorten ``text`` and make it valid UTF-8, because members refuse any other in a status report."""
     return text[:_MAX_ERROR_CHARS].encode(errors="replace").decode()

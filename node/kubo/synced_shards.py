@@ -87,7 +87,7 @@ class SyncedShards:
                     )
 
     def _next_record(self) -> str:
-        """Observe the folders. Return a record that is true after the next sync, or "" if it has no news."""
+        """Observe the folders. Return the record to write after the next sync, or "" if it is unchanged."""
         record, blocks = _read_record(self._repository), self._repository / "blocks"
         earlier, self._observed = self._observed, _observe(blocks)
         settled = {
@@ -128,7 +128,7 @@ def _entries(blocks: Path, stamps: _Stamps, limit_s: float) -> Iterator[tuple[st
 
 
 def _hash_names(shard: Path) -> str:
-    """Read only the folder itself. A look at each file's inode would take most of a search's time."""
+    """Hash the names and inode numbers in ``shard``. This avoids ``stat``, which makes a search slow."""
     with os.scandir(os.fsencode(shard)) as entries:
         lines = sorted(b"%d %b" % (entry.inode(), entry.name) for entry in entries)
     return hashlib.sha256(b"/".join(lines)).hexdigest()[:16]

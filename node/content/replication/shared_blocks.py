@@ -77,7 +77,8 @@ class SharedBlocks:
     async def admit_with_links(self, room: Room, member: bytes, copy: Copy) -> bool:
         """Charge ``member`` for all blocks below the root of a direct ``copy``, if the whole DAG fits.
 
-        The caller books the root. If no block states the size of the DAG, only an ample member is admitted.
+        The caller charges the root block. If the size of the DAG is unknown, ``member`` must have room for
+        all blocks of the other members.
         """
         size_bytes, left_bytes = math.inf, room.left_bytes(member)
         with trio.move_on_at(self._deadline), suppress(*CALL_FAILED), scratch_errors():

@@ -43,7 +43,7 @@ def check_ends(machine: Machine, block: bytes, since: float) -> None:
     since = max(since, trio.current_time() - cluster.profile.scrub_interval_s)
     commands = [end.command for end in kubo.ends if end.at > since]
     pins = [pin for pin in cluster.pinset.state.list() if block in BLOCKS[pin.cid]]
-    # A member gives up a pin only at the third death, and so one death later than a check.
+    # A member stops verifying a pin after two crashes of Kubo, and stops trying to pin it after three.
     unfinished = sum(is_allocated(machine, pin) and pin.cid not in kubo.pins for pin in pins)
     third_attempts = min(unfinished, commands.count("pin/add"))
     readers = max(len(pins), 1) + ("repo/verify" in commands)

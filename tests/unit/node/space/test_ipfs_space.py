@@ -44,7 +44,7 @@ OWN = PeerID.parse(A)
 CID = stocked.cid("data")
 NO_SPACE = "write /ipfs/blocks/.temp/temp-1: no space left on device"
 RETURN_S = 15
-"""A member stores its failed pins within this time after its disk has space again."""
+"""The longest time from freeing disk space until the pins that failed on the full disk are stored."""
 JOURNAL_FAILED = "pin: write /ipfs/datastore/000003.log: no space left on device"
 
 
