@@ -124,19 +124,12 @@ def _migrate(
 
 def _print_steps_again(base: str, target: str | None, options: Options) -> bool:
     """If an earlier ``to-go`` has handed a managed Kubo over, print its steps, and return True."""
-    from pathlib import Path
+    from node.cli.go_steps import earlier_steps_for_go
 
-    from node.config import Folder, load_config
-    from node.config.file_status import is_file
-
-    new = Folder(Path(target or base))
-    if (target and not is_file(Folder(Path(base)).raft)) or not is_file(new.service_json):
-        return False
-    is_converted = is_file(load_config(new).data_folder / "raft.db")
-    if not is_converted or "start Kubo" not in (steps := _steps_for_go(base, target)):
+    if not (steps := earlier_steps_for_go(base, target)):
         return False
     if options.is_json:
-        print_json({"direction": "to-go", "folder": str(new.path), "next_steps": steps})
+        print_json({"direction": "to-go", "folder": target or base, "next_steps": steps})
     else:
         print_fields({"finished": "this peer was converted before; nothing was changed", **steps})
     return True
@@ -243,41 +236,8 @@ def _paths(migration: Migration) -> dict[str, object]:
 
 def _next_steps(migration: Migration) -> dict[str, str]:
     """Return what the operator does after the finished ``migration``, in order."""
+    from node.cli.go_steps import steps_for_go
+
     if migration.direction == "from-go":
         return {"next": f"raft-node daemon -c {shlex.quote(migration.target or migration.base)}"}
-    return _steps_for_go(migration.base, migration.target)
-
-
-def _steps_for_go(base: str, target: str | None) -> dict[str, str]:
-    import os
-    from pathlib import Path
-
-    from node.config import Folder, load_config
-    from node.config.folder_access import user_name
-    from node.escaping import json_text
-    from node.kubo.handover import find_handover
-    from node.swarm.own_addresses import own_addresses
-
-    steps, config = {}, load_config(Folder(Path(target or base)))
-    if not os.geteuid() and (owner := config.folder.owner()):
-        steps["user"] = (
-            f"Run the next commands as {user_name(owner.st_uid)}, who could not use the files of root."
-        )
-    if kubo := find_handover(Folder(Path(base)), config.ipfs.node_multiaddr):
-        steps["start Kubo"] = kubo.command("daemon --migrate=true")
-        steps["wait"] = f"Go on only when Kubo says `Daemon is ready`. Keep {kubo.repository}."
-    steps["next"] = f"ipfs-cluster-service --config {shlex.quote(target or base)} daemon"
-    if kubo and kubo.is_private:
-        # The machine of a member behind NAT does not have the address at which the others reach it.
-        hosts = (each.partition("/tcp/")[0] for each in config.cluster.announce_multiaddrs)
-        ports = {each.partition("/tcp/")[2] for each in kubo.listen_multiaddrs} - {""}
-        addresses = [f"{host}/tcp/{port}" for host in hosts for port in sorted(ports)]
-        addresses += own_addresses((), kubo.listen_multiaddrs)
-        steps |= {
-            "Kubo entry": json_text({"ID": kubo.kubo_id, "Addrs": addresses}),
-            "at the end": "Private Kubos need a list to find each other after a restart. When all members "
-            "have moved, set ENTRIES to all their Kubo entries, with commas between them. Then run this "
-            "command of each member, and restart its Kubo:",
-            "connect": kubo.command('config --json Peering.Peers "[${ENTRIES:?}]"'),
-        }
-    return steps
+    return steps_for_go(migration.base, migration.target)
