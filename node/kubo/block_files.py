@@ -207,11 +207,9 @@ class BlockFiles:
 
 def shard_folders(blocks: Path) -> list[Path]:
     """Return the folders that contain block files. Raises ``OSError``."""
+    # If ``blocks`` is a mount point, it has a folder ``lost+found``, which only root may read.
+    others = (".", "lost+found")
     with os.scandir(blocks) as entries:
-        others = (
-            ".",
-            "lost+found",
-        )  # Only root may read the latter, if ``blocks`` is a mount point.
         return [Path(e.path) for e in entries if e.is_dir() and not e.name.startswith(others)]
 
 

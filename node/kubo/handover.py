@@ -138,13 +138,10 @@ def _unorderly_stop() -> str:
 def _repair_files_root(kubo: Handover, *, may_be_lost: bool) -> str:
     """Put back a lost root of ``ipfs files``, without which Kubo does not start. Return a note, or ""."""
     if kubo.program is None:
-        cure = kubo.command(
-            f'files chroot --confirm "$(cat {shlex.quote(str(kubo.repository / SAVED_ROOT))})"'
-        )
-        return (
-            f"If Kubo ends with `error loading filesroot`, run this as its user: {cure}"
-            * may_be_lost
-        )
+        saved = shlex.quote(str(kubo.repository / SAVED_ROOT))
+        cure = kubo.command(f'files chroot --confirm "$(cat {saved})"')
+        note = f"If Kubo ends with `error loading filesroot`, run this as its user: {cure}"
+        return note if may_be_lost else ""
     root, probe = FilesRoot(kubo, Durability()), (kubo.program, "files", "stat", "/")
     root.note_end(run_command(probe, environment=kubo_environment(kubo.repository))[1])
     return root.restore(kubo.program)

@@ -38,7 +38,8 @@ logger = logging.getLogger(__name__)
 
 PAUSES: Final = Backoff(1.0, 60.0)
 FULL_DISK_PAUSES: Final = Backoff(1.0, 8.0)
-"""The pauses while Kubo fails for lack of space. They stay short, so that it returns soon after the space."""
+"""The pauses between Kubo's starts on a full disk, and between the trial writes after a failed sync. They
+stay short, so that Kubo returns soon after its disk works again."""
 STABLE_S: Final = 30.0
 """After Kubo has been ready for this time, the pause before its next restart is the shortest again."""
 SILENCE_S: Final = 600.0
@@ -49,8 +50,6 @@ SHORT_SEARCH_S: Final = 1.0
 """If the search for torn block files takes longer, the peer starts without Kubo, so that it can vote."""
 _NO_SPACE: Final = re.compile("(?i)no space left on device|quota exceeded")
 _CHECK_S: Final = 2.0
-_PROBE_PAUSES: Final = Backoff(1.0, 8.0)
-"""The pauses between the trial writes to a disk that has failed a sync."""
 _DOWNLOAD_PAUSES: Final = Backoff(60.0, 6 * 3600.0)
 _MAX_ERROR_CHARS: Final = 600
 
@@ -93,7 +92,7 @@ class ManagedKubo:
         self._has_tried = trio.Event()
         self._answered_at = 0.0
         self._released_bytes = 0
-        self._probe_pauses, self._probe_at = iter(_PROBE_PAUSES), -math.inf
+        self._probe_pauses, self._probe_at = iter(FULL_DISK_PAUSES), -math.inf
         self._download_pauses, self._download_at = iter(_DOWNLOAD_PAUSES), -math.inf
         self._download_error = ""
         """Why the last download has failed. ``last_error`` may name a later fault, which may be over."""

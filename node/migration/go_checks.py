@@ -98,8 +98,9 @@ def _problem_of(name: str, setting: Setting, value: JSONValue) -> str:
     inner = value.values() if isinstance(value, dict) and setting.kind is Kind.OBJECT else ()
     if name.startswith("cluster.") and any(isinstance(n, int) and n < 0 for n in inner):
         return "Go refuses a negative number; correct it"
-    durations = inner if name in _REQUIRED_IN else [value] * _needs_duration(name, setting)
-    return _NO_ZERO if any(map(_is_not_positive, durations)) else ""
+    if name in _REQUIRED_IN and any(map(_is_not_positive, inner)):
+        return _NO_ZERO
+    return _NO_ZERO if _needs_duration(name, setting) and _is_not_positive(value) else ""
 
 
 def _needs_duration(name: str, setting: Setting) -> bool:
