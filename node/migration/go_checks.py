@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Final
@@ -29,7 +30,10 @@ _REQUIRED_IN: Final = {
 """Go has no default for these keys if their object exists."""
 _WITHOUT_ZERO: Final = ("cluster.", "informer.", "monitor.", "pin_tracker.")
 """Go refuses a duration of zero in these sections, except for ``mdns_interval``."""
-_NO_ZERO: Final = "Go refuses a duration of zero; write a longer one"
+_COMMIT_TIMEOUT: Final = "consensus.raft.commit_timeout"
+_SHORTEST_COMMIT_TIMEOUT_S: Final = 0.001
+_MAX_NUMBER: Final = 2**63 - 1
+_TOO_SHORT: Final = "Go refuses so short a duration; write a longer one"
 _TRACING: Final = ("observations", "tracing")
 
 
@@ -48,8 +52,8 @@ def check_settings_for_go(config: NodeConfig, environ: Mapping[str, str], raft: 
     for component in COMPONENTS:
         for setting in component.settings:
             name, variable = f"{component.name}.{setting.key}", component.variable(setting)
-            if _needs_duration(name, setting) and _is_not_positive(environ.get(variable)):
-                findings.refuse("environment", variable, f"{_NO_ZERO}. Nothing was changed")
+            if _is_too_short(name, setting, environ.get(variable)):
+                findings.refuse("environment", variable, f"{_TOO_SHORT}. Nothing was changed")
     findings.raise_refusals()
 
 
@@ -98,17 +102,21 @@ def _problem_of(name: str, setting: Setting, value: JSONValue) -> str:
     inner = value.values() if isinstance(value, dict) and setting.kind is Kind.OBJECT else ()
     if name.startswith("cluster.") and any(isinstance(n, int) and n < 0 for n in inner):
         return "Go refuses a negative number; correct it"
-    if name in _REQUIRED_IN and any(map(_is_not_positive, inner)):
-        return _NO_ZERO
-    return _NO_ZERO if _needs_duration(name, setting) and _is_not_positive(value) else ""
+    if any(isinstance(n, int) and n > _MAX_NUMBER for n in (value, *inner)):
+        return f"Go limits most numbers to {_MAX_NUMBER}; write a lower one"
+    has_zero = name in _REQUIRED_IN and any(_seconds(each) <= 0 for each in inner)
+    return _TOO_SHORT if has_zero or _is_too_short(name, setting, value) else ""
 
 
-def _needs_duration(name: str, setting: Setting) -> bool:
+def _is_too_short(name: str, setting: Setting, value: JSONValue) -> bool:
+    if name == _COMMIT_TIMEOUT:  # Go takes its default in place of zero.
+        return 0 < _seconds(value) < _SHORTEST_COMMIT_TIMEOUT_S
     is_duration = setting.kind is Kind.DURATION and setting.key != "mdns_interval"
-    return is_duration and name.startswith(_WITHOUT_ZERO)
+    return is_duration and name.startswith(_WITHOUT_ZERO) and _seconds(value) <= 0
 
 
-def _is_not_positive(duration: JSONValue) -> bool:
+def _seconds(value: JSONValue) -> float:
+    """Return infinity unless ``value`` is a duration, so that no other value counts as too short."""
     with suppress(ValueError):
-        return isinstance(duration, str) and parse_duration(duration) <= 0
-    return False
+        return parse_duration(value) if isinstance(value, str) else math.inf
+    return math.inf
