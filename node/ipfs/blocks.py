@@ -51,7 +51,7 @@ class RepoStat:
     size_bytes: int
     max_bytes: int
     is_miscounted: bool = field(default=False, compare=False)
-    """Whether Kubo's count was negative, so that ``size_bytes`` is a lower bound. No message carries this."""
+    """Whether Kubo's count was negative, so that ``size_bytes`` is a lower bound. No RPC has this field."""
 
     @property
     def free_bytes(self) -> int:
@@ -81,7 +81,7 @@ class BlockCommands(Commands):
     """The part of ``IPFSDaemon`` that knows no pins."""
 
     _uncounted = (0, 0)
-    """The number of a run of the daemon, and the least that its size is too low by."""
+    """Which run of Kubo has reported a negative size, and the bytes to add to each size of that run."""
 
     # -- content
 

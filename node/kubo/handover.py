@@ -1,4 +1,6 @@
-"""Prepares the repository of a managed Kubo for a Kubo that its operator runs. These functions block.
+"""Prepares the repository of a managed Kubo, so that the operator can run Kubo without the peer.
+
+These functions do blocking I/O, so async code must call them in a thread.
 
 Invariants:
 
@@ -44,13 +46,14 @@ from node.manual_pages import page_path
 logger = logging.getLogger(__name__)
 
 _USUAL_PEER: Final = re.compile(r"/ip4/(0\.0\.0\.0|127\.0\.0\.1)/tcp/9096")
-"""Only one peer on a machine can listen at these addresses."""
+"""Only one peer on a machine can listen at these addresses, so its Kubo gets the usual ports."""
 _SWARM_PORT: Final = 4011
 _API_PORT: Final = 5011
 """A public Kubo may listen on the default port 5001, and Go would then pin private content on it."""
 _OTHER_PORTS: Final = 20_000
 _PORT_RANGE: Final = 5000
-"""A peer with another address gets Kubo ports from the two ranges of this size above ``_OTHER_PORTS``."""
+"""Peers that share a machine need different ports for their Kubos. A hash of Kubo's ID chooses the swarm port
+among this many, from ``_OTHER_PORTS`` on. The API's port is higher by this number."""
 _ANY_PORT: Final = re.compile(r"(/(?:tcp|udp)/)0\b")
 
 
@@ -95,7 +98,7 @@ def plan_handover(config: NodeConfig) -> Handover | None:
         )
     swarm_port, api_port = _SWARM_PORT, _API_PORT
     if not _USUAL_PEER.fullmatch(config.cluster.listen_multiaddrs[0]):
-        # A free port may belong to another member's stopped Kubo, and two Go peers would then share one.
+        # The first free port may belong to another member's stopped Kubo, so start at a hash of the ID.
         swarm_port = _OTHER_PORTS + zlib.crc32(now.kubo_id.encode()) % _PORT_RANGE
         api_port = swarm_port + _PORT_RANGE
     swarm = rf"\g<1>{_free_port(swarm_port)}"
@@ -118,7 +121,8 @@ def hand_over(kubo: Handover, *, is_rehearsal: bool) -> list[str]:
         notes = [_unorderly_stop()] if may_have_torn_blocks(repository) else []
         if is_rehearsal:
             return notes
-        # The handover deletes the mark of unsynced blocks. After a kill, a second run could not warn.
+        # Warn before the mark of unsynced blocks is deleted. If this command is killed afterwards,
+        # its repetition cannot tell that the stop was not orderly.
         for note in notes:
             logger.warning("%s", note)
         addresses = {"API": [kubo.api_multiaddr], "Swarm": list(kubo.listen_multiaddrs)}

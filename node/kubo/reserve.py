@@ -63,7 +63,7 @@ def has_room_for_start(repository: Path) -> bool:
 
 
 def write_as_for_start(repository: Path) -> None:
-    """Write and sync as much as a start of Kubo does, and delete it again. Raises ``OSError``.
+    """Test the disk with a synced temporary file of the size that Kubo's start needs. Raises ``OSError``.
 
     A full thin volume shows free space and syncs old files, but refuses new data. If the file system itself
     is nearly full, this writes nothing, because Raft needs the rest.

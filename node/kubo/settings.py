@@ -57,7 +57,7 @@ def apply_settings(
 
 
 def undo_settings(document: dict[str, Any]) -> None:
-    """Give Kubo its own way to write blocks again. The addresses and the network's settings stay."""
+    """Make Kubo sync each block again, and restore its default batch size. All other settings stay."""
     _set(document, "Import.BatchMaxSize", None)
     _set_syncs(document, peer_syncs=False)
 

@@ -218,5 +218,5 @@ class ManagedKubo:
 
 
 def reportable(text: str) -> str:
-    """Shorten ``text`` and make it valid UTF-8, because members refuse any other in a status report."""
+    """Shorten ``text`` and make it valid UTF-8, because members reject any other text in a report."""
     return text[:_MAX_ERROR_CHARS].encode(errors="replace").decode()

@@ -43,8 +43,8 @@ logger = logging.getLogger(__name__)
 _MAX_RECORD_BYTES: Final = 64 * KIB
 _RECORD_INTERVAL_S: Final = 5.0
 _BROWSE_S: Final = 3.0
-"""For answers by mDNS. The second question is sent after 1.1 s, and a peer that has just announced itself
-delays its answer by up to 1.2 s."""
+"""How long to search by mDNS for another peer with this ID. A shorter wait could miss it: zeroconf repeats
+its query after 1.1 s, and a peer that has just announced itself delays its answer by up to 1.2 s."""
 
 Identify: TypeAlias = Callable[[str], Awaitable[PeerID]]
 """Returns the peer that proves its identity at an address, or raises ``DialFailed`` in a limited time."""

@@ -139,7 +139,7 @@ class IPFSSpace:
         return report if is_store else replace(report, limit_bytes=_in_range(self._stat.max_bytes))
 
     def _within_disk(self, stat: RepoStat) -> RepoStat:
-        """Return ``stat`` with the latest size, and with the size that the repository may reach."""
+        """Return ``stat`` with the account's figures, whose maximum also allows for the free disk space."""
         # A maximum of 0 would look like a missing limit, although the disk of an empty Kubo is at its floor.
         max_bytes = max(int(self.account.capacity_bytes), int(self.account.is_enforced))
         return replace(stat, size_bytes=self.account.size_bytes, max_bytes=max_bytes)

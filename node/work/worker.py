@@ -53,7 +53,7 @@ class Worker(BackgroundTask):
         self._interval_s = interval_s
         self._delay_s = delay_s
         self.retry = retry
-        """A step that fails may replace these pauses."""
+        """The pauses after failed steps. The owner may replace them to suit the cause of a failure."""
         self._queue_length = queue_length
         self._has_failed_work = has_failed_work
         self._at_once = at_once

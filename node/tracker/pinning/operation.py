@@ -265,7 +265,7 @@ class Operation:
     def meet_outage(self, *, has_daemon_stopped: bool, deaths: int = 0) -> None:
         """Repeat the attempt after the outage, unless it may be the cause. Pebble exits at a bad block.
 
-        ``deaths`` is the count of a pin whose attempts share ``DaemonDeaths`` with its checks.
+        ``deaths`` is how often this pin has crashed the daemon, in attempts and verifications together.
         """
         self.daemon_stops = max(self.daemon_stops + (self.is_pin and has_daemon_stopped), deaths)
         if self.may_kill_daemon:

@@ -113,9 +113,8 @@ class Clones:
         is_missed = has_moved and is_visible and original.listens_since < began
         journal.check(not was_refused, "a refusal is remembered", site.name)
         journal.check(not is_missed, "a clone is refused", site.name)
-        longest_s = (
-            3 + _DIAL_S
-        )  # The manual's wait for multicast DNS, and a dial of its last answer.
+        # A start waits 3 s for answers by multicast DNS, and may then dial the last one.
+        longest_s = 3 + _DIAL_S
         journal.check(
             trio.current_time() - began <= longest_s, "a moved peer starts soon", site.name
         )

@@ -42,7 +42,8 @@ WRONG_BYTES: Final = Kind("ext4", "data=writeback,nodelalloc", _EXT4)
 """With these mount options, such a file has its full size, but not its data."""
 XFS: Final = Kind("xfs")
 BTRFS: Final = Kind("btrfs", size_bytes=64 << 30)
-"""A small Btrfs writes new files early to regain room for metadata, so a cut would tear few of them."""
+"""This image is large, because a small Btrfs flushes new files early. A power cut would then tear none, and
+the tests would prove nothing."""
 
 _FS_IOC_SHUTDOWN: Final = 0x8004587D
 _BTRFS_IOC_START_SYNC: Final = 0x80089418

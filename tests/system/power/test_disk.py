@@ -69,7 +69,7 @@ def test_ctime_suffices_only_where_it_shows_each_new_block(tmp_path, kind, entry
 
 @pytest.mark.long
 def test_torn_file_that_the_log_of_btrfs_brings_back_is_noticed(tmp_path):
-    """The log has the new folder ``.temp``. So it gets each rename from there, but not the target's ctime."""
+    """The fsync log of Btrfs records a rename out of a new folder, but not the target folder's new ctime."""
     with open_disk(tmp_path / "disk", BTRFS) as disk:
         blocks = disk.folder / "blocks"
         (shard := blocks / "AA").mkdir(parents=True)
