@@ -182,7 +182,7 @@ def test_no_command_deletes_the_repository(tmp_path, stack):
     assert "private IPFS network" in run(peer, "init", "--force")
     run(peer, "snapshot", "restore", backup)
     migrated = peer.command("migrate", "to-go", str(peer.folder))
-    assert "ipfs daemon" in migrated.stdout
+    assert "ipfs daemon --migrate=true" in migrated.stdout
     assert (peer.folder / "raft/raft.db").is_file()
     assert "content" == ipfs(peer, "cat", cid)
     assert cid in ipfs(peer, "pin", "ls")
