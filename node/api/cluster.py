@@ -16,6 +16,7 @@ from collections.abc import (
 from contextlib import aclosing, contextmanager
 from datetime import date
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from node.api.bulk import BulkCalls
@@ -160,8 +161,11 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         the call raises :class:`NotDone` from it.
 
         Files are streamed. A folder's files whose names begin with a dot are left out unless ``hidden``
-        is set, as in ``ipfs add``. ``cid_version`` is 0 or 1. With ``car``, the content is a CAR file with
-        a whole DAG, and its root is pinned. The other arguments are those of :meth:`pin`.
+        is set, as in ``ipfs add``. A peer also leaves out its own folder, unless that is the ``content``.
+        Both cases log a warning, and so does a path without data.
+
+        ``cid_version`` is 0 or 1. With ``car``, the content is a CAR file with a whole DAG, and its root is
+        pinned. The other arguments are those of :meth:`pin`.
 
         Raises:
             WaitFailed: the pin is committed, but it could not be read back, or the wait failed.
@@ -181,6 +185,8 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         body = await self._upload_of(content, deadline, has_hidden=hidden)
         root = await self._add(query, body, self._left_s(deadline))
         with _after_commit(Pin.of(parse_cid(root), name=name, metadata=metadata), "added"):
+            if isinstance(content, os.PathLike):
+                await self._run_blocking(body.log_warnings)
             pin = await self._read_back(root, query, deadline)
         if wait:
             await self._wait_until_pinned(pin, deadline)
@@ -494,12 +500,19 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
                 return await read(query | _LINEARIZABLE, timeout_s)
         return await read(query, self._left_s(deadline))
 
+    @property
+    def _peer_folder(self) -> Path | None:
+        """The folder that uploads leave out. A client does not know the folder of its daemon."""
+        return None
+
     async def _upload_of(self, content: object, deadline: float, *, has_hidden: bool) -> Upload:
         def check_time(_: int) -> None:
             if self._now() > deadline:
                 raise NotDone("the upload took longer than timeout_s; nothing is pinned")
 
-        parts = await parts_of(content, self._run_blocking, has_hidden=has_hidden)
+        parts = await parts_of(
+            content, self._run_blocking, has_hidden=has_hidden, peer_folder=self._peer_folder
+        )
         return Upload(parts, self._run_blocking, check_time)
 
     async def _read_back(self, cid: str, query: Mapping[str, str], deadline: float) -> Pin:

@@ -10,136 +10,67 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterat
 from dataclasses import dataclass
 from pathlib import Path
 from threading import get_ident
-from typing import Final, NamedTuple, Protocol, Self, TypeAlias, TypeVar
+from typing import Final, Protocol, Self, TypeAlias, TypeVar
 from urllib.parse import quote_plus
 
 from node import limits
-from node.api.errors import InvalidRequest, NotDone
+from node.api.errors import NotDone
+from node.api.upload_parts import (
+    FILE,
+    Part,
+    empty_warnings,
+    left_out,
+    left_out_text,
+    parts_of_path,
+    peer_folder_warnings,
+    unreadable,
+)
 from node.api.upload_stream import AsyncStream, BlockingStream, stream_of
-from node.config.file_status import is_dir, is_file, is_symlink
-from node.escaping import escape_controls
 
 logger = logging.getLogger(__name__)
 
 EXPECTED_LENGTH: Final = "X-Expected-Entity-Length"
 """Tells about how large a chunked upload is, so that a managed Kubo can collect its garbage beforehand."""
-_FILE: Final = "application/octet-stream"
-_FOLDER: Final = "application/x-directory"
 _NAME: Final = "content"
 """The name of a file that has none. It does not affect the CID."""
-_SHOWN_ENTRIES: Final = 3
 
 _T = TypeVar("_T")
 _Piece: TypeAlias = tuple[bytes, int]
 """Some bytes of the body, and how many of them are content."""
-IsIgnored: TypeAlias = Callable[[str, bool], bool]
-"""Takes an entry's path below the uploaded folder, and whether the entry is a folder."""
 
 
 class _RunBlocking(Protocol):
     def __call__(self, call: Callable[[], _T], /) -> Awaitable[_T]: ...
 
 
-class Part(NamedTuple):
-    """One file, folder or symbolic link of an upload."""
-
-    name: str
-    kind: str
-    content: bytes | Path | BlockingStream | AsyncStream
-    expected_bytes: int = 0
-    """The size before the upload. It is an estimate, because files change, and pipes have no size."""
-    is_pipe: bool = False
-    left_out: tuple[str, ...] = ()
-    """The names of a folder's hidden entries that the upload lacks."""
-    ignored: tuple[str, ...] = ()
-    """The names of a folder's entries that a rule excludes, whether they are hidden or not."""
-
-
-async def parts_of(content: object, run_blocking: _RunBlocking, *, has_hidden: bool) -> list[Part]:
+async def parts_of(
+    content: object,
+    run_blocking: _RunBlocking,
+    *,
+    has_hidden: bool,
+    peer_folder: Path | None = None,
+) -> list[Part]:
     """Return the parts for the ``content`` of ``Cluster.add``. Raises InvalidRequest."""
     if isinstance(content, os.PathLike):
         path = Path(os.fsdecode(content))
-        parts = await run_blocking(lambda: parts_of_path(path, has_hidden=has_hidden))
-        if hidden := [f"{part.name}/{name}" for part in parts for name in part.left_out]:
-            logger.warning(
-                "add %s; hidden=True includes such entries", left_out_text(hidden, "hidden")
-            )
-        return parts
+        return await run_blocking(
+            lambda: parts_of_path(path, has_hidden=has_hidden, peer_folder=peer_folder)
+        )
     if isinstance(content, bytes | bytearray | memoryview):
         return [part_of_bytes(bytes(content))]
     # Without an event loop, a blocking call stays in the caller's thread.
     has_event_loop = await run_blocking(get_ident) != get_ident()
-    return [Part(_NAME, _FILE, stream_of(content, has_event_loop=has_event_loop))]
-
-
-def left_out_text(paths: list[str], kind: str) -> str:
-    """Return a text that counts the entries at ``paths``, and names the first ones."""
-    shown = ", ".join(paths[:_SHOWN_ENTRIES]) + (", ..." if paths[_SHOWN_ENTRIES:] else "")
-    text = f"left out {len(paths)} {kind} {'entry' if len(paths) == 1 else 'entries'}"
-    return escape_controls(f"{text} ({shown})") if paths else text
+    return [Part(_NAME, FILE, stream_of(content, has_event_loop=has_event_loop))]
 
 
 def part_of_bytes(content: bytes) -> Part:
     """Return a file with this content."""
-    return Part(_NAME, _FILE, content, len(content))
+    return Part(_NAME, FILE, content, len(content))
 
 
 def part_of_stream(name: str, file: object) -> Part:
     """Return a file with the rest of the content of the blocking binary ``file``."""
-    return Part(name, _FILE, BlockingStream(file))
-
-
-def parts_of_path(
-    path: Path, *, has_hidden: bool, is_ignored: IsIgnored | None = None
-) -> list[Part]:
-    """Return the parts of a file, pipe or folder. ``path`` itself may be a link to one. This blocks.
-
-    Raises:
-        InvalidRequest: something cannot be read, or is of another kind, such as a device.
-
-    """
-    name = Path(os.path.abspath(path)).name  # noqa: PTH100 - resolve() would follow links
-    try:
-        status = path.stat()
-    except (OSError, ValueError) as error:
-        raise _unreadable(path, error) from error
-    if stat.S_ISDIR(status.st_mode):
-        return list(_walk(path.resolve(), name, is_ignored, has_hidden=has_hidden))
-    is_pipe = stat.S_ISFIFO(status.st_mode)
-    if not is_pipe and not stat.S_ISREG(status.st_mode):
-        raise InvalidRequest(f"{path} is neither a file, a folder nor a pipe")
-    # The path is not resolved, because the target of /dev/stdin has none.
-    return [Part(name, _FILE, path, status.st_size, is_pipe)]
-
-
-def _walk(
-    path: Path, name: str, is_ignored: IsIgnored | None, *, has_hidden: bool
-) -> Iterator[Part]:
-    children, hidden, ignored = list[Path](), list[str](), list[str]()
-    try:
-        if is_symlink(path):
-            yield Part(name, "application/symlink", os.fsencode(path.readlink()))
-        elif is_dir(path):
-            for child in sorted(path.iterdir()):
-                below = f"{name}/{child.name}".partition("/")[2]
-                if is_ignored and is_ignored(below, not is_symlink(child) and is_dir(child)):
-                    ignored.append(child.name)
-                elif has_hidden or not child.name.startswith("."):
-                    children.append(child)
-                else:
-                    hidden.append(child.name)
-            yield Part(name, _FOLDER, b"", left_out=tuple(hidden), ignored=tuple(ignored))
-        elif is_file(path):
-            yield Part(name, _FILE, path, path.stat().st_size)
-        else:
-            raise InvalidRequest(
-                f"{path} is neither a file nor a folder; move it away, or leave it out with "
-                "`raft-node add --ignore`. Nothing is pinned."
-            )
-    except OSError as error:
-        raise _unreadable(path, error) from error
-    for child in children:
-        yield from _walk(child, f"{name}/{child.name}", is_ignored, has_hidden=has_hidden)
+    return Part(name, FILE, BlockingStream(file))
 
 
 class Upload:
@@ -180,6 +111,18 @@ class Upload:
     def is_cut_off(self) -> bool:
         """Whether the body cannot be repeated, and its end was never yielded. No peer pins such a body."""
         return not (self.can_restart or self.has_ended)
+
+    def log_warnings(self) -> None:
+        """Log what the finished upload of a path lacks, or should not have. This blocks."""
+        if hidden := left_out(self._parts, "hidden"):
+            logger.warning(
+                "add %s; hidden=True includes such entries", left_out_text(hidden, "hidden")
+            )
+        for text in (
+            *peer_folder_warnings(self._parts),
+            *empty_warnings(self._parts, self.empty_parts),
+        ):
+            logger.warning("add %s", text)
 
     def __iter__(self) -> Iterator[bytes]:
         self._check_restart()
@@ -262,11 +205,6 @@ def _chunks(part: Part) -> Iterator[bytes]:
                 yield chunk
             status = os.fstat(file.fileno())
     except OSError as error:
-        raise _unreadable(content, error) from error
+        raise unreadable(content, error) from error
     if stat.S_ISREG(status.st_mode) and status.st_size < opened_bytes:
         raise NotDone(f"{content} became shorter during the upload; nothing is pinned")
-
-
-def _unreadable(path: Path, error: Exception) -> InvalidRequest:
-    reason = error.strerror if isinstance(error, OSError) else error
-    return InvalidRequest(f"cannot read {path}: {reason}. Nothing is pinned.")

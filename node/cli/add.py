@@ -8,14 +8,22 @@ import sys
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from node import limits
 from node.api.pin_query import SHOW_REPLACED, query_of
 from node.api.search_query import SEARCH_PATH, PageInJSON
-from node.api.upload import IsIgnored, Part, Upload, left_out_text, part_of_stream, parts_of_path
+from node.api.upload import Upload, part_of_stream
+from node.api.upload_parts import (
+    Part,
+    empty_warnings,
+    left_out,
+    left_out_text,
+    parts_of_path,
+    peer_folder_warnings,
+)
 from node.api.upload_stream import BlockingStream
 from node.cli.console import print_answer, progress_bar, warn
 from node.cli.options import Options, api_options
@@ -34,6 +42,7 @@ from node.cli.waiting import until_pinned
 from node.errors import NodeError
 
 if TYPE_CHECKING:
+    from node.cli.ignore_rules import Rules
     from node.client.json_client import JSONClient
 
 _ADDER_FLAGS: Final = (
@@ -45,9 +54,24 @@ _NAMELESS: Final = re.compile(r"-|/dev/stdin|/(dev|proc/self)/fd/\d+")
 """Paths that say nothing about their content."""
 _SEARCH_S: Final = 1.0
 """The longest delay for the warning about a name that other content has."""
+_SCREEN_LINES: Final = 20
 
 
-@click.command("add")
+class _AddCommand(click.Command):
+    """Suggests this command's flags to those who know the ``--exclude`` of tar, rsync or restic."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        try:
+            return super().parse_args(ctx, args)
+        except click.NoSuchOption as error:
+            if error.option_name.startswith("--exclude"):
+                is_file = error.option_name.endswith(("-file", "-from"))
+                flag = "--ignore-rules-path" if is_file else "--ignore"
+                raise click.UsageError(f"{error.message} Did you mean '{flag}'?", ctx) from error
+            raise
+
+
+@click.command("add", cls=_AddCommand)
 @click.argument(
     "paths",
     nargs=-1,
@@ -120,7 +144,8 @@ def add_command(
     A PATH may be a pipe, or - for standard input. Several PATHs are put into a new folder, so their
     last names must differ. The last CID in the output is the pinned one.
 
-    Without -H, the hidden entries of folders are left out, and a warning counts them.
+    Without -H, the hidden entries of folders are left out, and a warning counts them. The peer's own
+    folder is left out, too, unless it is a PATH. A PATH without data is stored with a warning.
 
     Without --name or --keep-options, the pin is named after its files or folders. --name "" gives it no name.
     A warning tells if other content has that name.
@@ -139,8 +164,12 @@ def add_command(
     chosen_name = ""
     if flags["name"] is None and (flags["keep_names"] or not flags["keep_options"]):
         chosen_name = fields["name"] = _default_name(paths)
-    is_ignored = _matcher_of(ignore_rules_path, ignore)
-    parts = _parts_of_all(paths, flags, is_ignored)
+    rules = _rules_of(ignore_rules_path, ignore, paths)
+    peer_folder = _peer_folder(options) if flags["recursive"] else None
+    try:
+        parts = _parts_of_all(paths, flags, rules, peer_folder)
+    finally:  # A wrong rule may be the cause of a failure. Otherwise, the user can still press Ctrl-C.
+        _warn_of_rules(rules)
     with options.client() as client:
         fields = fields_for(client, fields)
         total_bytes = None if "-" in paths else sum(part.expected_bytes for part in parts)
@@ -149,30 +178,39 @@ def add_command(
             query |= {"stream-channels": "false", SHOW_REPLACED: "true"} | query_of(fields)
             body = Upload(parts, client.daemons.transport.run_blocking, advance)
             added = client.upload(*request_for("/add", query, flags), body)
-        for item in added:
-            warn_of_replaced(item, flags)
-        if flags["allocations"] and added and not flags["no_pin"]:
-            with suppress(NodeError):  # The pin is added all the same.
-                warn_of_unused_allocations(find_pin(client, added[-1]["cid"]) or {}, flags)
-        is_new = not (flags["no_pin"] or any("replaced" in item for item in added))
-        if flags["keep_options"] and added and is_new:
-            warn(
-                f"{added[-1]['cid']} is a new pin, so no options were kept. To heal an older pin, "
-                "give its import options, such as --cid-version"
-            )
+        _warn_of_options(client, added, flags)
         for item in added[-1:] if quieter else added:
             text = f"added {item['cid']} {item['name']}"
             print_answer(item, item["cid"] if quiet or quieter else text, is_json=options.is_json)
         # Before a long list of files, the warnings would scroll out of sight.
         tell_other_names(added[-1] if added else {}, flags)
-        _report_left_out(parts, has_rules=is_ignored is not None)
-        _warn_of_empty_input(body.empty_parts)
+        if options.is_for_terminal and len(added) > _SCREEN_LINES and not quieter:
+            _warn_of_rules(rules)
+        _report_left_out(parts, has_rules=rules is not None)
+        _warn_of_empty_input(parts, body.empty_parts)
         if chosen_name and added and not flags["no_pin"]:
             _warn_of_shared_name(client, chosen_name, added[-1]["cid"])
         if wait and added and not flags["no_pin"]:
             if flags["keep_options"]:
                 fields = find_pin(client, added[-1]["cid"]) or fields
             until_pinned(client, fields | added[-1], None, wait_timeout)
+
+
+def _warn_of_options(
+    client: JSONClient, added: list[dict[str, Any]], flags: dict[str, object]
+) -> None:
+    """Warn if the upload has replaced options of a pin, or if options had no effect."""
+    for item in added:
+        warn_of_replaced(item, flags)
+    if flags["allocations"] and added and not flags["no_pin"]:
+        with suppress(NodeError):  # The pin is added all the same.
+            warn_of_unused_allocations(find_pin(client, added[-1]["cid"]) or {}, flags)
+    is_new = not (flags["no_pin"] or any("replaced" in item for item in added))
+    if flags["keep_options"] and added and is_new:
+        warn(
+            f"{added[-1]['cid']} is a new pin, so no options were kept. To heal an older pin, "
+            "give its import options, such as --cid-version"
+        )
 
 
 def _check_paths(paths: tuple[str, ...], flags: dict[str, object]) -> None:
@@ -182,22 +220,36 @@ def _check_paths(paths: tuple[str, ...], flags: dict[str, object]) -> None:
         raise click.UsageError("--format car takes one file")
 
 
-def _matcher_of(files: tuple[str, ...], rules: tuple[str, ...]) -> IsIgnored | None:
+def _rules_of(
+    files: tuple[str, ...], rules: tuple[str, ...], paths: tuple[str, ...]
+) -> Rules | None:
     if not (files or rules):
         return None
-    from node.cli.ignore_rules import matcher_of
+    from node.cli.ignore_rules import Rules
 
-    return matcher_of(files, rules)
+    return Rules(files, rules, paths)
+
+
+def _warn_of_rules(rules: Rules | None) -> None:
+    for text in rules.warnings() if rules else ():
+        warn(text)
+
+
+def _peer_folder(options: Options) -> Path | None:
+    """Return the folder of this machine's peer, also with --host. That peer may be the one at --host."""
+    folder = options.folder()
+    # A folder that this user cannot enter is no reason to fail an upload of something else.
+    return folder.path if os.path.exists(folder.service_json) else None  # noqa: PTH110
 
 
 def _parts_of_all(
-    paths: tuple[str, ...], flags: dict[str, object], is_ignored: IsIgnored | None
+    paths: tuple[str, ...], flags: dict[str, object], rules: Rules | None, peer_folder: Path | None
 ) -> list[Part]:
     """Refuse two paths with one last name. IPFS would silently merge two such folders."""
     parts: list[Part] = []
     path_by_name: dict[str, str] = {}
     for path in dict.fromkeys(paths):
-        new = _parts_of(path, flags, is_ignored)
+        new = _parts_of(path, flags, rules, peer_folder)
         if (other := path_by_name.setdefault(new[0].name, path)) != path:
             raise click.UsageError(
                 f"{other!r} and {path!r} would have the same name, {new[0].name!r}, in the new folder. "
@@ -209,14 +261,16 @@ def _parts_of_all(
 
 def _report_left_out(parts: list[Part], *, has_rules: bool) -> None:
     if has_rules:  # A count of 0 shows that a rule is mistyped.
-        ignored = [f"{part.name}/{name}" for part in parts for name in part.ignored]
-        click.echo(left_out_text(ignored, "ignored"), err=True)
-    if hidden := [f"{part.name}/{name}" for part in parts for name in part.left_out]:
+        click.echo(left_out_text(left_out(parts, "ignored"), "ignored"), err=True)
+    if hidden := left_out(parts, "hidden"):
         pronoun = "it" if len(hidden) == 1 else "them"
         warn(f"{left_out_text(hidden, 'hidden')}; use -H to include {pronoun}")
+    for text in peer_folder_warnings(parts):
+        warn(text)
 
 
-def _warn_of_empty_input(empty_parts: list[Part]) -> None:
+def _warn_of_empty_input(parts: list[Part], empty_parts: list[Part]) -> None:
+    stored = []
     for part in empty_parts:
         path = "-" if isinstance(part.content, BlockingStream) else str(part.content)
         if part.is_pipe or _NAMELESS.fullmatch(path):
@@ -224,6 +278,10 @@ def _warn_of_empty_input(empty_parts: list[Part]) -> None:
             warn(
                 f"{source} was empty, so an empty file is stored. Check the command that writes it"
             )
+        else:
+            stored.append(part)
+    for text in empty_warnings(parts, stored):
+        warn(text)
 
 
 def _warn_of_shared_name(client: JSONClient, name: str, cid: str) -> None:
@@ -241,7 +299,9 @@ def _warn_of_shared_name(client: JSONClient, name: str, cid: str) -> None:
             )
 
 
-def _parts_of(text: str, flags: dict[str, object], is_ignored: IsIgnored | None) -> list[Part]:
+def _parts_of(
+    text: str, flags: dict[str, object], rules: Rules | None, peer_folder: Path | None
+) -> list[Part]:
     if text == "-":
         if sys.stdin is None or sys.stdin.isatty():
             raise click.UsageError(
@@ -252,7 +312,12 @@ def _parts_of(text: str, flags: dict[str, object], is_ignored: IsIgnored | None)
     path = Path(text)
     if path.is_dir() and not flags["recursive"]:
         raise click.UsageError(f"{path} is a folder; use --recursive")
-    return parts_of_path(path, has_hidden=bool(flags["hidden"]), is_ignored=is_ignored)
+    return parts_of_path(
+        path,
+        has_hidden=bool(flags["hidden"]),
+        is_ignored=rules.is_ignored if rules else None,
+        peer_folder=peer_folder,
+    )
 
 
 def _default_name(paths: tuple[str, ...]) -> str:

@@ -5,16 +5,22 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import replace
+import shlex
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 import click
 import gitmatch
 
+from node.api.upload_parts import rule_of
+from node.cli.path_rules import Folders, Meant
+
 MAX_FILE_BYTES: Final = 256 * 1024
 MAX_RULE_BYTES: Final = 1024
+_FLAG: Final = "--ignore"
+_MAX_WARNINGS: Final = 20
 _WILDCARDS: Final = (rb"(?:[^/\0]+/)*", rb"[^/\0]*")
 """The regular expressions that gitmatch writes for ``**/`` and for ``*``."""
 _SPELLINGS: Final = (
@@ -25,22 +31,86 @@ _SPELLINGS: Final = (
 """Forms that gitmatch 0.3 misreads, each with an equal form that it reads as git does."""
 
 
-def matcher_of(files: Sequence[str], rules: Sequence[str]) -> Callable[[str, bool], bool]:
-    """Return a function that tells whether a relative path, of a folder or not, is ignored.
+class Rules:
+    """The rules of ``files``, followed by ``rules``, for an upload of ``paths``. Raises click.UsageError."""
 
-    The last rule that matches decides, and ``rules`` follow those of ``files``. The function does not
-    test a path's parents, so the caller must not enter an ignored folder. Raises click.UsageError.
-    """
-    lines = [line for file in files for line in _lines_of(file)]
-    # As with git's --exclude, a rule on the command line is no comment: '#*#' matches backups of Emacs.
-    lines += [("--ignore", re.sub(rb"^#", rb"\\#", os.fsencode(rule))) for rule in rules]
-    patterns = [pattern for line in lines if (pattern := _pattern_of(*line))][::-1]
+    def __init__(
+        self, files: Sequence[str], rules: Sequence[str], paths: Sequence[str] = ()
+    ) -> None:
+        lines = [line for file in files for line in _lines_of(file)]
+        # As with git's --exclude, a rule on the command line is no comment: '#*#' matches backups of Emacs.
+        lines += [(_FLAG, re.sub(rb"^#", rb"\\#", os.fsencode(rule))) for rule in rules]
+        found = [(place, pattern) for place, rule in lines if (pattern := _pattern_of(place, rule))]
+        self._patterns = [pattern for _, pattern in reversed(found)]
+        folders = Folders(paths)
+        self._suspects = [each for line in found if (each := _Suspect.of(*line, folders))]
 
-    def is_ignored(path: str, is_folder: bool) -> bool:  # noqa: FBT001 - the signature of a callback
+    def is_ignored(self, path: str, is_folder: bool) -> bool:  # noqa: FBT001 - the signature of a callback
+        """Tell whether a relative path is ignored. The last rule that matches decides.
+
+        The path's parents are not tested, so the caller must not enter an ignored folder.
+        """
         data = os.fsencode(path)
-        return next((not each.negative for each in patterns if each.match(data, is_folder)), False)
+        matches = (not each.negative for each in self._patterns if each.match(data, is_folder))
+        is_ignored = next(matches, False)
+        for suspect in self._suspects:
+            suspect.see(path, is_folder=is_folder, is_ignored=is_ignored)
+        return is_ignored
 
-    return is_ignored
+    def warnings(self) -> list[str]:
+        """Name the rules that are written as paths, and have matched no entry so far."""
+        texts = [each.warning() for each in self._suspects if each.is_mistake]
+        if rest := texts[_MAX_WARNINGS:]:
+            return [*texts[:_MAX_WARNINGS], f"{len(rest)} more rules are paths, and match nothing"]
+        return texts
+
+
+@dataclass(slots=True)
+class _Suspect:
+    """A rule that looks like a path. It is no mistake if it matches, as ``app/tests`` may in ``app``."""
+
+    place: str
+    pattern: gitmatch.Pattern[bytes]
+    meant: Meant
+    right: gitmatch.Pattern[bytes]
+    has_matched: bool = False
+    has_missed: bool = False
+    """Whether the right rule would have changed the upload."""
+
+    @classmethod
+    def of(cls, place: str, pattern: gitmatch.Pattern[bytes], folders: Folders) -> _Suspect | None:
+        rule = os.fsdecode(pattern.pattern).removeprefix("!")
+        meant = folders.meant_by(rule, is_from_file=place != _FLAG)
+        if meant and meant.below and (right := _like(pattern, f"/{meant.below}")):
+            return cls(place, pattern, meant, right)
+        return None
+
+    def see(self, path: str, *, is_folder: bool, is_ignored: bool) -> None:
+        data = os.fsencode(path)
+        if path == self.meant.below:  # A name such as [id].js is no pattern.
+            self.right = _like(self.pattern, rule_of(path)) or self.right
+        self.has_matched |= self.pattern.match(data, is_folder)
+        self.has_missed |= is_ignored == self.right.negative and self.right.match(data, is_folder)
+
+    @property
+    def is_mistake(self) -> bool:
+        return not self.has_matched and (self.meant.is_certain or self.has_missed)
+
+    def warning(self) -> str:
+        rule, right = (os.fsdecode(each.pattern) for each in (self.pattern, self.right))
+        advice = f"--ignore {shlex.quote(right)}" if self.place == _FLAG else right
+        return (
+            f"{self.place}: the rule {rule!r} matches nothing, because rules are relative to the "
+            f"folder that you add. Write {advice}"
+        )
+
+
+def _like(pattern: gitmatch.Pattern[bytes], rule: str) -> gitmatch.Pattern[bytes] | None:
+    """Return ``rule`` with the ``!`` and the final slash of ``pattern``, or None if that is not valid."""
+    try:
+        return _pattern_of("", os.fsencode("!" * pattern.negative + rule + "/" * pattern.dir_only))
+    except click.UsageError:
+        return None
 
 
 def _lines_of(file: str) -> Iterator[tuple[str, bytes]]:

@@ -162,6 +162,7 @@ class ClusterPeer(QueuedCluster):
         self.api_url: str | None = next(iter(running.servers[REST_API].urls), None)
         """The URL of the HTTP API, if ``api`` was given."""
         self._process_id = os.getpid()
+        self._folder = running.stored.config.folder
 
     @property
     def consensus(self) -> Consensus:
@@ -172,6 +173,10 @@ class ClusterPeer(QueuedCluster):
     def host(self) -> IHost:
         """The py-libp2p host, for the program's own protocols. Only peers with the secret can connect."""
         return self.consensus.host
+
+    @property
+    def _peer_folder(self) -> Path | None:
+        return self._folder.path
 
     # Each call but a watch asks for its time limit or for the time before it touches the member.
 

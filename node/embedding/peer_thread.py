@@ -12,6 +12,7 @@ from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, 
 from contextlib import aclosing, closing, contextmanager
 from dataclasses import dataclass
 from inspect import isawaitable, iscoroutinefunction
+from pathlib import Path
 from typing import Any, Final, Generic, Protocol, TypeAlias, TypeVar
 
 import trio
@@ -52,6 +53,9 @@ class PeersOwn:
     """Marks an argument of a primitive that the peer has created, and may iterate in its own thread."""
 
     value: object
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(self.value, name)
 
 
 class PeerHandle:
@@ -134,6 +138,10 @@ class ThreadedCluster(_Forwarding):
     """A ``Cluster`` whose member runs in another thread. A subclass provides the ways to wait."""
 
     _thread: PeerThread
+
+    @property
+    def _peer_folder(self) -> Path | None:
+        return self._thread.server._peer_folder  # noqa: SLF001 - the same member, in its own thread
 
     @abstractmethod
     def _bridge(self) -> Bridge:

@@ -412,14 +412,43 @@ def test_add_warns_of_an_empty_named_pipe(
     assert (0, not content) == (ran.code, f"{pipe} was empty" in ran.err)
 
 
-def test_add_warns_of_an_empty_descriptor_but_not_of_an_empty_file(
+def test_add_warns_once_of_an_empty_descriptor_and_once_of_an_empty_file(
     run: Run, daemon: FakeDaemon, folder: Path
 ) -> None:
     with (folder / "empty").open("rb") as file:
         path = f"/dev/fd/{file.fileno()}"
         ran = run("--host", daemon.url, "add", path, file.name)
 
-    assert [f"warning: {path} was empty"] == [line.split(",")[0] for line in ran.err.splitlines()]
+    descriptor, named = ran.err.splitlines()
+    assert descriptor.startswith(f"warning: {path} was empty")
+    assert named.startswith("warning: stored an empty file (empty)")
+
+
+def test_add_warns_of_each_given_folder_without_data(
+    run: Run, daemon: FakeDaemon, folder: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    bare, hollow = folder.parent / "bare", folder.parent / "hollow"
+    bare.mkdir()
+    (hollow / "mount").mkdir(parents=True)
+    (hollow / "lock").touch()
+    (hollow / ".left-out").write_text("data")
+
+    ran = run("--host", daemon.url, "add", "-r", *map(str, (bare, folder, hollow)))
+    with ClusterClient(daemon.url) as cluster:
+        cluster.add(bare)
+
+    assert (0, 1) == (ran.code, ran.err.count("stored an empty"))
+    assert "an empty folder, or one with only empty entries (bare, hollow)" in ran.err
+    assert "only empty entries (bare)" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("word", "flag"), [("--exclude=x", "--ignore"), ("--exclude-from", "--ignore-rules-path")]
+)
+def test_exclude_suggests_the_flag_that_does_it(run: Run, word: str, flag: str) -> None:
+    ran = run("add", word, "-")
+
+    assert (2, True) == (ran.code, f"Did you mean '{flag}'?" in ran.err)
 
 
 def found(*cids: str) -> Answer:
@@ -431,7 +460,7 @@ def found(*cids: str) -> Answer:
 def test_add_warns_if_other_content_has_the_name_that_it_chose(
     run: Run, daemon: FakeDaemon, folder: Path, flag: str
 ) -> None:
-    add = ("--host", daemon.url, "add", flag, str(folder / "empty"))
+    add = ("--host", daemon.url, "add", flag, str(folder / "below/ä&b"))
     daemon.answers[SEARCH] = found(CID_V0)
     alone = run(*add)
     daemon.answers[SEARCH] = found(CID_V0, CID_V1)
@@ -439,11 +468,11 @@ def test_add_warns_if_other_content_has_the_name_that_it_chose(
     ran = run(*add)
 
     warning = (
-        f"warning: other content ({CID_V1}) has the name 'empty' too, so both count as versions of "
+        f"warning: other content ({CID_V1}) has the name 'ä&b' too, so both count as versions of "
         "one thing. Give each file or folder its own name with --name\n"
     )
     assert ("", (0, alone.out, warning)) == (alone.err, ran)
-    assert {"name": "empty", "limit": "2"} == daemon.requests[-1].query
+    assert {"name": "ä&b", "limit": "2"} == daemon.requests[-1].query
 
 
 @pytest.mark.parametrize(
@@ -465,14 +494,16 @@ def test_add_succeeds_silently_if_the_daemon_cannot_search(
 ) -> None:
     daemon.answers[SEARCH] = Answer(b'{"message": "no search"}', status)
 
-    assert (0, f"{CID_V0}\n", "") == run("--host", daemon.url, "add", "-Q", str(folder / "empty"))
+    assert (0, f"{CID_V0}\n", "") == run(
+        "--host", daemon.url, "add", "-Q", str(folder / "below/ä&b")
+    )
 
 
 def test_add_does_not_wait_long_for_a_search(run: Run, daemon: FakeDaemon, folder: Path) -> None:
     has_ended, start = threading.Event(), time.monotonic()
     daemon.answers[SEARCH] = lambda _: (has_ended.wait(20), found(CID_V1))[1]
 
-    ran = run("--host", daemon.url, "add", "-Q", str(folder / "empty"))
+    ran = run("--host", daemon.url, "add", "-Q", str(folder / "below/ä&b"))
     has_ended.set()
 
     assert (0, f"{CID_V0}\n", "") == ran

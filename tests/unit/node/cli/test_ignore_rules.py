@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 import shutil
@@ -14,8 +15,8 @@ from urllib.parse import unquote_to_bytes
 
 import pytest
 
-from node.api.upload import parts_of_path
-from node.cli.ignore_rules import MAX_FILE_BYTES, MAX_RULE_BYTES, matcher_of
+from node.api.upload_parts import parts_of_path
+from node.cli.ignore_rules import MAX_FILE_BYTES, MAX_RULE_BYTES, Rules
 from tests.support.node.cli_runner import Ran, Run
 from tests.support.node.fake_daemon import FakeDaemon, ndjson
 from tests.support.node.fakes import CID_V0
@@ -30,7 +31,7 @@ FILES = {"d/a.log", "d/keep.log", "d/voilà", "d/cache/x", "d/src/b.log", "d/src
 def create(folder: Path, names: set[str]) -> None:
     for name in names:
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).touch()
+        (folder / name).write_text("data")
 
 
 @pytest.fixture
@@ -60,7 +61,11 @@ def add(run: Run, daemon: FakeDaemon, tmp_path: Path, monkeypatch: pytest.Monkey
             {"d/a.log", "d/src/b.log"},
             "2 ignored entries (d/a.log, d/src/b.log)",
         ),
-        (["*"], FILES, "5 ignored entries (d/a.log, d/cache, d/keep.log, ...)"),
+        (
+            ["*", "!voilà"],
+            FILES - {"d/voilà"},
+            "4 ignored entries (d/a.log, d/cache, d/keep.log, ...)",
+        ),
     ],
 )
 def test_add_leaves_out_and_counts_ignored_entries(
@@ -111,13 +116,26 @@ def test_ignored_socket_and_pipe_do_not_fail_the_upload(add: Add) -> None:
 
     refused, _ = add("d")
 
-    assert (2, True) == (refused.code, "--ignore" in refused.err)
+    assert (2, True) == (refused.code, "--ignore /api.sock`" in refused.err)
     assert FILES == add("d", "--ignore=*.sock", "--ignore=pipe")[1]
 
 
 def test_ignored_folder_is_not_entered(add: Add) -> None:
     with failing_stat(Path("d/cache/x").resolve()):
         assert [2, 0] == [add("d", *rules)[0].code for rules in ([], ["--ignore=cache"])]
+
+
+@pytest.mark.parametrize(
+    ("name", "rules"), [("dead", ["--ignore=dead/"]), (".dead", ["--ignore=other"]), (".dead", [])]
+)
+def test_dead_mount_that_is_left_out_does_not_fail_the_upload(add: Add, name, rules) -> None:
+    create(Path(), {f"d/{name}/x", "peer/service.json"})
+
+    with failing_stat(Path("d", name).resolve(), errno.ENOTCONN):
+        ran, files = add("d", *rules)
+        included, _ = add("d", "-H")
+
+    assert (0, FILES, 2) == (ran.code, files, included.code)
 
 
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
@@ -164,7 +182,7 @@ def test_bad_rules_file_is_refused_before_any_request(
     ids=["stars", "folders", "row"],
 )
 def test_rule_with_many_wildcards_does_not_hang(rule: str, path: str) -> None:
-    is_ignored = matcher_of([], [rule])
+    is_ignored = Rules([], [rule]).is_ignored
 
     assert [False, True] == [is_ignored(each, False) for each in (path, path[:-1] + "b")]
 
@@ -236,7 +254,7 @@ def test_rules_leave_out_the_same_files_as_git(tmp_path: Path) -> None:
         listing = [*git, "ls-files", "-z", "--others", f"--exclude-from={file}"]
         expected = os.fsdecode(subprocess.check_output(listing, cwd=root)).split("\0")[:-1]
 
-        parts = parts_of_path(root, has_hidden=True, is_ignored=matcher_of([str(file)], []))
+        parts = parts_of_path(root, has_hidden=True, is_ignored=Rules([str(file)], []).is_ignored)
 
         files = {part.name.removeprefix("root/") for part in parts if "directory" not in part.kind}
         assert set(expected) == files, rules

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from node.api.errors import InvalidRequest
-from node.api.upload import parts_of_path
+from node.api.upload_parts import parts_of_path
 from node.cli.options import Options
 from node.config import Folder, load_config
 from node.config.file_status import exists, is_dir, is_file, is_symlink

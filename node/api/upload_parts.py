@@ -1,0 +1,218 @@
+"""Lists the files, folders and links that an upload consists of, and names what it leaves out.
+
+Invariants:
+
+1. An entry that is left out is neither entered nor asked for its status. A dead mount would fail that
+   call, or never answer it.
+2. A path that the user gave is never left out.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import stat
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from glob import escape
+from pathlib import Path
+from typing import Final, Literal, NamedTuple, TypeAlias
+
+from node.api.errors import InvalidRequest
+from node.api.upload_stream import AsyncStream, BlockingStream
+from node.escaping import escape_controls
+
+FILE: Final = "application/octet-stream"
+_FOLDER: Final = "application/x-directory"
+_SHOWN_ENTRIES: Final = 3
+_OWN_PLACES: Final = ("", "kubo", "kubo/repo", "kubo/repo/blocks")
+"""The folders of a peer that an upload leaves out. Links may put those of its Kubo on another disk."""
+_FOLDERS_WITH_KEYS: Final = {
+    (
+        "identity.json",
+        "service.json",
+    ): "the folder of a peer, with its key and its cluster's secret",
+    ("config", "datastore_spec"): "a repository of Kubo, with its key and its blocks",
+}
+"""The files by which such a folder is recognised, and what it is."""
+
+IsIgnored: TypeAlias = Callable[[str, bool], bool]
+"""Takes an entry's path below the uploaded folder, and whether the entry is a folder."""
+Reason: TypeAlias = Literal["ignored", "own", "hidden"]
+"""Why an entry is left out: a rule excludes it, it is the peer's own folder, or it begins with a dot."""
+
+
+class Part(NamedTuple):
+    """One file, folder or symbolic link of an upload."""
+
+    name: str
+    kind: str
+    content: bytes | Path | BlockingStream | AsyncStream
+    expected_bytes: int = 0
+    """The size before the upload. It is an estimate, because files change, and pipes have no size."""
+    is_pipe: bool = False
+    left_out: tuple[tuple[str, Reason], ...] = ()
+    """The names of a folder's entries that the upload lacks."""
+
+
+def parts_of_path(
+    path: Path,
+    *,
+    has_hidden: bool,
+    is_ignored: IsIgnored | None = None,
+    peer_folder: Path | None = None,
+) -> list[Part]:
+    """Return the parts of a file, pipe or folder. ``path`` itself may be a link to one. This blocks.
+
+    ``peer_folder`` is left out if it lies below ``path``.
+
+    Raises:
+        InvalidRequest: something cannot be read, or is of another kind, such as a device.
+
+    """
+    name = Path(os.path.abspath(path)).name  # noqa: PTH100 - resolve() would follow links
+    try:
+        status = path.stat()
+    except (OSError, ValueError) as error:
+        raise unreadable(path, error) from error
+    if stat.S_ISDIR(status.st_mode):
+        top = path.resolve()
+        own = _own_folders(peer_folder, top) if peer_folder else {}
+        return list(_Walk(has_hidden, is_ignored, own).parts(top, name))
+    is_pipe = stat.S_ISFIFO(status.st_mode)
+    if not is_pipe and not stat.S_ISREG(status.st_mode):
+        raise InvalidRequest(f"{path} is neither a file, a folder nor a pipe")
+    # The path is not resolved, because the target of /dev/stdin has none.
+    return [Part(name, FILE, path, status.st_size, is_pipe)]
+
+
+def _own_folders(peer_folder: Path, top: Path) -> dict[str, os.stat_result]:
+    """Return the peer's folders by their real paths. There are none if ``top`` is one, or lies in one."""
+    found = {}
+    for place in _OWN_PLACES:
+        with suppress(OSError):
+            found[os.path.realpath(peer_folder / place)] = (peer_folder / place).stat()
+    return {} if any(_is_among(each, found) for each in (top, *top.parents)) else found
+
+
+def _is_among(path: Path, folders: dict[str, os.stat_result]) -> bool:
+    """Compare inodes, because a bind mount gives a folder a second path."""
+    try:
+        status = path.stat()
+    except OSError:
+        return False
+    return any(os.path.samestat(status, each) for each in folders.values())
+
+
+@dataclass(frozen=True, slots=True)
+class _Walk:
+    has_hidden: bool
+    is_ignored: IsIgnored | None
+    own: dict[str, os.stat_result]
+
+    def parts(self, top: Path, top_name: str) -> Iterator[Part]:
+        """Yield each folder before its entries, and those in the order of their names."""
+        stack = [(top, top_name)]
+        while stack:
+            path, name = stack.pop()
+            try:
+                part, children = self._part(path, name)
+            except OSError as error:
+                raise unreadable(path, error) from error
+            yield part
+            stack += [(path / child, f"{name}/{child}") for child in reversed(children)]
+
+    def _part(self, path: Path, name: str) -> tuple[Part, list[str]]:
+        """Return the part, and the names of the entries that follow it."""
+        status = path.lstat()
+        if stat.S_ISLNK(status.st_mode):
+            return Part(name, "application/symlink", os.fsencode(path.readlink())), []
+        if stat.S_ISREG(status.st_mode):
+            return Part(name, FILE, path, status.st_size), []
+        if not stat.S_ISDIR(status.st_mode):
+            rule = shlex.quote(rule_of(name.partition("/")[2]))
+            raise InvalidRequest(
+                f"{path} is neither a file nor a folder; move it away, or leave it out with "
+                f"`raft-node add --ignore {rule}`. Nothing is pinned."
+            )
+        with os.scandir(path) as listing:
+            entries = sorted(listing, key=lambda entry: entry.name)
+        reasons = [(entry.name, self._reason(entry, name)) for entry in entries]
+        left_out = tuple((child, reason) for child, reason in reasons if reason)
+        children = [child for child, reason in reasons if not reason]
+        return Part(name, _FOLDER, b"", left_out=left_out), children
+
+    def _reason(self, entry: os.DirEntry[str], folder_name: str) -> Reason | None:
+        below = f"{folder_name}/{entry.name}".partition("/")[2]
+        if self.is_ignored and self.is_ignored(below, _is_folder(entry)):
+            return "ignored"
+        if entry.path in self.own:
+            return "own"
+        if entry.name.startswith(".") and not self.has_hidden:
+            return "hidden"
+        is_own = self.own and _is_folder(entry) and _is_among(Path(entry.path), self.own)
+        return "own" if is_own else None
+
+
+def _is_folder(entry: os.DirEntry[str]) -> bool:
+    """Take the kind from the listing of the parent. Only a few file systems need a status for that."""
+    try:
+        return entry.is_dir(follow_symlinks=False)
+    except OSError:  # A dead mount is a folder.
+        return True
+
+
+def rule_of(path: str) -> str:
+    """Return the rule that matches exactly the entry at ``path`` below the uploaded folder."""
+    rule = "/" + escape(path.replace("\\", "\\\\"))
+    return f"{rule[:-1]}[{rule[-1]}]" if rule[-1].isspace() else rule
+
+
+def unreadable(path: Path, error: Exception) -> InvalidRequest:
+    reason = error.strerror if isinstance(error, OSError) else error
+    return InvalidRequest(f"cannot read {path}: {reason}. Nothing is pinned.")
+
+
+def left_out(parts: Sequence[Part], reason: Reason) -> list[str]:
+    """Return the paths of the entries that are left out for ``reason``."""
+    return [f"{part.name}/{name}" for part in parts for name, why in part.left_out if why == reason]
+
+
+def left_out_text(paths: list[str], reason: Reason) -> str:
+    """Return a text that counts the entries at ``paths``, and names the first ones."""
+    text = f"left out {len(paths)} {reason} {'entry' if len(paths) == 1 else 'entries'}"
+    return f"{text} ({_first_of(paths)})" if paths else text
+
+
+def _first_of(paths: list[str]) -> str:
+    shown = ", ".join(paths[:_SHOWN_ENTRIES]) + (", ..." if paths[_SHOWN_ENTRIES:] else "")
+    return escape_controls(shown)
+
+
+def peer_folder_warnings(parts: Sequence[Part]) -> Iterator[str]:
+    """Name the peer's own folder if it is left out, and the folders with keys that are not."""
+    if own := left_out(parts, "own"):
+        yield (
+            f"left out the peer's own folder ({_first_of(own)}), because it has the cluster's "
+            "secret, and grows with each upload"
+        )
+    files = {part.name for part in parts if part.kind == FILE}
+    folders = [part.name for part in parts if part.kind == _FOLDER]
+    for names, what in _FOLDERS_WITH_KEYS.items():
+        if found := [each for each in folders if all(f"{each}/{n}" in files for n in names)]:
+            yield f"stored {what} ({_first_of(found)}). Whoever may read this pin can read that"
+
+
+def empty_warnings(parts: Sequence[Part], empty_parts: Sequence[Part]) -> Iterator[str]:
+    """Name the given files and folders that have no data, also if they have empty entries."""
+    empty = {part.name for part in empty_parts}
+    with_data = {part.name.partition("/")[0] for part in parts if part.name not in empty}
+    given = [part for part in empty_parts if "/" not in part.name and part.name not in with_data]
+    if files := [part.name for part in given if part.kind == FILE]:
+        yield f"stored an empty file ({_first_of(files)}). Check the program that writes it"
+    if folders := [part.name for part in given if part.kind == _FOLDER]:
+        yield (
+            f"stored an empty folder, or one with only empty entries ({_first_of(folders)}). Check "
+            "that its disk is mounted"
+        )

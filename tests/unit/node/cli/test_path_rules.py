@@ -1,0 +1,116 @@
+"""`raft-node add` names an ignore rule that is written as a path, and the rule that was meant."""
+
+from __future__ import annotations
+
+import os
+import shlex
+from pathlib import Path
+
+import pytest
+
+from node.api.upload_parts import parts_of_path, rule_of
+from node.cli.ignore_rules import Rules
+
+
+@pytest.fixture(autouse=True)
+def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("cache/x", "keep.log", "src/b.log", "src/cache", "src/[id].js"):
+        create(tmp_path / "d" / name)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HOME", str(tmp_path))
+
+
+def create(path: Path) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text("data")
+
+
+def walked(*rules: str, files: tuple[str, ...] = (), path: str = "d") -> tuple[set[str], list[str]]:
+    """Return the names in the upload, and the warnings."""
+    found = Rules(files, rules, [path])
+    parts = parts_of_path(Path(path), has_hidden=True, is_ignored=found.is_ignored)
+    return {part.name for part in parts}, found.warnings()
+
+
+@pytest.mark.parametrize(
+    ("rule", "right"),
+    [
+        ("d/cache", "/cache"),
+        ("d/cache/", "/cache/"),
+        ("./cache", "/cache"),
+        ("./d/src/*.log", "'/src/*.log'"),
+        ("d//src/./cache", "/src/cache"),
+        ("{here}/d/cache", "/cache"),
+        ("~/d/cache", "/cache"),
+        ("$HOME/d/cache", "/cache"),
+        ("../{name}/d/cache", "/cache"),
+        ("/link/to/d/cache", "/cache"),
+        ("d/src/[id].js", "'/src/[[]id].js'"),
+        ("d/later", "/later"),
+    ],
+)
+@pytest.mark.parametrize("path", ["d", "d/", "{here}/d"])
+def test_rule_that_is_a_path_gets_a_warning_with_a_rule_that_works(tmp_path, rule, right, path):
+    rule, path = (each.format(here=tmp_path, name=tmp_path.name) for each in (rule, path))
+
+    names, [warning] = walked(rule, path=path)
+    fewer, warnings = walked(*shlex.split(right), path=path)
+
+    assert (True, True) == (repr(rule) in warning, warning.endswith(f"--ignore {right}"))
+    assert (right != "/later", []) == (fewer < names, warnings)
+
+
+def test_rules_are_judged_in_the_working_directory_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir("d")
+
+    _, warnings = walked("./cache", "d/keep.log", "src/cache", "src/absent", "/absent/x", path=".")
+
+    assert ["/cache", "/keep.log"] == [each.split()[-1] for each in warnings]
+
+
+def test_path_that_should_bring_an_entry_back_gets_a_warning() -> None:
+    _, [warning] = walked("*.log", "!d/keep.log")
+
+    assert warning.endswith("Write --ignore '!/keep.log'")
+
+
+@pytest.mark.parametrize(
+    "rule",
+    ["src/cache", "/cache", "/var/x", "other/x", "**/d/cache", "d", "d/", "d/cache", "d/*.o"],
+)
+def test_rule_that_can_match_gets_no_warning(rule: str) -> None:
+    """A Python project has a package of its own name."""
+    create(Path("d/d/cache"))
+
+    assert [] == walked(rule)[1]
+
+
+def test_file_of_rules_is_warned_of_for_full_paths_and_for_paths_that_miss_an_entry(tmp_path):
+    lines = ["d/absent", "./absent", f"{tmp_path}/d/absent", "d/cache", f"{tmp_path}/elsewhere"]
+    Path("rules").write_text("\n".join(lines))
+
+    found = [(each.split(":")[0], each.split()[-1]) for each in walked(files=("rules",))[1]]
+
+    assert [("'rules', line 3", "/absent"), ("'rules', line 4", "/cache")] == found
+
+
+def test_warning_is_printed_if_the_missed_entry_fails_the_upload(run, tmp_path: Path) -> None:
+    os.mkfifo("d/pipe")
+
+    ran = run("add", "-r", "d", f"--ignore={tmp_path}/d/pipe")
+
+    assert (2, True) == (ran.code, "Write --ignore /pipe" in ran.err)
+
+
+def test_warnings_have_a_limit() -> None:
+    _, warnings = walked(*(f"./{number}" for number in range(25)))
+
+    assert ["5 more rules are paths, and match nothing"] == warnings[20:]
+
+
+@pytest.mark.parametrize("name", ["a*?", "[x]", "a\\b", "end ", "end\t", "#", "!", "\udcff"])
+def test_rule_that_is_advised_for_an_entry_matches_only_that_entry(name: str) -> None:
+    rules = Rules([], [rule_of(f"sub/{name}")])
+
+    paths = f"sub/{name}", name, "sub/abc", "sub/x", "sub/end"
+    assert [True, False, False, False, False] == [rules.is_ignored(each, False) for each in paths]
