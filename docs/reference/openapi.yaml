@@ -1184,6 +1184,8 @@ paths:
         - {name: car-version, in: query, schema: {enum: ["1"]}, description: The version of the CAR format.}
         - {name: export, in: query, schema: {type: boolean, default: false}, description: "With `true`, a CAR lacks the blocks of the path, and has inline blocks."}
         - {name: entries, in: query, schema: {type: boolean, default: true}, description: "With `false`, the JSON of a folder lists no entries, which saves a read of each."}
+        - {name: offset, in: query, schema: {type: integer, minimum: 0, default: 0}, description: "The JSON of a folder lacks this many of the first entries. The order is that of the DAG, which for a sharded folder is not that of the names."}
+        - {name: limit, in: query, schema: {type: integer, minimum: 0}, description: "The most entries in the JSON of a folder. With `offset` or `limit`, `more` tells whether entries follow, and each subfolder has `stated_size`: the bytes of its blocks as its link states them, which nothing checks."}
         - {name: filename, in: query, schema: {type: string}, description: The name under which a browser saves the content.}
       responses:
         "200":

@@ -15,6 +15,7 @@ from starlette.requests import Request
 from node.http.errors import APIError
 from node.unixfs.content import Form
 from node.unixfs.export import DagScope, Selection
+from node.unixfs.listing import Page
 
 _MEDIA_TYPES: Final[dict[Form, str]] = {
     "bytes": "application/octet-stream",
@@ -34,6 +35,7 @@ _CHOICES: Final = {
 }
 _IN_ACCEPT: Final = ("version", "order", "dups")
 """The parameters of a CAR's media type. The query has them with the prefix ``car-``."""
+_MAX_DIGITS: Final = 15
 _ENTITY_BYTES: Final = re.compile(r"(-?[0-9]{1,30}):(-?[0-9]{1,30}|\*)")
 
 
@@ -50,6 +52,20 @@ def negotiate(request: Request) -> tuple[Form, Selection]:
     if options and (form, options) != ("raw", {"dag-scope": "block"}):
         raise APIError(400, f"{min(options)} applies only to a CAR: add format=car")
     return form, Selection()
+
+
+def page_of(request: Request) -> Page | None:
+    """Return the part of a folder's entries that the query asks for, or None for all. Raises ``APIError``."""
+    query = request.query_params
+    if "offset" not in query and "limit" not in query:
+        return None
+    texts = {"offset": query.get("offset", "0"), "limit": query.get("limit", "9" * _MAX_DIGITS)}
+    for key, text in texts.items():
+        if not re.fullmatch(rf"[0-9]{{1,{_MAX_DIGITS}}}", text):
+            raise APIError(
+                400, f"{key} is a whole number of up to {_MAX_DIGITS} digits, not {text!r:.40}"
+            )
+    return Page(*map(int, texts.values()))
 
 
 def media_type(form: Form, selection: Selection) -> str:

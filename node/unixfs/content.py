@@ -17,7 +17,7 @@ from node.unixfs.blocks import Blocks
 from node.unixfs.dag import Dag, ItemKind
 from node.unixfs.export import Selection, export, note_links
 from node.unixfs.files import FileReader
-from node.unixfs.listing import listing
+from node.unixfs.listing import Page, listing
 from node.unixfs.memory import Share
 from node.unixfs.paths import Resolved, resolve
 from pinstate.cid import cid_text
@@ -46,6 +46,8 @@ class Content:
     _archive: tar.Archive
     has_entries: bool = True
     """Whether JSON lists the entries of a folder."""
+    page: Page | None = None
+    """The entries that JSON lists. None stands for all."""
 
     @property
     def cid(self) -> bytes:
@@ -74,7 +76,8 @@ class Content:
     def _pieces(self, start: int, stop: int | None) -> AsyncGenerator[bytes]:
         item, length_bytes = self.path.item, self.length_bytes or 0
         if self.form == "json":
-            return listing(Dag(self._blocks, (), item), item, has_entries=self.has_entries)
+            dag = Dag(self._blocks, (), item)
+            return listing(dag, item, has_entries=self.has_entries, page=self.page)
         if self.form == "car":
             return export(Dag(self._blocks, (), item), self.path, self.selection)
         if self.form == "raw":

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
+import sys
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
-from typing import Final
+from typing import Final, NamedTuple
 
 from node.api.content_request import name_text
 from node.ipfs.blocks import codec_and_multihash
@@ -18,16 +19,28 @@ from pinstate.cid import cid_text
 _MAX_RAW_BYTES: Final = 4 * 1024 * 1024
 
 
-async def listing(dag: Dag, item: Item, *, has_entries: bool) -> AsyncGenerator[bytes]:
+class Page(NamedTuple):
+    """A part of a folder's entries. Their order is that of the DAG, so it is the same for each request."""
+
+    offset: int
+    limit: int
+
+
+async def listing(
+    dag: Dag, item: Item, *, has_entries: bool, page: Page | None = None
+) -> AsyncGenerator[bytes]:
     """Yield the JSON of ``item`` in pieces, with one entry on each line. Raises ``BadDag``.
 
     A byte of a name that is not UTF-8 becomes a lone surrogate, as with Python's ``os.fsdecode``.
+    With ``page``, no block of another entry is read.
     """
     yield b'%b,"entries":[' % _encode(_fields(item))[:-1]
-    separator = b"\n"
+    start, stop = (page.offset, page.offset + page.limit) if page else (0, sys.maxsize)
+    separator, seen = b"\n", 0
     if item.kind == "folder" and has_entries:
         async with aclosing(entries_by_block(dag, item)) as lists:
-            async for links in lists:
+            async for all_links in lists:
+                links = all_links[max(start - seen, 0) : stop - seen]
                 cursor = dag.cursor(item.cid, [link for link in links if not _tells_size(link)])
                 for link in links:
                     fields: dict[str, object]
@@ -40,10 +53,14 @@ async def listing(dag: Dag, item: Item, *, has_entries: bool) -> AsyncGenerator[
                         await dag.step()
                     else:
                         fields = _fields(await dag.next_item(cursor))
+                    if page and fields["kind"] == "folder":
+                        fields["stated_size"] = link.size_bytes
                     yield separator + _encode({"name": name_text(link.name), **fields})
                     separator = b",\n"
                 dag.release(cursor)
-    yield b"]}\n"
+                if (seen := seen + len(all_links)) > stop:
+                    break
+    yield b'],"more":%b}\n' % (b"true" if seen > stop else b"false") if page else b"]}\n"
 
 
 def _tells_size(link: Link) -> bool:

@@ -36,7 +36,7 @@ from node.content.cluster_pins import NotPinned
 from node.errors import IPFSError
 from node.escaping import escape_controls
 from node.http.backend import Backend
-from node.http.content_formats import media_type, negotiate
+from node.http.content_formats import media_type, negotiate, page_of
 from node.http.errors import EXPECTED_ERRORS, RETRY_SOON, APIError, Failure, bad_request
 from node.http.read_places import STALLED_S, Read, ReadPlaces
 from node.unixfs.content import WHOLE_DAG, Content, Form, open_content
@@ -153,7 +153,9 @@ class ContentHandlers:
         self, request: Request, reply: _Reply, read: Read, opened: Content
     ) -> bool:
         """Send the response. Return False instead if it must wait for memory."""
-        content = replace(opened, has_entries=request.query_params.get("entries") != "false")
+        has_entries = request.query_params.get("entries") != "false"
+        page = page_of(request) if opened.form == "json" else None
+        content = replace(opened, has_entries=has_entries, page=page)
         head = _head(request, content)
         has_body = request.method == "GET" and head.status != 304  # noqa: PLR2004 - Not Modified
         guessed_bytes = 0 if content.form == "json" else content.stated_bytes
@@ -167,7 +169,7 @@ class ContentHandlers:
 
 
 class _Refusals:
-    """The latest reads that have met a bad DAG, by their item, their form, their selection and their end."""
+    """The latest reads that have met a bad DAG, by their item, their form, and the part of it."""
 
     def __init__(self) -> None:
         self._known: dict[object, tuple[float, tuple[bytes, str]]] = {}
@@ -176,7 +178,7 @@ class _Refusals:
     def remembering(self, content: Content, head: _Head) -> Iterator[None]:
         """Repeat the refusal of such a read. Otherwise run the block, and note its ``BadDag``."""
         end = head.span[1] or content.length_bytes
-        key = fingerprint(content.cid), content.form, content.selection, end
+        key = fingerprint(content.cid), content.form, content.selection, content.page, end
         if (known := self._known.get(key)) and trio.current_time() < known[0]:
             raise BadDag(*known[1])
         try:
@@ -250,6 +252,8 @@ def _parse_path(raw_path: bytes) -> tuple[bytes, list[bytes]]:
 
 def _etag(content: Content) -> str:
     variant = ".bare" if content.form == "json" and not content.has_entries else ""
+    if content.page:
+        variant += f".{content.page.offset}-{content.page.limit}"
     proof = [block.cid for block in content.path.proof]
     if proof or replace(content.selection, is_trustless=False) != WHOLE_DAG:
         variant = "." + fingerprint(b"".join([*proof, repr(content.selection).encode()])).hex()

@@ -85,6 +85,28 @@ async def test_ranges_and_conditions_follow_rfc_9110(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("kind", ["folder", "trie"])
+async def test_pages_of_a_folder_add_up_and_read_only_their_entries(tmp_path: Path, kind) -> None:
+    site = _Site(tmp_path)
+    files = {b"%d" % n: site.file([], b"%d" % n) for n in range(300)}
+    site.root = getattr(site, kind)(files.items())
+    async with site.client() as client:
+        whole = (await client.get("")).json()
+        answers = [await client.get(f"?offset={n}&limit=100") for n in (0, 100, 200, 300)]
+        site.fetched.clear()
+        rest = (await client.get("?offset=293")).json()
+        read_count = len(set(site.fetched) & set(files.values()))
+        refused = [await client.get(f"?{bad}") for bad in ("limit=", "offset=-1", "limit=1e3")]
+
+    pages = [answer.json() for answer in answers]
+    assert whole["entries"] == [entry for page in pages for entry in page["entries"]]
+    assert [True, True, False, False] == [page["more"] for page in pages]
+    assert (whole["entries"][293:], 7, False) == (rest["entries"], read_count, "more" in whole)
+    assert 4 == len({answer.headers["etag"] for answer in answers})
+    assert {400} == {answer.status_code for answer in refused}
+
+
+@pytest.mark.slow
 async def test_query_and_accept_are_obeyed_or_refused(tmp_path: Path) -> None:
     car, plain = f"{_CAR}; version=1; order=dfs", "application/octet-stream"
     async with _Site(tmp_path).client() as client:
