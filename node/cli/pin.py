@@ -136,7 +136,7 @@ def pin_add(options: Options, *, items: tuple[str, ...], **flags: object) -> Non
     "--keep-last",
     type=click.IntRange(min=1),
     metavar="N",
-    help="Remove all pins with that name, except the N newest.",
+    help="Remove all pins with that name, except the N newest. Empty ones do not count.",
 )
 @click.option(
     "--force",
@@ -157,8 +157,8 @@ def pin_rm(options: Options, *, items: tuple[str, ...], **flags: object) -> None
     one name, and the content goes with its last name.
 
     With --name and --keep-last, this lists the versions of that name, and removes the older ones. It
-    removes none if their dates give no order, or if those that stay lack copies or have no data. Try it with
-    --dry-run first.
+    removes none if their dates give no order, if those that stay lack copies, or if the N newest are all
+    empty. Try it with --dry-run first.
 
     In a terminal, this prints the command that undoes the removal until the next garbage collection.
     """

@@ -9,18 +9,20 @@ Invariants:
 3. The leader removes a version only if its pin is as listed. One that was added again is now the newest.
 4. Each batch of removals follows a check that the versions that stay still have the name.
 5. A version that has other names loses only this one, and keeps its content.
+6. An empty version does not count towards N, so it takes the place of no other. It stays until N versions
+   with data are newer. If the N newest are all empty, the command fails, so that its caller can alert.
 """
 
 from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from http import HTTPStatus
 from itertools import islice
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 from urllib.parse import quote
 
 import click
@@ -58,11 +60,15 @@ MAX_VERSIONS: Final = 100_000
 _AHEAD_NS: Final = 2 * round(limits.CLOCK_TOLERANCE_S) * NANOSECONDS_PER_S
 """A date is in the future if it is this far ahead. Two right clocks can differ by twice the tolerance."""
 _SIZES_S: Final = 10.0
-"""How long the command asks all members for the sizes of the old versions. No check needs those sizes."""
+"""How long the command asks all members for the sizes of the old versions. No refusal needs them."""
 _BY_CID: Final = "Remove the versions that you do not need by their CIDs"
 _MAX_EMPTY_BYTES: Final = 1_000_000
 _MAX_EMPTY_FOLDERS: Final = 1000
 """A folder beyond one of these two limits counts as not empty, because reading all of it would take long."""
+_FIRST_ENTRIES: Final = 20
+_MAX_EMPTY_VERSIONS: Final = 100
+"""The command refuses a name if more empty versions would stay, because it reads each one at each run."""
+_SHRUNK_FACTOR: Final = 10
 
 
 @dataclass(slots=True)
@@ -70,6 +76,9 @@ class _Version:
     hit: HitInJSON
     status: PinStatus = field(init=False)
     pin: Pin = field(init=False)
+    is_empty: bool = False
+    read_error: ClusterError | None = None
+    """Why it is not known whether the version is empty."""
 
     def __post_init__(self) -> None:
         self.pin = pin_from_json(self.hit.pin)
@@ -86,19 +95,30 @@ class _Version:
 def prune(
     client: JSONClient, name: str, count: int, options: Options, *, is_dry_run: bool
 ) -> list[PinFields]:
-    """Keep the ``count`` newest pins of ``name``. Return the removed pins, or raise ``NodeError``."""
+    """Keep the ``count`` newest versions with data. Return the removed pins, or raise ``NodeError``."""
     versions = _versions_of(client, name)
-    kept, old = versions[:count], versions[count:]
-    _read_statuses(client, old, asks_others_s=_SIZES_S)
-    _read_statuses(client, kept)
+    _read_statuses(client, versions[count:], asks_others_s=_SIZES_S)
+    kept = _versions_to_keep(client, versions, count)
+    old, counted = versions[len(kept) :], [each for each in kept if not each.is_empty]
     _print("keep", kept, options)
     _print("remove", old, options)
+    if empty := [each for each in kept if each.is_empty]:
+        more = f" Of the versions that stay, {len(empty)} are empty." if empty[1:] else ""
+        warn(
+            f"{empty[0].cid} is empty, as after a failed dump or without a mounted disk. So it does "
+            f"not count towards --keep-last.{more}"
+        )
+    if versions[count:] and all(each.is_empty for each in versions[:count]):
+        raise NodeError(
+            "nothing was removed, because the newest versions have no data, so the job that adds "
+            f"them may be failing. {_BY_CID}"
+        )
     if old:
-        if doubt := next(_doubts(client, kept, old), ""):
+        if doubt := next(_doubts(client, kept, counted, old), ""):
             raise NodeError(f"nothing was removed, because {doubt}")
-        _warn_of_surprises(kept, old)
+        _warn_of_surprises(counted, old)
     if not is_dry_run:
-        return _remove(client, kept, old, options)
+        return _remove(client, counted, old, options)
     summary = f"dry run: {len(kept)} to keep, {len(old)} to remove. Nothing was changed."
     click.echo(summary, err=options.is_json)
     return []
@@ -121,6 +141,28 @@ def _versions_of(client: JSONClient, name: str) -> list[_Version]:
     if not found:
         raise NodeError(f"no pin has the name {name!r}; see `raft-node pin ls`")
     return sorted(found.values(), key=lambda each: (each.date_ns, each.hit.created), reverse=True)
+
+
+def _versions_to_keep(client: JSONClient, versions: list[_Version], count: int) -> list[_Version]:
+    """Return the first ``versions``, up to the ``count``-th one that is not known to be empty."""
+    end, empty_count, can_read = 0, 0, True
+    while batch := versions[end : count + empty_count]:
+        _read_statuses(client, batch)
+        for version in batch:
+            # A version without a copy, or one that cannot be read, prevents the removal anyway.
+            if can_read and version.status.copies:
+                try:
+                    version.is_empty = _is_empty(client, version)
+                except ClusterError as error:
+                    version.read_error, can_read = error, False
+            empty_count += version.is_empty
+            if empty_count > _MAX_EMPTY_VERSIONS:
+                raise NodeError(
+                    f"nothing was removed, because over {_MAX_EMPTY_VERSIONS} of the newest "
+                    f"versions are empty. {_BY_CID}"
+                )
+        end += len(batch)
+    return versions[:end]
 
 
 def _latest(ask: Callable[[dict[str, str]], _T], query: dict[str, str]) -> _T:
@@ -155,14 +197,22 @@ def _print(action: str, versions: Sequence[_Version], options: Options) -> None:
         expiry = f"  expires {pin['expire_at'][:20]}" if version.pin.expire_at else ""
         line: dict[str, object] = {"action": action, "pin": pin, "size": size_bytes}
         text = f"  {version.cid}  {pin['timestamp'][:20]}  {size:>8}{expiry}"
+        if version.is_empty:
+            line["is_empty"] = True
+            text += "  empty, not counted"
         if others := version.hit.other_names:
             line["other_names"] = others
             text += f"  also named {quoted_names(others)}"
         print_answer(line, text, is_json=options.is_json)
 
 
-def _doubts(client: JSONClient, kept: Sequence[_Version], old: Sequence[_Version]) -> Iterator[str]:
-    """Yield the reasons why ``old`` must not be removed."""
+def _doubts(
+    client: JSONClient,
+    kept: Sequence[_Version],
+    counted: Sequence[_Version],
+    old: Sequence[_Version],
+) -> Iterator[str]:
+    """Yield the reasons why ``old`` must not be removed. ``counted`` is ``kept`` without empty versions."""
     for version in (*kept, *old):
         if version.pin.type != PinType.DATA:
             yield f"{version.cid} belongs to a sharded file. {_BY_CID}"
@@ -180,12 +230,10 @@ def _doubts(client: JSONClient, kept: Sequence[_Version], old: Sequence[_Version
             "`raft-node status`. If all clocks are right now, remove that version by its CID. Adding "
             "it again would make it the newest one"
         )
-    yield from _unsafe(kept, old, now_ns)
-    try:
-        if all(_is_empty(client, version) for version in kept):
-            yield f"the versions that would stay have no data, as after a failed dump. {_BY_CID}"
-    except ClusterError as error:
-        yield f"a version that would stay cannot be read, so it may be empty ({error}). {_BY_CID}"
+    yield from _unsafe(counted, old, now_ns)
+    for version in counted:
+        if error := version.read_error:
+            yield f"{version.cid} cannot be read, so it may be empty ({error}). {_BY_CID}"
 
 
 def _unsafe(kept: Sequence[_Version], old: Sequence[_Version], now_ns: int) -> Iterator[str]:
@@ -216,17 +264,26 @@ def _is_empty(client: JSONClient, version: _Version) -> bool:
         return False
     paths = [version.cid]
     for path in islice(paths, _MAX_EMPTY_FOLDERS):
+        read = partial(client.get, f"/ipfs/{quote(path, errors='surrogateescape')}")
         try:
-            node = client.get(f"/ipfs/{quote(path, errors='surrogateescape')}", {"format": "json"})
+            # The peer reads a block for each entry, and the first entries usually decide.
+            node = read({"format": "json", "limit": str(_FIRST_ENTRIES)})
+            if node.get("more") and not _has_data(node):
+                node = read({"format": "json"})
         except ClusterError as error:
             if error.status == HTTPStatus.UNPROCESSABLE_ENTITY:  # It is neither file nor folder.
                 return False
             raise
-        entries = node.get("entries") or []
-        if any(each["kind"] != "folder" and each.get("size") != 0 for each in (node, *entries)):
+        if _has_data(node):
             return False
+        entries = node.get("entries") or []
         paths += [f"{path}/{each['name']}" for each in entries if each["kind"] == "folder"]
     return len(paths) <= _MAX_EMPTY_FOLDERS
+
+
+def _has_data(node: Mapping[str, Any]) -> bool:
+    items = (node, *(node.get("entries") or []))
+    return any(each["kind"] != "folder" and each.get("size") != 0 for each in items)
 
 
 def _warn_of_surprises(kept: Sequence[_Version], old: Sequence[_Version]) -> None:
@@ -235,6 +292,14 @@ def _warn_of_surprises(kept: Sequence[_Version], old: Sequence[_Version]) -> Non
         warn(
             f"{late[0].cid} reached this peer after a version that stays, but has an earlier date. "
             "That is normal after an import or an undo. Otherwise, a clock was wrong"
+        )
+    largest = max(old, key=lambda each: each.status.size_bytes or 0)
+    new_bytes, old_bytes = kept[0].status.size_bytes, largest.status.size_bytes or 0
+    if new_bytes is not None and new_bytes * _SHRUNK_FACTOR < old_bytes:
+        warn(
+            f"{kept[0].cid} is the newest version with data, but has only {size_text(new_bytes)}. "
+            f"That is under a tenth of the {size_text(old_bytes)} of {largest.cid}, which goes. "
+            "Check that the new version is whole"
         )
     if all(each.pin.expire_at for each in kept) and not all(each.pin.expire_at for each in old):
         warn("only versions with an expiry stay, so none will be left unless you add more")

@@ -220,10 +220,91 @@ def test_data_is_also_found_in_a_subfolder(versions, size, code) -> None:
     assert code == versions.prune(1).code
 
 
-def test_one_version_with_data_is_enough(versions) -> None:
-    _, good, empty = versions.add(30), versions.add(20), versions.add(10, size=0)
+@pytest.mark.parametrize(
+    ("history", "count", "left"),
+    [
+        ("g g g e", 3, "g g g e"),
+        ("g g g e", 2, "- g g e"),
+        ("e g g e g e", 2, "- - g e g e"),
+        ("g g e e g", 2, "- g e e g"),
+        ("g e", 3, "g e"),
+        ("e g g", 2, "- g g"),
+    ],
+)
+def test_empty_versions_do_not_count_and_the_command_says_so(
+    versions, history, count, left
+) -> None:
+    """``history`` has a letter for each good or empty version, the oldest first."""
+    kinds = history.split()
+    cids = [versions.add(99 - n, size=0 if kind == "e" else 5) for n, kind in enumerate(kinds)]
 
-    assert (0, [good, empty]) == (versions.prune(2).code, list(versions.pins))
+    ran = versions.prune(count)
+
+    found = [kind if cid in versions.pins else "-" for cid, kind in zip(cids, kinds, strict=True)]
+    assert (0, left) == (ran.code, " ".join(found))
+    assert ("e" in left) == ("does not count towards --keep-last" in ran.err)
+    assert left.count("e") == ran.out.count("empty, not counted")
+
+
+def test_empty_version_needs_no_copies_but_the_one_that_stays_for_it_does(versions) -> None:
+    old, good, _ = versions.add(40), versions.add(30), versions.add(20)
+    versions.add(10, size=0, holders=[PINNED, FETCHING])
+    versions.holders[good] = {0: PINNED, 1: FETCHING}
+    refused = versions.prune(2, "--json")
+    versions.holders[good] = {0: PINNED, 1: PINNED}
+
+    assert (1, True) == (refused.code, f"{good} has 1 of the 2 copies" in refused.err)
+    assert [True, None, None, None] == [
+        json.loads(x).get("is_empty") for x in refused.out.splitlines()
+    ]
+    assert (0, False) == (versions.prune(2).code, old in versions.pins)
+
+
+def test_unreadable_version_beside_a_good_one_takes_no_place_of_another(versions) -> None:
+    _, unknown, _ = versions.add(30), versions.add(20), versions.add(10)
+    versions.daemon.answers[f"GET /ipfs/{unknown}"] = Answer(b'{"message": "no block"}', 502)
+
+    assert ([1, 0], 3) == ([versions.prune(count).code for count in (2, 3)], len(versions.pins))
+
+
+@pytest.mark.parametrize(("last_size", "code"), [(0, 1), (1, 0)])
+def test_data_is_also_found_after_the_first_page_of_a_folder(versions, last_size, code) -> None:
+    _, newest = versions.add(20), versions.add(10, size=100)
+    entries = [{"name": "a", "kind": "file", "size": size} for size in (0, last_size)]
+    versions.daemon.answers[f"GET /ipfs/{newest}"] = lambda request: ndjson(
+        {"kind": "folder", "entries": entries[:1], "more": True}
+        if "limit" in request.query
+        else {"kind": "folder", "entries": entries}
+    )
+
+    assert code == versions.prune(1).code
+
+
+def test_too_many_empty_versions_are_refused(versions, monkeypatch) -> None:
+    monkeypatch.setattr("node.cli.prune._MAX_EMPTY_VERSIONS", 1)
+    for age_s, size in (50, 5), (40, 5), (30, 0), (20, 0), (10, 5):
+        versions.add(age_s, size=size)
+
+    ran = versions.prune(2)
+
+    assert (1, 5, True) == (ran.code, len(versions.pins), "over 1 of the newest" in ran.err)
+
+
+@pytest.mark.parametrize(
+    ("old_size", "new_size", "warns"), [(1001, 100, True), (1000, 100, False), (None, 100, False)]
+)
+def test_warning_tells_if_the_newest_version_is_far_smaller_than_one_that_goes(
+    versions, old_size, new_size, warns
+) -> None:
+    large = versions.add(40, size=old_size)
+    versions.add(30, size=1)
+    versions.add(20, size=10**7)
+    versions.add(10, size=new_size)
+
+    ran = versions.prune(2)
+
+    assert (0, 2) == (ran.code, len(versions.pins))
+    assert warns == (f"under a tenth of the 1.0 kB of {large}" in ran.err)
 
 
 @pytest.mark.parametrize(
