@@ -7,9 +7,10 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-_CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
-"""The last two ranges change the direction of the text that follows, also in other columns."""
-_CONTROL_IN_JSON: Final = re.compile(r"[\x7f-\x9f\u202a-\u202e\u2066-\u2069\ud800-\udfff]")
+_DIRECTIONS: Final = r"\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069"
+"""Unicode's marks of direction. They are invisible, and reorder the text around them, also other columns."""
+_CONTROL: Final = re.compile(rf"[\x00-\x1f\x7f-\x9f{_DIRECTIONS}]")
+_CONTROL_IN_JSON: Final = re.compile(rf"[\x7f-\x9f{_DIRECTIONS}\ud800-\udfff]")
 """Control characters that JSON encoders leave unescaped, and lone surrogates, which UTF-8 cannot encode."""
 
 

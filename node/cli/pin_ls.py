@@ -47,7 +47,7 @@ _PIN_COLUMNS: Final = {
     "ADDED": 20,
     "EXPIRES": 20,
 }
-_HIT_COLUMNS: Final = {"CID": 59, "NAME": 18, "CREATED": 20, "HOLDERS": 7}
+_HIT_COLUMNS: Final = {"CID": 59, "NAME": 18, "CREATED": 20, "HOLDERS": 7, "EXPIRES": 20}
 
 _conditions = combined(
     click.option("--name", "-n", metavar="NAME", help="Only pins with this name."),
@@ -105,7 +105,7 @@ def ls_command(
     --name or --name-prefix, the order, --since and --before use the date that is shown. Other searches
     take an imported pin for newer than all pins that were there before it. A search needs a Python daemon.
 
-    A search by name finds a pin with several names by each of them, and shows that name's date.
+    A search by name finds a pin with several names by each of them, and shows that name's date and expiry.
     """
     search = _query_of(conditions)
     if cids and (search or limit):
@@ -197,7 +197,7 @@ def _print_hits(
                 return
             params = query | {"cursor": page.cursor}
 
-    table, cursor = PinTable(_HIT_COLUMNS, "CREATED"), None
+    table, cursor = PinTable(_HIT_COLUMNS, "CREATED", elastic="HOLDERS"), None
     seems_sorted, dates = bool(query.get("name")) and "name-prefix" not in query, list[str]()
     for page in _freshest(read, query, is_local=is_local):
         cursor = page.cursor
@@ -245,6 +245,6 @@ def _pin_row(pin: Mapping[str, object]) -> tuple[str, ...]:
 
 
 def _hit_row(hit: HitInJSON) -> tuple[str, ...]:
-    cid, name, _, allocated, date, _ = _pin_row(hit.pin)
+    cid, name, _, allocated, date, expiry = _pin_row(hit.pin)
     holders = allocated if allocated == "everywhere" else ", ".join(sorted(hit.holders.values()))
-    return cid, name, date, holders
+    return cid, name, date, holders, expiry

@@ -13,6 +13,7 @@ import click
 from node.escaping import escape_controls
 
 _PIPE_COLUMNS: Final = 1000
+_MAX_ELASTIC_COLUMNS: Final = 80
 _GAP: Final = "  "
 
 
@@ -20,27 +21,50 @@ class PinTable:
     """Prints rows as they arrive. Fixed widths make that possible for millions of pins.
 
     A pipe gets all columns. A terminal gets those that fit, and always the CID, the name and the date.
+    An expiry that does not fit gets a line below its row.
     """
 
-    def __init__(self, columns: Mapping[str, int], date_column: str) -> None:
-        """``columns`` has the width for each heading, and begins with the CID and the name."""
-        space = shutil.get_terminal_size().columns if sys.stdout.isatty() else _PIPE_COLUMNS
-        ends = accumulate(width + len(_GAP) for width in columns.values())
-        self._widths = list(columns.values())[: sum(end - len(_GAP) <= space for end in ends)]
-        self._format = _GAP.join(f"{{:<{width}}}" for width in self._widths).format
-        self._headings = list(columns)
-        self._date_index = self._headings.index(date_column)
-        self._date_start = space - columns[date_column]
+    def __init__(self, columns: Mapping[str, int], date_column: str, elastic: str = "") -> None:
+        """``columns`` has the width for each heading. It begins with CID and name, and ends with the expiry.
+
+        The ``elastic`` column becomes as wide as the cells of the first rows.
+        """
+        self._space = shutil.get_terminal_size().columns if sys.stdout.isatty() else _PIPE_COLUMNS
+        self._columns, self._elastic = dict(columns), elastic
+        self._date_index = list(columns).index(date_column)
+        self._date_start = self._space - columns[date_column]
+        self._widths: list[int] = []
+        self._format = "".format
         self._cid_width = 0
         self._count = 0
 
     def print(self, rows: Sequence[Sequence[str]]) -> None:
+        if rows and not self._count:
+            self._lay_out(rows)
         line_of = self._wide_line if self._date_index < len(self._widths) else self._narrow_lines
         if rows and not self._count:
-            self._cid_width = min(len(row[0]) for row in rows)
-            click.secho(line_of(self._headings).splitlines()[0].rstrip(), bold=True)
+            click.secho(line_of(list(self._columns)).splitlines()[0].rstrip(), bold=True)
         self._count += len(rows)
-        click.echo("".join([line_of(row).rstrip() + "\n" for row in rows]), nl=False)
+        lines = [line_of(row).rstrip() + "\n" for row in rows]
+        if len(self._widths) < len(self._columns):
+            lines = [line + _expiry_line(row[-1]) for line, row in zip(lines, rows, strict=True)]
+        click.echo("".join(lines), nl=False)
+
+    def _lay_out(self, rows: Sequence[Sequence[str]]) -> None:
+        self._cid_width = min(len(row[0]) for row in rows)
+        self._widths = list(self._columns.values())
+        least_count = self._fitting_count()
+        if self._elastic:
+            index = list(self._columns).index(self._elastic)
+            cells = (_width_of(escape_controls(row[index])) for row in rows)
+            self._widths[index] = min(max(self._widths[index], *cells), _MAX_ELASTIC_COLUMNS)
+            least_count = min(least_count, index + 1)  # The elastic column may wrap, but stays.
+        del self._widths[max(least_count, self._fitting_count()) :]
+        self._format = _GAP.join(f"{{:<{width}}}" for width in self._widths).format
+
+    def _fitting_count(self) -> int:
+        ends = accumulate(width + len(_GAP) for width in self._widths)
+        return sum(end - len(_GAP) <= self._space for end in ends)
 
     def print_count(self) -> None:
         if sys.stdout.isatty():
@@ -60,6 +84,10 @@ class PinTable:
             return _padded(start, self._date_start) + date
         row = _padded(f"{cid} ", self._date_start) + date
         return row if name == "-" else f"{row}\n  name: {name}"
+
+
+def _expiry_line(expiry: str) -> str:
+    return "" if expiry == "never" else f"  expires: {escape_controls(expiry)}\n"
 
 
 def _padded(text: str, width: int) -> str:

@@ -18,7 +18,9 @@ _PROGRESS: Final = re.compile(
 
 A bar has no line end. So the next result follows it on the same line, also that of the next command.
 """
-_DECORATION: Final = re.compile(r"Fetched/Processed \d+ nodes(?: \(.*\))?|\d+ pins?|-+(?: +-+)*")
+_DECORATION: Final = re.compile(
+    r"Fetched/Processed \d+ nodes(?: \(.*\))?|\d+ pins?|-+(?: +-+)*|expires: \d{4,}-[\dT:.+Z-]+"
+)
 _PINNED: Final = re.compile(r"pinned (\w+) (recursive|direct)ly")
 REMOTE_STATUSES: Final = ("queued", "pinning", "pinned", "failed")
 _REMOTE: Final = re.compile(rf"(\w+)\t(?:{'|'.join(REMOTE_STATUSES)})(?:\t([^\t]*))?")
@@ -51,7 +53,11 @@ _TABLE_CELLS: Final = {
     "HOLDERS": "",
 }
 _ALL_COLUMNS: Final = ["NAME", "MODE", "ALLOCATED", "ADDED", "EXPIRES"]
-_WITHOUT_HEADING: Final = (*(_ALL_COLUMNS[:count] for count in (5, 4, 3, 2)), ["NAME", "CREATED"])
+_WITHOUT_HEADING: Final = (
+    *(_ALL_COLUMNS[:count] for count in (5, 4, 3, 2)),
+    ["NAME", "CREATED", "EXPIRES"],
+    ["NAME", "CREATED"],
+)
 """The column layouts to try for a table without a heading.
 
 ``raft-node pin ls`` prints only the columns that fit the terminal. A search prints different columns.
@@ -84,7 +90,7 @@ def added(text: str) -> tuple[str, str] | None:
 
 
 def is_decoration(text: str) -> bool:
-    """Return whether ``text`` is a count of pins or of fetched blocks, or the dashes below a heading."""
+    """Return whether ``text`` is a count, the dashes below a heading, or an expiry below its row."""
     return bool(_DECORATION.fullmatch(text))
 
 

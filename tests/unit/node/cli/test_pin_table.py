@@ -54,3 +54,40 @@ def test_pin_ls_warns_if_a_snapshot_has_lost_the_order_of_the_newest_pins(run, u
     consensus.pins = PinState(Pin.of(cid, name="site", timestamp=10**18) for cid in (V0, V1))
 
     assert "same second" in run("--host", url, "pin", "ls", "--name", "site", "--json").err
+
+
+@pytest.mark.parametrize("columns", [None, 80, 105, 112, 200])
+def test_search_shows_the_expiry_at_each_width(run, url, consensus, monkeypatch, columns):
+    monkeypatch.setenv("COLUMNS", str(columns))
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: columns is not None)
+    consensus.pins = PinState(
+        [
+            Pin.of(V0, name="site", timestamp=10**18),
+            Pin.of(V1, name="site", timestamp=11 * 10**17, expire_at=4 * 10**18),
+        ]
+    )
+    is_column, expiry = columns in {None, 200}, "2096-10-02T07:06:40Z"
+
+    lines = click.unstyle(run("--host", url, "pin", "ls", "--name", "site").out).splitlines()
+
+    heading, row, *rest = lines
+    if is_column:  # The first four columns begin where they do in release 0.7.
+        starts = [heading.index(each) for each in ("CID", "NAME", "CREATED", "HOLDERS", "EXPIRES")]
+        assert [0, 61, 81, 103, row.index(expiry)] == starts
+        assert rest[0].endswith("everywhere  never")
+    else:
+        assert (
+            [f"  expires: {expiry}"] == [line for line in rest if "expires" in line] == rest[-2:-1]
+        )
+        assert (columns > 110) == ("HOLDERS" in heading)
+    for copied in lines, lines[1:]:
+        read = PinList(io.BytesIO("\n".join(copied).encode()), Dialect())
+        expected = [(V1, "site", 4 * 10**18 if is_column else None), (V0, "site", None)]
+        assert expected == [(each.pin.cid, each.pin.name, each.pin.expire_at) for each in read]
+
+
+def test_marks_of_direction_are_shown_as_escapes(run, url, consensus):
+    consensus.pins = PinState([Pin.of(V0, name="a\u200e\u200f\u061c\u202eb")])
+
+    for flags in (), ("--json",):
+        assert r"a\u200e\u200f\u061c\u202eb" in run("--host", url, "pin", "ls", *flags).out

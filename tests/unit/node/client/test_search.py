@@ -149,10 +149,10 @@ def test_pin_ls_shows_hits_with_holders_and_continues_at_its_cursor(run: Run, ur
     rest = run(*search, "--cursor", first.err.split()[-1])
 
     assert [line.split() for line in first.out.splitlines()] == [
-        ["CID", "NAME", "CREATED", "HOLDERS"],
-        [PINS[1].cid_text, "Photos/a", "2026-01-02T00:00:00Z", "node-a,", "node-b"],
+        ["CID", "NAME", "CREATED", "HOLDERS", "EXPIRES"],
+        [PINS[1].cid_text, "Photos/a", "2026-01-02T00:00:00Z", "node-a,", "node-b", "never"],
     ]
-    assert [line.split()[-1] for line in rest.out.splitlines()[1:]] == ["node-a", "everywhere"]
+    assert [line.split()[3] for line in rest.out.splitlines()[1:]] == ["node-a", "everywhere"]
     assert (rest.code, rest.err) == (0, "")
 
 
