@@ -1,7 +1,7 @@
 """The web page at ``/``. It loads nothing from other sites.
 
 The page shows ``GET /raft/overview``, and draws its charts from ``GET /raft/history``. Its search box asks
-``GET /raft/search``, and its bars show ``GET /raft/usage``.
+``GET /raft/search``, its bars show ``GET /raft/usage``, and its folders come from ``GET /ipfs/``.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ _MEDIA_TYPES: Final = {
     "main.js": "text/javascript",
     "charts.js": "text/javascript",
     "elements.js": "text/javascript",
+    "folder.js": "text/javascript",
     "requests.js": "text/javascript",
     "search.js": "text/javascript",
     "sections.js": "text/javascript",

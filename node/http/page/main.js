@@ -5,7 +5,7 @@ import { element, replace } from "./elements.js";
 import { get, refusal } from "./requests.js";
 import { showNewest, suggestHolders } from "./search.js";
 import * as sections from "./sections.js";
-import { clock } from "./text.js";
+import { clock, visible } from "./text.js";
 import { showUsage } from "./usage.js";
 
 const POLL_MS = 2000;
@@ -58,7 +58,7 @@ function showState() {
     const time = clock(answer.time, new Date(answer.time));
     replace("source", [`as ${peer} sees it, ${state === "live" ? "live" : `at ${time}`}`]);
     const [level] = state === "stale" ? ["error"] : sections.condition(answer);
-    document.title = `${symbol[level]}${peer}: cluster status`;
+    document.title = `${symbol[level]}${visible(peer)}: cluster status`;
   }
 }
 

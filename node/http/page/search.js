@@ -1,8 +1,9 @@
 // The search box: shows pages of `GET /raft/search`, and then the status of each hit at its holders.
 // Without a search, it shows the newest pins.
-// Only the answers to the latest request are shown. All text is added as text nodes.
+// Only the answers to the latest request are shown.
 
 import { element, replace } from "./elements.js";
+import { downloadAddress, downloadLink, placeAddress } from "./folder.js";
 import { get, getText, kindOf, refusal } from "./requests.js";
 import { count, size, visible } from "./text.js";
 
@@ -11,8 +12,6 @@ const NEWEST_HITS = 5;
 const NEWEST_MS = 15_000; // The time between two refreshes, if no write commits and all pins are stored.
 const META_PIN = 4; // The type of the root of a sharded file.
 const NAMES_KEY = "raft-node-names"; // The item of metadata in which a pin keeps its names.
-const ARCHIVES = { folder: "tar", symlink: "tar", other: "car" }; // The format for each kind that is no file.
-const LABELS = { tar: "Download tar", car: "Download CAR" };
 const FAILED = ["cluster_error", "pin_error", "unpin_error", "unexpectedly_unpinned"];
 
 const form = document.getElementById("search");
@@ -52,9 +51,9 @@ export async function showNewest(overview) {
   }
 }
 
-/** Offer the names of the members as holders. */
+/** Offer the names of the members as holders. The ID stands for a name with control characters. */
 export function suggestHolders({ members }) {
-  replace("member-names", members.map(({ name, id }) => element("option", { value: name || id })));
+  replace("member-names", members.map(({ name, id }) => element("option", { value: name && visible(name) === name ? name : id })));
 }
 
 /** Return the fields that are filled in, as the options of a search. */
@@ -118,22 +117,19 @@ async function statusesOf(hits) {
   }
 }
 
-/** Return the size of a pin, and the link to its content. */
+/** Return the size of a pin, and the links to its content. */
 function content(pin, { size: bytes = null, kind }) {
   const text = bytes === null ? "size unknown" : size(bytes);
-  const label = LABELS[ARCHIVES[kind]] ?? "Download";
   const name = pin.name.split("/").findLast(Boolean) ?? pin.cid;
   const unknown = kind ? {} : { "data-cid": pin.cid, "data-name": name };
   // A direct pin of unknown size may lack the blocks below its root. The parts of a sharded file are no files.
   const isWhole = pin.max_depth < 0 || bytes !== null || pin.type === META_PIN;
+  const address = placeAddress({ cid: pin.cid, name: pin.name });
+  const mayBeFolder = isWhole && (kind || "folder") === "folder";
   return element("p", { class: "content" },
     element("span", { class: bytes === null ? "quiet" : undefined }, kind === "folder" ? `folder, ${text}` : text), " ",
-    isWhole ? element("a", { href: address(pin.cid, name, kind), "aria-label": `${label}: ${visible(name)}`, ...unknown }, label) : undefined);
-}
-
-function address(cid, name, kind) {
-  const format = ARCHIVES[kind];
-  return `ipfs/${cid}?${new URLSearchParams(format ? { format, filename: `${name}.${format}` } : { filename: name })}`;
+    mayBeFolder ? element("a", { class: "open", href: address, "aria-label": `Open: ${name}` }, "Open") : undefined, " ",
+    isWhole ? downloadLink(pin.cid, name, kind, { class: "download", ...unknown }) : undefined);
 }
 
 /** Download content whose kind no holder has told. Go members never tell it. */
@@ -142,7 +138,7 @@ async function downloadUnknown(event) {
   if (!cid) return;
   event.preventDefault();
   // If the kind stays unknown, the browser shows why the peer cannot read the content.
-  location.assign(address(cid, name, await kindOf(cid).catch(() => null)));
+  location.assign(downloadAddress(cid, name, await kindOf(cid).catch(() => null)));
 }
 
 /** Return a hit. `status` is undefined until the members have answered. */
@@ -153,12 +149,12 @@ function hitItem({ pin, created, holders, other_names: otherNames = [] }, status
   const metadata = Object.entries(pin.metadata ?? {}).filter(([key]) => key !== NAMES_KEY).map(([key, value]) => `${key}=${value}`);
   return element("li", {},
     element("div", {},
-      element("bdi", { class: pin.name ? "name" : "quiet" }, visible(pin.name) || "unnamed"), " ",
+      element("bdi", { class: pin.name ? "name" : "quiet" }, pin.name || "unnamed"), " ",
       timeItem(date),
       pin.expire_at.startsWith("0001-") ? undefined : element("span", { class: "quiet expiry" }, ", expires ", timeItem(pin.expire_at)),
       element("code", {}, pin.cid),
       otherNames.length ? namesItem(otherNames) : undefined,
-      element("p", { class: "quiet metadata" }, ...metadata.map((pair) => element("bdi", {}, visible(pair))))),
+      element("p", { class: "quiet metadata" }, ...metadata.map((pair) => element("bdi", {}, pair)))),
     element("ul", { class: "holders", "aria-label": "Holders" },
       ...sorted.map(([id, name]) => holderItem(id, name, reports))),
     status ? content(pin, status) : element("p", { class: "content quiet" }, "…"));
@@ -169,7 +165,7 @@ function timeItem(time) {
 }
 
 function namesItem(names) {
-  const items = names.flatMap((name) => [", ", element("bdi", {}, name ? `“${visible(name)}”` : "no name")]);
+  const items = names.flatMap((name) => [", ", element("bdi", {}, name ? `“${name}”` : "no name")]);
   return element("p", { class: "quiet other-names" }, "Also kept as ", ...items.slice(1));
 }
 
@@ -177,7 +173,7 @@ function holderItem(id, name, reports) {
   const { status = "unknown", error = "" } = reports?.[id] ?? {};
   const level = status === "pinned" ? "ok" : FAILED.includes(status) ? "error" : "quiet";
   return element("li", { title: id },
-    element("bdi", {}, visible(name)), " ",
+    element("bdi", {}, name), " ",
     element("span", { class: level, title: error || undefined }, reports ? status.replaceAll("_", " ") : "…"));
 }
 

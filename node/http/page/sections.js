@@ -1,8 +1,7 @@
 // The sections of the page: functions from an answer of `GET /raft/overview` to elements.
-// All text is added as text nodes, so names of pins and peers cannot add elements.
 
 import { element } from "./elements.js";
-import { clock, count, counted, duration, shortened, size, visible } from "./text.js";
+import { clock, count, counted, duration, shortened, size } from "./text.js";
 
 /** Return whether writes work, in one sentence. */
 export function headline(overview) {
@@ -12,12 +11,12 @@ export function headline(overview) {
 
 /** Return the list of problems. */
 export function problems({ problems: all }) {
-  return all.map((problem) => element("li", {}, visible(problem)));
+  return all.map((problem) => element("li", {}, problem));
 }
 
 /** Return the notes, such as the protections that are switched off. */
 export function notes({ notes: all = [] }) {
-  return all.map((note) => element("p", { class: "quiet" }, `Note: ${visible(note)}`));
+  return all.map((note) => element("p", { class: "quiet" }, `Note: ${note}`));
 }
 
 /** Return the level (ok, warning or error) of the cluster's condition, and a sentence. */

@@ -55,8 +55,8 @@ export function shortened(id) {
   return id.length > 16 ? `${id.slice(0, 6)}…${id.slice(-6)}` : id;
 }
 
-/** Return a user's text with escapes for control characters, which a browser would hide or obey. */
+/** Return a user's text with escapes for control characters, marks of direction and bytes that are not UTF-8. */
 export function visible(text) {
   const escaped = (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`;
-  return text.replace(/[\p{Cc}\u202a-\u202e\u2066-\u2069]/gu, escaped);
+  return text.replace(/[\p{Cc}\p{Cs}\p{Bidi_Control}]/gu, escaped);
 }

@@ -2,7 +2,7 @@
 
 import { element, replace, svg } from "./elements.js";
 import { get, refusal } from "./requests.js";
-import { size, visible } from "./text.js";
+import { size } from "./text.js";
 
 const REFRESH_MS = 10_000; // The members measure their space no more often.
 
@@ -16,10 +16,10 @@ export async function showUsage() {
     const { members, total, notes } = await get("raft/usage");
     for (const member of members) cap(member, member.used_bytes);
     cap(total, members.reduce((sum, member) => sum + member.pinned_bytes, 0));
-    const rows = members.map((member) => row(visible(member.name), member, bar(member)));
+    const rows = members.map((member) => row(member.name, member, bar(member)));
     replace("usage", [
       element("ul", {}, ...rows, members.length > 1 ? row("Total", total) : undefined),
-      ...notes.map((note) => element("p", { class: "quiet" }, `${visible(note)}.`)),
+      ...notes.map((note) => element("p", { class: "quiet" }, `${note}.`)),
     ]);
   } catch (error) {
     const reason = refusal(error) || "the peer does not respond";

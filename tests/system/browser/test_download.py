@@ -61,7 +61,7 @@ async def test_html_file_is_downloaded_and_its_script_does_not_run(
             f"document.querySelector('#hits .content')?.innerText.includes('{len(HTML)} B')"
         )
 
-        await browser.evaluate("document.querySelector('#hits a').click()")
+        await browser.evaluate("document.querySelector('#hits .download').click()")
 
         has_run = False
         with trio.fail_after(60):
@@ -89,10 +89,10 @@ async def test_folder_is_downloaded_as_tar_if_no_holder_tells_its_kind(tmp_path:
             "Browser.setDownloadBehavior", behavior="allow", downloadPath=str(target.parent)
         )
         await browser.open(peer.url)
-        await browser.until("document.querySelector('#hits a')")
-        assert await browser.text("#hits .content") == "size unknown Download"
+        await browser.until("document.querySelector('#hits .download')")
+        assert await browser.text("#hits .content") == "size unknown Open Download"
 
-        await browser.evaluate("document.querySelector('#hits a').click()")
+        await browser.evaluate("document.querySelector('#hits .download').click()")
 
         await eventually(target.exists, within_s=60)
 

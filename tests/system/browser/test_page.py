@@ -258,6 +258,25 @@ async def test_page_fits_a_phone_and_shows_names_as_text(browser: Browser, tmp_p
     assert (360, 0) == (width, images)
 
 
+async def test_no_name_of_a_peer_or_a_pin_reorders_the_page(
+    browser: Browser, tmp_path: Path
+) -> None:
+    name = "a\u202e\u200f\u061c\u2067b"
+    checks = {"damaged": 0, "healed": 0, "scrub_interval_s": 0, "oldest_check_age_s": None}
+    overview = {
+        "peername": name,
+        "leader": HEALTHY["leader"] | {"name": name, "reason": name},
+        "members": [member(1, name=name, is_self=True, problem=name, checks=checks)],
+        "pins": HEALTHY["pins"]
+        | {"error": name, "pinning": [{"cid": "b", "name": name, "blocks": 1}]},
+        "events": [HEALTHY["events"][0] | {"text": name}],
+    }
+    async with _page(browser, tmp_path, **overview):
+        html = await browser.evaluate("document.documentElement.outerHTML")
+
+    assert (set(), True) == (set(html) & set(name[1:-1]), r"a\u202e\u200f\u061c\u2067b" in html)
+
+
 _BARS = """[...document.querySelectorAll('#usage .bar')].map((bar) => Object.fromEntries(
   [...bar.children].map((part) => [part.classList[0], Math.round(100 * part.getBBox().width / bar.clientWidth)])))"""
 

@@ -46,12 +46,12 @@ async def test_search_box_finds_pins_shows_holders_and_pages(tmp_path: Path) -> 
     async with serving(tmp_path, routes) as peer, chromium() as browser:
         await browser.open(peer.url)
         await browser.until("document.body?.dataset.state === 'live'")
-        await browser.until("document.querySelectorAll('#hits a').length === 5")
+        await browser.until("document.querySelectorAll('#hits .download').length === 5")
         assert await browser.text("#found") == "Newest pins"
 
         assert await _search(browser, q=f" {PINS[1].cid_text} ") == (
             f"1 pin matches. Photos/a 2026-01-02 00:00:00 UTC {PINS[1].cid_text} owner=ann "
-            "node-a pinned node-b pin error size unknown Download"
+            "node-a pinned node-b pin error size unknown Open Download"
         )
         odd = await _search(browser, q="<IMG")
         assert r"<img src=x onerror=alert(1)>\u001b[2J\u009b\u000a写真&a=%\u202e" in odd
@@ -75,7 +75,7 @@ async def test_search_box_finds_a_pin_by_each_name_with_its_date_and_expiry(tmp_
     routes = [*SearchHandlers(backend).routes(), *PinStatusHandlers(backend).routes()]
     async with serving(tmp_path, routes) as peer, chromium() as browser:
         await browser.open(peer.url)
-        await browser.until("document.querySelectorAll('#hits a').length === 1")
+        await browser.until("document.querySelectorAll('#hits .download').length === 1")
 
         assert (await _search(browser, q="<b>")).startswith(
             f"1 pin matches. <b>monthly 2001-09-09 01:46:40 UTC {daily.cid_text} "
