@@ -227,6 +227,8 @@ LIMITS = [
     ("metadata would exceed {} of JSON", limits.MAX_PIN_JSON_BYTES),
     ("differ only in case, or after {}", search.NAME_KEY_BYTES),
     ("takes up to {} versions", prune.MAX_VERSIONS),
+    ("More than {} empty versions", prune._MAX_EMPTY_VERSIONS),
+    ("It names up to {} such rules", ignore_rules._MAX_WARNINGS),
     ("more than {} in the future", prune._AHEAD_NS / 1e9),
     ("each batch of {} removals", limits.MAX_CLIENT_LIST_PINS),
     ("has over {}, or over {} subfolders", prune._MAX_EMPTY_BYTES, prune._MAX_EMPTY_FOLDERS),
