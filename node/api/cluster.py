@@ -162,7 +162,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
 
         Files are streamed. A folder's files whose names begin with a dot are left out unless ``hidden``
         is set, as in ``ipfs add``. A peer also leaves out its own folder, unless that is the ``content``.
-        Both cases log a warning, and so does a path without data.
+        A warning is logged if entries are left out, and if the file or folder at a ``Path`` is empty.
 
         ``cid_version`` is 0 or 1. With ``car``, the content is a CAR file with a whole DAG, and its root is
         pinned. The other arguments are those of :meth:`pin`.

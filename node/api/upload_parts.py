@@ -119,7 +119,8 @@ class _Walk:
             try:
                 part, children = self._part(path, name)
             except OSError as error:
-                raise unreadable(path, error) from error
+                advice = f"; repair it, or {_how_to_ignore(name)}" if path != top else ""
+                raise unreadable(path, error, advice) from error
             yield part
             stack += [(path / child, f"{name}/{child}") for child in reversed(children)]
 
@@ -131,10 +132,9 @@ class _Walk:
         if stat.S_ISREG(status.st_mode):
             return Part(name, FILE, path, status.st_size), []
         if not stat.S_ISDIR(status.st_mode):
-            rule = shlex.quote(rule_of(name.partition("/")[2]))
             raise InvalidRequest(
-                f"{path} is neither a file nor a folder; move it away, or leave it out with "
-                f"`raft-node add --ignore {rule}`. Nothing is pinned."
+                f"{path} is neither a file nor a folder; move it away, or {_how_to_ignore(name)}. "
+                "Nothing is pinned."
             )
         with os.scandir(path) as listing:
             entries = sorted(listing, key=lambda entry: entry.name)
@@ -169,9 +169,14 @@ def rule_of(path: str) -> str:
     return f"{rule[:-1]}[{rule[-1]}]" if rule[-1].isspace() else rule
 
 
-def unreadable(path: Path, error: Exception) -> InvalidRequest:
+def _how_to_ignore(name: str) -> str:
+    rule = shlex.quote(rule_of(name.partition("/")[2]))
+    return f"leave it out with `raft-node add --ignore {rule}`"
+
+
+def unreadable(path: Path, error: Exception, advice: str = "") -> InvalidRequest:
     reason = error.strerror if isinstance(error, OSError) else error
-    return InvalidRequest(f"cannot read {path}: {reason}. Nothing is pinned.")
+    return InvalidRequest(f"cannot read {path}: {reason}{advice}. Nothing is pinned.")
 
 
 def left_out(parts: Sequence[Part], reason: Reason) -> list[str]:
@@ -182,10 +187,11 @@ def left_out(parts: Sequence[Part], reason: Reason) -> list[str]:
 def left_out_text(paths: list[str], reason: Reason) -> str:
     """Return a text that counts the entries at ``paths``, and names the first ones."""
     text = f"left out {len(paths)} {reason} {'entry' if len(paths) == 1 else 'entries'}"
-    return f"{text} ({_first_of(paths)})" if paths else text
+    return f"{text} ({first_of(paths)})" if paths else text
 
 
-def _first_of(paths: list[str]) -> str:
+def first_of(paths: list[str]) -> str:
+    """Return the first of ``paths`` as a list for a message."""
     shown = ", ".join(paths[:_SHOWN_ENTRIES]) + (", ..." if paths[_SHOWN_ENTRIES:] else "")
     return escape_controls(shown)
 
@@ -194,14 +200,14 @@ def peer_folder_warnings(parts: Sequence[Part]) -> Iterator[str]:
     """Name the peer's own folder if it is left out, and the folders with keys that are not."""
     if own := left_out(parts, "own"):
         yield (
-            f"left out the peer's own folder ({_first_of(own)}), because it has the cluster's "
+            f"left out the peer's own folder ({first_of(own)}), because it has the cluster's "
             "secret, and grows with each upload"
         )
     files = {part.name for part in parts if part.kind == FILE}
     folders = [part.name for part in parts if part.kind == _FOLDER]
     for names, what in _FOLDERS_WITH_KEYS.items():
         if found := [each for each in folders if all(f"{each}/{n}" in files for n in names)]:
-            yield f"stored {what} ({_first_of(found)}). Whoever may read this pin can read that"
+            yield f"stored {what} ({first_of(found)}). Whoever may read this pin can read the key"
 
 
 def empty_warnings(parts: Sequence[Part], empty_parts: Sequence[Part]) -> Iterator[str]:
@@ -210,9 +216,11 @@ def empty_warnings(parts: Sequence[Part], empty_parts: Sequence[Part]) -> Iterat
     with_data = {part.name.partition("/")[0] for part in parts if part.name not in empty}
     given = [part for part in empty_parts if "/" not in part.name and part.name not in with_data]
     if files := [part.name for part in given if part.kind == FILE]:
-        yield f"stored an empty file ({_first_of(files)}). Check the program that writes it"
-    if folders := [part.name for part in given if part.kind == _FOLDER]:
-        yield (
-            f"stored an empty folder, or one with only empty entries ({_first_of(folders)}). Check "
-            "that its disk is mounted"
-        )
+        counted = f"{len(files)} empty files" if files[1:] else "an empty file"
+        yield f"stored {counted} ({first_of(files)}). A dump may have failed"
+    if folders := [part for part in given if part.kind == _FOLDER]:
+        counted = f"{len(folders)} empty folders" if folders[1:] else "an empty folder"
+        is_cut = any(part.left_out for part in folders)
+        cause = "Check what was left out" if is_cut else "A disk may not be mounted"
+        names = first_of([part.name for part in folders])
+        yield f"stored {counted} ({names}): no stored file there has data. {cause}"

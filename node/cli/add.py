@@ -40,6 +40,7 @@ from node.cli.pin_options import (
 )
 from node.cli.waiting import until_pinned
 from node.errors import NodeError
+from node.escaping import escape_controls
 
 if TYPE_CHECKING:
     from node.cli.ignore_rules import Rules
@@ -311,7 +312,7 @@ def _parts_of(
         return [part_of_stream("stdin", getattr(sys.stdin.buffer, "raw", sys.stdin.buffer))]
     path = Path(text)
     if path.is_dir() and not flags["recursive"]:
-        raise click.UsageError(f"{path} is a folder; use --recursive")
+        raise click.UsageError(f"{escape_controls(str(path))} is a folder; use --recursive")
     return parts_of_path(
         path,
         has_hidden=bool(flags["hidden"]),

@@ -9,13 +9,13 @@ import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeAlias
 
 import click
 import gitmatch
 
-from node.api.upload_parts import rule_of
-from node.cli.path_rules import Folders, Meant
+from node.api.upload_parts import first_of, rule_of
+from node.cli.path_rules import Folders, Meant, path_test, places_of
 
 MAX_FILE_BYTES: Final = 256 * 1024
 MAX_RULE_BYTES: Final = 1024
@@ -29,6 +29,8 @@ _SPELLINGS: Final = (
     (rb"(?<![\[\\])(?<!\[[!^])\]-", rb"]\\-"),  # In [0-9]-b, the hyphen makes no range.
 )
 """Forms that gitmatch 0.3 misreads, each with an equal form that it reads as git does."""
+_Line: TypeAlias = tuple[str, "gitmatch.Pattern[bytes]"]
+"""The place of a rule for a message, and the rule."""
 
 
 class Rules:
@@ -43,7 +45,11 @@ class Rules:
         found = [(place, pattern) for place, rule in lines if (pattern := _pattern_of(place, rule))]
         self._patterns = [pattern for _, pattern in reversed(found)]
         folders = Folders(paths)
-        self._suspects = [each for line in found if (each := _Suspect.of(*line, folders))]
+        self._has_several_folders = folders.count > 1
+        # With one path, no user means to leave that path out. With several, the shell may have listed them.
+        self._given = _given_paths_by_rule(found, paths) if paths[1:] else {}
+        suspects = (_Suspect.of(*line, folders) for line in found if _key(line) not in self._given)
+        self._suspects = list(filter(None, suspects))
 
     def is_ignored(self, path: str, is_folder: bool) -> bool:  # noqa: FBT001 - the signature of a callback
         """Tell whether a relative path is ignored. The last rule that matches decides.
@@ -58,11 +64,42 @@ class Rules:
         return is_ignored
 
     def warnings(self) -> list[str]:
-        """Name the rules that are written as paths, and have matched no entry so far."""
-        texts = [each.warning() for each in self._suspects if each.is_mistake]
+        """Name the rules that match a given path, and the paths as rules that have matched nothing so far."""
+        texts = [
+            f"{place}: the rule {rule!r} matches {first_of(paths)}, but a rule "
+            "never leaves out a PATH of the command. Remove that PATH, or add the folder above it"
+            for (place, rule), paths in self._given.items()
+        ]
+        note = ", which applies to each folder that you add" * self._has_several_folders
+        texts += [each.warning() + note for each in self._suspects if each.is_mistake]
         if rest := texts[_MAX_WARNINGS:]:
             return [*texts[:_MAX_WARNINGS], f"{len(rest)} more rules are paths, and match nothing"]
         return texts
+
+
+def _key(line: _Line) -> tuple[str, str]:
+    return line[0], os.fsdecode(line[1].pattern)
+
+
+def _given_paths_by_rule(
+    lines: Sequence[_Line], paths: Sequence[str]
+) -> dict[tuple[str, str], list[str]]:
+    """Return the ``paths`` that each rule seems to leave out, by their last names or as whole paths."""
+    tests = [
+        (line, path_test(rule))
+        for line in reversed(lines)
+        # A rule such as * begins a list of exceptions, and is not meant for the given folders.
+        if (rule := _key(line)[1].removeprefix("!")).strip("*/")
+    ]
+    found: dict[tuple[str, str], list[str]] = {}
+    for path in paths:
+        name, is_folder, places = os.fsencode(Path(path).name), Path(path).is_dir(), places_of(path)
+        matches = (
+            line for line, test in tests if line[1].match(name, is_folder) or any(map(test, places))
+        )
+        if (line := next(matches, None)) and not line[1].negative:
+            found.setdefault(_key(line), []).append(path)
+    return found
 
 
 @dataclass(slots=True)
@@ -87,8 +124,11 @@ class _Suspect:
 
     def see(self, path: str, *, is_folder: bool, is_ignored: bool) -> None:
         data = os.fsencode(path)
-        if path == self.meant.below:  # A name such as [id].js is no pattern.
-            self.right = _like(self.pattern, rule_of(path)) or self.right
+        if (
+            path == self.meant.below
+        ):  # A name such as [id].js is no pattern, and a link is no folder.
+            exact = replace(self.pattern, dir_only=self.pattern.dir_only and is_folder)
+            self.right = _like(exact, rule_of(path)) or self.right
         self.has_matched |= self.pattern.match(data, is_folder)
         self.has_missed |= is_ignored == self.right.negative and self.right.match(data, is_folder)
 
@@ -101,7 +141,7 @@ class _Suspect:
         advice = f"--ignore {shlex.quote(right)}" if self.place == _FLAG else right
         return (
             f"{self.place}: the rule {rule!r} matches nothing, because rules are relative to the "
-            f"folder that you add. Write {advice}"
+            f"folder that you add. Replace it with {advice}"
         )
 
 

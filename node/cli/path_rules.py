@@ -6,8 +6,10 @@ the shell completes that path, and ``add`` prints it.
 
 from __future__ import annotations
 
+import fnmatch
 import os
-from collections.abc import Sequence
+import re
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -29,13 +31,8 @@ class Folders:
 
     def __init__(self, paths: Sequence[str]) -> None:
         self._paths = [Path(path) for path in paths if os.path.isdir(path)]  # noqa: PTH112 - raises no error
-        # The shell's $PWD keeps the links through which the user has entered the working directory.
-        shell = Path(os.environ.get("PWD", ""))
-        self._places = {
-            place
-            for path in self._paths
-            for place in (_absolute(path), _absolute(shell / path), path.resolve())
-        }
+        self._places = {place for path in self._paths for place in places_of(path)}
+        self.count = len(self._paths)
         self._names = {place.name for place in self._places}
         self._entries = set[str]()
         for path in self._paths:
@@ -50,24 +47,43 @@ class Folders:
         text = rule.rstrip("/ ")
         if "/" not in text or not self._paths:
             return None
-        expanded = os.path.expandvars(os.path.expanduser(text))  # noqa: PTH111 - raises no error
+        expanded = _expanded(text)
         first = text.lstrip("/").partition("/")[0]
+        can_match = first in self._entries
         # Files of rules are often shared between folders, so only a full path is a sure mistake there.
-        is_certain = (expanded.startswith("/") or not is_from_file) and (
-            first in _DOTS or first not in self._entries
-        )
-        names = expanded.split("/")
+        is_lenient = is_from_file and not expanded.startswith("/")
+        if is_lenient and can_match:
+            return None
+        is_certain, names = not (is_lenient or can_match), expanded.split("/")
         cuts = [("/".join(names[:end]) or "/", names[end:]) for end in range(1, len(names))]
-        cuts = [(start, rest) for start, rest in cuts if ".." not in rest and "*" not in start]
+        cuts = [(start, rest) for start, rest in cuts if ".." not in rest]
         for start, rest in cuts:
             if start != "/" and (_absolute(start) in self._places or start in self._names):
                 return Meant(_joined(rest), is_certain)
         if _DOTS.intersection(text.removeprefix("/").split("/")) and ".." not in names:
             return Meant(_joined(names), is_certain)
-        for start, rest in cuts:  # The path may lead to the folder through a link.
-            if Path(start).name in self._names:
+        for start, rest in cuts:  # A link or a wildcard may lead to the folder.
+            if Path(start).name in self._names and not is_lenient:
                 return Meant(_joined(rest), is_certain=False)
         return None
+
+
+def path_test(rule: str) -> Callable[[Path], bool]:
+    """Return a function that tells whether ``rule``, read as a shell reads it, names an absolute path."""
+    named = _absolute(_expanded(rule))
+    matches, depth = re.compile(fnmatch.translate(str(named))).match, len(named.parts)
+    return lambda path: len(path.parts) == depth and (path == named or bool(matches(str(path))))
+
+
+def places_of(path: str | Path) -> set[Path]:
+    """Return the absolute paths under which a user may know ``path``."""
+    # The shell's $PWD keeps the links through which the user has entered the working directory.
+    shell = Path(os.environ.get("PWD", ""))
+    return {_absolute(path), _absolute(shell / path), Path(os.path.realpath(path))}
+
+
+def _expanded(text: str) -> str:
+    return os.path.expandvars(os.path.expanduser(text))  # noqa: PTH111 - raises no error
 
 
 def _absolute(path: str | Path) -> Path:

@@ -55,6 +55,7 @@ class PeersOwn:
     value: object
 
     def __getattr__(self, name: str) -> object:
+        """Let the public method that holds this wrapper use it in place of the argument."""
         return getattr(self.value, name)
 
 

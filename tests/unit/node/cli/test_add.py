@@ -437,9 +437,12 @@ def test_add_warns_of_each_given_folder_without_data(
     with ClusterClient(daemon.url) as cluster:
         cluster.add(bare)
 
-    assert (0, 1) == (ran.code, ran.err.count("stored an empty"))
-    assert "an empty folder, or one with only empty entries (bare, hollow)" in ran.err
-    assert "only empty entries (bare)" in caplog.text
+    assert (0, 1) == (ran.code, ran.err.count("empty"))
+    assert (
+        "2 empty folders (bare, hollow): no stored file there has data. Check what was left"
+        in ran.err
+    )
+    assert "an empty folder (bare): no stored file there has data. A disk may not" in caplog.text
 
 
 @pytest.mark.parametrize(

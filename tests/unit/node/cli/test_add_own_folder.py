@@ -89,6 +89,15 @@ def test_kubo_that_a_link_puts_on_the_stored_disk_is_left_out(add, home, place: 
     assert ({"photo"}, True) == (files, "own folder (home/moved)" in err)
 
 
+def test_own_folder_is_recognised_under_a_second_path(add, home: Path, monkeypatch) -> None:
+    """With a bind mount, the real path of the peer's folder is not the one below the stored folder."""
+    create(home / "mount", PEER_FILES)
+    (peer := home.parent / "peer").symlink_to(home / "mount")
+    monkeypatch.setattr("os.path.realpath", lambda path, **_: str(path))
+
+    assert {"photo"} == add(peer, home)[0]
+
+
 def test_folder_without_a_peer_is_stored(add, home: Path) -> None:
     create(home, {"peer/notes"})
 

@@ -136,6 +136,7 @@ def test_dead_mount_that_is_left_out_does_not_fail_the_upload(add: Add, name, ru
         included, _ = add("d", "-H")
 
     assert (0, FILES, 2) == (ran.code, files, included.code)
+    assert f"--ignore /{name}`" in included.err
 
 
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])

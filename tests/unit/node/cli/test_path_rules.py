@@ -16,6 +16,7 @@ from node.cli.ignore_rules import Rules
 def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("cache/x", "keep.log", "src/b.log", "src/cache", "src/[id].js"):
         create(tmp_path / "d" / name)
+    (tmp_path / "d/link").symlink_to("src")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("HOME", str(tmp_path))
 
@@ -46,6 +47,8 @@ def walked(*rules: str, files: tuple[str, ...] = (), path: str = "d") -> tuple[s
         ("../{name}/d/cache", "/cache"),
         ("/link/to/d/cache", "/cache"),
         ("d/src/[id].js", "'/src/[[]id].js'"),
+        ("**/d/cache", "/cache"),
+        ("d/link/", "/link"),
         ("d/later", "/later"),
     ],
 )
@@ -71,7 +74,7 @@ def test_rules_are_judged_in_the_working_directory_too(monkeypatch: pytest.Monke
 def test_path_that_should_bring_an_entry_back_gets_a_warning() -> None:
     _, [warning] = walked("*.log", "!d/keep.log")
 
-    assert warning.endswith("Write --ignore '!/keep.log'")
+    assert warning.endswith("with --ignore '!/keep.log'")
 
 
 @pytest.mark.parametrize(
@@ -99,7 +102,7 @@ def test_warning_is_printed_if_the_missed_entry_fails_the_upload(run, tmp_path: 
 
     ran = run("add", "-r", "d", f"--ignore={tmp_path}/d/pipe")
 
-    assert (2, True) == (ran.code, "Write --ignore /pipe" in ran.err)
+    assert (2, True) == (ran.code, "with --ignore /pipe" in ran.err)
 
 
 def test_warnings_have_a_limit() -> None:
@@ -114,3 +117,30 @@ def test_rule_that_is_advised_for_an_entry_matches_only_that_entry(name: str) ->
 
     paths = f"sub/{name}", name, "sub/abc", "sub/x", "sub/end"
     assert [True, False, False, False, False] == [rules.is_ignored(each, False) for each in paths]
+
+
+@pytest.mark.parametrize(
+    "rule", ["d/cache", "d/cache/", "./d/cache", "~/d/cache", "cache", "/cache", "./d/ca*", "ca*"]
+)
+def test_rule_for_a_path_that_the_shell_has_listed_gets_one_warning(rule: str) -> None:
+    [warning] = Rules([], [rule], ["d/cache", "d/keep.log", "d/src"]).warnings()
+
+    assert "matches d/cache, but a rule never leaves out a PATH" in warning
+
+
+@pytest.mark.parametrize("rules", [["*", "!*.js"], ["*.log", "!keep.log"], ["keep.log/x"]])
+def test_given_paths_that_the_rules_are_not_meant_for_get_no_warning(rules: list[str]) -> None:
+    assert [] == Rules([], rules, ["d/cache", "d/keep.log"]).warnings()
+
+
+def test_advice_for_one_of_several_folders_says_that_it_applies_to_all() -> None:
+    [warning] = Rules([], ["d/src/b.log"], ["d/cache", "d/src"]).warnings()
+
+    assert warning.endswith("--ignore /b.log, which applies to each folder that you add")
+
+
+def test_valid_rules_of_a_project_with_a_package_of_its_name_get_no_warning() -> None:
+    create(Path("d/d/settings.py"))
+    Path("rules").write_text("d/cache/\nvendor/d/src\n")
+
+    assert [] == walked(files=("rules",))[1]
