@@ -9,21 +9,18 @@ Invariants:
 3. The leader removes a version only if its pin is as listed. One that was added again is now the newest.
 4. Each batch of removals follows a check that the versions that stay still have the name.
 5. A version that has other names loses only this one, and keeps its content.
-6. An empty version does not count towards N, so it takes the place of no other. It stays until N versions
-   with data are newer. If the N newest are all empty, the command fails, so that its caller can alert.
+6. An empty or unreadable version does not count towards N, so it takes the place of no other. It stays until
+   N versions with data are newer. The command fails if the N newest are all empty.
 """
 
 from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
 from functools import partial
-from http import HTTPStatus
-from itertools import islice
-from typing import TYPE_CHECKING, Any, Final, TypeVar
-from urllib.parse import quote
+from typing import TYPE_CHECKING, Final, TypeVar
 
 import click
 
@@ -40,6 +37,7 @@ from node.api.waiting import describe
 from node.cli import waiting
 from node.cli.cluster_clock import cluster_clock
 from node.cli.console import print_answer, warn
+from node.cli.empty_content import is_empty
 from node.cli.options import Options
 from node.cli.pin_list import find_pin
 from node.cli.undo import undo_shown
@@ -61,11 +59,9 @@ _AHEAD_NS: Final = 2 * round(limits.CLOCK_TOLERANCE_S) * NANOSECONDS_PER_S
 """A date is in the future if it is this far ahead. Two right clocks can differ by twice the tolerance."""
 _SIZES_S: Final = 10.0
 """How long the command asks all members for the sizes of the old versions. No refusal needs them."""
+_HURRIED_S: Final = 2.0
+"""The time limit of a read if no version can go, or after a read has failed. A timeout only keeps more."""
 _BY_CID: Final = "Remove the versions that you do not need by their CIDs"
-_MAX_EMPTY_BYTES: Final = 1_000_000
-_MAX_EMPTY_FOLDERS: Final = 1000
-"""A folder beyond one of these two limits counts as not empty, because reading all of it would take long."""
-_FIRST_ENTRIES: Final = 20
 _MAX_EMPTY_VERSIONS: Final = 100
 """The command refuses a name if more empty versions would stay, because it reads each one at each run."""
 _SHRUNK_FACTOR: Final = 10
@@ -84,6 +80,10 @@ class _Version:
         self.pin = pin_from_json(self.hit.pin)
 
     @property
+    def counts(self) -> bool:
+        return not (self.is_empty or self.read_error)
+
+    @property
     def cid(self) -> str:
         return self.pin.cid_text
 
@@ -99,20 +99,12 @@ def prune(
     versions = _versions_of(client, name)
     _read_statuses(client, versions[count:], asks_others_s=_SIZES_S)
     kept = _versions_to_keep(client, versions, count)
-    old, counted = versions[len(kept) :], [each for each in kept if not each.is_empty]
+    old, counted = versions[len(kept) :], [each for each in kept if each.counts]
     _print("keep", kept, options)
     _print("remove", old, options)
-    if empty := [each for each in kept if each.is_empty]:
-        more = f" Of the versions that stay, {len(empty)} are empty." if empty[1:] else ""
-        warn(
-            f"{empty[0].cid} is empty, as after a failed dump or without a mounted disk. So it does "
-            f"not count towards --keep-last.{more}"
-        )
-    if versions[count:] and all(each.is_empty for each in versions[:count]):
-        raise NodeError(
-            "nothing was removed, because the newest versions have no data, so the job that adds "
-            f"them may be failing. {_BY_CID}"
-        )
+    _warn_of_uncounted(kept, has_surplus=len(versions) > count)
+    if versions[count:] and (doubt := _lack_of_data(versions[:count])):
+        raise NodeError(f"nothing was removed, because {doubt}. {_BY_CID}")
     if old:
         if doubt := next(_doubts(client, kept, counted, old), ""):
             raise NodeError(f"nothing was removed, because {doubt}")
@@ -144,25 +136,48 @@ def _versions_of(client: JSONClient, name: str) -> list[_Version]:
 
 
 def _versions_to_keep(client: JSONClient, versions: list[_Version], count: int) -> list[_Version]:
-    """Return the first ``versions``, up to the ``count``-th one that is not known to be empty."""
-    end, empty_count, can_read = 0, 0, True
-    while batch := versions[end : count + empty_count]:
+    """Return the first ``versions``, up to the ``count``-th one that counts."""
+    hurried = replace(client, timeout_s=min(client.timeout_s, _HURRIED_S))
+    end, uncounted, reader = 0, 0, client if versions[count:] else hurried
+    while batch := versions[end : count + uncounted]:
         _read_statuses(client, batch)
         for version in batch:
-            # A version without a copy, or one that cannot be read, prevents the removal anyway.
-            if can_read and version.status.copies:
-                try:
-                    version.is_empty = _is_empty(client, version)
-                except ClusterError as error:
-                    version.read_error, can_read = error, False
-            empty_count += version.is_empty
-            if empty_count > _MAX_EMPTY_VERSIONS:
+            try:
+                # A version without a copy prevents the removal anyway.
+                version.is_empty = bool(version.status.copies) and is_empty(
+                    reader, version.cid, version.status.size_bytes
+                )
+            except ClusterError as error:
+                version.read_error, reader = error, hurried
+            if (uncounted := uncounted + (not version.counts)) > _MAX_EMPTY_VERSIONS:
                 raise NodeError(
                     f"nothing was removed, because over {_MAX_EMPTY_VERSIONS} of the newest "
-                    f"versions are empty. {_BY_CID}"
+                    f"versions are empty or unreadable. {_BY_CID}"
                 )
         end += len(batch)
     return versions[:end]
+
+
+def _warn_of_uncounted(kept: Sequence[_Version], *, has_surplus: bool) -> None:
+    """Without a surplus of versions, the reads were hurried, so their failure says little."""
+    if empty := [each for each in kept if each.is_empty]:
+        warn(
+            f"{empty[0].cid} is empty, as after a failed dump or without a mounted disk. So it does "
+            "not count towards --keep-last"
+        )
+    if has_surplus and (unread := [each for each in kept if each.read_error]):
+        warn(
+            f"{unread[0].cid} cannot be read, so it may be empty, and does not count towards "
+            f"--keep-last: {unread[0].read_error}"
+        )
+
+
+def _lack_of_data(newest: Sequence[_Version]) -> str:
+    """Return why the job that adds the versions may be failing, or "" if its latest data can be read."""
+    first = next((each for each in newest if not each.is_empty), None)
+    if first is None:
+        return "the newest versions have no data, so the job that adds them may be failing"
+    return f"{first.cid} cannot be read, and no newer version has data" if first.read_error else ""
 
 
 def _latest(ask: Callable[[dict[str, str]], _T], query: dict[str, str]) -> _T:
@@ -212,7 +227,7 @@ def _doubts(
     counted: Sequence[_Version],
     old: Sequence[_Version],
 ) -> Iterator[str]:
-    """Yield the reasons why ``old`` must not be removed. ``counted`` is ``kept`` without empty versions."""
+    """Yield the reasons why ``old`` must not be removed. ``counted`` is the part of ``kept`` that has data."""
     for version in (*kept, *old):
         if version.pin.type != PinType.DATA:
             yield f"{version.cid} belongs to a sharded file. {_BY_CID}"
@@ -231,9 +246,6 @@ def _doubts(
             "it again would make it the newest one"
         )
     yield from _unsafe(counted, old, now_ns)
-    for version in counted:
-        if error := version.read_error:
-            yield f"{version.cid} cannot be read, so it may be empty ({error}). {_BY_CID}"
 
 
 def _unsafe(kept: Sequence[_Version], old: Sequence[_Version], now_ns: int) -> Iterator[str]:
@@ -256,34 +268,6 @@ def _needed_copies(version: _Version) -> int:
     holders = version.status.holders.items()
     working = {each.ipfs_id or peer for peer, each in holders if each.status != "cluster_error"}
     return needed_to_be_safe(version.pin, len(working))
-
-
-def _is_empty(client: JSONClient, version: _Version) -> bool:
-    """Tell whether ``version`` is an empty file, or a folder that has only empty files and folders."""
-    if (version.status.size_bytes or 0) > _MAX_EMPTY_BYTES:
-        return False
-    paths = [version.cid]
-    for path in islice(paths, _MAX_EMPTY_FOLDERS):
-        read = partial(client.get, f"/ipfs/{quote(path, errors='surrogateescape')}")
-        try:
-            # The peer reads a block for each entry, and the first entries usually decide.
-            node = read({"format": "json", "limit": str(_FIRST_ENTRIES)})
-            if node.get("more") and not _has_data(node):
-                node = read({"format": "json"})
-        except ClusterError as error:
-            if error.status == HTTPStatus.UNPROCESSABLE_ENTITY:  # It is neither file nor folder.
-                return False
-            raise
-        if _has_data(node):
-            return False
-        entries = node.get("entries") or []
-        paths += [f"{path}/{each['name']}" for each in entries if each["kind"] == "folder"]
-    return len(paths) <= _MAX_EMPTY_FOLDERS
-
-
-def _has_data(node: Mapping[str, Any]) -> bool:
-    items = (node, *(node.get("entries") or []))
-    return any(each["kind"] != "folder" and each.get("size") != 0 for each in items)
 
 
 def _warn_of_surprises(kept: Sequence[_Version], old: Sequence[_Version]) -> None:

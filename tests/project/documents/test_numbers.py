@@ -13,7 +13,7 @@ from node import limits
 from node.account import reservations, sizes, space
 from node.api import content_calls, pin_names, search_query, waiting
 from node.blocks import admission, block_stream, upload_content
-from node.cli import add, ignore_rules, prune, undo
+from node.cli import add, empty_content, ignore_rules, prune, undo
 from node.client import connections
 from node.config import endpoint
 from node.config.durations import parse_duration
@@ -227,11 +227,15 @@ LIMITS = [
     ("metadata would exceed {} of JSON", limits.MAX_PIN_JSON_BYTES),
     ("differ only in case, or after {}", search.NAME_KEY_BYTES),
     ("takes up to {} versions", prune.MAX_VERSIONS),
-    ("More than {} empty versions", prune._MAX_EMPTY_VERSIONS),
+    ("More than {} empty or unreadable versions", prune._MAX_EMPTY_VERSIONS),
     ("It names up to {} such rules", ignore_rules._MAX_WARNINGS),
     ("more than {} in the future", prune._AHEAD_NS / 1e9),
     ("each batch of {} removals", limits.MAX_CLIENT_LIST_PINS),
-    ("has over {}, or over {} subfolders", prune._MAX_EMPTY_BYTES, prune._MAX_EMPTY_FOLDERS),
+    (
+        "has over {}, or over {} subfolders",
+        empty_content._MAX_EMPTY_BYTES,
+        empty_content._MAX_EMPTY_FOLDERS,
+    ),
     ("starts {} reads at once", read_places.MAX_READS),
     ("downloads have {} places", read_places.MAX_READS),
     ("has queued for {}", read_places.MAX_WAIT_S),

@@ -261,10 +261,13 @@ def test_empty_version_needs_no_copies_but_the_one_that_stays_for_it_does(versio
 
 
 def test_unreadable_version_beside_a_good_one_takes_no_place_of_another(versions) -> None:
-    _, unknown, _ = versions.add(30), versions.add(20), versions.add(10)
+    _, good, unknown, newest = (versions.add(age_s) for age_s in (40, 30, 20, 10))
     versions.daemon.answers[f"GET /ipfs/{unknown}"] = Answer(b'{"message": "no block"}', 502)
 
-    assert ([1, 0], 3) == ([versions.prune(count).code for count in (2, 3)], len(versions.pins))
+    ran = versions.prune(2)
+
+    assert (0, [good, unknown, newest]) == (ran.code, list(versions.pins))
+    assert f"warning: {unknown} cannot be read" in ran.err
 
 
 @pytest.mark.parametrize(("last_size", "code"), [(0, 1), (1, 0)])
@@ -437,7 +440,7 @@ def test_too_many_versions_are_refused(versions, monkeypatch) -> None:
 def test_folder_beyond_the_limits_of_the_search_counts_as_data(
     versions, monkeypatch, size, most_folders, code
 ) -> None:
-    monkeypatch.setattr("node.cli.prune._MAX_EMPTY_FOLDERS", most_folders)
+    monkeypatch.setattr("node.cli.empty_content._MAX_EMPTY_FOLDERS", most_folders)
     versions.add(20)
     newest = versions.add(10, size=size, entries=[{"name": "sub", "kind": "folder"}])
     versions.serve(f"{newest}/sub", {"kind": "folder", "entries": []})
