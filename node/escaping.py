@@ -19,6 +19,13 @@ def escape_controls(text: str) -> str:
     return _CONTROL.sub(lambda found: repr(found[0])[1:-1], text)
 
 
+def unescape_directions(text: str) -> str:
+    """Restore the marks of direction, which names in Arabic and Hebrew often have."""
+    return re.sub(
+        r"\\u(061c|200[ef]|202[a-e]|206[6-9])", lambda found: chr(int(found[1], 16)), text
+    )
+
+
 def escape_json_controls(encoded: str) -> str:
     """Escape the control characters that a JSON encoder has left. The JSON means the same."""
     if encoded.isascii() and "\x7f" not in encoded:

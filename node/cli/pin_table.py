@@ -13,7 +13,7 @@ import click
 from node.escaping import escape_controls
 
 _PIPE_COLUMNS: Final = 1000
-_MAX_ELASTIC_COLUMNS: Final = 80
+_MAX_ELASTIC_WIDTH: Final = 80
 _GAP: Final = "  "
 
 
@@ -57,7 +57,7 @@ class PinTable:
         if self._elastic:
             index = list(self._columns).index(self._elastic)
             cells = (_width_of(escape_controls(row[index])) for row in rows)
-            self._widths[index] = min(max(self._widths[index], *cells), _MAX_ELASTIC_COLUMNS)
+            self._widths[index] = min(max(self._widths[index], *cells), _MAX_ELASTIC_WIDTH)
             least_count = min(least_count, index + 1)  # The elastic column may wrap, but stays.
         del self._widths[max(least_count, self._fitting_count()) :]
         self._format = _GAP.join(f"{{:<{width}}}" for width in self._widths).format

@@ -54,6 +54,8 @@ class _Item(NamedTuple):
     line: int
     text: str = ""
     value: object = None
+    expiry: str = ""
+    """The expiry that ``pin ls`` has printed below this row."""
 
     def added(self) -> tuple[str, str] | None:
         """Return the CID and the name if this is a result of an upload."""
@@ -85,6 +87,10 @@ class LineReader:
             else:
                 entries = self._pages.entries_of(item.line, item.value)
                 records = [record_of_json(item.line, entry) for entry in entries]
+            if item.expiry:
+                records = [
+                    listings.with_table_expiry(each, item.expiry, self._dialect) for each in records
+                ]
             if item.text and records and "name" in records[0].fields and not self._is_plain:
                 self._check_line_ends(records[0], is_first=index == 0)
             yield from records
@@ -94,10 +100,23 @@ class LineReader:
         return self._dialect.form == "plain"
 
     def _items(self) -> Iterator[_Item]:
-        """Yield the items of the list.
+        """Yield the items of the list. A row of ``pin ls`` and the expiry below it become one item."""
+        row = None
+        for item in self._items_with_names():
+            if row and (found := listings.EXPIRY_BELOW.fullmatch(item.text)):
+                yield row._replace(expiry=found[1])
+                row = None
+                continue
+            if row:
+                yield row
+            row = item if " " in item.text and not self._is_plain else None
+            if not row:
+                yield item
+        if row:
+            yield row
 
-        In a narrow terminal, ``pin ls`` prints a long name below its row. The two lines become one item.
-        """
+    def _items_with_names(self) -> Iterator[_Item]:
+        """In a narrow terminal, ``pin ls`` prints a long name below its row. Join the two lines."""
         row = None
         for item in self._separate_items():
             if row and item.text.startswith(listings.NAME_BELOW):
@@ -171,7 +190,7 @@ class LineReader:
             return True
         first, alike, named, unnamed = (0, ""), 0, 0, 0
         has_bare_mode, has_only_direct = False, True
-        for line, text, _ in self._items():
+        for line, text, *_ in self._items():
             if found := _KUBO_LS.fullmatch(text):
                 first, alike = first if alike else (line, text.split(None, 1)[1]), alike + 1
                 has_bare_mode |= not found[3]

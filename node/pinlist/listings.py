@@ -6,6 +6,7 @@ import re
 from functools import lru_cache
 from typing import Any, Final
 
+from node.escaping import unescape_directions
 from node.pinlist.records import Dialect, Form, PinListError, Record
 from node.pinlist.times import expiry_of
 
@@ -18,9 +19,7 @@ _PROGRESS: Final = re.compile(
 
 A bar has no line end. So the next result follows it on the same line, also that of the next command.
 """
-_DECORATION: Final = re.compile(
-    r"Fetched/Processed \d+ nodes(?: \(.*\))?|\d+ pins?|-+(?: +-+)*|expires: \d{4,}-[\dT:.+Z-]+"
-)
+_DECORATION: Final = re.compile(r"Fetched/Processed \d+ nodes(?: \(.*\))?|\d+ pins?|-+(?: +-+)*")
 _PINNED: Final = re.compile(r"pinned (\w+) (recursive|direct)ly")
 REMOTE_STATUSES: Final = ("queued", "pinning", "pinned", "failed")
 _REMOTE: Final = re.compile(rf"(\w+)\t(?:{'|'.join(REMOTE_STATUSES)})(?:\t([^\t]*))?")
@@ -42,6 +41,8 @@ _CTL_FIX: Final = "Use `ipfs-cluster-ctl --enc=json pin ls`"
 _STAMP: Final = r"\d{4,}-\d\d-\d\dT[\d:.+Z-]{8,}"
 NAME_BELOW: Final = "name: "
 """In a narrow terminal, ``raft-node pin ls`` prints a long name below its row, after this text."""
+EXPIRY_BELOW: Final = re.compile(rf"expires: ({_STAMP})")
+"""An expiry that does not fit into the terminal follows its row, and the name below that."""
 ROW_WITHOUT_NAME: Final = re.compile(rf"(?P<cid>\w+) +({_STAMP})")
 _TABLE_CELLS: Final = {
     "NAME": r"(?P<name>\S.*?)",
@@ -90,7 +91,7 @@ def added(text: str) -> tuple[str, str] | None:
 
 
 def is_decoration(text: str) -> bool:
-    """Return whether ``text`` is a count, the dashes below a heading, or an expiry below its row."""
+    """Return whether ``text`` is a count of pins or of fetched blocks, or the dashes below a heading."""
     return bool(_DECORATION.fullmatch(text))
 
 
@@ -174,17 +175,22 @@ def _table_record(line: int, text: str, columns: list[str], dialect: Dialect) ->
             raise PinListError(line, "the row does not fit the heading. Use `pin ls --json`")
         return None
     row = found.groupdict()
-    fields = fields_of(row["cid"], "" if row.get("name") == "-" else row.get("name"))
+    name = unescape_directions(row.get("name") or "")
+    fields = fields_of(row["cid"], "" if name == "-" else name)
     if "mode" in row:
         fields["mode"] = row["mode"]
         if row.get("added", "").endswith("Z"):  # Other times are cut.
             fields["timestamp"] = row["added"]
     if row.get("allocated") == "everywhere":
         fields |= {"replication_factor_min": -1, "replication_factor_max": -1}
-    # The table cuts a time after 20 characters: before the fraction, or inside the zone.
-    expiry = row.get("expiry", "").rstrip("+-")
-    expiry = f"{expiry[:-1]}Z" if expiry.endswith(".") else expiry
-    return _with_expiry(Record(line, Form.OWN_TABLE, fields, notes=(_TABLE_NOTE,)), expiry, dialect)
+    record = Record(line, Form.OWN_TABLE, fields, notes=(_TABLE_NOTE,))
+    return with_table_expiry(record, row.get("expiry", ""), dialect)
+
+
+def with_table_expiry(record: Record, text: str, dialect: Dialect) -> Record:
+    """Add an expiry of ``raft-node pin ls``, which cuts a time before its fraction, or inside its zone."""
+    expiry = text.rstrip("+-")
+    return _with_expiry(record, f"{expiry[:-1]}Z" if expiry.endswith(".") else expiry, dialect)
 
 
 @lru_cache

@@ -82,7 +82,7 @@ def test_search_shows_the_expiry_at_each_width(run, url, consensus, monkeypatch,
         assert (columns > 110) == ("HOLDERS" in heading)
     for copied in lines, lines[1:]:
         read = PinList(io.BytesIO("\n".join(copied).encode()), Dialect())
-        expected = [(V1, "site", 4 * 10**18 if is_column else None), (V0, "site", None)]
+        expected = [(V1, "site", 4 * 10**18), (V0, "site", None)]
         assert expected == [(each.pin.cid, each.pin.name, each.pin.expire_at) for each in read]
 
 
@@ -91,3 +91,5 @@ def test_marks_of_direction_are_shown_as_escapes(run, url, consensus):
 
     for flags in (), ("--json",):
         assert r"a\u200e\u200f\u061c\u202eb" in run("--host", url, "pin", "ls", *flags).out
+    [read] = PinList(io.BytesIO(run("--host", url, "pin", "ls").out.encode()), Dialect())
+    assert "a\u200e\u200f\u061c\u202eb" == read.pin.name
