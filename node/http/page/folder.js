@@ -4,7 +4,7 @@
 
 import { element, replace } from "./elements.js";
 import { getListing, refusal } from "./requests.js";
-import { count, size } from "./text.js";
+import { count, shortened, size } from "./text.js";
 
 const PAGE_ENTRIES = 100;
 const ARCHIVES = { folder: "tar", symlink: "tar", other: "car" }; // The format for each kind that is no file.
@@ -91,8 +91,29 @@ async function show() {
     const listing = await getListing([cid, ...path].join("/"), { offset, limit: PAGE_ENTRIES }, signal);
     if (!signal.aborted) showListing(listing, offset);
   } catch (error) {
-    const reason = refusal(error) || "the peer does not respond";
-    if (!signal.aborted) replace("listed", [element("span", { class: "error" }, `This cannot be opened: ${reason}.`)]);
+    if (signal.aborted) return;
+    showFailure(error);
+    // One lost block fails a whole page. The other entries can still be saved.
+    previous.hidden = next.hidden = lookUp.hidden = !(error.status >= 500);
+    [previous.disabled, next.disabled] = [page === 1, false];
+  }
+}
+
+function showFailure(error) {
+  const reason = refusal(error) || "the peer does not respond";
+  replace("listed", [element("span", { class: "error" }, `This cannot be opened: ${reason}.`)]);
+}
+
+/** Go to the entry whose name the user has typed. After a typing error, the folder and the text stay. */
+async function goToEntry(event) {
+  event.preventDefault();
+  const [from, { signal }] = [place, request];
+  const path = [...from.path, ...lookUp.elements.entry.value.split("/").filter(isReachable).map(encoded)];
+  try {
+    await getListing([from.cid, ...path].join("/"), { entries: false }, signal);
+    if (!signal.aborted) location.assign(placeAddress({ ...from, path, page: 1 }));
+  } catch (error) {
+    if (!signal.aborted) showFailure(error);
   }
 }
 
@@ -123,7 +144,7 @@ function summary(offset, shown, hasMore) {
 
 /** Return the links from the list of pins down to the open place. */
 function pathItems() {
-  const names = [place.name || "unnamed", ...place.path.map(decoded)];
+  const names = [place.name || shortened(place.cid), ...place.path.map(decoded)];
   const items = names.map((name, depth) => depth === place.path.length
     ? element("bdi", { class: "name", "aria-current": "page" }, name)
     : element("a", { href: placeAddress({ ...place, path: place.path.slice(0, depth), page: 1 }) }, element("bdi", {}, name)));
@@ -138,16 +159,12 @@ function entryItem({ name, kind, size: bytes, stated_size: statedBytes, target }
     element("p", {},
       kind === "folder" && hasLink ? element("a", { class: "name", href: placeAddress({ ...place, path, page: 1 }) }, label) : label,
       kind === "symlink" ? element("span", { class: "quiet" }, " → ", element("bdi", {}, target)) : undefined),
-    element("span", { class: "quiet size" }, sizes[kind]?.() ?? (kind === "symlink" ? "link" : "no file")),
+    element("span", { class: "quiet size" }, sizes[kind]?.() ?? (kind === "symlink" ? "link" : "other data")),
     hasLink ? downloadLink([place.cid, ...path].join("/"), name, kind) : undefined);
 }
 
 addEventListener("hashchange", show);
 previous.addEventListener("click", () => location.assign(placeAddress({ ...place, page: place.page - 1 })));
 next.addEventListener("click", () => location.assign(placeAddress({ ...place, page: place.page + 1 })));
-lookUp.addEventListener("submit", (event) => {
-  event.preventDefault();
-  const names = lookUp.elements.entry.value.split("/").filter(isReachable).map(encoded);
-  location.assign(placeAddress({ ...place, path: [...place.path, ...names], page: 1 }));
-});
+lookUp.addEventListener("submit", goToEntry);
 show();

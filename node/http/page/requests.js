@@ -16,11 +16,11 @@ export async function kindOf(cid) {
   return response.headers.get("x-ipfs-kind");
 }
 
-/** Return the text of the answer. Throw an error with the peer's message if it refuses. */
+/** Return the text of the answer. Throw an error with the peer's message and status if it refuses. */
 export async function getText(path, parameters = [], signal = AbortSignal.timeout(ANSWER_MS)) {
   const response = await send(path, parameters, "GET", signal);
   const text = await response.text();
-  if (!response.ok) throw new Error(JSON.parse(text).message);
+  if (!response.ok) throw Object.assign(new Error(JSON.parse(text).message), { status: response.status });
   return text;
 }
 

@@ -148,3 +148,20 @@ async def test_address_that_leads_nowhere_shows_why_or_the_pins(browser, tmp_pat
 
         assert "This cannot be opened: " in missing
         assert await browser.evaluate("document.querySelector('#folder').hidden")
+
+
+async def test_good_file_is_found_although_a_lost_block_fails_its_page(browser, tmp_path) -> None:
+    blocks = MemoryBlocks()
+    root = blocks.folder([(b"good", blocks.put(b"12345")), (b"lost", lost := blocks.put(b"x"))])
+    del blocks.data[lost]
+    async with _opened(browser, tmp_path, blocks, root):
+        assert "no holder has the block" in await browser.text("#listed")
+        assert await browser.evaluate("document.querySelector('[name=entry]').checkVisibility()")
+
+        await browser.evaluate("document.querySelector('[name=entry]').value = 'goo'")
+        await browser.evaluate(_click("#look-up button"))
+        await browser.until("document.querySelector('#listed').textContent.includes('goo')")
+        await browser.evaluate("document.querySelector('[name=entry]').value += 'd'")
+        await _go(browser, _click("#look-up button"))
+
+        assert "good 5 B Download" == await browser.text("#entries")
