@@ -227,7 +227,7 @@ def _doubts(
     counted: Sequence[_Version],
     old: Sequence[_Version],
 ) -> Iterator[str]:
-    """Yield the reasons why ``old`` must not be removed. ``counted`` is the part of ``kept`` that has data."""
+    """Yield the reasons why ``old`` must not be removed. ``counted`` are those in ``kept`` with data."""
     for version in (*kept, *old):
         if version.pin.type != PinType.DATA:
             yield f"{version.cid} belongs to a sharded file. {_BY_CID}"
