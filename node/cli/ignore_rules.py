@@ -124,9 +124,8 @@ class _Suspect:
 
     def see(self, path: str, *, is_folder: bool, is_ignored: bool) -> None:
         data = os.fsencode(path)
-        if (
-            path == self.meant.below
-        ):  # A name such as [id].js is no pattern, and a link is no folder.
+        # The advice must escape a name such as [id].js, and must not end the name of a link with a slash.
+        if path == self.meant.below:
             exact = replace(self.pattern, dir_only=self.pattern.dir_only and is_folder)
             self.right = _like(exact, rule_of(path)) or self.right
         self.has_matched |= self.pattern.match(data, is_folder)

@@ -50,7 +50,7 @@ class Folders:
         expanded = _expanded(text)
         first = text.lstrip("/").partition("/")[0]
         can_match = first in self._entries
-        # Files of rules are often shared between folders, so only a full path is a sure mistake there.
+        # A file of rules often serves several folders, so a relative path in it may match in another one.
         is_lenient = is_from_file and not expanded.startswith("/")
         if is_lenient and can_match:
             return None
@@ -87,7 +87,10 @@ def _expanded(text: str) -> str:
 
 
 def _absolute(path: str | Path) -> Path:
-    return Path(os.path.abspath(path))  # noqa: PTH100 - resolve() would look at the path
+    try:
+        return Path(os.path.abspath(path))  # noqa: PTH100 - resolve() would look at the path
+    except OSError:  # The working directory was removed. An upload of a full path still works.
+        return Path(path)
 
 
 def _joined(names: Sequence[str]) -> str:

@@ -144,3 +144,11 @@ def test_valid_rules_of_a_project_with_a_package_of_its_name_get_no_warning() ->
     Path("rules").write_text("d/cache/\nvendor/d/src\n")
 
     assert [] == walked(files=("rules",))[1]
+
+
+def test_rules_work_in_a_working_directory_that_was_removed(tmp_path: Path, monkeypatch) -> None:
+    (gone := tmp_path / "gone").mkdir()
+    monkeypatch.chdir(gone)
+    gone.rmdir()
+
+    assert "d/src/cache" not in walked("src/cache", path=str(tmp_path / "d"))[0]
