@@ -20,10 +20,13 @@ def escape_controls(text: str) -> str:
 
 
 def unescape_directions(text: str) -> str:
-    """Restore the marks of direction, which names in Arabic and Hebrew often have."""
-    return re.sub(
-        r"\\u(061c|200[ef]|202[a-e]|206[6-9])", lambda found: chr(int(found[1], 16)), text
-    )
+    """Undo ``escape_controls`` for marks of direction, which names in Arabic and Hebrew often contain."""
+
+    def restored(found: re.Match[str]) -> str:
+        character = chr(int(found[1], 16))
+        return character if re.fullmatch(f"[{_DIRECTIONS}]", character) else found[0]
+
+    return re.sub(r"\\u([0-9a-f]{4})", restored, text)
 
 
 def escape_json_controls(encoded: str) -> str:

@@ -197,7 +197,7 @@ def _print_hits(
                 return
             params = query | {"cursor": page.cursor}
 
-    table, cursor = PinTable(_HIT_COLUMNS, "CREATED", elastic="HOLDERS"), None
+    table, cursor = PinTable(_HIT_COLUMNS, "CREATED", auto_width="HOLDERS"), None
     seems_sorted, dates = bool(query.get("name")) and "name-prefix" not in query, list[str]()
     for page in _freshest(read, query, is_local=is_local):
         cursor = page.cursor

@@ -13,7 +13,7 @@ import click
 from node.escaping import escape_controls
 
 _PIPE_COLUMNS: Final = 1000
-_MAX_ELASTIC_WIDTH: Final = 80
+_MAX_AUTO_WIDTH: Final = 80
 _GAP: Final = "  "
 
 
@@ -24,28 +24,27 @@ class PinTable:
     An expiry that does not fit gets a line below its row.
     """
 
-    def __init__(self, columns: Mapping[str, int], date_column: str, elastic: str = "") -> None:
-        """``columns`` has the width for each heading. It begins with CID and name, and ends with the expiry.
+    def __init__(self, columns: Mapping[str, int], date_column: str, auto_width: str = "") -> None:
+        """``columns`` maps each heading to its width. CID and name come first, and the expiry last.
 
-        The ``elastic`` column becomes as wide as the cells of the first rows.
+        The column named ``auto_width`` is widened to fit its longest cell in the first batch of rows.
         """
         self._space = shutil.get_terminal_size().columns if sys.stdout.isatty() else _PIPE_COLUMNS
-        self._columns, self._elastic = dict(columns), elastic
+        self._columns, self._auto_width = dict(columns), auto_width
         self._date_index = list(columns).index(date_column)
         self._date_start = self._space - columns[date_column]
         self._widths: list[int] = []
         self._format = "".format
+        self._line_of = self._narrow_lines
         self._cid_width = 0
         self._count = 0
 
     def print(self, rows: Sequence[Sequence[str]]) -> None:
         if rows and not self._count:
             self._lay_out(rows)
-        line_of = self._wide_line if self._date_index < len(self._widths) else self._narrow_lines
-        if rows and not self._count:
-            click.secho(line_of(list(self._columns)).splitlines()[0].rstrip(), bold=True)
+            click.secho(self._line_of(list(self._columns)).splitlines()[0].rstrip(), bold=True)
         self._count += len(rows)
-        lines = [line_of(row).rstrip() + "\n" for row in rows]
+        lines = [self._line_of(row).rstrip() + "\n" for row in rows]
         if len(self._widths) < len(self._columns):
             lines = [line + _expiry_line(row[-1]) for line, row in zip(lines, rows, strict=True)]
         click.echo("".join(lines), nl=False)
@@ -54,13 +53,16 @@ class PinTable:
         self._cid_width = min(len(row[0]) for row in rows)
         self._widths = list(self._columns.values())
         least_count = self._fitting_count()
-        if self._elastic:
-            index = list(self._columns).index(self._elastic)
+        if self._auto_width:
+            index = list(self._columns).index(self._auto_width)
             cells = (_width_of(escape_controls(row[index])) for row in rows)
-            self._widths[index] = min(max(self._widths[index], *cells), _MAX_ELASTIC_WIDTH)
-            least_count = min(least_count, index + 1)  # The elastic column may wrap, but stays.
+            self._widths[index] = min(max(self._widths[index], *cells), _MAX_AUTO_WIDTH)
+            # Widening may push later columns off the terminal, but not the widened column itself.
+            least_count = min(least_count, index + 1)
         del self._widths[max(least_count, self._fitting_count()) :]
         self._format = _GAP.join(f"{{:<{width}}}" for width in self._widths).format
+        if self._date_index < len(self._widths):
+            self._line_of = self._wide_line
 
     def _fitting_count(self) -> int:
         ends = accumulate(width + len(_GAP) for width in self._widths)
