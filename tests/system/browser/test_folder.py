@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext
 from dataclasses import replace
 from pathlib import Path
@@ -19,7 +19,7 @@ from tests.support.node.dags import MemoryBlocks
 from tests.support.node.fakes import FakeClusterPins, FakeConsensus, api_config, fake_backend
 from tests.support.node.searched_pins import pin_on
 from tests.support.waiting import eventually
-from tests.system.browser.chromium import BINARY, Browser, running_chromium
+from tests.system.browser.chromium import BINARY, Browser
 from tests.system.browser.fake_peer import serving
 
 pytestmark = [
@@ -31,12 +31,6 @@ HTML = b"<!doctype html><script>localStorage.setItem('ran', 'yes')</script>"
 _NAMES = (
     "[...document.querySelectorAll('#entries p > :first-child')].map((each) => each.textContent)"
 )
-
-
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with running_chromium() as running:
-        yield running
 
 
 @asynccontextmanager

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
 
-from tests.system.browser.chromium import BINARY, Browser, running_chromium
+from tests.system.browser.chromium import BINARY, Browser
 from tests.system.browser.fake_peer import (
     DEGRADED,
     FAKE_CLOCK,
@@ -25,13 +25,6 @@ pytestmark = [
     pytest.mark.browser,
     pytest.mark.skipif(BINARY is None, reason="needs chromium"),
 ]
-
-
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    """The tests share one Chromium, because its start takes longer than most of them."""
-    with running_chromium() as running:
-        yield running
 
 
 @asynccontextmanager

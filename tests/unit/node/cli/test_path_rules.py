@@ -10,6 +10,8 @@ import pytest
 
 from node.api.upload_parts import parts_of_path, rule_of
 from node.cli.ignore_rules import Rules
+from tests.support.node.fake_daemon import ndjson
+from tests.support.node.fakes import CID_V0
 
 
 @pytest.fixture(autouse=True)
@@ -152,3 +154,15 @@ def test_rules_work_in_a_working_directory_that_was_removed(tmp_path: Path, monk
     gone.rmdir()
 
     assert "d/src/cache" not in walked("src/cache", path=str(tmp_path / "d"))[0]
+
+
+@pytest.mark.parametrize(("line_count", "warning_count"), [(20, 1), (21, 2)])
+def test_terminal_gets_the_warning_again_after_a_long_list(
+    run, daemon, monkeypatch, line_count, warning_count
+):
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+    daemon.answers["POST /add"] = ndjson([{"name": "d", "cid": CID_V0, "size": 4}] * line_count)
+
+    ran = run("--host", daemon.url, "add", "-r", "d", "--ignore=d/cache")
+
+    assert (0, warning_count) == (ran.code, ran.err.count("matches nothing"))

@@ -8,6 +8,7 @@ import time
 
 import pytest
 
+from node.api.errors import NotDone
 from node.api.pin_lists import UNCHANGED_PATH
 from node.api.pin_names import keeping_names, merged
 from pinstate.cid import raw_sha256_cid
@@ -281,6 +282,21 @@ def test_data_is_also_found_after_the_first_page_of_a_folder(versions, last_size
     )
 
     assert code == versions.prune(1).code
+
+
+def test_reads_are_hurried_if_no_version_can_go_and_after_a_failure(versions, monkeypatch) -> None:
+    limits_s = []
+
+    def unreadable(client, _cid, _size_bytes):
+        limits_s.append(client.timeout_s)
+        raise NotDone("no holder answers")
+
+    monkeypatch.setattr("node.cli.prune.is_empty", unreadable)
+    versions.add(20)
+    versions.add(10)
+
+    assert (0, "", [2, 2]) == ((ran := versions.prune(2)).code, ran.err, limits_s)
+    assert (1, [30, 2]) == (versions.prune(1).code, limits_s[2:])
 
 
 def test_too_many_empty_versions_are_refused(versions, monkeypatch) -> None:

@@ -24,6 +24,7 @@ from node.http.rest.content import ContentHandlers
 from node.http.server.connection import ClientStream, Connection
 from node.http.server.server import APIServer
 from node.ipfs.car import CarReader
+from node.ipfs.dag_pb import hash_name
 from node.unixfs import files, tar
 from node.unixfs.errors import NoMemory
 from pinstate.cid import cid_text
@@ -104,6 +105,17 @@ async def test_pages_of_a_folder_add_up_and_read_only_their_entries(tmp_path: Pa
     assert (whole["entries"][293:], 7, False) == (rest["entries"], read_count, "more" in whole)
     assert 4 == len({answer.headers["etag"] for answer in answers})
     assert {400} == {answer.status_code for answer in refused}
+
+
+@pytest.mark.slow
+async def test_malformed_shard_fails_its_own_page_and_no_earlier_one(tmp_path: Path) -> None:
+    site = _Site(tmp_path)
+    good = {hash_name(name)[0]: (name, site.big) for name in (b"a", b"b")}
+    site.root = site.shard(good | {max(set(range(256)) - set(good)): (b"", site.shard({}))})
+    async with site.client() as client:
+        answers = [await client.get(f"?offset={offset}&limit=1") for offset in (2, 0)]
+
+    assert [422, 200] == [answer.status_code for answer in answers]
 
 
 @pytest.mark.slow
