@@ -113,7 +113,7 @@ class Upload:
         return not (self.can_restart or self.has_ended)
 
     def log_warnings(self) -> None:
-        """Log what the finished upload of a path lacks, or should not have. This blocks."""
+        """Warn of entries that were left out, of stored keys and of empty paths. This blocks."""
         if hidden := left_out(self._parts, "hidden"):
             logger.warning(
                 "add %s; hidden=True includes such entries", left_out_text(hidden, "hidden")

@@ -2,8 +2,8 @@
 
 Invariants:
 
-1. An entry that is left out is neither entered nor asked for its status. A dead mount would fail that
-   call, or never answer it.
+1. The walk does not call ``stat`` on an ignored or hidden entry, and does not enter it. On a dead mount,
+   that call would fail or hang.
 2. A path that the user gave is never left out.
 """
 
@@ -27,7 +27,7 @@ FILE: Final = "application/octet-stream"
 _FOLDER: Final = "application/x-directory"
 _SHOWN_ENTRIES: Final = 3
 _OWN_PLACES: Final = ("", "kubo", "kubo/repo", "kubo/repo/blocks")
-"""The folders of a peer that an upload leaves out. Links may put those of its Kubo on another disk."""
+"""The folders of a peer that an upload leaves out. Those of its Kubo may be links to another disk."""
 _FOLDERS_WITH_KEYS: Final = {
     (
         "identity.json",
@@ -35,7 +35,7 @@ _FOLDERS_WITH_KEYS: Final = {
     ): "the folder of a peer, with its key and its cluster's secret",
     ("config", "datastore_spec"): "a repository of Kubo, with its key and its blocks",
 }
-"""The files by which such a folder is recognised, and what it is."""
+"""Folders that contain private keys: the files that identify each kind, and its name in a warning."""
 
 IsIgnored: TypeAlias = Callable[[str, bool], bool]
 """Takes an entry's path below the uploaded folder, and whether the entry is a folder."""
@@ -88,7 +88,10 @@ def parts_of_path(
 
 
 def _own_folders(peer_folder: Path, top: Path) -> dict[str, os.stat_result]:
-    """Return the peer's folders by their real paths. There are none if ``top`` is one, or lies in one."""
+    """Return the real path and the status of each folder of the peer that the upload must leave out.
+
+    The result is empty if ``top`` is such a folder or lies in one, because the user then wants it stored.
+    """
     found = {}
     for place in _OWN_PLACES:
         with suppress(OSError):
@@ -97,7 +100,7 @@ def _own_folders(peer_folder: Path, top: Path) -> dict[str, os.stat_result]:
 
 
 def _is_among(path: Path, folders: dict[str, os.stat_result]) -> bool:
-    """Compare inodes, because a bind mount gives a folder a second path."""
+    """Tell whether ``path`` is one of ``folders``. Inodes are compared, so a bind mount counts too."""
     try:
         status = path.stat()
     except OSError:
@@ -112,7 +115,7 @@ class _Walk:
     own: dict[str, os.stat_result]
 
     def parts(self, top: Path, top_name: str) -> Iterator[Part]:
-        """Yield each folder before its entries, and those in the order of their names."""
+        """Yield the parts depth first. A folder precedes its entries, which are sorted by name."""
         stack = [(top, top_name)]
         while stack:
             path, name = stack.pop()
@@ -156,7 +159,7 @@ class _Walk:
 
 
 def _is_folder(entry: os.DirEntry[str]) -> bool:
-    """Take the kind from the listing of the parent. Only a few file systems need a status for that."""
+    """Tell whether ``entry`` is a folder. On most file systems, this needs no call of ``stat``."""
     try:
         return entry.is_dir(follow_symlinks=False)
     except OSError:  # A dead mount is a folder.
@@ -191,13 +194,13 @@ def left_out_text(paths: list[str], reason: Reason) -> str:
 
 
 def first_of(paths: list[str]) -> str:
-    """Return the first of ``paths`` as a list for a message."""
+    """Return the first few ``paths``, separated by commas, for use in a message."""
     shown = ", ".join(paths[:_SHOWN_ENTRIES]) + (", ..." if paths[_SHOWN_ENTRIES:] else "")
     return escape_controls(shown)
 
 
 def peer_folder_warnings(parts: Sequence[Part]) -> Iterator[str]:
-    """Name the peer's own folder if it is left out, and the folders with keys that are not."""
+    """Yield a warning if the peer's folder was left out, and if a folder with private keys was stored."""
     if own := left_out(parts, "own"):
         yield (
             f"left out the peer's own folder ({first_of(own)}), because it has the cluster's "
@@ -211,7 +214,7 @@ def peer_folder_warnings(parts: Sequence[Part]) -> Iterator[str]:
 
 
 def empty_warnings(parts: Sequence[Part], empty_parts: Sequence[Part]) -> Iterator[str]:
-    """Name the given files and folders that have no data, also if they have empty entries."""
+    """Yield warnings for the given paths without data. A folder of empty files has no data either."""
     empty = {part.name for part in empty_parts}
     with_data = {part.name.partition("/")[0] for part in parts if part.name not in empty}
     given = [part for part in empty_parts if "/" not in part.name and part.name not in with_data]

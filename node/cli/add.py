@@ -56,6 +56,7 @@ _NAMELESS: Final = re.compile(r"-|/dev/stdin|/(dev|proc/self)/fd/\d+")
 _SEARCH_S: Final = 1.0
 """The longest delay for the warning about a name that other content has."""
 _SCREEN_LINES: Final = 20
+"""After more lines of output, a terminal gets the warnings of rules again. They have scrolled away."""
 
 
 class _AddCommand(click.Command):
@@ -169,7 +170,8 @@ def add_command(
     peer_folder = _peer_folder(options) if flags["recursive"] else None
     try:
         parts = _parts_of_all(paths, flags, rules, peer_folder)
-    finally:  # A wrong rule may be the cause of a failure. Otherwise, the user can still press Ctrl-C.
+    finally:
+        # Warn before the upload, so that the user can abort it. A wrong rule may also explain an error.
         _warn_of_rules(rules)
     with options.client() as client:
         fields = fields_for(client, fields)
@@ -237,7 +239,10 @@ def _warn_of_rules(rules: Rules | None) -> None:
 
 
 def _peer_folder(options: Options) -> Path | None:
-    """Return the folder of this machine's peer, also with --host. That peer may be the one at --host."""
+    """Return the folder of the local peer, or None if there is no such peer.
+
+    --host makes no difference, because the folder contains a secret whichever peer takes the upload.
+    """
     folder = options.folder()
     # A folder that this user cannot enter is no reason to fail an upload of something else.
     return folder.path if os.path.exists(folder.service_json) else None  # noqa: PTH110

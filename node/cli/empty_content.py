@@ -18,6 +18,7 @@ _MAX_EMPTY_BYTES: Final = 1_000_000
 _MAX_EMPTY_FOLDERS: Final = 1000
 """A folder beyond one of these two limits counts as not empty, because reading all of it would take long."""
 _FIRST_ENTRIES: Final = 20
+"""The size of the first page that is read of each folder."""
 
 
 def is_empty(client: JSONClient, cid: str, size_bytes: int | None) -> bool:

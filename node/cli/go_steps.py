@@ -47,7 +47,7 @@ def earlier_steps_for_go(base: str, target: str | None) -> dict[str, str]:
 
 
 def _peering_steps(kubo: Handover, config: NodeConfig) -> dict[str, str]:
-    # The machine of a member behind NAT does not have the address at which the others reach it.
+    # Announced addresses come first, because behind NAT the other members cannot reach the local ones.
     hosts = (each.partition("/tcp/")[0] for each in config.cluster.announce_multiaddrs)
     ports = {each.partition("/tcp/")[2] for each in kubo.listen_multiaddrs} - {""}
     addresses = [f"{host}/tcp/{port}" for host in hosts for port in sorted(ports)]

@@ -30,7 +30,7 @@ _SPELLINGS: Final = (
 )
 """Forms that gitmatch 0.3 misreads, each with an equal form that it reads as git does."""
 _Line: TypeAlias = tuple[str, "gitmatch.Pattern[bytes]"]
-"""The place of a rule for a message, and the rule."""
+"""Where a rule was written, such as a file and a line number, and the compiled rule."""
 
 
 class Rules:
@@ -46,7 +46,7 @@ class Rules:
         self._patterns = [pattern for _, pattern in reversed(found)]
         folders = Folders(paths)
         self._has_several_folders = folders.count > 1
-        # With one path, no user means to leave that path out. With several, the shell may have listed them.
+        # With `add * --ignore secrets`, the user expects the rule to leave out one of several paths.
         self._given = _given_paths_by_rule(found, paths) if paths[1:] else {}
         suspects = (_Suspect.of(*line, folders) for line in found if _key(line) not in self._given)
         self._suspects = list(filter(None, suspects))
@@ -64,7 +64,7 @@ class Rules:
         return is_ignored
 
     def warnings(self) -> list[str]:
-        """Name the rules that match a given path, and the paths as rules that have matched nothing so far."""
+        """Return a warning for each rule that cannot do what was meant. Call this after the walk."""
         texts = [
             f"{place}: the rule {rule!r} matches {first_of(paths)}, but a rule "
             "never leaves out a PATH of the command. Remove that PATH, or add the folder above it"
@@ -88,7 +88,7 @@ def _given_paths_by_rule(
     tests = [
         (line, path_test(rule))
         for line in reversed(lines)
-        # A rule such as * begins a list of exceptions, and is not meant for the given folders.
+        # Users write the rule * before exceptions such as !*.txt. It is not meant to match the paths.
         if (rule := _key(line)[1].removeprefix("!")).strip("*/")
     ]
     found: dict[tuple[str, str], list[str]] = {}
@@ -112,7 +112,7 @@ class _Suspect:
     right: gitmatch.Pattern[bytes]
     has_matched: bool = False
     has_missed: bool = False
-    """Whether the right rule would have changed the upload."""
+    """Whether the suggested rule, ``right``, would have changed what the upload contains."""
 
     @classmethod
     def of(cls, place: str, pattern: gitmatch.Pattern[bytes], folders: Folders) -> _Suspect | None:

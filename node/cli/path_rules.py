@@ -23,7 +23,7 @@ class Meant(NamedTuple):
     below: str
     """The rest of the rule after the folder, without slashes at its ends."""
     is_certain: bool
-    """Whether the rule cannot have been meant as it stands."""
+    """True if the rule needs a warning even if the corrected rule matches nothing either."""
 
 
 class Folders:

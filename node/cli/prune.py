@@ -60,10 +60,13 @@ _AHEAD_NS: Final = 2 * round(limits.CLOCK_TOLERANCE_S) * NANOSECONDS_PER_S
 _SIZES_S: Final = 10.0
 """How long the command asks all members for the sizes of the old versions. No refusal needs them."""
 _HURRIED_S: Final = 2.0
-"""The time limit of a read if no version can go, or after a read has failed. A timeout only keeps more."""
+"""A short time limit for reading a version. It applies if nothing can be removed, or after a failed read.
+
+A timeout is safe, because an unreadable version stays and does not count.
+"""
 _BY_CID: Final = "Remove the versions that you do not need by their CIDs"
-_MAX_EMPTY_VERSIONS: Final = 100
-"""The command refuses a name if more empty versions would stay, because it reads each one at each run."""
+_MAX_UNCOUNTED_VERSIONS: Final = 100
+"""The most empty or unreadable versions that may stay. The command reads each one at each run."""
 _SHRUNK_FACTOR: Final = 10
 
 
@@ -149,9 +152,9 @@ def _versions_to_keep(client: JSONClient, versions: list[_Version], count: int) 
                 )
             except ClusterError as error:
                 version.read_error, reader = error, hurried
-            if (uncounted := uncounted + (not version.counts)) > _MAX_EMPTY_VERSIONS:
+            if (uncounted := uncounted + (not version.counts)) > _MAX_UNCOUNTED_VERSIONS:
                 raise NodeError(
-                    f"nothing was removed, because over {_MAX_EMPTY_VERSIONS} of the newest "
+                    f"nothing was removed, because over {_MAX_UNCOUNTED_VERSIONS} of the newest "
                     f"versions are empty or unreadable. {_BY_CID}"
                 )
         end += len(batch)
@@ -159,7 +162,10 @@ def _versions_to_keep(client: JSONClient, versions: list[_Version], count: int) 
 
 
 def _warn_of_uncounted(kept: Sequence[_Version], *, has_surplus: bool) -> None:
-    """Without a surplus of versions, the reads were hurried, so their failure says little."""
+    """Warn of the versions that do not count.
+
+    ``has_surplus`` is false for at most N versions. The reads then had little time, so failures are normal.
+    """
     if empty := [each for each in kept if each.is_empty]:
         warn(
             f"{empty[0].cid} is empty, as after a failed dump or without a mounted disk. So it does "

@@ -55,7 +55,7 @@ class PeersOwn:
     value: object
 
     def __getattr__(self, name: str) -> object:
-        """Let the public method that holds this wrapper use it in place of the argument."""
+        """Forward to ``value``, because ``Cluster.add`` calls ``log_warnings`` on a wrapped upload."""
         return getattr(self.value, name)
 
 

@@ -81,7 +81,10 @@ class BlockCommands(Commands):
     """The part of ``IPFSDaemon`` that knows no pins."""
 
     _uncounted = (0, 0)
-    """Which run of Kubo has reported a negative size, and the bytes to add to each size of that run."""
+    """A correction for the size of the repository, which Kubo can report as negative after a kill.
+
+    The first number identifies the run of Kubo. The second is added to each size that this run reports.
+    """
 
     # -- content
 

@@ -42,7 +42,7 @@ _STAMP: Final = r"\d{4,}-\d\d-\d\dT[\d:.+Z-]{8,}"
 NAME_BELOW: Final = "name: "
 """In a narrow terminal, ``raft-node pin ls`` prints a long name below its row, after this text."""
 EXPIRY_BELOW: Final = re.compile(rf"expires: ({_STAMP})")
-"""An expiry that does not fit into the terminal follows its row, and the name below that."""
+"""In a narrow terminal, ``raft-node pin ls`` prints a pin's expiry as the last line of that pin."""
 ROW_WITHOUT_NAME: Final = re.compile(rf"(?P<cid>\w+) +({_STAMP})")
 _TABLE_CELLS: Final = {
     "NAME": r"(?P<name>\S.*?)",

@@ -169,7 +169,7 @@ class ContentHandlers:
 
 
 class _Refusals:
-    """The latest reads that have met a bad DAG, by their item, their form, and the part of it."""
+    """The latest reads that have met a bad DAG, by their item, their form and their range or page."""
 
     def __init__(self) -> None:
         self._known: dict[object, tuple[float, tuple[bytes, str]]] = {}

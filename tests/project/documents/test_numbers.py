@@ -227,7 +227,7 @@ LIMITS = [
     ("metadata would exceed {} of JSON", limits.MAX_PIN_JSON_BYTES),
     ("differ only in case, or after {}", search.NAME_KEY_BYTES),
     ("takes up to {} versions", prune.MAX_VERSIONS),
-    ("More than {} empty or unreadable versions", prune._MAX_EMPTY_VERSIONS),
+    ("More than {} empty or unreadable versions", prune._MAX_UNCOUNTED_VERSIONS),
     ("It names up to {} such rules", ignore_rules._MAX_WARNINGS),
     ("more than {} in the future", prune._AHEAD_NS / 1e9),
     ("each batch of {} removals", limits.MAX_CLIENT_LIST_PINS),

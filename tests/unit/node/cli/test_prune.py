@@ -300,7 +300,7 @@ def test_reads_are_hurried_if_no_version_can_go_and_after_a_failure(versions, mo
 
 
 def test_too_many_empty_versions_are_refused(versions, monkeypatch) -> None:
-    monkeypatch.setattr("node.cli.prune._MAX_EMPTY_VERSIONS", 1)
+    monkeypatch.setattr("node.cli.prune._MAX_UNCOUNTED_VERSIONS", 1)
     for age_s, size in (50, 5), (40, 5), (30, 0), (20, 0), (10, 5):
         versions.add(age_s, size=size)
 
