@@ -1,4 +1,4 @@
-"""Checks the hash of a block, with each function that Kubo accepts."""
+"""Checks and computes the hash of a block, with each function that Kubo accepts."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Final, TypeAlias
 from blake3 import blake3
 from Crypto.Hash import keccak
 
-from pinstate.cid import read_varint
+from pinstate.cid import read_varint, varint
 
 _Hash: TypeAlias = Callable[[bytes, int], bytes]
 """Takes the data and the wanted length. The digest may be longer than that."""
@@ -69,6 +69,15 @@ def matches(multihash: bytes, data: bytes) -> bool:
     if code == _IDENTITY:
         return data == digest
     return can_check(multihash) and _HASHES[code](data, len(digest)).startswith(digest)
+
+
+def like(model: bytes, data: bytes) -> bytes:
+    """Return the multihash of ``data`` with the function and the length of ``model``, or raise ValueError."""
+    code, digest = _code_and_digest(model)
+    if not can_check(model):
+        raise ValueError(f"the hash function {code:#x} is unknown, or its digest is too short")
+    digest = data if code == _IDENTITY else _HASHES[code](data, len(digest))[: len(digest)]
+    return varint(code) + varint(len(digest)) + digest
 
 
 def _code_and_digest(multihash: bytes) -> tuple[int, bytes]:

@@ -23,7 +23,7 @@ from benchmarks.results import OURS, Metric, Results
 from benchmarks.steps import Steps, wait_until_idle
 from benchmarks.usage import kubo_peak_bytes, peak_bytes
 from benchmarks.validity import InvalidRun
-from node.ipfs.car import encode_header, encode_section
+from node.ipld.car_writer import encode_header, encode_section
 from pinstate.cid import cid_text
 from tests.support.node.odd_dags import chain
 from tests.support.processes.daemons import Daemon, made_peers

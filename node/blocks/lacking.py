@@ -26,7 +26,7 @@ from node.errors import IPFSError
 from node.ipfs.block_list import BlockList, SizedLink, scratch_errors
 from node.ipfs.blocks import codec_and_multihash
 from node.ipfs.daemon import IPFSDaemon
-from node.ipfs.dag_pb import DAG_PB, Node, decode_in_steps
+from node.ipld.dag_pb import DAG_PB, Node, decode_in_steps
 from node.pinset.scratch_tables import ScratchFailed
 from node.rpc.blocks import FULL_REPLY_BYTES, MAX_READ_BLOCKS
 from node.work.batches import batched

@@ -23,7 +23,7 @@ from keys.peer_id import PeerID
 from node.errors import IPFSError
 from node.ipfs import disk
 from node.ipfs.commands import Commands, checked, ignore, suppress_unless_outage
-from node.ipfs.dag_pb import DAG_PB
+from node.ipld.dag_pb import DAG_PB
 from node.rpc.causes import ipfs_error
 from node.rpc.iteration import closing
 from pinstate.cid import cid_text, cid_texts, parse_cid, read_varint

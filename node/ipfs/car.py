@@ -14,7 +14,7 @@ from collections.abc import Generator
 from typing import Final, NamedTuple, TypeAlias, TypeVar
 
 from node.ipfs.multipart import BadUpload
-from pinstate.cid import check_cid_bytes, read_varint, varint
+from pinstate.cid import check_cid_bytes, read_varint
 
 T = TypeVar("T")
 _Reading: TypeAlias = Generator[None, None, T]
@@ -135,19 +135,6 @@ class CarReader:
         del self._unread[:size_bytes]
         self._position += size_bytes
         return taken
-
-
-def encode_header(root: bytes) -> bytes:
-    """Return the start of a CAR of version 1."""
-    size = len(root) + 1
-    length = bytes([0x40 + size]) if size < min(_LONG_ARGUMENTS) else b"\x58%c" % size
-    header = b"\xa2\x65roots\x81\xd8\x2a%b\x00%b\x67version\x01" % (length, root)
-    return varint(len(header)) + header
-
-
-def encode_section(block: Block) -> bytes:
-    """Return ``block`` as a part of a CAR."""
-    return b"%b%b%b" % (varint(len(block.cid) + len(block.data)), block.cid, block.data)
 
 
 def _block_of(section: bytes) -> Block:

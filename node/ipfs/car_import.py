@@ -13,11 +13,12 @@ from typing import TYPE_CHECKING
 
 from node.errors import IPFSError
 from node.ipfs.blocks import codec_and_multihash
-from node.ipfs.car import Block, CarReader, encode_header, encode_section
-from node.ipfs.dag_pb import DAG_PB, decode_node
+from node.ipfs.car import Block, CarReader
 from node.ipfs.importer import Imported
 from node.ipfs.multipart import boundary_of, only_file
 from node.ipfs.refusals import blaming_the_client
+from node.ipld.car_writer import encode_header, encode_section
+from node.ipld.dag_pb import DAG_PB, decode_node
 
 if TYPE_CHECKING:
     from node.ipfs.daemon import IPFSDaemon

@@ -28,11 +28,11 @@ from node.config.settings import IPFSConfig
 from node.errors import Cause, IPFSError, IPFSUnavailable
 from node.ipfs.blocks import codec_and_multihash
 from node.ipfs.commands import checked, http_client, ignore, suppress_unless_outage
-from node.ipfs.dag_pb import DAG_PB, Kind, Link, Node, UnixFS, encode_node
 from node.ipfs.http_client import HTTPClient, Query
 from node.ipfs.integrity import Flaw, IntegrityCommands
 from node.ipfs.pin_gate import PinGate
 from node.ipfs.recent import RecentAnswers
+from node.ipld.dag_pb import DAG_PB, Kind, Link, Node, UnixFS, encode_node
 from node.kubo.block_files import remove_block_file
 from node.kubo.health import Health
 from node.kubo.supervisor import ManagedKubo

@@ -1,10 +1,9 @@
 """Rewrites uploaded folders so that they have the same blocks as with IPFS Cluster's importer.
 
-A large folder is *sharded*: it becomes a hash trie (HAMT) of blocks. Kubo decides from its ``Import``
-settings which folders are large, and no option of ``add`` overrides that. So each folder is read back,
-and written again if Kubo decided otherwise. Invariants:
+Kubo decides from its ``Import`` settings which folders are sharded, and no option of ``add`` overrides
+that. So each folder is read back, and written again if Kubo decided otherwise. Invariants:
 
-1. A folder is sharded if and only if the names and CIDs of its entries exceed ``SHARDING_BYTES``.
+1. A folder is sharded if and only if ``node.ipld.folder_writer`` would shard it.
 2. A rewritten folder has the same entries. Names come from blocks, because JSON alters invalid UTF-8.
 3. Folders are handled after their subfolders, and link to the rewritten ones.
 4. Only the entries of one block, or of ``SHARDING_BYTES``, are in memory. A larger trie keeps its shape.
@@ -12,32 +11,28 @@ and written again if Kubo decided otherwise. Invariants:
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from node.errors import IPFSError
 from node.ipfs.blocks import codec_and_multihash
-from node.ipfs.dag_pb import (
-    DAG_PB,
-    MURMUR3,
-    NAME_HASH_BYTES,
-    Kind,
-    Link,
-    Node,
-    UnixFS,
-    decode_node,
-    encode_node,
-    hash_name,
-)
 from node.ipfs.multipart import BadUpload
+from node.ipld.dag_pb import DAG_PB, Kind, Link, Node, UnixFS, decode_node
+from node.ipld.folder_writer import (
+    FANOUT,
+    SHARDING_BYTES,
+    Written,
+    block_of,
+    estimate_bytes,
+    folder_blocks,
+)
+from node.work.batches import batched
 
 if TYPE_CHECKING:
     from node.ipfs.daemon import IPFSDaemon
 
-SHARDING_BYTES: Final = 256 * 1024
-FANOUT: Final = 256
-"""The number of slots in a shard. Each level of the trie uses one byte of a name's hash."""
+_PUT_BLOCKS: Final = 64
+"""Shards that are encoded and stored together. Other tasks run between two such groups."""
 _SLOT_CHARS: Final = 2
 """Length of the hexadecimal slot number that begins each link name in a shard.
 
@@ -69,12 +64,9 @@ class Folders:
             new = await self._relink(cid, node) if self._rewritten else None
         else:
             entries = list(map(self._current, found))
-            if _estimate_bytes(entries) > SHARDING_BYTES:
-                new = await self._shard(cid, [(hash_name(e.name), e) for e in entries], 0)
-            elif kind == Kind.SHARD or entries != found:
-                new = await self._write(cid, Node(sorted(entries), {UnixFS.KIND: Kind.FOLDER}))
-            else:
-                new = None
+            is_plain = kind == Kind.FOLDER and estimate_bytes(entries) <= SHARDING_BYTES
+            is_same = is_plain and entries == found
+            new = None if is_same else await self._write(folder_blocks(entries, cid))
         if new is not None:
             self._rewritten[cid] = new
         return new
@@ -87,7 +79,7 @@ class Folders:
             link = unread.pop()
             if name := link.name[_SLOT_CHARS:]:
                 entries.append(link._replace(name=name))
-                size_bytes += _estimate_bytes(entries[-1:])
+                size_bytes += estimate_bytes(entries[-1:])
             else:
                 unread += (await self._read(link.cid)).links
         return entries if size_bytes <= SHARDING_BYTES else None
@@ -101,27 +93,9 @@ class Folders:
             else:
                 new = await self._relink(link.cid, await self._read(link.cid))
                 links.append((new or link)._replace(name=link.name))
-        return None if links == shard.links else await self._write(cid, Node(links, shard.fields))
-
-    async def _shard(self, like: bytes, entries: Sequence[tuple[bytes, Link]], level: int) -> Link:
-        """Write a shard for ``entries``, each of which comes with the hash of its name."""
-        if level == NAME_HASH_BYTES:
-            raise BadUpload(f"the name {entries[0][1].name[:200]!r} has the hash of another one")
-        slots: dict[int, list[tuple[bytes, Link]]] = defaultdict(list)
-        for digest, entry in entries:
-            slots[digest[level]].append((digest, entry))
-        links = []
-        for slot, shared in sorted(slots.items()):
-            link = shared[0][1] if len(shared) == 1 else await self._shard(like, shared, level + 1)
-            links.append(link._replace(name=b"%02X%b" % (slot, link.name)))
-        used = sum(1 << slot for slot in slots).to_bytes(FANOUT // 8).lstrip(b"\0")
-        fields: dict[int, int | bytes] = {
-            UnixFS.KIND: Kind.SHARD,
-            UnixFS.DATA: used,
-            UnixFS.HASH: MURMUR3,
-            UnixFS.FANOUT: FANOUT,
-        }
-        return await self._write(like, Node(links, fields))
+        if links == shard.links:
+            return None
+        return await self._write([block_of(Node(links, shard.fields), cid)])
 
     def _current(self, link: Link) -> Link:
         new = self._rewritten.get(link.cid)
@@ -136,12 +110,11 @@ class Folders:
             raise IPFSError("the IPFS daemon ignores the option max-hamt-fanout")
         return node
 
-    async def _write(self, like: bytes, node: Node) -> Link:
-        block = encode_node(node)
-        size_bytes = len(block) + sum(link.size_bytes for link in node.links)
-        [cid] = await self._ipfs.put_like(like, block)
-        return Link(b"", cid, size_bytes)
-
-
-def _estimate_bytes(entries: Sequence[Link]) -> int:
-    return sum(len(entry.name) + len(entry.cid) for entry in entries)
+    async def _write(self, blocks: Iterable[Written]) -> Link:
+        """Store ``blocks``, and return the link to the last one."""
+        try:
+            for group in batched(blocks, _PUT_BLOCKS):
+                await self._ipfs.put_blocks([(link.cid, data) for link, data in group])
+        except ValueError as error:
+            raise BadUpload(str(error)) from error
+        return group[-1][0]

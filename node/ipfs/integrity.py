@@ -14,8 +14,8 @@ import trio
 from node.errors import IPFSError
 from node.ipfs.checked_reads import Fault, Flaw
 from node.ipfs.commands import checked
-from node.ipfs.dag_pb import linked_bytes
 from node.ipfs.walk import Leaves, WalkCommands
+from node.ipld.dag_pb import linked_bytes
 from node.manual_pages import page_for_clients
 from node.rpc.causes import WRONG_HASH
 from pinstate.cid import cid_texts, parse_cid

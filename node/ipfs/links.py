@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Final
 
 from node.ipfs.blocks import codec_and_multihash
-from node.ipfs.dag_pb import DAG_PB, link_cids
+from node.ipld.dag_pb import DAG_PB, link_cids
 from pinstate.cid import check_cid_bytes, parse_cid, read_varint
 
 RAW: Final = 0x55

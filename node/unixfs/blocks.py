@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from node.ipfs.dag_pb import Link
+from node.ipld.dag_pb import Link
 from node.unixfs.memory import Share
 from node.unixfs.recent import FolderIndex, Recent, ServedLinks
 

@@ -20,8 +20,8 @@ from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
 from node.ipfs.blocks import codec_and_multihash
-from node.ipfs.dag_pb import DAG_PB, Kind, Link, Node, UnixFS, decode_in_steps
 from node.ipfs.links import RAW, is_plain_leaf
+from node.ipld.dag_pb import DAG_PB, Kind, Link, Node, UnixFS, decode_in_steps
 from node.unixfs.blocks import Blocks
 from node.unixfs.errors import BadDag
 from pinstate.cid import check_cid_bytes

@@ -19,10 +19,11 @@ from dataclasses import dataclass
 from itertools import chain, count, repeat
 from typing import Final, Literal, TypeAlias
 
-from node.ipfs.car import MAX_CID_BYTES, Block, encode_header
-from node.ipfs.dag_pb import Link
+from node.ipfs.car import MAX_CID_BYTES, Block
 from node.ipfs.hashes import inline_data
 from node.ipfs.links import is_plain_leaf, links_in_steps
+from node.ipld.car_writer import encode_header
+from node.ipld.dag_pb import Link
 from node.unixfs.dag import Dag, Item, memory_of
 from node.unixfs.errors import BadDag
 from node.unixfs.files import parts_within, pieces_of

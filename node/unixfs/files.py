@@ -15,7 +15,7 @@ from collections.abc import AsyncGenerator, Iterator
 from itertools import accumulate, pairwise
 from typing import Final, NamedTuple
 
-from node.ipfs.dag_pb import Link
+from node.ipld.dag_pb import Link
 from node.unixfs.dag import Cursor, Dag, Item
 from node.unixfs.errors import BadDag
 

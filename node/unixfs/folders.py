@@ -10,7 +10,7 @@ from collections.abc import AsyncGenerator
 from typing import Final, NamedTuple
 
 from node.ipfs.car import Block
-from node.ipfs.dag_pb import MURMUR3, NAME_HASH_BYTES, Kind, Link, UnixFS, hash_name
+from node.ipld.dag_pb import MURMUR3, NAME_HASH_BYTES, Kind, Link, UnixFS, hash_name
 from node.unixfs.dag import Dag, Item
 from node.unixfs.errors import BadDag, shown
 from node.unixfs.recent import FolderIndex, fingerprint

@@ -10,8 +10,8 @@ from typing import Final, NamedTuple
 
 from node.api.content_request import name_text
 from node.ipfs.blocks import codec_and_multihash
-from node.ipfs.dag_pb import Link
 from node.ipfs.links import RAW
+from node.ipld.dag_pb import Link
 from node.unixfs.dag import Dag, Item
 from node.unixfs.folders import entries_by_block
 from pinstate.cid import cid_text

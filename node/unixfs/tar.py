@@ -25,7 +25,7 @@ from contextlib import aclosing
 from typing import Final, NamedTuple, TypeAlias, TypeVar, cast
 
 from node.api.content_request import is_name
-from node.ipfs.dag_pb import Link, Node
+from node.ipld.dag_pb import Link, Node
 from node.unixfs.blocks import Blocks
 from node.unixfs.dag import Dag, Item, memory_of
 from node.unixfs.errors import BadDag, shown

@@ -26,8 +26,8 @@ from node.errors import IPFSError
 from node.ipfs.blocks import codec_and_multihash
 from node.ipfs.car import MAX_BLOCK_BYTES
 from node.ipfs.daemon import IPFSDaemon
-from node.ipfs.dag_pb import Link
 from node.ipfs.links import RAW
+from node.ipld.dag_pb import Link
 from node.pinset.holders import is_holder
 from node.rpc.client import RpcClient
 from node.rpc.codecs import CID, message

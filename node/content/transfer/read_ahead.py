@@ -25,9 +25,9 @@ import trio
 
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.car import MAX_BLOCK_BYTES
-from node.ipfs.dag_pb import Link
 from node.ipfs.hashes import inline_data
 from node.ipfs.links import RAW
+from node.ipld.dag_pb import Link
 from node.rpc.blocks import FULL_REPLY_BYTES
 from node.unixfs.blocks import Walk
 from node.unixfs.dag import memory_of

@@ -17,7 +17,7 @@ from node.api.content_tar import TarEntry, TarReader
 from node.content.members.pin_sizes import PIN_SIZE, PinSize
 from node.errors import IPFSError
 from node.ipfs.car import CarReader
-from node.ipfs.dag_pb import DAG_PB
+from node.ipld.dag_pb import DAG_PB
 from node.unixfs.content import Form
 from node.unixfs.errors import BadDag, NoSuchPath
 from raft_over_libp2p.errors import MalformedMessage

@@ -9,8 +9,8 @@ from functools import partial
 import trio
 
 from node.ipfs.car import Block, CarReader
-from node.ipfs.dag_pb import decode_node, encode_node
 from node.ipfs.multipart import BadUpload, checked_body, only_file
+from node.ipld.dag_pb import decode_node, encode_node
 from tests.simulation.fuzz.target import Target, cuts
 from tests.support.kubo.blocks import multipart, split
 from tests.support.node.cars import IDENTITY, SHA512, block, car, version_2

@@ -10,8 +10,9 @@ import trio
 
 from node.config.settings import IPFSConfig
 from node.errors import IPFSError, IPFSUnavailable
-from node.ipfs.car import CarReader, encode_header, encode_section
+from node.ipfs.car import CarReader
 from node.ipfs.http_client import AnswerTooLarge, Query
+from node.ipld.car_writer import encode_header, encode_section
 from node.rpc.causes import ipfs_error
 from tests.support.kubo.blocks import multipart
 from tests.support.kubo.blockstore import Panic

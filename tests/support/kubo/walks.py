@@ -7,7 +7,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from node.errors import IPFSError
-from node.ipfs.car import Block, encode_header, encode_section
+from node.ipfs.car import Block
+from node.ipld.car_writer import encode_header, encode_section
 from pinstate.cid import cid_text, raw_sha256_cid
 from tests.support.kubo.blocks import has_long_hash, is_intact, is_raw, links_of, node_cid
 from tests.support.kubo.blockstore import MissingBlock, Panic

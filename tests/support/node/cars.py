@@ -5,7 +5,8 @@ from __future__ import annotations
 import hashlib
 import json
 
-from node.ipfs.car import Block, encode_header, encode_section
+from node.ipfs.car import Block
+from node.ipld.car_writer import encode_header, encode_section
 from pinstate.cid import cid_text, varint
 
 RAW, DAG_JSON = 0x55, 0x129

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import aclosing
 
 from node.errors import IPFSError
-from node.ipfs.dag_pb import DAG_PB, MURMUR3, Kind, Link, Node, UnixFS, encode_node, hash_name
+from node.ipld.dag_pb import DAG_PB, MURMUR3, Kind, Link, Node, UnixFS, encode_node, hash_name
 from node.unixfs.blocks import Blocks
 from node.unixfs.content import Form, open_content
 from node.unixfs.export import Selection

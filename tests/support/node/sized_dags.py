@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from node.ipfs.dag_pb import Kind, Link, Node, UnixFS, encode_node
+from node.ipld.dag_pb import Kind, Link, Node, UnixFS, encode_node
 from tests.support.kubo.blocks import node_cid
 
 

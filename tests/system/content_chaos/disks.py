@@ -14,7 +14,7 @@ from typing import Final
 
 from blake3 import blake3
 
-from node.ipfs.dag_pb import decode_node
+from node.ipld.dag_pb import decode_node
 from pinstate.cid import read_varint, varint
 from tests.support.processes.namespaces import mount_disk
 

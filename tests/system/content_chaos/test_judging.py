@@ -11,8 +11,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.ipfs.dag_pb import Kind, Link, Node, UnixFS, encode_node
 from node.ipfs.hashes import is_intact
+from node.ipld.dag_pb import Kind, Link, Node, UnixFS, encode_node
 from pinstate.cid import raw_sha256_cid
 from tests.system.content_chaos import dags, harm, space_rules
 from tests.system.content_chaos.disks import (

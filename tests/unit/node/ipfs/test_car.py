@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from node.ipfs.car import MAX_BLOCK_BYTES, Block, CarReader, encode_header, encode_section
+from node.ipfs.car import MAX_BLOCK_BYTES, Block, CarReader
 from node.ipfs.multipart import BadUpload
+from node.ipld.car_writer import encode_header, encode_section
 from pinstate.cid import varint
 from tests.support.node.cars import IDENTITY, SHA512, block, car, version_2
 

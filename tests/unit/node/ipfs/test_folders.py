@@ -10,9 +10,10 @@ import pytest
 
 from node.errors import IPFSError
 from node.ipfs import folders
-from node.ipfs.dag_pb import Kind, Link, Node, UnixFS, encode_node
 from node.ipfs.folders import Folders
 from node.ipfs.multipart import BadUpload
+from node.ipld import folder_writer
+from node.ipld.dag_pb import Kind, Link, Node, UnixFS, encode_node
 from pinstate.cid import cid_text
 
 Tree: TypeAlias = dict[bytes, "Tree | bytes"]
@@ -26,9 +27,9 @@ class Blocks(dict[bytes, bytes]):
     async def get_block(self, cid: bytes) -> bytes:
         return self[cid]
 
-    async def put_like(self, _cid: bytes, data: bytes) -> list[bytes]:
-        self.writes += 1
-        return [self.put(data)]
+    async def put_blocks(self, blocks: list[tuple[bytes, bytes]]) -> None:
+        self.writes += len(blocks)
+        assert [cid for cid, _ in blocks] == [self.put(data) for _, data in blocks]
 
     def put(self, data: bytes) -> bytes:
         cid = b"\x12\x20" + sha256(data).digest()
@@ -55,11 +56,16 @@ class Blocks(dict[bytes, bytes]):
         return link
 
 
+def _shard_above(patch: pytest.MonkeyPatch, size_bytes: int | None) -> None:
+    for module in (folders, folder_writer):
+        patch.setattr(module, "SHARDING_BYTES", size_bytes)
+
+
 async def settled(tree: Tree, kubo_bytes: int | None) -> tuple[Link, int]:
     """Return the root if Kubo shards above ``kubo_bytes``, and the number of rewritten blocks."""
     blocks, added = Blocks(), []
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(folders, "SHARDING_BYTES", kubo_bytes)
+        _shard_above(patch, kubo_bytes)
         root = await blocks.add(tree, added, shards=kubo_bytes is not None)
     blocks.writes, upload = 0, Folders(blocks)
     results = [await upload.settle(cid) for cid in added]
@@ -101,7 +107,7 @@ def any_tree(rng: Random, depth: int) -> Tree:
 async def test_nested_folders_do_not_depend_on_the_limit_of_kubo(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(folders, "SHARDING_BYTES", 500)
+    _shard_above(monkeypatch, 500)
     tree = any_tree(Random(seed), 2)
 
     expected, writes = await settled(tree, 500)
@@ -112,8 +118,8 @@ async def test_nested_folders_do_not_depend_on_the_limit_of_kubo(
 
 
 async def test_names_with_one_hash_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(folders, "SHARDING_BYTES", 1)
-    monkeypatch.setattr(folders, "hash_name", lambda _name: bytes(8))
+    _shard_above(monkeypatch, 1)
+    monkeypatch.setattr(folder_writer, "hash_name", lambda _name: bytes(8))
 
     with pytest.raises(BadUpload, match="has the hash of another one"):
         await settled({b"a": b"1", b"b": b"2"}, None)

@@ -12,8 +12,8 @@ from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.block_list import BlockList
 from node.ipfs.car import Block
 from node.ipfs.daemon import IPFSDaemon
-from node.ipfs.dag_pb import Link, Node, encode_node
 from node.ipfs.integrity import Fault, Flaw
+from node.ipld.dag_pb import Link, Node, encode_node
 from node.pinset import scratch_tables
 from pinstate.cid import cid_text
 from tests.support.kubo.client import CONFIG, KuboClient

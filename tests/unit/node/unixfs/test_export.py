@@ -10,9 +10,10 @@ import cbor2
 import pytest
 import trio
 
-from node.ipfs.car import CarReader, encode_header
-from node.ipfs.dag_pb import DAG_PB, Kind, Link, Node, UnixFS, decode_node, encode_node
+from node.ipfs.car import CarReader
 from node.ipfs.links import DAG_CBOR, DAG_JSON, RAW
+from node.ipld.car_writer import encode_header
+from node.ipld.dag_pb import DAG_PB, Kind, Link, Node, UnixFS, decode_node, encode_node
 from node.unixfs import dag as dag_module
 from node.unixfs import export
 from node.unixfs.errors import BadDag, NoSuchPath

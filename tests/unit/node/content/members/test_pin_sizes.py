@@ -12,7 +12,7 @@ import trio.testing
 from keys.peer_id import PeerID
 from node.api.sizes import size_text
 from node.content.members.pin_sizes import SIZE_S, PinSizes
-from node.ipfs.dag_pb import Kind, Link, Node, UnixFS, encode_node
+from node.ipld.dag_pb import Kind, Link, Node, UnixFS, encode_node
 from node.rpc.errors import RemoteError
 from node.rpc.wire import ErrorType
 from pinstate.cid import raw_sha256_cid

@@ -15,7 +15,7 @@ from keys.identity import Identity
 from node.blocks.sources import BlockSources
 from node.content.transfer.reads import HeldBlocks
 from node.ipfs.daemon import IPFSDaemon
-from node.ipfs.dag_pb import Link
+from node.ipld.dag_pb import Link
 from node.rpc.blocks import READ_BLOCKS, BlocksReply
 from node.rpc.errors import CallNotSent, RemoteError
 from node.rpc.wire import ErrorType

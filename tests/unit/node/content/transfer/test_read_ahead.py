@@ -14,7 +14,7 @@ import trio
 from node.content.transfer import read_ahead
 from node.content.transfer.read_ahead import ReadAhead
 from node.errors import IPFSError
-from node.ipfs.dag_pb import linked_bytes
+from node.ipld.dag_pb import linked_bytes
 from node.rpc.blocks import FULL_REPLY_BYTES
 from node.unixfs import tar
 from node.unixfs.blocks import Blocks

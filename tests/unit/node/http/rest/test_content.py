@@ -24,7 +24,7 @@ from node.http.rest.content import ContentHandlers
 from node.http.server.connection import ClientStream, Connection
 from node.http.server.server import APIServer
 from node.ipfs.car import CarReader
-from node.ipfs.dag_pb import hash_name
+from node.ipld.dag_pb import hash_name
 from node.unixfs import files, tar
 from node.unixfs.errors import NoMemory
 from pinstate.cid import cid_text
