@@ -702,6 +702,35 @@ paths:
             application/json:
               schema: {$ref: "#/components/schemas/Pin"}
         default: {$ref: "#/components/responses/Other"}
+  /raft/add:
+    post:
+      operationId: addAtPythonPeer
+      tags: [Content]
+      summary: Upload files, but not to a Go peer
+      description: >-
+        Python only. It works like `POST /add`. Use it for a CAR that relies on blocks which the peer has already, as
+        [`add --skip-unchanged`](../guide/files.md#skipping-unchanged-files) does. If such a block is missing, a Go peer
+        pins the CAR all the same, and reports success.
+      parameters: *addParameters
+      requestBody:
+        required: true
+        description: The files, as for `POST /add`.
+        content:
+          multipart/form-data:
+            schema:
+              type: object
+              additionalProperties: {contentMediaType: application/octet-stream}
+      responses:
+        "200":
+          description: An entry for each file and folder.
+          headers:
+            Trailer: {$ref: "#/components/headers/Trailer"}
+            X-Chunked-Output: {$ref: "#/components/headers/X-Chunked-Output"}
+            Cache-Control: {$ref: "#/components/headers/Cache-Control"}
+          content:
+            application/json:
+              x-itemSchema: {$ref: "#/components/schemas/Added"}
+        default: {$ref: "#/components/responses/Other"}
   /raft/keep-options/add:
     post:
       operationId: addKeepingOptions

@@ -12,12 +12,13 @@ from collections.abc import (
     Iterable,
     Iterator,
     Mapping,
+    Sequence,
 )
 from contextlib import aclosing, contextmanager
 from datetime import date
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from node.api.bulk import BulkCalls
 from node.api.calls import reading
@@ -31,6 +32,7 @@ from node.api.errors import (
     WaitFailed,
 )
 from node.api.events import Event
+from node.api.known_files import KnownFiles
 from node.api.pin_names import keeps_names, names_of
 from node.api.pin_query import (
     CIDLike,
@@ -46,7 +48,8 @@ from node.api.pin_query import (
 from node.api.results import PeerInfo, PinStatus, SearchHit, SearchPage
 from node.api.search_query import DEFAULT_HITS, MAX_HITS, search_query
 from node.api.upkeep import UpkeepCalls
-from node.api.upload import Upload, parts_of
+from node.api.upload import Added, Upload, log_warnings, parts_of
+from node.api.upload_parts import Part
 from node.api.upload_stream import Streamed
 from node.api.usage_results import Usage
 from node.api.waiting import FIRST_POLL_S, LAG_S, PART_TYPES, Waiter
@@ -150,6 +153,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         cid_version: int = 0,
         hidden: bool = False,
         car: bool = False,
+        skip_unchanged: bool = False,
         keep_names: bool = False,
         wait: bool = False,
         timeout_s: float | None = None,
@@ -167,6 +171,9 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         ``cid_version`` is 0 or 1. With ``car``, the content is a CAR file with a whole DAG, and its root is
         pinned. The other arguments are those of :meth:`pin`.
 
+        With ``skip_unchanged``, a folder's files are not read if their size, inode and times are those of its
+        last such upload. The CID is that of a whole upload. Their number is logged at the level INFO.
+
         Raises:
             WaitFailed: the pin is committed, but it could not be read back, or the wait failed.
 
@@ -179,14 +186,22 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         if cid_version not in {0, 1}:
             raise InvalidRequest(f"cid_version must be 0 or 1, not {cid_version!r:.40}")
         query["cid-version"] = str(int(cid_version))
+        if skip_unchanged and (car or not isinstance(content, os.PathLike)):
+            raise InvalidRequest("skip_unchanged needs the Path of a folder, and no CAR")
         if car:
             query["format"] = "car"
         deadline = self._deadline(timeout_s, is_long=True)
-        body = await self._upload_of(content, deadline, has_hidden=hidden)
-        root = await self._add(query, body, self._left_s(deadline))
+        parts = await parts_of(
+            content, self._run_blocking, has_hidden=hidden, peer_folder=self._peer_folder
+        )
+        if skip_unchanged and isinstance(content, os.PathLike):
+            added = await self._send_changes(content, query, parts, deadline)
+        else:
+            added = await self._send("/add", query, parts, deadline)
+        root = added.lines[-1]["cid"]
         with _after_commit(Pin.of(parse_cid(root), name=name, metadata=metadata), "added"):
             if isinstance(content, os.PathLike):
-                await self._run_blocking(body.log_warnings)
+                await self._run_blocking(partial(log_warnings, parts, added.empty_parts))
             pin = await self._read_back(root, query, deadline)
         if wait:
             await self._wait_until_pinned(pin, deadline)
@@ -505,14 +520,44 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         """The folder that uploads leave out. A client does not know the folder of its daemon."""
         return None
 
-    async def _upload_of(self, content: object, deadline: float, *, has_hidden: bool) -> Upload:
+    @property
+    def _cluster_key(self) -> str:
+        """Tells this cluster from others, so that each gets its own lists for ``skip_unchanged``."""
+        return str(self._peer_folder)
+
+    async def _send_changes(
+        self,
+        path: os.PathLike[str],
+        query: Mapping[str, str],
+        parts: Sequence[Part],
+        deadline: float,
+    ) -> Added:
+        from node.api.changed_files import ChangedFiles
+
+        known, send = (
+            KnownFiles([path], self._cluster_key, query),
+            partial(self._send, deadline=deadline),
+        )
+        added, summary, warning = await ChangedFiles(
+            parts, query, known, send, self._run_blocking
+        ).upload()
+        logger.info("add %s", summary)
+        if warning:
+            logger.warning("add %s", warning)
+        return added
+
+    async def _send(
+        self, path: str, query: Mapping[str, str], parts: Sequence[Part], deadline: float
+    ) -> Added:
+        body = await self._upload_of(parts, deadline)
+        lines = await self._add(path, query, body, self._left_s(deadline))
+        return Added(lines, body.empty_parts, body.stamps)
+
+    async def _upload_of(self, parts: Sequence[Part], deadline: float) -> Upload:
         def check_time(_: int) -> None:
             if self._now() > deadline:
                 raise NotDone("the upload took longer than timeout_s; nothing is pinned")
 
-        parts = await parts_of(
-            content, self._run_blocking, has_hidden=has_hidden, peer_folder=self._peer_folder
-        )
         return Upload(parts, self._run_blocking, check_time)
 
     async def _read_back(self, cid: str, query: Mapping[str, str], deadline: float) -> Pin:
@@ -576,8 +621,10 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         raise Unsupported(f"{type(self).__name__} cannot remove one name of a pin")
 
     @abstractmethod
-    async def _add(self, query: Mapping[str, str], body: Upload, timeout_s: float) -> str:
-        """``POST /add``; return the root's CID.
+    async def _add(
+        self, path: str, query: Mapping[str, str], body: Upload, timeout_s: float
+    ) -> list[dict[str, Any]]:
+        """``POST`` to ``/add`` or a ``path`` like it; return the lines. The last has the root's CID.
 
         ``body`` is an async iterable of bytes, and has the ``content_type``. Its iteration may raise
         NotDone, which the primitive passes on.

@@ -38,6 +38,8 @@ it, because the cluster detects a wrong clock on a peer, but not on a client."""
 _FACTORS: Final = ("replication_factor_min", "replication_factor_max")
 KEEP_OPTIONS_PATH: Final = "/raft/keep-options"
 """The routes below this path keep those options of a stored pin that the request does not name."""
+CHECKED_ADD_PATH: Final = "/raft/add"
+"""Works like ``/add``. A Go peer lacks it, and would pin a CAR whose DAG is incomplete."""
 KEEP_NAMES_PATH: Final = "/raft/keep-names"
 """The routes below this path add or remove one name of a pin, and keep its others (``pin_names``)."""
 KEEP_NAMES: Final = "keep-names"

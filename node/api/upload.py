@@ -6,11 +6,20 @@ import logging
 import os
 import secrets
 import stat
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+import time
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from dataclasses import dataclass
 from pathlib import Path
 from threading import get_ident
-from typing import Final, Protocol, Self, TypeAlias, TypeVar
+from typing import Any, Final, NamedTuple, Protocol, Self, TypeAlias, TypeVar
 from urllib.parse import quote_plus
 
 from node import limits
@@ -18,11 +27,13 @@ from node.api.errors import NotDone
 from node.api.upload_parts import (
     FILE,
     Part,
+    Stamp,
     empty_warnings,
     left_out,
     left_out_text,
     parts_of_path,
     peer_folder_warnings,
+    stamp_of,
     unreadable,
 )
 from node.api.upload_stream import AsyncStream, BlockingStream, stream_of
@@ -33,19 +44,31 @@ EXPECTED_LENGTH: Final = "X-Expected-Entity-Length"
 """Tells about how large a chunked upload is, so that a managed Kubo can collect its garbage beforehand."""
 _NAME: Final = "content"
 """The name of a file that has none. It does not affect the CID."""
+_TICK_NS: Final = 2 * 10**9
+"""The coarsest step of a file system's times, that of FAT. Two writes within one step may get one time."""
 
 _T = TypeVar("_T")
 _Piece: TypeAlias = tuple[bytes, int]
 """Some bytes of the body, and how many of them are content."""
 
 
-class _RunBlocking(Protocol):
+class RunBlocking(Protocol):
+    """Runs a call that blocks. With an event loop, it uses a worker thread."""
+
     def __call__(self, call: Callable[[], _T], /) -> Awaitable[_T]: ...
+
+
+class Added(NamedTuple):
+    """The lines of the peer's answer, and the attributes of the ``Upload`` that was sent."""
+
+    lines: list[dict[str, Any]]
+    empty_parts: list[Part]
+    stamps: Mapping[str, Stamp]
 
 
 async def parts_of(
     content: object,
-    run_blocking: _RunBlocking,
+    run_blocking: RunBlocking,
     *,
     has_hidden: bool,
     peer_folder: Path | None = None,
@@ -73,6 +96,14 @@ def part_of_stream(name: str, file: object) -> Part:
     return Part(name, FILE, BlockingStream(file))
 
 
+def log_warnings(parts: Sequence[Part], empty_parts: Sequence[Part]) -> None:
+    """Warn of entries that were left out, of stored keys and of empty paths. This blocks."""
+    if hidden := left_out(parts, "hidden"):
+        logger.warning("add %s; hidden=True includes such entries", left_out_text(hidden, "hidden"))
+    for text in (*peer_folder_warnings(parts), *empty_warnings(parts, empty_parts)):
+        logger.warning("add %s", text)
+
+
 class Upload:
     """A multipart body. Each iteration, blocking or async, yields it from its start.
 
@@ -83,7 +114,7 @@ class Upload:
     def __init__(
         self,
         parts: Iterable[Part],
-        run_blocking: _RunBlocking,
+        run_blocking: RunBlocking,
         advance: Callable[[int], None] = lambda _: None,
     ) -> None:
         """``advance`` gets the bytes of content in each piece before it is yielded, and may raise NotDone."""
@@ -96,6 +127,8 @@ class Upload:
         self.headers = {EXPECTED_LENGTH: str(self.expected_bytes)}
         self.empty_parts: list[Part] = []
         """The parts that had no content in the latest iteration."""
+        self.stamps: dict[str, Stamp] = {}
+        """The stamp of each file in the latest iteration, by its name, if any later write changes it."""
         self._has_opened_pipe = False
         self.has_ended = False
         """Whether the end of the body was yielded. No peer pins a body without its end."""
@@ -111,18 +144,6 @@ class Upload:
     def is_cut_off(self) -> bool:
         """Whether the body cannot be repeated, and its end was never yielded. No peer pins such a body."""
         return not (self.can_restart or self.has_ended)
-
-    def log_warnings(self) -> None:
-        """Warn of entries that were left out, of stored keys and of empty paths. This blocks."""
-        if hidden := left_out(self._parts, "hidden"):
-            logger.warning(
-                "add %s; hidden=True includes such entries", left_out_text(hidden, "hidden")
-            )
-        for text in (
-            *peer_folder_warnings(self._parts),
-            *empty_warnings(self._parts, self.empty_parts),
-        ):
-            logger.warning("add %s", text)
 
     def __iter__(self) -> Iterator[bytes]:
         self._check_restart()
@@ -141,7 +162,7 @@ class Upload:
             raise NotDone("an upload from a pipe or stream cannot be repeated; nothing is pinned")
 
     def _pieces(self) -> Iterator[_Piece]:
-        self.empty_parts = []
+        self.empty_parts, self.stamps = [], {}
         for part in self._parts:
             head = (
                 f'--{self._boundary}\r\nContent-Disposition: form-data; name="file"; '
@@ -151,7 +172,7 @@ class Upload:
             yield head.encode(), 0
             self._has_opened_pipe |= part.is_pipe
             content_bytes = 0
-            for chunk in _chunks(part):
+            for chunk in _chunks(part, self.stamps):
                 content_bytes += len(chunk)
                 yield chunk, len(chunk)
             if not content_bytes:
@@ -167,7 +188,7 @@ class _AsyncPieces:
 
     pieces: Iterator[_Piece]
     streams: list[AsyncStream]
-    run_blocking: _RunBlocking
+    run_blocking: RunBlocking
     advance: Callable[[int], None]
 
     def __aiter__(self) -> Self:
@@ -185,8 +206,8 @@ class _AsyncPieces:
                 return piece[0]
 
 
-def _chunks(part: Part) -> Iterator[bytes]:
-    """Yield the content up to its end. A file that shrinks after it was opened is an error."""
+def _chunks(part: Part, stamps: dict[str, Stamp]) -> Iterator[bytes]:
+    """Yield the content up to its end, and add a file to ``stamps``. A file that shrinks is an error."""
     size, content = limits.CLIENT_UPLOAD_CHUNK_BYTES, part.content
     if isinstance(content, bytes):
         yield from (content[start : start + size] for start in range(0, len(content), size))
@@ -196,15 +217,22 @@ def _chunks(part: Part) -> Iterator[bytes]:
         return
     try:
         # The file may have been replaced. A pipe would block the upload, and a link could leave the folder.
-        mode = content.stat(follow_symlinks="/" not in part.name).st_mode
+        mode = content.stat(follow_symlinks=part.may_be_link).st_mode
         if not (part.is_pipe or stat.S_ISREG(mode)):
             raise NotDone(f"{content} is no longer a regular file; nothing is pinned")
         with content.open("rb", buffering=0) as file:
-            opened_bytes = os.fstat(file.fileno()).st_size
+            began_ns, read_bytes = time.time_ns(), 0
+            opened = os.fstat(file.fileno())
             while chunk := file.read(size):
+                read_bytes += len(chunk)
                 yield chunk
             status = os.fstat(file.fileno())
     except OSError as error:
         raise unreadable(content, error) from error
-    if stat.S_ISREG(status.st_mode) and status.st_size < opened_bytes:
+    if stat.S_ISREG(status.st_mode) and status.st_size < opened.st_size:
         raise NotDone(f"{content} became shorter during the upload; nothing is pinned")
+    around = range(began_ns - _TICK_NS, time.time_ns() + _TICK_NS)
+    is_recent = status.st_mtime_ns in around or status.st_ctime_ns in around
+    # The size and the times of a file in /proc say nothing about its content.
+    if stamp_of(opened) == stamp_of(status) and read_bytes == status.st_size and not is_recent:
+        stamps[part.name] = stamp_of(status)

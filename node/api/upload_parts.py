@@ -24,7 +24,7 @@ from node.api.upload_stream import AsyncStream, BlockingStream
 from node.escaping import escape_controls
 
 FILE: Final = "application/octet-stream"
-_FOLDER: Final = "application/x-directory"
+FOLDER: Final = "application/x-directory"
 _SHOWN_ENTRIES: Final = 3
 _OWN_PLACES: Final = ("", "kubo", "kubo/repo", "kubo/repo/blocks")
 """The folders of a peer that an upload leaves out. Those of its Kubo may be links to another disk."""
@@ -41,6 +41,8 @@ IsIgnored: TypeAlias = Callable[[str, bool], bool]
 """Takes an entry's path below the uploaded folder, and whether the entry is a folder."""
 Reason: TypeAlias = Literal["ignored", "own", "hidden"]
 """Why an entry is left out: a rule excludes it, it is the peer's own folder, or it begins with a dot."""
+Stamp: TypeAlias = tuple[int, int, int, int]
+"""The size, the inode, the mtime and the ctime of a file. The times are in nanoseconds."""
 
 
 class Part(NamedTuple):
@@ -54,6 +56,15 @@ class Part(NamedTuple):
     is_pipe: bool = False
     left_out: tuple[tuple[str, Reason], ...] = ()
     """The names of a folder's entries that the upload lacks."""
+    stamp: Stamp | None = None
+    """That of a regular file before the upload."""
+    may_be_link: bool = False
+    """Whether the user gave this path. Only then is a link at the path followed."""
+
+
+def stamp_of(status: os.stat_result) -> Stamp:
+    """Return the fields of ``status`` that change when a file is written or replaced."""
+    return status.st_size, status.st_ino, status.st_mtime_ns, status.st_ctime_ns
 
 
 def parts_of_path(
@@ -84,7 +95,9 @@ def parts_of_path(
     if not is_pipe and not stat.S_ISREG(status.st_mode):
         raise InvalidRequest(f"{path} is neither a file, a folder nor a pipe")
     # The path is not resolved, because the target of /dev/stdin has none.
-    return [Part(name, FILE, path, status.st_size, is_pipe)]
+    return [
+        Part(name, FILE, path, status.st_size, is_pipe, stamp=stamp_of(status), may_be_link=True)
+    ]
 
 
 def _own_folders(peer_folder: Path, top: Path) -> dict[str, os.stat_result]:
@@ -133,7 +146,7 @@ class _Walk:
         if stat.S_ISLNK(status.st_mode):
             return Part(name, "application/symlink", os.fsencode(path.readlink())), []
         if stat.S_ISREG(status.st_mode):
-            return Part(name, FILE, path, status.st_size), []
+            return Part(name, FILE, path, status.st_size, stamp=stamp_of(status)), []
         if not stat.S_ISDIR(status.st_mode):
             raise InvalidRequest(
                 f"{path} is neither a file nor a folder; move it away, or {_how_to_ignore(name)}. "
@@ -144,7 +157,7 @@ class _Walk:
         reasons = [(entry.name, self._reason(entry, name)) for entry in entries]
         left_out = tuple((child, reason) for child, reason in reasons if reason)
         children = [child for child, reason in reasons if not reason]
-        return Part(name, _FOLDER, b"", left_out=left_out), children
+        return Part(name, FOLDER, b"", left_out=left_out), children
 
     def _reason(self, entry: os.DirEntry[str], folder_name: str) -> Reason | None:
         below = f"{folder_name}/{entry.name}".partition("/")[2]
@@ -207,7 +220,7 @@ def peer_folder_warnings(parts: Sequence[Part]) -> Iterator[str]:
             "secret, and grows with each upload"
         )
     files = {part.name for part in parts if part.kind == FILE}
-    folders = [part.name for part in parts if part.kind == _FOLDER]
+    folders = [part.name for part in parts if part.kind == FOLDER]
     for names, what in _FOLDERS_WITH_KEYS.items():
         if found := [each for each in folders if all(f"{each}/{n}" in files for n in names)]:
             yield f"stored {what} ({first_of(found)}). Whoever may read this pin can read the key"
@@ -221,7 +234,7 @@ def empty_warnings(parts: Sequence[Part], empty_parts: Sequence[Part]) -> Iterat
     if files := [part.name for part in given if part.kind == FILE]:
         counted = f"{len(files)} empty files" if files[1:] else "an empty file"
         yield f"stored {counted} ({first_of(files)}). A dump may have failed"
-    if folders := [part for part in given if part.kind == _FOLDER]:
+    if folders := [part for part in given if part.kind == FOLDER]:
         counted = f"{len(folders)} empty folders" if folders[1:] else "an empty folder"
         is_cut = any(part.left_out for part in folders)
         cause = "Check what was left out" if is_cut else "A disk may not be mounted"

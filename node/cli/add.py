@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import sys
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -15,7 +16,7 @@ import click
 from node import limits
 from node.api.pin_query import SHOW_REPLACED, query_of
 from node.api.search_query import SEARCH_PATH, PageInJSON
-from node.api.upload import Upload, part_of_stream
+from node.api.upload import Added, Upload, part_of_stream
 from node.api.upload_parts import (
     Part,
     empty_warnings,
@@ -43,6 +44,7 @@ from node.errors import NodeError
 from node.escaping import escape_controls
 
 if TYPE_CHECKING:
+    from node.api.changed_files import Changes
     from node.cli.ignore_rules import Rules
     from node.client.json_client import JSONClient
 
@@ -102,6 +104,11 @@ class _AddCommand(click.Command):
     help="Read such rules from a file, before those of --ignore. May be repeated.",
 )
 @click.option("--wrap-with-directory", "-w", is_flag=True, help="Put the files into a new folder.")
+@click.option(
+    "--skip-unchanged",
+    is_flag=True,
+    help="Do not read the files whose size, inode and times are those of the folder's last such upload.",
+)
 @click.option("--quiet", "-q", is_flag=True, help="Print only CIDs.")
 @click.option("--quieter", "-Q", is_flag=True, help="Print only the last CID.")
 @pin_options
@@ -149,6 +156,8 @@ def add_command(
     Without -H, the hidden entries of folders are left out, and a warning counts them. The peer's own
     folder is left out, too, unless it is a PATH. A PATH without data is stored with a warning.
 
+    With --skip-unchanged, the CID is that of a whole upload. The output lists only the files that were read.
+
     Without --name or --keep-options, the pin is named after its files or folders. --name "" gives it no name.
     A warning tells if other content has that name.
 
@@ -175,12 +184,16 @@ def add_command(
         _warn_of_rules(rules)
     with options.client() as client:
         fields = fields_for(client, fields)
-        total_bytes = None if "-" in paths else sum(part.expected_bytes for part in parts)
-        with progress_bar(total_bytes, is_bytes=True) as advance:
-            # Errors that follow the first line of a streamed answer could not be read.
-            query |= {"stream-channels": "false", SHOW_REPLACED: "true"} | query_of(fields)
-            body = Upload(parts, client.daemons.transport.run_blocking, advance)
-            added = client.upload(*request_for("/add", query, flags), body)
+        # Errors that follow the first line of a streamed answer could not be read.
+        query |= {"stream-channels": "false", SHOW_REPLACED: "true"} | query_of(fields)
+        changes = (
+            _send_changes(client, flags, paths, query, parts) if flags["skip_unchanged"] else None
+        )
+        added, empty_parts, _ = (
+            changes.added if changes else _send(client, flags, "/add", query, parts)
+        )
+        if changes and (options.is_for_terminal or not (quiet or quieter)):
+            click.echo(changes.summary, err=True)
         _warn_of_options(client, added, flags)
         for item in added[-1:] if quieter else added:
             text = f"added {item['cid']} {item['name']}"
@@ -190,13 +203,50 @@ def add_command(
         if options.is_for_terminal and len(added) > _SCREEN_LINES and not quieter:
             _warn_of_rules(rules)
         _report_left_out(parts, has_rules=rules is not None)
-        _warn_of_empty_input(parts, body.empty_parts)
+        _warn_of_empty_input(parts, empty_parts)
+        if changes and changes.warning:
+            warn(changes.warning)
         if chosen_name and added and not flags["no_pin"]:
             _warn_of_shared_name(client, chosen_name, added[-1]["cid"])
         if wait and added and not flags["no_pin"]:
             if flags["keep_options"]:
                 fields = find_pin(client, added[-1]["cid"]) or fields
             until_pinned(client, fields | added[-1], None, wait_timeout)
+
+
+def _send(
+    client: JSONClient,
+    flags: dict[str, object],
+    path: str,
+    query: Mapping[str, str],
+    parts: Sequence[Part],
+) -> Added:
+    has_stream = any(isinstance(part.content, BlockingStream) for part in parts)
+    total_bytes = None if has_stream else sum(part.expected_bytes for part in parts)
+    with progress_bar(total_bytes, is_bytes=True) as advance:
+        body = Upload(parts, client.daemons.transport.run_blocking, advance)
+        lines = client.upload(*request_for(path, dict(query), flags), body)
+    return Added(lines, body.empty_parts, body.stamps)
+
+
+def _send_changes(
+    client: JSONClient,
+    flags: dict[str, object],
+    paths: tuple[str, ...],
+    query: Mapping[str, str],
+    parts: Sequence[Part],
+) -> Changes:
+    from node.api.changed_files import ChangedFiles
+    from node.api.known_files import KnownFiles
+    from node.client.transport import run_now
+
+    async def send(path: str, query: Mapping[str, str], parts: Sequence[Part]) -> Added:
+        return _send(client, flags, path, query, parts)
+
+    known = KnownFiles(paths, " ".join(sorted(client.daemons.urls)), query)
+    return run_now(
+        ChangedFiles(parts, query, known, send, client.daemons.transport.run_blocking).upload()
+    )
 
 
 def _warn_of_options(
@@ -221,6 +271,8 @@ def _check_paths(paths: tuple[str, ...], flags: dict[str, object]) -> None:
         raise click.UsageError("standard input can be read only once, so give - only once")
     if flags["format"] == "car" and (len(paths) > 1 or Path(paths[0]).is_dir()):
         raise click.UsageError("--format car takes one file")
+    if flags["skip_unchanged"] and (flags["format"] == "car" or flags["no_pin"]):
+        raise click.UsageError("--skip-unchanged works neither with --format car nor with --no-pin")
 
 
 def _rules_of(

@@ -9,7 +9,7 @@ from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import replace
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from node import limits
 from node.api.cluster import Cluster
@@ -102,16 +102,22 @@ class HTTPCluster(HTTPContent, Cluster):
     ) -> list[ClusterError | None]:
         return (await ListRequests(self._daemons, method, timeout_s).change(group)).errors
 
-    async def _add(self, query: Mapping[str, str], body: Upload, timeout_s: float) -> str:
+    @property
+    def _cluster_key(self) -> str:
+        return " ".join(sorted(self._daemons.urls))
+
+    async def _add(
+        self, path: str, query: Mapping[str, str], body: Upload, timeout_s: float
+    ) -> list[dict[str, Any]]:
         # A streamed answer would have its error in a trailer, which httpx drops.
         call = Call.of(
-            "POST", route_of("/add", query), {**query, "stream-channels": "false"}, timeout_s
+            "POST", route_of(path, query), {**query, "stream-channels": "false"}, timeout_s
         )
         daemon_s = min(self._timeout_s, limits.MAX_OPERATION_TIMEOUT_S)
         call = replace(
             call, body=body, content_type=body.content_type, headers=body.headers, daemon_s=daemon_s
         )
-        return await self._daemons.fetch(call, _root_of)
+        return await self._daemons.fetch(call, _added_of)
 
     async def _get(self, cid: str, query: Mapping[str, str], timeout_s: float) -> Pin:
         call = Call.of("GET", f"/allocations/{cid}", query, timeout_s)
@@ -214,10 +220,13 @@ def _pin_of(fields: object) -> Pin:
     return pin
 
 
-def _root_of(added: object) -> str:
+def _added_of(added: object) -> list[dict[str, Any]]:
     match added:
-        case [*_, {"cid": cid}]:
-            return checked_cid(cid)
+        case [*_, {"cid": cid}] if isinstance(added, list) and all(
+            type(line) is dict for line in added
+        ):
+            added[-1]["cid"] = checked_cid(cid)
+            return added
     raise ValueError("the answer has no CID")
 
 

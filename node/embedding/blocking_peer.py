@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-import os
 import time
-from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterator
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
+from pathlib import Path
 from queue import SimpleQueue
 from typing import ParamSpec, TypeVar, cast, overload
 
 from node.api.blocking import BlockingCluster
 from node.api.cluster import Cluster
 from node.api.upload import Upload
+from node.api.upload_parts import Part
 from node.client.transport import iterate_now, run_now
 from node.embedding.cluster_peer import ClusterPeer
 from node.embedding.peer_thread import PeerHandle, PeersOwn, PeerThread, ThreadedCluster
@@ -68,14 +69,12 @@ class _BlockedCluster(ThreadedCluster):
     def _bridge(self) -> _ThreadBridge:
         return _ThreadBridge(self._thread)
 
-    async def _upload_of(self, content: object, deadline: float, *, has_hidden: bool) -> Upload:
-        """Let the peer's worker threads read a path, so that a stalled pipe ends with the time limit."""
-        if not isinstance(content, os.PathLike):
-            return await super()._upload_of(content, deadline, has_hidden=has_hidden)
+    async def _upload_of(self, parts: Sequence[Part], deadline: float) -> Upload:
+        """Let the peer's worker threads read paths, so that a stalled pipe ends with the time limit."""
+        if not any(isinstance(part.content, Path) for part in parts):
+            return await super()._upload_of(parts, deadline)
         left_s = deadline - self._now()
-        body = await self._in_peer(
-            lambda peer: peer._upload_of(content, peer._now() + left_s, has_hidden=has_hidden)  # noqa: SLF001
-        )
+        body = await self._in_peer(lambda peer: peer._upload_of(parts, peer._now() + left_s))  # noqa: SLF001
         return cast("Upload", PeersOwn(body))
 
     async def _sleep(self, seconds: float) -> None:

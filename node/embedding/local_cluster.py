@@ -13,7 +13,7 @@ from collections.abc import (
 )
 from contextlib import aclosing, closing, contextmanager
 from functools import cached_property, partial
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 import trio
 from starlette.datastructures import QueryParams
@@ -210,15 +210,16 @@ class LocalCluster(LocalContent, Cluster):
                     for line in lines:
                         yield failure_in_list(line)
 
-    async def _add(self, query: Mapping[str, str], body: Upload, timeout_s: float) -> str:
+    async def _add(
+        self, path: str, query: Mapping[str, str], body: Upload, timeout_s: float
+    ) -> list[dict[str, Any]]:
         with limited(timeout_s, is_change=True):
             await self._wait_for_metrics(await self._options(query, timeout_s), timeout_s / 2)
             request = await upload_request(QueryParams(query), self._backend)
-            changes = OptionChanges(self._backend, route_of("/add", query), QueryParams(query))
+            changes = OptionChanges(self._backend, route_of(path, query), QueryParams(query))
             results = self._uploads.store(request, body.content_type, body, changes)
             async with aclosing(results):
-                last_cids = [batch[-1]["cid"] async for batch in results]
-            return str(last_cids[-1])
+                return [line async for batch in results for line in batch]
 
     async def _requested(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
         options = await self._options(query, timeout_s)

@@ -55,7 +55,7 @@ class PeersOwn:
     value: object
 
     def __getattr__(self, name: str) -> object:
-        """Forward to ``value``, because ``Cluster.add`` calls ``log_warnings`` on a wrapped upload."""
+        """Forward to ``value``, because ``Cluster.add`` reads the attributes of a wrapped upload."""
         return getattr(self.value, name)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
-from typing import Final
+from typing import Any, Final
 
 import trio
 
@@ -58,9 +58,11 @@ class QueuedCluster(LocalCluster):
         async with self._turn(self._batch_places, limits.MAX_OPERATION_TIMEOUT_S):
             return await super()._change_group(method, group, timeout_s)
 
-    async def _add(self, query: Mapping[str, str], body: Upload, timeout_s: float) -> str:
+    async def _add(
+        self, path: str, query: Mapping[str, str], body: Upload, timeout_s: float
+    ) -> list[dict[str, Any]]:
         async with self._turn(self._upload_places, timeout_s) as left_s:
-            return await super()._add(query, body, left_s)
+            return await super()._add(path, query, body, left_s)
 
     async def _get(self, cid: str, query: Mapping[str, str], timeout_s: float) -> Pin:
         if "consistency" not in query:  # It waits for nothing.

@@ -58,6 +58,7 @@ REST_ROLES: Final[RouteRoles] = {
     "POST /pins/{path:path}": Role.WRITE,
     "DELETE /pins/{path:path}": Role.WRITE,
     "DELETE /raft/unchanged-pins": Role.WRITE,
+    "POST /raft/add": Role.WRITE,
     "POST /raft/keep-options/add": Role.WRITE,
     "POST /raft/keep-options/pins/{path:path}": Role.WRITE,
     "POST /raft/keep-names/add": Role.WRITE,

@@ -7,7 +7,7 @@ from typing import Final
 from starlette.requests import Request
 from starlette.routing import Route
 
-from node.api.pin_query import KEEP_NAMES_PATH, KEEP_OPTIONS_PATH
+from node.api.pin_query import CHECKED_ADD_PATH, KEEP_NAMES_PATH, KEEP_OPTIONS_PATH
 from node.config.users import Role
 from node.http.backend import Backend
 from node.http.body import BodyStream
@@ -29,8 +29,13 @@ class AddHandlers:
 
     def routes(self) -> list[Route]:
         return [
-            Route(f"{start}/add", self._add, methods=["POST"])
-            for start in ("", KEEP_OPTIONS_PATH, KEEP_NAMES_PATH)
+            Route(path, self._add, methods=["POST"])
+            for path in (
+                "/add",
+                CHECKED_ADD_PATH,
+                f"{KEEP_OPTIONS_PATH}/add",
+                f"{KEEP_NAMES_PATH}/add",
+            )
         ]
 
     async def _add(self, request: Request) -> ArrayResponse | StreamResponse:

@@ -248,6 +248,7 @@ def _uploads(rest: Caller) -> None:
 
 def _names(rest: Caller, cid: str, files: dict[str, tuple[str, bytes]]) -> None:
     shown = {"show-replaced": True}
+    rest("POST /raft/add", files=files, params={"no-pin": True})
     rest("POST /raft/keep-names/add", files=files, params=shown | {"name": "a"})
     rest("POST /raft/keep-names/pins/{cid}", cid, params=shown | {"name": "b"})
     rest("POST /raft/keep-names/pins", lines=[{"cid": cid, "name": "c"}])

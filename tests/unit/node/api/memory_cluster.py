@@ -44,11 +44,11 @@ class MemoryCluster(Cluster):
     async def _unpin(self, path, timeout_s, *, force=False):
         return self.stored.pop(path)
 
-    async def _add(self, query, body, timeout_s):
+    async def _add(self, path, query, body, timeout_s):
         async for piece in body:
             self.uploaded += piece
             self.clock_s += self.piece_s
-        return (await self._pin(CID, query, timeout_s)).cid_text
+        return [{"cid": (await self._pin(CID, query, timeout_s)).cid_text}]
 
     async def _get(self, cid, query, timeout_s):
         self.calls.append((cid, query, timeout_s))
