@@ -15,6 +15,11 @@ PARKED_AT_ONCE: Final = 128
 """Operations that a full queue moves to the disk together."""
 PAGE_PINS: Final = 256
 """CIDs that are read from a scratch database at once."""
+MAX_LISTED_PINS: Final = 250_000
+"""With a larger pinset, a comparison asks the IPFS daemon about its pins, because a list costs Kubo 0.5 kB
+of memory for each. A smaller pinset is listed, because questions cost Kubo two to three times the time."""
+MAX_SINGLY_ASKED_SHARE: Final = 0.05
+"""If a larger share of the pinset needs a question for each CID, a list is faster."""
 SORTED_RUN_PINS: Final = 16_384
 """Pins of the IPFS daemon that are sorted in memory at once, in about 10 ms."""
 SORTED_BLOCK_PINS: Final = 64

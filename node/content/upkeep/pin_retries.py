@@ -18,8 +18,8 @@ from pinstate.cid import cid_text
 logger = logging.getLogger(__name__)
 
 RETRY_PAUSE_FACTOR: Final = 100
-"""The pause after a retry of all failed pins is at least this many times its duration. For that retry, the
-IPFS daemon lists all its pins."""
+"""The pause after a retry of all failed pins is at least this many times its duration. That retry compares
+all pins with those of the IPFS daemon."""
 _LISTED_PIN_S: Final = 0.0001
 """The most that one pin adds to that duration."""
 

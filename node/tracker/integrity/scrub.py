@@ -48,6 +48,7 @@ from node.work.task import TaskFailed, run_all
 from node.work.worker import Worker
 from pinstate.cid import cid_text
 from pinstate.pin import NANOSECONDS_PER_S
+from pinstate.pin_pb2 import PinColumns
 from pinstate.state import PinState
 from raft_over_libp2p.errors import RaftError, StorageError
 
@@ -214,7 +215,9 @@ class Scrub:
         correction_s = self.pin_clock.correction_ns / NANOSECONDS_PER_S
         since_s, pace = self._suspect_since_s + correction_s, self.pace()
         async for page in pages_of(self._share.catch_up()):
-            unrecorded = record.unrecorded([cid for cid, _ in page])
+            columns = PinColumns.FromString(b"".join([value for _, value in page]))
+            has_recent = max(columns.timestamp[:], default=0) >= since_s
+            unrecorded = record.unrecorded([cid for cid, _ in page] if has_recent else [])
             ours = self._share.of_page([row for row in page if row[0] in unrecorded])
             if found := {c: pin.timestamp for c, pin in ours.items() if pin.timestamp >= since_s}:
                 await record.suspect(found)

@@ -2,13 +2,15 @@
 
 The daemon's list is sorted on disk. It is then read beside the pinset, in the order of the CIDs. A
 comparison that *repairs* queues the missing pins, and has the record sorted. Any other only notes them
-as *lost*. Invariants:
+as *lost*. With a large pinset, the list has only the direct pins, and ``daemon_questions`` finds the
+recursive ones. Invariants:
 
 1. While ``is_known``, each pin of this peer has an operation, or is lost, or was held: the daemon
    listed it or confirmed it since.
 2. A comparison says nothing about a CID that was planned or finished after the list was requested. Its
    operation knows better.
 3. One comparison runs at a time. All callers that arrive meanwhile share the next one.
+4. While no result is known, a repair stops any other comparison. Its callers then wait for the repair.
 """
 
 from __future__ import annotations
@@ -16,8 +18,8 @@ from __future__ import annotations
 import heapq
 import logging
 from bisect import bisect_right
-from collections.abc import Collection, Container, Iterator, Mapping, Sequence
-from contextlib import aclosing, contextmanager
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
+from contextlib import aclosing, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain, islice
@@ -38,11 +40,13 @@ from node.pinset.stored_state import reader_of, reading
 from node.tracker import limits
 from node.tracker.daemon_state import DaemonState
 from node.tracker.ownership.pinset_histories import AFTER_ALL_CIDS, PinsetHistories
+from node.tracker.pinning.daemon_questions import DaemonQuestions, ListNeeded
 from node.tracker.pinning.operation_queue import Operations
 from node.tracker.pinning.scheduler import Scheduler
 from node.tracker.scratch import CidTable
 from node.tracker.share import Share
 from node.work.backoff import Backoff
+from node.work.batches import batched
 from node.work.pace import Pace
 from node.work.task import TaskFailed
 from node.work.worker import Worker
@@ -118,7 +122,6 @@ class DaemonPinList:
 class Comparison:
     """One comparison, and those who wait for it."""
 
-    listed: DaemonPinList
     touched: CidTable
     """The CIDs of invariant 2."""
     lost: CidTable
@@ -205,9 +208,7 @@ class DaemonComparisons:
             or comparison.doubts != self._doubts
             or comparison.scope.cancel_called
         ):
-            self._next = comparison = self._next or Comparison(
-                DaemonPinList(self._scratch), self._new_table(), self._new_table()
-            )
+            self._next = comparison = self._next or Comparison(self._new_table(), self._new_table())
             self._requests.unpark()
         comparison.callers += 1
         try:
@@ -223,6 +224,9 @@ class DaemonComparisons:
         """Queue the pins that the daemon lacks, and those that it must not hold any more."""
         with self.request(is_fresh=True) as comparison:
             comparison.repairs = True
+            if (running := self._running) and not (running.repairs or self.is_known):
+                running.scope.cancel()
+                running.ended.set()
             await comparison.ended.wait()
         if comparison.error is not None:
             raise comparison.error
@@ -251,17 +255,43 @@ class DaemonComparisons:
             if not comparison.ended.is_set():
                 comparison.error = comparison.error or StorageError("the pin tracker does not run")
                 comparison.ended.set()
-            await comparison.listed.aclose()
             await comparison.touched.aclose()
             await comparison.lost.aclose()
         if failure is not None:
             raise TaskFailed(str(failure))
 
     async def _compare(self, comparison: Comparison) -> None:
+        histories, ipfs = self._histories, self._ipfs
+        is_large = len(self._share.state) > limits.MAX_LISTED_PINS and not ipfs.is_store
+        # Only a list shows the pins that have this peer's name, and are in neither record nor pinset.
+        if is_large and not (comparison.repairs and histories.must_search):
+            with_forgotten = comparison.repairs and ipfs.tells_names
+            questions = DaemonQuestions(
+                ipfs, histories.record, self._share, self._operations, with_forgotten
+            )
+            with suppress(ListNeeded):
+                questions.check_worth()
+                async with aclosing(DaemonPinList(self._scratch)) as listed:
+                    await self._compare_with(comparison, listed, questions)
+                ipfs.activity.pins[PinMode.RECURSIVE] = questions.pinned_count
+                return
+        async with aclosing(DaemonPinList(self._scratch)) as listed:
+            await self._compare_with(comparison, listed, None)
+
+    async def _compare_with(
+        self, comparison: Comparison, listed: DaemonPinList, questions: DaemonQuestions | None
+    ) -> None:
         state, first, after = self._share.state, self._histories.first_pinset, b""
         pace = Pace(self._consensus.raft)
-        await self._list_daemon(comparison, pace)
-        async for page, modes, last in reading(state, _side_by_side(state, comparison.listed)):
+        await self._list_daemon(
+            comparison, listed, [PinMode.DIRECT] if questions else PinMode, pace
+        )
+        async for page, modes, last in reading(state, _side_by_side(state, listed)):
+            if questions:
+                pinned = await questions.pinned_between(after, last, page, modes)
+                modes.update(dict.fromkeys(pinned, int(PinMode.RECURSIVE)))
+                for cids in batched(pinned, limits.PAGE_PINS):
+                    await self._search_forgotten(comparison, cids)
             await self._mark_unknown(page, modes)
             held = partial(comparison.maybe_held, modes)
             if comparison.repairs:
@@ -289,20 +319,26 @@ class DaemonComparisons:
             ours = self._share.of_page([row for row in page if row[0] in unknown])
             await unsynced.mark_unknown(list(ours))
 
-    async def _list_daemon(self, comparison: Comparison, pace: Pace) -> None:
+    async def _list_daemon(
+        self, comparison: Comparison, listed: DaemonPinList, modes: Iterable[PinMode], pace: Pace
+    ) -> None:
         searches = comparison.repairs and self._histories.must_search
-        for mode in PinMode:
+        for mode in modes:
             async with aclosing(self._ipfs.pin_pages(mode, with_names=searches)) as pages:
                 async for page in pages:
                     cids = [cid for cid, _ in page]
-                    await comparison.listed.add(cids, mode, reader_of(self._share.state))
+                    await listed.add(cids, mode, reader_of(self._share.state))
                     if searches:
                         await self._histories.search(page)
-                    elif comparison.repairs and self._ipfs.tells_names:
-                        await self._histories.search_forgotten(cids)
+                    else:
+                        await self._search_forgotten(comparison, cids)
                     await pace.rest()
         if searches:
             await self._histories.record.end_search()
+
+    async def _search_forgotten(self, comparison: Comparison, cids: Sequence[bytes]) -> None:
+        if comparison.repairs and self._ipfs.tells_names:
+            await self._histories.search_forgotten(cids)
 
     def _compare_page(
         self, comparison: Comparison, page: _Page, modes: Mapping[bytes, int]
@@ -356,7 +392,7 @@ class DaemonComparisons:
 
 def _side_by_side(
     state: PinState, listed: DaemonPinList
-) -> Iterator[tuple[_Page, Mapping[bytes, int], bytes]]:
+) -> Iterator[tuple[_Page, dict[bytes, int], bytes]]:
     """Divide all CIDs into small ranges. Yield the pins of both lists in each range, and its last CID."""
     for page in chain(state.pages(), [()]):
         end, last, start = page[-1][0] if page else AFTER_ALL_CIDS, b"", 0
