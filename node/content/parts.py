@@ -184,7 +184,9 @@ class ContentParts:
             scratch,
         )
         repins = may_write and not config.disable_repinning
-        self.repinning = Repinning(consensus, pins, reconciler, sweeper, is_enabled=repins)
+        self.repinning = Repinning(
+            consensus, pins, trackers, reconciler, sweeper, is_enabled=repins
+        )
         repairs = may_write and bool(config.repair_after_s)
         self.restore = PeerRestore(
             consensus, pins, reconciler, sweeper, parts.tracker, repairs=repairs

@@ -32,6 +32,7 @@ from node.work.queue import WorkQueue
 from node.work.worker import Worker
 from pinstate.log_op import LogOpType
 from pinstate.pin import Pin
+from pinstate.pin_pb2 import PinColumns
 from pinstate.pin_protobuf import decode_pin
 from raft_over_libp2p.errors import ProposalRefused, RaftError
 
@@ -130,7 +131,9 @@ class UnfinishedMoves:
         """Watch all moves. Try once those that do not fit, because the watched ones may be stuck."""
         unwatched, pace = list[bytes](), Pace(self._consensus.raft)
         async for page in pages_of(pinset_of(self._consensus)):
-            for cid, value in page:
+            joined = b"".join([value for _, value in page])
+            has_candidates = may_be_marked(joined) or PinColumns.FromString(joined).allocations
+            for cid, value in page if has_candidates else ():
                 may_be_open = has_surplus(placement_in(value)) or may_be_marked(value)
                 began = self._began.get(cid, self._unwatched_since)
                 if may_be_open and not self._notice(decode_pin(value, cid), began):

@@ -267,7 +267,7 @@ class SurveyRound:
         )
 
     async def _read_batches(self, number: int, answers: AsyncIterator[Answer]) -> Closing | None:
-        """Return the end of the list, or None if the plan wants no more reports."""
+        """Return the end of the list, or None if its other reports are of no use."""
         count = 0
         async for reply in answers:
             if isinstance(reply, Closing):
@@ -279,6 +279,8 @@ class SurveyRound:
             self._add(number, reply.reports)
             if self._plan.most is not None and count >= self._plan.most:
                 return None
+            if number in self._probes and self._members[number].failure:
+                return None  # The member's IPFS daemon has failed, which each further pin would report.
             await self._pace.rest()
         raise MalformedMessage("its list of statuses is incomplete")
 

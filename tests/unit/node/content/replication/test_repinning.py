@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from unittest.mock import AsyncMock
+
 import pytest
 import trio
 
 from node.content.placement.allocation import nearest_peers
 from node.pinset.scanning import ScanningIndex
 from node.rpc.peer_description import IPFSDescription
+from node.rpc.pin_status import encode_pin_info
+from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 from pinstate.state import PinState
@@ -247,3 +251,27 @@ async def test_healthy_pinset_is_read_only_once(autojump_clock, monkeypatch) -> 
         await trio.sleep(3 * SYNC_S)
 
     assert len(pins) == watched.read
+
+
+@pytest.mark.parametrize("third", ["works", "cannot heal", "lists nothing"])
+async def test_holders_are_asked_only_about_pins_that_may_lack_a_holder(
+    autojump_clock, third
+) -> None:
+    member = Member()
+    member.consensus.members = [OWN, OTHER, THIRD, FOURTH]
+    live = [OWN_ID, THIRD_ID, FOURTH.multihash]
+    cid = next(c for c in CIDS if nearest_peers(c, live)[0] == OWN_ID)
+    factors = {"replication_factor_min": 2, "replication_factor_max": 3}
+    pin = Pin.of(cid, allocations=(OTHER_ID, *live[1:]), **factors)
+    member.monitor.space[FOURTH] = 1
+    failed = PinInfo(cid=cid, status=TrackerStatus.PIN_ERROR, since=1, peer=THIRD, pin=pin)
+    replies = {"works": [], "cannot heal": [encode_pin_info(failed)], "lists nothing": [None]}
+    member.client.replies[THIRD, "PinTracker.StatusAll"] = replies[third]
+
+    async with upkeep(member, pin) as content:
+        reconciler = content.repinning._reconciler
+        reconciler.plan = AsyncMock(return_value=[])
+        member.monitor.silent = {OTHER}
+        await trio.sleep(40)
+
+    assert (third != "works") == reconciler.plan.called

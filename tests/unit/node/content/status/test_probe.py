@@ -118,3 +118,16 @@ async def test_probe_reads_no_pin_on_the_event_loop(disk) -> None:  # noqa: F811
     await Probe(consensus, trackers, Surveyed(peer=Mock())).ask(CIDS[:1], own=[])
 
     assert (trackers.status.await_count, disk.loop_queries) == (1, 0)
+
+
+async def test_count_stops_reading_a_member_at_its_outage(autojump_clock, tmp_path: Path) -> None:
+    async with surveying(tmp_path) as cluster:
+        await cluster.add(pin_of(1))
+        cluster.trackers[1].special[pin_of(1).cid] = TrackerStatus.CLUSTER_ERROR
+        cluster.trackers[1].busy_s = 20
+        began = trio.current_time()
+
+        counts = await cluster.parts[0].counter.count()
+
+        assert [str(cluster.peers[1])] == list(counts.unknown_members)
+        assert trio.current_time() - began < 10
