@@ -22,7 +22,7 @@ from benchmarks.results import OURS, Metric, Results
 from benchmarks.steps import Steps, wait_until_idle
 from benchmarks.validity import InvalidRun
 from tests.support.processes.daemons import Daemon
-from tests.support.processes.go_build import build_ipfs
+from tests.support.processes.go_build import build_cluster_ctl, build_ipfs
 
 _FOLDER: Final = "site"
 _LARGE_FILE: Final = "file"
@@ -31,6 +31,8 @@ _FILE_BYTES: Final = 4000
 _FILES_PER_SUBFOLDER: Final = 100
 _FILES_PER_CHANGE: Final = 100
 """A second version changes one of so many files."""
+_REMEMBERED_AFTER_S: Final = 2.1
+"""``add --skip-unchanged`` does not remember a younger file."""
 _PIN_BYTES: Final = 200
 _CHUNK_BYTES: Final = 256 * 1024
 _LIVE_PER_DEAD: Final = 4
@@ -259,6 +261,43 @@ class Loads:
         """Upload a folder that all members hold again, with new content in 1 % of its files."""
         return self._upload([next_version(self._held_folder(count).tree)])
 
+    def large_version(self, size_mb: int) -> Prepared:
+        """Add a folder of 100 files again with each program's command, after one file has changed."""
+        tree = folder_of(
+            _FILES_PER_CHANGE, _FILES_PER_SUBFOLDER, size_mb * 10**6 // _FILES_PER_CHANGE
+        )
+        peer, files = self._cluster.peers[0], dict[str, bytes]()
+        place = peer.folder.with_name("versions")
+        if self._is_ours:
+            cache = f"XDG_CACHE_HOME={place / 'cache'}"
+            command = ["env", cache, RAFT_NODE, "--host", peer.url, "add", "--skip-unchanged"]
+        else:
+            command = [
+                str(build_cluster_ctl()),
+                "--host",
+                f"/ip4/127.0.0.1/tcp/{self._port}",
+                "add",
+            ]
+
+        def save(version: _Tree, older: _Tree) -> None:
+            for path, file in version.items():
+                if file is None:
+                    (place / path).mkdir(parents=True, exist_ok=True)
+                elif file is not older.get(path):
+                    (place / path).write_bytes(file)
+
+        def add(version: _Tree) -> Iterable[str]:
+            root = self._output(*command, "-r", "-Q", str(place / _FOLDER)).strip()
+            files.clear()
+            files.update(_files(root, version))
+            return [root]
+
+        save(tree, {})
+        time.sleep(_REMEMBERED_AFTER_S)
+        self._time(partial(add, tree), self._holders)
+        save(second := next_version(tree), tree)
+        return self._until_held(partial(add, second), files, self._holders)
+
     def folder_apart(self, count: int) -> Prepared:
         """Upload a folder, and check that no Kubo could fetch it from another."""
         return self._apart(self.folder(count))
@@ -442,18 +481,21 @@ class Loads:
 
     def _run(self, *command: str, stdin: str = "") -> float:
         began = perf_counter()
+        self._output(*command, stdin=stdin)
+        return perf_counter() - began
+
+    def _output(self, *command: str, stdin: str = "") -> str:
         try:
-            subprocess.run(
+            return subprocess.run(
                 command,
                 input=stdin,
                 text=True,
                 capture_output=True,
                 timeout=self._limit_s,
                 check=True,
-            )
+            ).stdout
         except (subprocess.CalledProcessError, subprocess.TimeoutExpired) as error:
             raise InvalidRun(f"{error} {(error.stderr or '')[-400:]!r}") from error
-        return perf_counter() - began
 
 
 def file_of(size_mb: int) -> _Tree:

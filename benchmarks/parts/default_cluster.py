@@ -36,6 +36,7 @@ _LOADS: Final = {
     "large": Load("1 upload of {} MB", _LARGE_MB, Loads.large_upload),
     "get-folder": Load("`get` of {} files", _FILES, Loads.get_held_folder),
     "get-large": Load("`get` of {} MB", _LARGE_MB, Loads.get_held_file),
+    "gigabyte": Load("a second version of {} MB", 1000, Loads.large_version),
 }
 _SYNCING: Final = Load("a folder of {} files, if Go's Kubos sync", _FILES, Loads.folder)
 
