@@ -11,7 +11,7 @@ import pytest
 
 from node import limits
 from node.account import reservations, sizes, space
-from node.api import content_calls, pin_names, search_query, waiting
+from node.api import content_calls, known_files, pin_names, search_query, upload, waiting
 from node.blocks import admission, block_stream, upload_content
 from node.cli import add, empty_content, ignore_rules, prune, undo
 from node.client import connections
@@ -36,9 +36,10 @@ from node.pinlist import limits as list_limits
 from node.pinset import limits as pinset_limits
 from node.pinset import search
 from node.space import automatic_collection, disk_space
+from node.tracker import limits as tracker_limits
 from node.tracker.integrity import scrub, scrub_record
 from node.tracker.ownership import doubts, record_schema
-from node.tracker.pinning import operation
+from node.tracker.pinning import daemon_questions, operation
 from node.unixfs import export, files, memory, recent, tar
 from node.work import task
 from raft_over_libp2p import limits as raft_limits
@@ -129,6 +130,7 @@ STORAGE = [
     ),
 ]
 FILES = [
+    ("written within {} of its last read", upload._TICK_NS / 10**9),
     ("{} members have pinned it", limits.EVERYWHERE_COPIES),
     ("does not respond for {}, or takes no block for {}", limits.STATUS_S, block_stream.BLOCK_S),
     ("The input pauses for {}", limits.STALLED_CLIENT_S),
@@ -192,6 +194,7 @@ STATUS = [
     ("can then be {} old", pinning_service_status.MAX_KEPT_S),
 ]
 LIMITS = [
+    ("They take at most {}, which", known_files.MAX_BYTES),
     (f"{{}} on {_SYSTEM}", endpoint.MAX_SOCKET_PATH_BYTES - len("/kubo/api.sock")),
     ("a reserve of {}", reserve._RESERVE_BYTES),
     ("killed if it still runs after {}", guard.STOP_S),
@@ -296,6 +299,12 @@ LIMITS = [
         "docs/reference/errors.md": ERRORS,
         "docs/reference/status.md": STATUS,
         "docs/reference/limits.md": LIMITS,
+        "docs/reference/performance.md": [
+            ("with more than {} pins in the pinset", tracker_limits.MAX_LISTED_PINS),
+            ("asks Kubo about {} pins at a time", daemon.LIST_PAGE_PINS),
+            ("More than {} of the pinset", tracker_limits.MAX_SINGLY_ASKED_SHARE),
+            ("up to {} pins for each missing one", daemon_questions._FEW_PINS),
+        ],
     }
 )
 def test_page_has_the_number_of_the_code(number: Number) -> None:

@@ -196,3 +196,9 @@ def test_shared_classes_import_no_event_loop_and_no_network_package() -> None:
     program = f"import sys, node.api.blocking; print({heavy} & set(sys.modules))"
 
     assert "set()\n" == subprocess.check_output([sys.executable, "-c", program], text=True)
+
+
+@pytest.mark.parametrize("is_car", [False, True])
+async def test_skip_unchanged_needs_a_path_and_no_car(tmp_path, is_car: bool) -> None:
+    with pytest.raises(InvalidRequest, match="skip_unchanged needs"):
+        await MemoryCluster().add(tmp_path if is_car else b"a", car=is_car, skip_unchanged=True)

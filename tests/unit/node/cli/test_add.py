@@ -80,6 +80,26 @@ def test_add_takes_one_file_as_a_car(run: Run, daemon: FakeDaemon, folder: Path)
     assert [] == daemon.requests
 
 
+@pytest.mark.parametrize("flags", [["--no-pin"], ["--format", "car"]])
+def test_skipping_needs_files_and_a_pin(run: Run, daemon: FakeDaemon, folder: Path, flags) -> None:
+    ran = run("--host", daemon.url, "add", "--skip-unchanged", *flags, str(folder / "empty"))
+
+    assert (2, []) == (ran.code, daemon.requests)
+    assert "--skip-unchanged works neither" in ran.err
+
+
+@pytest.mark.parametrize("flag", ["-r", "-rq", "-rQ"])
+def test_quiet_script_gets_no_count_of_skipped_files_but_the_warning(
+    run: Run, daemon: FakeDaemon, folder: Path, monkeypatch, flag: str
+) -> None:
+    monkeypatch.setenv("XDG_CACHE_HOME", str(folder / "empty"))
+
+    ran = run("--host", daemon.url, "add", "--skip-unchanged", flag, str(folder))
+
+    assert (0, flag == "-r") == (ran.code, "skipped no file" in ran.err)
+    assert "cannot remember the files" in ran.err
+
+
 def test_add_includes_hidden_files_if_asked(run: Run, daemon: FakeDaemon, folder: Path) -> None:
     run("--host", daemon.url, "add", "-r", "--hidden", str(folder))
 
