@@ -13,7 +13,7 @@ import trio
 
 from node.errors import IPFSError
 from node.ipfs.checked_reads import Fault, Flaw
-from node.ipfs.commands import checked
+from node.ipfs.commands import checked, suppress_unless_outage
 from node.ipfs.walk import Leaves, WalkCommands
 from node.ipld.dag_pb import linked_bytes
 from node.manual_pages import page_for_clients
@@ -136,10 +136,13 @@ class IntegrityCommands(WalkCommands):
             if not is_complete:
                 raise IPFSError("`ipfs repo verify` ended without a result")
 
-    async def are_pinned(self, cids: Sequence[bytes]) -> bool:
-        """Tell with one call whether all ``cids`` are pinned recursively. False if in doubt."""
+    async def are_pinned(self, cids: Sequence[bytes], *, raises_outage: bool = False) -> bool:
+        """Tell with one call whether all ``cids`` are pinned recursively. False if in doubt.
+
+        With ``raises_outage``, a daemon that does not answer causes ``IPFSUnavailable``.
+        """
         texts = cid_texts(cids)
-        with suppress(IPFSError):
+        with suppress_unless_outage() if raises_outage else suppress(IPFSError):
             query = {"arg": texts, "type": "recursive"}
             return await self._ask("pin/ls", query, lambda a: a["Keys"].keys() >= set(texts))
         return False

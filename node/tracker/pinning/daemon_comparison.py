@@ -6,7 +6,7 @@ as *lost*. With a large pinset, the list has only the direct pins, and ``daemon_
 recursive ones. Invariants:
 
 1. While ``is_known``, each pin of this peer has an operation, or is lost, or was held: the daemon
-   listed it or confirmed it since.
+   showed it in a comparison, or has confirmed it since.
 2. A comparison says nothing about a CID that was planned or finished after the list was requested. Its
    operation knows better.
 3. One comparison runs at a time. All callers that arrive meanwhile share the next one.

@@ -6,7 +6,8 @@ little memory. Invariants:
 1. The questions cover each CID on which a comparison acts: this peer's share of the pinset, and the copies in
    the record. For a repair, they also cover the pins that the record has forgotten.
 2. Only the daemon's answer shows whether a CID is pinned. The record only says which CIDs to ask about.
-3. If a question fails, or if many CIDs need one of their own, the comparison begins anew with a list.
+3. The comparison begins anew with a list if the daemon does not answer, if it refuses a question about one
+   CID, or if many CIDs need such a question.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from collections.abc import Container, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from node.errors import IPFSError
+from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import LIST_PAGE_PINS, IPFSDaemon
 from node.tracker import limits
 from node.tracker.ownership.pin_record import PinRecord
@@ -75,7 +76,10 @@ class DaemonQuestions:
             unfinished = self._operations.among(some)
             pinned += await self._ask_together([cid for cid in some if cid not in unfinished])
             pinned += await self._ask_singly(sorted(unfinished))
-        for some in batched(sorted(forgotten.difference(cids)), LIST_PAGE_PINS):
+        # After ``ipfs pin update``, Kubo can have a direct and a recursive pin of one CID.
+        ours = self._share.of_page([row for row in page if row[0] in direct])
+        unlikely = forgotten.union(cid for cid, pin in ours.items() if pin.max_depth)
+        for some in batched(sorted(unlikely.difference(cids)), LIST_PAGE_PINS):
             pinned += await self._ask_singly(some)
         self.pinned_count += len(pinned)
         return pinned
@@ -88,8 +92,11 @@ class DaemonQuestions:
 
     async def _ask_together(self, cids: Sequence[bytes]) -> Sequence[bytes]:
         """Return those of ``cids`` that are pinned recursively. One call is enough if all are."""
-        if not cids or await self._ipfs.are_pinned(cids):
-            return cids
+        try:
+            if not cids or await self._ipfs.are_pinned(cids, raises_outage=True):
+                return cids
+        except IPFSUnavailable as error:  # A proxy may close the connection at a long request.
+            raise ListNeeded from error
         if len(cids) <= _FEW_PINS:
             return await self._ask_singly(cids)
         return [cid for few in batched(cids, _FEW_PINS) for cid in await self._ask_together(few)]

@@ -9,6 +9,7 @@ from node.tracker import limits
 from node.tracker.interface import TrackerStatus
 from node.tracker.pinning import daemon_questions
 from node.tracker.verification import DAMAGED
+from pinstate.cid import cid_text
 from pinstate.pin import PinMode
 from tests.support.kubo.model import KuboPin
 from tests.support.node.healing_rig import BLOCKS, LEAVES, PIN, ROOT, ManagedKubo, managed_holder
@@ -74,6 +75,28 @@ async def test_recursive_pin_that_became_direct_is_lost(tmp_path, autojump_clock
         peer.ipfs.pins[cid(3)] = KuboPin("direct")
 
         assert {cid(3): LOST} == await peer.unusual(is_fresh=True)
+
+
+async def test_recursive_pin_that_is_also_direct_is_held(tmp_path, autojump_clock) -> None:
+    async def direct_pins(_request):
+        for name in (3, "direct"):
+            yield {"Cid": cid_text(cid(name)), "Type": "direct"}
+
+    async with running(tmp_path, *PINS) as peer:
+        await settled(peer)
+        peer.ipfs.script("pin/ls", direct_pins, only=lambda request: request.flag("stream"))
+
+        assert ({}, 0) == (await peer.unusual(is_fresh=True), lists(peer.ipfs))
+
+
+async def test_question_without_an_answer_is_not_repeated(tmp_path, autojump_clock) -> None:
+    async with running(tmp_path, *PINS) as peer:
+        await settled(peer)
+        peer.ipfs.script("pin/ls", delay_s=10**6, only=lambda request: bool(request.cids))
+
+        assert {} == await peer.unusual(is_fresh=True)
+
+        assert 1 == sum(bool(request.cids) for request in peer.ipfs.requests("pin/ls"))
 
 
 async def test_start_repairs_without_a_list(tmp_path, autojump_clock) -> None:
