@@ -706,7 +706,7 @@ paths:
     post:
       operationId: addAtPythonPeer
       tags: [Content]
-      summary: Upload files, but not to a Go peer
+      summary: Upload files through a route that Go peers lack
       description: >-
         Python only. It works like `POST /add`. Use it for a CAR that relies on blocks which the peer has already, as
         [`add --skip-unchanged`](../guide/files.md#skipping-unchanged-files) does. If such a block is missing, a Go peer

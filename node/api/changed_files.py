@@ -107,7 +107,7 @@ class ChangedFiles:
                 not error.status
             ):  # No peer has refused, so a whole upload would fail in the same way.
                 raise
-            raise _NoShortcut("the peer could not use the blocks of the last upload") from error
+            raise _NoShortcut("the peer refused an upload of only the changes") from error
         name = "" if _WRAP in self._query else self._parts[0].name
         pinned = {key: pinned[key] for key in pinned if key != "bytes"}
         lines = [line | {"allocations": pinned.get("allocations")} for line in imported.lines]

@@ -172,7 +172,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         pinned. The other arguments are those of :meth:`pin`.
 
         With ``skip_unchanged``, a folder's files are not read if their size, inode and times are those of its
-        last such upload. The CID is that of a whole upload. Their number is logged at the level INFO.
+        last such upload. The CID is that of a whole upload. The number of skipped files is logged as INFO.
 
         Raises:
             WaitFailed: the pin is committed, but it could not be read back, or the wait failed.

@@ -156,7 +156,7 @@ def add_command(
     Without -H, the hidden entries of folders are left out, and a warning counts them. The peer's own
     folder is left out, too, unless it is a PATH. A PATH without data is stored with a warning.
 
-    With --skip-unchanged, the CID is that of a whole upload. The output lists only the files that were read.
+    With --skip-unchanged, the CID is that of a whole upload. The output omits the skipped files.
 
     Without --name or --keep-options, the pin is named after its files or folders. --name "" gives it no name.
     A warning tells if other content has that name.
@@ -225,7 +225,9 @@ def _send(
     total_bytes = None if has_stream else sum(part.expected_bytes for part in parts)
     with progress_bar(total_bytes, is_bytes=True) as advance:
         body = Upload(parts, client.daemons.transport.run_blocking, advance)
-        lines = client.upload(*request_for(path, dict(query), flags), body)
+        # The changed files go first, without a pin. After them, Ctrl-C must not report a change as done.
+        is_probe = "no-pin" in query and not flags["no_pin"]
+        lines = client.upload(*request_for(path, dict(query), flags), body, is_probe=is_probe)
     return Added(lines, body.empty_parts, body.stamps)
 
 

@@ -57,7 +57,7 @@ class Invocation:
 
         before, events = (self.effect, self.advice), list[str]()
         request.extensions["trace"] = lambda event, _details: events.append(event)
-        if call.path.startswith(("/pins", "/add", "/raft/adopt", "/raft/keep-")):
+        if call.path.startswith(("/pins", "/add", "/raft/add", "/raft/adopt", "/raft/keep-")):
             self.advice = "Check with `raft-node pin ls` or `raft-node pin status`"
         elif call.path.startswith(("/peers", "/raft/voters", "/raft/leader")):
             self.advice = "Check with `raft-node status` before you repeat the command"

@@ -82,7 +82,7 @@ class Call:
     is_for_first: bool = False
     """Whether the call concerns one member. It then goes only to the first address that was given."""
     is_probe: bool = False
-    """Whether the call only has the form of a change, and can change nothing."""
+    """Whether the call only has the form of a change, and cannot change the pinset."""
 
     @staticmethod
     def of(method: str, path: str, query: Mapping[str, str] | None, timeout_s: float) -> Call:

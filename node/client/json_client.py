@@ -112,12 +112,14 @@ class JSONClient:
         with closing(iterate_now(self.daemons.stream(call, _size_and_parts))) as items:
             yield cast("int", next(items)), cast("Iterator[bytes]", items)
 
-    def upload(self, path: str, params: Mapping[str, str], body: Upload) -> list[dict[str, Any]]:
-        """Send ``body`` in pieces and return the JSON list in the answer."""
+    def upload(
+        self, path: str, params: Mapping[str, str], body: Upload, *, is_probe: bool = False
+    ) -> list[dict[str, Any]]:
+        """Send ``body`` in pieces and return the JSON list in the answer. See ``Call`` for ``is_probe``."""
         call = Call(
             "POST", path, params, body, body.content_type, headers=body.headers, timeout_s=math.inf
         )
-        return self._fetch(call, list)
+        return self._fetch(replace(call, is_probe=is_probe), list)
 
     def _call(self, method: str, path: str, params: Mapping[str, str] | None) -> Call:
         return Call.of(method, path, params, self.timeout_s)

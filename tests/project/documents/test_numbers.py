@@ -130,7 +130,7 @@ STORAGE = [
     ),
 ]
 FILES = [
-    ("written within {} of its last read", upload._TICK_NS / 10**9),
+    ("lay within {} of its last read", upload._TICK_NS / 10**9),
     ("{} members have pinned it", limits.EVERYWHERE_COPIES),
     ("does not respond for {}, or takes no block for {}", limits.STATUS_S, block_stream.BLOCK_S),
     ("The input pauses for {}", limits.STALLED_CLIENT_S),

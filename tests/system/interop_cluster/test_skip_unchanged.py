@@ -111,7 +111,7 @@ def test_random_edits_give_the_cid_of_a_whole_upload(cluster: Cluster, tmp_path,
 
         cid, said = add(python, site, f"--skip-unchanged --wait {options}")
 
-        assert ("could not use the blocks" if step == "collect" else "as unchanged") in said
+        assert ("the peer refused" if step == "collect" else "as unchanged") in said
         go.kubo.run("refs", "--offline", "--recursive", "--unique", cid)
         assert add(python, site, f"--no-pin --local {options}")[0] == cid
 

@@ -291,7 +291,7 @@ def test_blocks_that_the_peer_has_lost_are_uploaded(peer: Peer, site: Path) -> N
 
     changes = peer.add(site)
 
-    assert "could not use the blocks" in changes.summary
+    assert "the peer refused" in changes.summary
     assert 2 == len(peer.pinned)
 
 

@@ -154,6 +154,26 @@ def test_ctrl_c_before_the_end_of_an_upload_pins_nothing(
     assert (1, True) == (ran.code, "so nothing is pinned" in ran.err)
 
 
+def test_ctrl_c_after_the_changed_files_of_a_folder_pins_nothing(
+    run: Run, daemon: FakeDaemon, tmp_path: Path, monkeypatch
+) -> None:
+    (site := tmp_path / "site").mkdir()
+    for name in "ab":
+        (site / name).write_text(name)
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    monkeypatch.setattr("node.api.upload._TICK_NS", 0)
+    add = ("--host", daemon.url, "add", "-r", "--name", "a", "--skip-unchanged", str(site))
+    daemon.answers["POST /add"] = ndjson([{"name": n, "cid": CID_V0} for n in ("site/a", "site")])
+    daemon.answers["POST /raft/add"] = ndjson([{"name": "0", "cid": CID_V0}])
+    assert 0 == run(*add).code
+    monkeypatch.setattr("node.api.changed_files.folder_blocks", _ctrl_c)
+
+    ran = run(*add)
+
+    assert "POST /raft/add" == daemon.requests[-1].name
+    assert (1, True) == (ran.code, "nothing was changed" in ran.err)
+
+
 def test_second_ctrl_c_keeps_the_exit_code(run: Run, daemon: FakeDaemon, monkeypatch) -> None:
     for printer in ("click.echo", "click.core.echo"):
         monkeypatch.setattr(printer, _ctrl_c)
