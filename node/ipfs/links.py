@@ -64,12 +64,15 @@ def links_in_steps(cid: bytes, data: bytes) -> Iterator[bytes | None]:
         yield link
 
 
-def is_plain_leaf(cid: bytes, data: bytes) -> bool:
-    """Tell whether a block has no links, because it is raw, or is DAG-PB with only the field ``Data``."""
+def is_plain_leaf(cid: bytes, data: bytes, block_bytes: int = 0) -> bool:
+    """Tell whether a block has no links, because it is raw, or is DAG-PB with only the field ``Data``.
+
+    With ``block_bytes``, the size of the whole block, ``data`` may be only its first bytes.
+    """
     if (codec := codec_and_multihash(cid)[0]) == DAG_PB and data.startswith(b"\x0a"):
         with suppress(ValueError):
             size_bytes, start = read_varint(data, 1)
-            return start + size_bytes == len(data)
+            return start + size_bytes == (block_bytes or len(data))
     return codec == RAW
 
 

@@ -3,7 +3,7 @@
 This peer follows the links itself, because Kubo's own walks can harm Kubo (docs/internals/upstream.md).
 Invariants:
 
-1. Each block is requested by its CID, so the daemon cannot leave one out unnoticed.
+1. Each block is looked up by its CID, so the daemon cannot leave one out unnoticed.
 2. Each block is visited once, however many links lead to it.
 3. Links are taken only from data with the right hash. If the links of a block are unknown, the walk fails.
 4. A pipelined answer shows only that a block is intact. A flaw must also show in a read of its own.
@@ -12,26 +12,33 @@ Invariants:
 
 from __future__ import annotations
 
+import os
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from enum import Enum, auto
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.block_list import BlockList
+from node.ipfs.blocks import codec_and_multihash
 from node.ipfs.checked_reads import MAX_CHECKED_BYTES, CheckedReads, Fault, Flaw
 from node.ipfs.commands import suppress_unless_outage
 from node.ipfs.links import is_plain_leaf
+from node.kubo.block_files import block_path
 from node.limits import MAX_IPFS_ANSWER_BYTES
 from node.pinset.scratch_tables import ScratchFailed
 from node.rpc.asking import call_each
 from node.rpc.causes import ipfs_error
 from pinstate.cid import cid_text
+from raft_over_libp2p.threads import run_in_thread
 
 _PAGE_BLOCKS: Final = 32
 _MANY_LEAVES: Final = 8
 """From this number of leaves on, asking whether the daemon has them is faster than reading them."""
+_HEAD_BYTES: Final = 16
+"""Enough for the key and the length of a block's first field."""
 _PAGE_BYTES: Final = 2 * 1024 * 1024
 """The blocks that are requested together should have this size. At twice the size, the rest is cancelled."""
 
@@ -43,7 +50,7 @@ class Leaves(Enum):
     READ = auto()
     """The caller checks the hashes."""
     FIND = auto()
-    """The daemon only confirms that it has them, which is much faster. Their data may be left empty."""
+    """The daemon, or the files of a managed Kubo, only show that they exist. Their data may be left empty."""
 
 
 class Visit(NamedTuple):
@@ -143,6 +150,10 @@ class _PageReader:
     async def can_skip(self, page: Sequence[bytes]) -> bool:
         """Tell whether ``page`` has only stored leaves, whose data the walk does not need."""
         if self._leaves is Leaves.FIND and self._was_leaf and len(page) >= _MANY_LEAVES:
+            if kubo := self._ipfs.kubo:
+                are_leaves = await run_in_thread(_are_leaf_files, kubo.config.repository, page)
+                if are_leaves:
+                    return True
             with suppress_unless_outage():  # The read of the page finds the reason.
                 return await self._ipfs.are_small_and_whole(page, 0)
         return False
@@ -175,3 +186,21 @@ class _PageReader:
             if is_exempt or await self._ipfs.is_intact(cid, body):
                 return body
         return await self._ipfs.read_checked(cid)
+
+
+def _are_leaf_files(repository: Path, cids: Sequence[bytes]) -> bool:
+    """Tell whether each of ``cids`` has a block file without links. False if in doubt. This blocks.
+
+    Kubo would read each whole block to answer that. The first bytes of its file are enough.
+    """
+    try:
+        for cid in cids:
+            with block_path(repository, codec_and_multihash(cid)[1]).open(
+                "rb", buffering=0
+            ) as file:
+                head, size_bytes = file.read(_HEAD_BYTES), os.fstat(file.fileno()).st_size
+            if not (head and is_plain_leaf(cid, head, size_bytes)):
+                return False
+    except OSError:
+        return False
+    return True

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections import Counter
-from contextlib import aclosing
+from contextlib import aclosing, nullcontext
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -14,6 +15,7 @@ from node.ipfs.car import Block
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.integrity import Fault, Flaw
 from node.ipld.dag_pb import Link, Node, encode_node
+from node.kubo.block_files import block_path
 from node.pinset import scratch_tables
 from pinstate.cid import cid_text
 from tests.support.kubo.client import CONFIG, KuboClient
@@ -92,6 +94,28 @@ async def test_node_that_is_cut_short_is_not_taken_for_a_leaf() -> None:
 async def test_refs_that_are_cut_short_hide_no_missing_leaf() -> None:
     with pytest.raises(IPFSError, match="could not find"):
         await Proxy(*LEAVES[:-1], ROOT).ipfs.check_complete(ROOT.cid)
+
+
+@pytest.mark.parametrize("flaw", ["none", "no file", "empty", "cut short", "has links"])
+async def test_leaves_of_a_managed_kubo_are_found_by_their_files(tmp_path, flaw: str) -> None:
+    leaves = [block(0x70, encode_node(Node([], {2: b"%d" % n * 50}))) for n in range(100)]
+    if flaw in {"has links", "empty"}:
+        leaves[-1] = ROOT if flaw == "has links" else LEAVES[0]
+    root = block(0x70, encode_node(Node([Link(b"", leaf.cid, 0) for leaf in leaves], {})))
+    proxy = Proxy(root, *leaves[: None if flaw in {"none", "has links"} else -1])
+    proxy.ipfs.kubo = SimpleNamespace(config=SimpleNamespace(repository=tmp_path))
+    for cid, data in leaves:
+        (path := block_path(tmp_path, cid[2:])).parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(data)
+    if flaw == "no file":
+        path.unlink()
+    elif flaw in {"empty", "cut short"}:
+        path.write_bytes(data[:-1] if flaw == "cut short" else b"")
+
+    with nullcontext() if flaw == "none" else pytest.raises(IPFSError, match="could not find"):
+        assert 101 == await proxy.ipfs.check_complete(root.cid)
+
+    assert leaves[50].cid not in proxy.reads
 
 
 async def test_links_of_an_unknown_codec_need_a_whole_answer_about_an_intact_copy() -> None:
