@@ -44,6 +44,8 @@ EXPECTED_LENGTH: Final = "X-Expected-Entity-Length"
 """Tells about how large a chunked upload is, so that a managed Kubo can collect its garbage beforehand."""
 _NAME: Final = "content"
 """The name of a file that has none. It does not affect the CID."""
+_PART_HEAD_BYTES: Final = 4096
+"""More than the headers of a part usually take."""
 _TICK_NS: Final = 2 * 10**9
 """The coarsest step of a file system's times, that of FAT. Two writes within one step may get one time."""
 
@@ -134,6 +136,12 @@ class Upload:
         """Whether the end of the body was yielded. No peer pins a body without its end."""
         contents = (part.content for part in self._parts)
         self._streams = [each for each in contents if not isinstance(each, bytes | Path)]
+        has_size = not (self._streams or any(part.is_pipe for part in self._parts))
+        body_bytes = self.expected_bytes + len(self._parts) * _PART_HEAD_BYTES
+        if not has_size or body_bytes > limits.MAX_REQUEST_BODY_BYTES:
+            # A daemon that refuses a large body closes the connection without notice. If the next change
+            # reused that connection, its outcome would be unknown.
+            self.headers["Connection"] = "close"
 
     @property
     def can_restart(self) -> bool:
