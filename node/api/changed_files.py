@@ -6,7 +6,7 @@ as a CAR. The peer checks, sends and confirms the DAG of that CAR like that of a
 1. A file is skipped only if it has the stamp that it had while an earlier upload read it.
 2. The CAR goes only to a peer that refuses an incomplete DAG. A Go peer would pin one, and report success.
 3. If a peer refuses either request, all files are uploaded. The result of that upload is the caller's.
-4. So content that can be read only once is never part of the first two requests.
+4. An upload with a pipe or stream skips nothing, because the whole upload of 3 could not read it again.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from node.api.errors import ClusterError, NotDone, Unsupported
+from node.api.errors import NotDone, OutcomeUnknown, Unsupported
 from node.api.known_files import KnownFile, KnownFiles, Listing
 from node.api.pin_query import CHECKED_ADD_PATH
 from node.api.sizes import size_text
@@ -64,9 +64,8 @@ class ChangedFiles:
     async def upload(self) -> Changes:
         """Upload what has changed, or else everything. Raises the errors of ``_send``."""
         top = self._parts[0]
-        has_folder = top.name and (
-            _WRAP in self._query or top.kind == FOLDER
-        )  # The path / has no name.
+        # The path / has no name, so its entries could not be told from those of a wrapping folder.
+        has_folder = top.name and (_WRAP in self._query or top.kind == FOLDER)
         if not has_folder or not all(map(_can_be_read_again, self._parts)):
             added = await self._send("/add", self._query, self._parts)
             return Changes(
@@ -103,9 +102,8 @@ class ChangedFiles:
         except Unsupported as error:
             raise _NoShortcut("the daemon is a Go peer or of an earlier release") from error
         except NotDone as error:
-            if (
-                not error.status
-            ):  # No peer has refused, so a whole upload would fail in the same way.
+            # Without a status, no peer has refused. A whole upload would fail in the same way.
+            if not error.status:
                 raise
             raise _NoShortcut("the peer refused an upload of only the changes") from error
         name = "" if _WRAP in self._query else self._parts[0].name
@@ -124,9 +122,7 @@ class ChangedFiles:
         numbered = [part._replace(name=str(number)) for number, part in enumerate(changed)]
         try:
             added = await self._send(CHECKED_ADD_PATH, {**self._query, **_ONLY_IMPORT}, numbered)
-        except ClusterError as error:
-            if isinstance(error, NotDone):
-                raise
+        except OutcomeUnknown as error:
             # This request pins nothing, so its unknown outcome is not that of the upload.
             raise _NoShortcut("the upload of the changed files broke off") from error
         by_number = {line.get("name"): line for line in added.lines}

@@ -14,12 +14,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node import InvalidRequest, NotDone, OutcomeUnknown, Unavailable, Unsupported
+from node import InvalidRequest, NotDone, OutcomeUnknown, Unavailable, Unsupported, limits
 from node.api import known_files, upload
 from node.api.changed_files import ChangedFiles, Changes
 from node.api.known_files import KnownFiles
 from node.api.upload import Added, Upload
 from node.api.upload_parts import FOLDER, parts_of_path
+from node.api.upload_stream import BlockingStream
 from node.client.transport import run_now
 from node.ipfs.car import CarReader
 from node.ipld.dag_pb import Link, link_cids
@@ -207,12 +208,16 @@ def test_file_that_was_written_around_its_read_is_read_again(
     assert is_skipped == (b"a" not in peer.read)
 
 
-def test_file_that_changes_while_it_is_read_has_no_stamp(site: Path) -> None:
-    def edit_long_before_the_end(content_bytes: int) -> None:
+def test_file_that_changes_while_it_is_read_has_no_stamp(site: Path, monkeypatch) -> None:
+    monkeypatch.setattr(
+        upload.time, "time_ns", lambda: 2**62
+    )  # With a wrong clock, no write is recent.
+
+    def edit(content_bytes: int) -> None:
         if content_bytes:
             write(site, {"a": b"x"})
 
-    body = Upload(_parts([site / "a"]), _run_blocking, edit_long_before_the_end)
+    body = Upload(_parts([site / "a"]), _run_blocking, edit)
     list(body)
 
     assert {} == body.stamps
@@ -258,6 +263,30 @@ def test_name_that_json_alters_gets_no_cid_of_another_file(site: Path) -> None:
     reads = [peer.add(site) and len(peer.read) for _ in range(3)]
 
     assert [5, 2, 0] == reads
+
+
+def test_files_are_skipped_only_in_a_folder(site: Path) -> None:
+    peer, files = Peer(), [site / "a", site / "below/b"]
+    for paths, read in ((files, []), (files[:1], [b"a"])):
+        peer.add(*paths)
+        peer.add(*paths)
+        assert read == peer.read
+
+
+def test_symbolic_link_is_always_sent(peer: Peer, site: Path) -> None:
+    (site / "link").symlink_to("a")
+    for _ in range(2):
+        peer.add(site)
+        assert [b"a"] == peer.read
+
+
+def test_relative_cache_folder_is_ignored(site: Path, tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setenv("XDG_CACHE_HOME", "relative")
+    monkeypatch.setenv("HOME", str(tmp_path))
+
+    Peer().add(site)
+
+    assert 1 == len(list(tmp_path.glob(".cache/raft-node/uploads/*")))
 
 
 def test_several_paths_are_compared_and_a_given_link_is_followed(site: Path, tmp_path) -> None:
@@ -316,15 +345,26 @@ def test_refusal_leads_to_a_whole_upload(
         assert peer.add(write(site, {"a": b"new"})).summary.startswith("skipped no file")
 
 
-def test_pipe_is_read_only_by_a_whole_upload(peer: Peer, site: Path) -> None:
+@pytest.mark.parametrize("change", [{"is_pipe": True}, {"content": BlockingStream([b"a"])}])
+def test_pipe_is_read_only_by_a_whole_upload(peer: Peer, site: Path, change) -> None:
     query = {"wrap-with-directory": "true"}
     known = KnownFiles([site], "", query)
-    parts = [*_parts([site]), _parts([site / "a"])[0]._replace(is_pipe=True)]
+    parts = [*_parts([site]), _parts([site / "a"])[0]._replace(**change)]
     peer.errors = dict.fromkeys(("changes", "car"), AssertionError())
 
     changes = run_now(ChangedFiles(parts, query, known, peer.send, _run_blocking).upload())
 
     assert "without pipes" in changes.summary
+
+
+def test_request_after_a_large_upload_gets_a_new_connection(site: Path) -> None:
+    [small] = _parts([site / "a"])
+    large = small._replace(expected_bytes=limits.MAX_REQUEST_BODY_BYTES)
+    bodies = [[small], [large], [small] * 1000, [small._replace(is_pipe=True)]]
+
+    closes = ["Connection" in Upload(parts, _run_blocking).headers for parts in bodies]
+
+    assert [False, True, True, True] == closes
 
 
 def test_list_with_any_changed_byte_counts_as_empty(peer: Peer, site: Path, lists: Path) -> None:

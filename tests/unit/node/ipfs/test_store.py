@@ -383,3 +383,15 @@ async def test_verify_of_a_store_runs_in_a_thread_or_in_its_asyncio_loop() -> No
         loop.call_soon_threadsafe(loop.stop)
         thread.join()
         loop.close()
+
+
+async def test_store_lists_its_content_also_for_a_large_pinset(
+    tmp_path, autojump_clock, monkeypatch
+) -> None:
+    monkeypatch.setattr("node.tracker.limits.MAX_LISTED_PINS", 0)
+    monkeypatch.delattr("node.tracker.pinning.daemon_comparison.DaemonQuestions")
+    async with running(tmp_path, SlowStore()) as peer:
+        peer.consensus.pin(pin("a"))
+        await settle(peer)
+
+        assert {} == await peer.unusual(is_fresh=True)

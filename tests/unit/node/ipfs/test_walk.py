@@ -100,17 +100,19 @@ async def test_refs_that_are_cut_short_hide_no_missing_leaf() -> None:
 async def test_leaves_of_a_managed_kubo_are_found_by_their_files(tmp_path, flaw: str) -> None:
     leaves = [block(0x70, encode_node(Node([], {2: b"%d" % n * 50}))) for n in range(100)]
     if flaw in {"has links", "empty"}:
-        leaves[-1] = ROOT if flaw == "has links" else LEAVES[0]
+        leaves[70] = ROOT if flaw == "has links" else LEAVES[0]
     root = block(0x70, encode_node(Node([Link(b"", leaf.cid, 0) for leaf in leaves], {})))
-    proxy = Proxy(root, *leaves[: None if flaw in {"none", "has links"} else -1])
+    proxy = Proxy(root, *leaves)
     proxy.ipfs.kubo = SimpleNamespace(config=SimpleNamespace(repository=tmp_path))
     for cid, data in leaves:
         (path := block_path(tmp_path, cid[2:])).parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(data)
+    cid, data = leaves[70]
+    if flaw in {"no file", "empty", "cut short"}:
+        del proxy.blocks[cid]
+        (path := block_path(tmp_path, cid[2:])).write_bytes(data[:-1] * (flaw == "cut short"))
     if flaw == "no file":
         path.unlink()
-    elif flaw in {"empty", "cut short"}:
-        path.write_bytes(data[:-1] if flaw == "cut short" else b"")
 
     with nullcontext() if flaw == "none" else pytest.raises(IPFSError, match="could not find"):
         assert 101 == await proxy.ipfs.check_complete(root.cid)

@@ -253,20 +253,20 @@ async def test_healthy_pinset_is_read_only_once(autojump_clock, monkeypatch) -> 
     assert len(pins) == watched.read
 
 
-@pytest.mark.parametrize("third", ["works", "cannot heal", "lists nothing"])
-async def test_holders_are_asked_only_about_pins_that_may_lack_a_holder(
-    autojump_clock, third
-) -> None:
+@pytest.mark.parametrize(
+    "case", ["works", "cannot heal", "lists nothing", "removed holder", "surplus holder"]
+)
+async def test_holders_are_asked_only_about_pins_that_may_change(autojump_clock, case) -> None:
     member = Member()
-    member.consensus.members = [OWN, OTHER, THIRD, FOURTH]
+    member.consensus.members = [OWN, THIRD, FOURTH] + [OTHER] * (case != "removed holder")
     live = [OWN_ID, THIRD_ID, FOURTH.multihash]
     cid = next(c for c in CIDS if nearest_peers(c, live)[0] == OWN_ID)
-    factors = {"replication_factor_min": 2, "replication_factor_max": 3}
+    factors = {"replication_factor_min": 2, "replication_factor_max": 3 - ("surplus" in case)}
     pin = Pin.of(cid, allocations=(OTHER_ID, *live[1:]), **factors)
     member.monitor.space[FOURTH] = 1
     failed = PinInfo(cid=cid, status=TrackerStatus.PIN_ERROR, since=1, peer=THIRD, pin=pin)
-    replies = {"works": [], "cannot heal": [encode_pin_info(failed)], "lists nothing": [None]}
-    member.client.replies[THIRD, "PinTracker.StatusAll"] = replies[third]
+    replies = {"cannot heal": [encode_pin_info(failed)], "lists nothing": [None]}
+    member.client.replies[THIRD, "PinTracker.StatusAll"] = replies.get(case, [])
 
     async with upkeep(member, pin) as content:
         reconciler = content.repinning._reconciler
@@ -274,4 +274,4 @@ async def test_holders_are_asked_only_about_pins_that_may_lack_a_holder(
         member.monitor.silent = {OTHER}
         await trio.sleep(40)
 
-    assert (third != "works") == reconciler.plan.called
+    assert (case != "works") == reconciler.plan.called

@@ -141,6 +141,40 @@ async def test_removed_pins_in_a_restored_repository_are_found(
         leftovers = {each async for page in peer.tracker.owned_pins.leftovers() for each in page}
         assert {(cid(n), PinMode.RECURSIVE) for n in range(removed)} == leftovers
         assert expected_lists == lists(peer.ipfs)
+        assert bool(expected_lists) != any(len(r.cids) > 1 for r in peer.ipfs.requests("pin/ls"))
+
+
+async def test_periodic_comparison_does_not_ask_about_removed_pins(
+    tmp_path, autojump_clock
+) -> None:
+    async with running(tmp_path, *PINS) as peer:
+        await peer.until_idle()
+        peer.consensus.unpin(*PINS[:4])
+        await settled(peer)
+
+        assert {} == await peer.unusual(is_fresh=True)
+        assert 2 == len(peer.ipfs.requests("pin/ls"))
+
+
+async def test_failed_pin_is_asked_about_alone(tmp_path, autojump_clock) -> None:
+    async with running(tmp_path, *PINS) as peer:
+        peer.ipfs.unpinnable = {cid(4)}
+        await peer.until_failed(4)
+        await trio.sleep(5)
+        peer.ipfs.commands.clear()
+
+        assert {cid(4): TrackerStatus.PIN_ERROR} == await peer.unusual(is_fresh=True)
+        assert [7] == [len(r.cids) for r in peer.ipfs.requests("pin/ls") if r.cids[1:]]
+
+
+async def test_record_that_is_far_larger_than_the_pinset_needs_a_list(
+    tmp_path, autojump_clock, monkeypatch
+) -> None:
+    monkeypatch.setattr(daemon_questions, "_MAX_RANGE_PINS", 3)
+    async with running(tmp_path, *PINS) as peer:
+        await settled(peer)
+
+        assert ({}, 1) == (await peer.unusual(is_fresh=True), lists(peer.ipfs))
 
 
 async def test_denied_cid_leads_to_a_list(tmp_path, autojump_clock) -> None:
@@ -177,7 +211,7 @@ async def test_start_compares_once_if_a_status_is_asked_first(tmp_path, autojump
     ended = []
 
     async def ask(peer) -> None:
-        ended.append((await peer.statuses(TrackerStatus.PINNED), trio.current_time()))
+        ended.append(await peer.statuses(TrackerStatus.PINNED))
 
     async with running(tmp_path, pin("a")) as peer:
         peer.consensus.is_ready = is_ready = trio.Event()
@@ -186,7 +220,21 @@ async def test_start_compares_once_if_a_status_is_asked_first(tmp_path, autojump
         peer.nursery.start_soon(ask, peer)
         await trio.sleep(1)
         is_ready.set()
-        await trio.sleep(25)
+        await trio.sleep(22)  # A comparison waits for two lists of 10 s.
 
         assert not peer.tracker._comparisons.is_due
-        assert [{cid("a"): TrackerStatus.PINNED}] == [statuses for statuses, _ in ended]
+        assert [{cid("a"): TrackerStatus.PINNED}] == ended
+
+
+async def test_repair_lets_a_comparison_end_if_a_result_is_known(tmp_path, autojump_clock) -> None:
+    async def repair_soon(peer) -> None:
+        await trio.sleep(1)
+        await peer.tracker._comparisons.repair()
+
+    async with running(tmp_path, *PINS) as peer:
+        await settled(peer)
+        del peer.ipfs.pins[cid(1)]
+        peer.ipfs.script("pin/ls", delay_s=10, only=lambda request: request.flag("stream"))
+        peer.nursery.start_soon(repair_soon, peer)
+
+        assert {cid(1): LOST} == await peer.unusual(is_fresh=True)
