@@ -532,15 +532,13 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         parts: Sequence[Part],
         deadline: float,
     ) -> Added:
+        # The writer of folders and its hash library would slow the start of every other client.
         from node.api.changed_files import ChangedFiles
 
-        known, send = (
-            KnownFiles([path], self._cluster_key, query),
-            partial(self._send, deadline=deadline),
-        )
-        added, summary, warning = await ChangedFiles(
-            parts, query, known, send, self._run_blocking
-        ).upload()
+        known = KnownFiles([path], self._cluster_key, query)
+        send = partial(self._send, deadline=deadline)
+        changes = ChangedFiles(parts, query, known, send, self._run_blocking)
+        added, summary, warning = await changes.upload()
         logger.info("add %s", summary)
         if warning:
             logger.warning("add %s", warning)

@@ -130,7 +130,10 @@ class Upload:
         self.empty_parts: list[Part] = []
         """The parts that had no content in the latest iteration."""
         self.stamps: dict[str, Stamp] = {}
-        """The stamp of each file in the latest iteration, by its name, if any later write changes it."""
+        """The stamps of the files in the latest iteration, by name.
+
+        A file is left out if a later write could keep its stamp, because it would then seem unchanged.
+        """
         self._has_opened_pipe = False
         self.has_ended = False
         """Whether the end of the body was yielded. No peer pins a body without its end."""

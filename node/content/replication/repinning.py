@@ -66,10 +66,8 @@ class Repinning:
         if not (lost := await self._consensus.index.allocated_peers() - live):
             return
         candidates = self._reconciler.candidates()
-        members, failed = (
-            frozenset(candidates.members),
-            await self._failed_pins(candidates.able & live),
-        )
+        members = frozenset(candidates.members)
+        failed = await self._failed_pins(candidates.able & live)
 
         def is_due(pin: Pin) -> bool:
             holders = set(pin.allocations or ())
