@@ -240,7 +240,10 @@ class PinRecord:
 
     def read_among(self, select: str, cids: Sequence[bytes]) -> list[Any]:
         """Return the rows of a page of CIDs. ``select`` is a query without a condition."""
-        return self.read(f"{select} WHERE cid IN ({marks(len(cids))})", *cids) if cids else []
+        # Most tables are empty, which is much cheaper to learn than a page of CIDs is to look up.
+        if not cids or (len(cids) > 1 and not self.read(f"{select} LIMIT 1")):
+            return []
+        return self.read(f"{select} WHERE cid IN ({marks(len(cids))})", *cids)
 
     # -- changing
 
