@@ -239,12 +239,19 @@ class PinsetHistories:
             self.first_pinset = None
 
     async def join(self, *pins: Pin) -> None:
-        """Let ``pins``, which are in the pinset, join this history if they are recorded."""
-        entries = self.record.entries([pin.cid for pin in pins])
-        joining = [pin for pin in pins if self._must_join(entries.get(pin.cid))]
+        """Let ``pins``, which were in the pinset, join this history if they are recorded.
+
+        A leftover that is no longer in the pinset stays one, because its pin may be of an earlier history.
+        """
+        entries, pinset = self.record.entries([pin.cid for pin in pins]), self._pinset()
+        due = [pin for pin in pins if self._must_join(entries.get(pin.cid))]
+        joining = [pin for pin in due if entries[pin.cid].is_current or pin.cid in pinset]
         await self._join(joining)
         for pin in joining:
             self.holds.in_doubt_until.pop(pin.cid, None)
+            if not (entries[pin.cid].is_current or pin.cid in self._pinset()):
+                # A removal during the write has found a leftover, and has planned no unpin.
+                self._review(pin.cid)
 
     async def _join(self, pins: list[Pin]) -> None:
         now, groups = self._clock(), defaultdict(list)

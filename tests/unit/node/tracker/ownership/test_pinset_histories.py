@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+import trio
 
 from node.tracker.ownership.pin_record import PinRecord
 from pinstate.pin import NANOSECONDS_PER_S, PinMode
@@ -83,6 +84,40 @@ async def test_pin_from_before_a_fork_does_not_join_the_new_history(
         await settle()
 
         assert A in peer.ipfs.pins
+
+
+async def test_late_operation_leaves_a_leftover_listed(tmp_path, autojump_clock) -> None:
+    kubo = await earlier_run(tmp_path, pin("a"))
+    async with running(tmp_path, ipfs=kubo, history=NEW_HISTORY) as peer:
+        await peer.until_idle()
+
+        await peer.tracker.owned_pins.histories.join(pin("a"))
+        await settle()
+
+        assert A in peer.ipfs.pins
+        assert 1 == peer.tracker.owned_pins.leftover_count
+
+
+async def test_leftover_that_is_removed_while_it_joins_is_unpinned(
+    tmp_path, autojump_clock, monkeypatch
+) -> None:
+    kubo = await earlier_run(tmp_path, pin("a"))
+    async with running(tmp_path, ipfs=kubo, history=NEW_HISTORY) as peer:
+        await peer.until_idle()
+        record = peer.tracker.owned_pins.histories.record
+        moved = pin("a", replication_factor_min=1, replication_factor_max=1)
+        moved, join = moved.replace(allocations=(OTHER.multihash,)), record.join
+
+        async def join_after_the_removal(*args, **options) -> None:
+            peer.consensus.unpin(moved)
+            await trio.sleep(1)
+            await join(*args, **options)
+
+        monkeypatch.setattr(record, "join", join_after_the_removal)
+        peer.consensus.pin(moved)
+        await settle()
+
+        assert {} == peer.ipfs.pins
 
 
 async def test_no_leftover_is_removed_before_a_new_history_is_compared(
