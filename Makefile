@@ -64,7 +64,7 @@ test-long: $(VENV)/.dev
 	@$(BIN)/python -m pytest -n 2 --dist loadfile -m "long and not alone" $(ARGS)
 	@$(if $(ARGS),:,$(BIN)/python -m pytest -m "long and alone" $(ALONE))
 
-# The quick tests on each Python from 3.11 to 3.15, the unit tests at the lower bounds of pyproject.toml, and the contract
+# The quick tests on Python 3.14 and 3.15, the unit tests at the lower bounds of pyproject.toml, and the contract
 # with Kubo on the managed build and on old and new releases. Downloads them, and needs go.
 # ARGS=--help lists the runs.
 test-versions: $(VENV)/.dev
@@ -144,7 +144,7 @@ interop: $(VENV)/.dev
 interop-cluster: $(VENV)/.dev
 	@$(BIN)/python -m tests.system.interop_cluster -n 3 --dist loadfile -m "not (alone or long)" $(ARGS)
 
-# Our host against go-libp2p and js-libp2p. It runs every night. Needs go, and downloads Node and npm packages.
+# Our host against go-libp2p and js-libp2p. It runs every night. Needs go and Node.js, and downloads npm packages.
 other-libp2p: $(VENV)/.dev
 	@$(BIN)/python -m pytest tests/system/other_libp2p/check_peers.py $(ARGS)
 
@@ -174,7 +174,7 @@ bench: $(VENV)/.bench
 bench-embedding: $(VENV)/.bench
 	@$(BIN)/python -m benchmarks.embedding $(if $(QUICK),--quick) $(ARGS)
 
-# The commands of docs/install.md, from a clone, a wheel and a git URL, and `make run` on Python 3.14.
+# The commands of docs/install.md, from a clone, a wheel and a git URL, and `make run`.
 # Downloads Pythons, Kubo and the dependencies. FULL=1: each command on each Python.
 install-check: $(VENV)/.dev
 	@$(BIN)/python -m pytest -n 2 --dist worksteal $(if $(FULL),,-m "not long") tests/project/packaging/check_install.py $(ARGS)
@@ -188,9 +188,10 @@ picture: $(VENV)/.dev
 	@PYTHONPATH=examples/demo $(BIN)/python -m tests.system.browser.picture docs/images/status-page.png
 
 # The lock files: every package with its version and hashes. Needs uv (https://docs.astral.sh/uv).
-# The overrides leave a package out where it has a stand-in.
+# A package is left out where it has a stand-in. ARGS=--upgrade takes the newest releases up to `exclude-newer`.
 LOCK := grep -v '^\./' $(STAND_INS) | uv pip compile --quiet --universal --generate-hashes --overrides - \
-  --no-emit-find-links --no-emit-index-url --no-annotate --custom-compile-command 'make lock' --python-version 3.11
+  --no-emit-find-links --no-emit-index-url --no-annotate --custom-compile-command 'make lock' --python-version 3.14 \
+  --no-emit-package coincurve --no-emit-package miniupnpc $(ARGS)
 lock:
 	$(LOCK) --group build pyproject.toml -o requirements/run.lock
 	$(LOCK) --group dev pyproject.toml -o requirements/dev.lock

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import urlencode
 
 from benchmarks.http_calls import FORM, call, form_of
@@ -26,8 +26,6 @@ _SAMPLES: Final = 4
 _MIN_PAUSE_S: Final = 0.01
 _PAUSE_SHARE: Final = 0.01
 """The pause between two questions, as a share of the load's time so far. It limits the error."""
-
-T = TypeVar("T")
 
 
 class Holder:
@@ -95,7 +93,7 @@ def _multihash(cid: str) -> bytes:
     return parse_cid(cid)[-34:]
 
 
-def on_each(holders: Sequence[Holder], ask: Callable[[Holder], T]) -> list[T]:
+def on_each[T](holders: Sequence[Holder], ask: Callable[[Holder], T]) -> list[T]:
     """Ask all ``holders`` at the same time."""
     with ThreadPoolExecutor(len(holders)) as threads:
         return list(threads.map(ask, holders))

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 from time import perf_counter
-from typing import Final, NamedTuple, TypeAlias, TypeVar
+from typing import Final, NamedTuple, TypeAlias
 
 from benchmarks.content_cluster import CALLS, RAFT_NODE, ContentCluster
 from benchmarks.holders import Holder, on_each, wait_for_pins
@@ -44,9 +44,6 @@ IDLE_LOADS: Final = 7.5
 
 _Tree: TypeAlias = Mapping[str, bytes | None]
 """The content of each file in an upload, by its path. A folder has the value None."""
-
-T = TypeVar("T")
-U = TypeVar("U")
 
 
 class _Upload(NamedTuple):
@@ -536,6 +533,6 @@ def store_files(count: int, holders: Sequence[Holder]) -> dict[str, bytes]:
     return on_each(holders, lambda holder: holder.store(files))[0]
 
 
-def _each(send: Callable[[T], U], items: Iterable[T], clients: int) -> list[U]:
+def _each[T, U](send: Callable[[T], U], items: Iterable[T], clients: int) -> list[U]:
     with ThreadPoolExecutor(clients) as threads:
         return list(threads.map(send, items))

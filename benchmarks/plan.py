@@ -8,14 +8,12 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from benchmarks.results import Results
 
 PROJECT: Final = Path(__file__).resolve().parents[1]
 CACHE: Final = PROJECT / ".cache"
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,11 +53,11 @@ class Plan:
     def has_step(self, step: str) -> bool:
         return not self.steps or step in self.steps
 
-    def selected(self, *contenders: T) -> list[T]:
+    def selected[T](self, *contenders: T) -> list[T]:
         """Return the contenders that ``only`` selects."""
         return [each for each in contenders if str(each).lower().startswith(self.only.lower())]
 
-    def turns(self, contenders: Sequence[T]) -> Iterator[T]:
+    def turns[T](self, contenders: Sequence[T]) -> Iterator[T]:
         """Yield each contender once per round, and show the progress on a terminal.
 
         Every second round has the reverse order, so that no contender always runs first.

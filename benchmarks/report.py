@@ -62,7 +62,9 @@ def _partition(document: str, part: str) -> tuple[str, str, str]:
 def _text(table: Table) -> str:
     widths = [max(map(len, column)) for column in zip(*table.lines, strict=True)]
     formats = [f"{side}{width}" for side, width in zip(table.alignment, widths, strict=True)]
-    return "\n".join("  ".join(map(format, line, formats)).rstrip() for line in table.lines)
+    return "\n".join(
+        "  ".join(map(format, line, formats, strict=False)).rstrip() for line in table.lines
+    )
 
 
 def markdown(table: Table) -> str:

@@ -193,7 +193,7 @@ def _identity_of_json(text: str) -> Identity | str:
     """Return the identity in the text, or a description of the error without key material."""
     try:
         fields = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return "is not well-formed JSON"
     if not isinstance(fields, dict):
         return "is not a JSON object with id and private_key"

@@ -99,7 +99,7 @@ def der_public_data(key_type: KeyType, data: bytes) -> bytes | str:
         return f"is too large; only {supported}"
     try:
         key = serialization.load_der_private_key(data, None, unsafe_skip_rsa_key_validation=True)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         key = None
     if key_type is KeyType.RSA and isinstance(key, RSAPrivateKey):
         if key.key_size not in RSA_BITS:

@@ -1,5 +1,5 @@
 # An image of raft-node. Run in the repository's folder: docker build -f packaging/Dockerfile -t raft-node .
-FROM python:3.11-slim AS build
+FROM python:3.14-slim AS build
 WORKDIR /source
 RUN python -m venv /opt/raft-node
 COPY requirements/run.lock requirements/stand-ins.txt requirements/
@@ -14,7 +14,7 @@ COPY pinstate pinstate
 COPY raft_over_libp2p raft_over_libp2p
 RUN /opt/raft-node/bin/pip install --no-cache-dir --no-deps --no-build-isolation -r requirements/stand-ins.txt .
 
-FROM python:3.11-slim
+FROM python:3.14-slim
 # A volume that has a peer directly in /data is found through ~/.raft-node.
 # A new volume gets the modes of /data, so any user ID can create a peer there. The peer's files are private.
 RUN useradd --uid 9096 --no-create-home raft-node \

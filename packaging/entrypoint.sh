@@ -25,7 +25,7 @@ refuse() {
     echo "error: $*" >&2
     echo 'See "The compose file" under "Upgrading from 0.3" in the output of:' >&2
     echo "  docker run --rm --entrypoint cat IMAGE" \
-        "/opt/raft-node/lib/python3.11/site-packages/node/manual/CHANGELOG.md" >&2
+        "/opt/raft-node/lib/python3.14/site-packages/node/manual/CHANGELOG.md" >&2
     exit 2
 }
 

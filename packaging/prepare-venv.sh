@@ -1,5 +1,5 @@
 #!/bin/sh
-# For the Makefile: prepare-venv.sh PYTHON VENV makes VENV a virtual environment of Python 3.11 or later, with pip.
+# For the Makefile: prepare-venv.sh PYTHON VENV makes VENV a virtual environment of Python 3.14 or later, with pip.
 #
 # An environment whose Python runs is kept, because a user may have made it. The exception is one with the file
 # .unfinished, which make removes after its first installation. So the try after a failure may name another Python.
@@ -11,7 +11,7 @@ fail() {
     exit 1
 }
 runs() { "$1" -c "$2" 2>/dev/null; }
-is_recent() { runs "$1" 'import sys; sys.exit(sys.version_info < (3, 11))'; }
+is_recent() { runs "$1" 'import sys; sys.exit(sys.version_info < (3, 14))'; }
 has_uv() { command -v uv >/dev/null; }
 need_ensurepip() {
     runs "$1" 'import ensurepip' ||
@@ -26,7 +26,7 @@ step() {
 
 own=$venv/bin/python
 if [ ! -e "$venv/.unfinished" ] && runs "$own" ''; then
-    is_recent "$own" || fail "The Python of $venv is older than 3.11. Move $venv away, or delete it with \"make clean\"."
+    is_recent "$own" || fail "The Python of $venv is older than 3.14. Move $venv away, or delete it with \"make clean\"."
     if runs "$own" 'import pip'; then
         :
     elif has_uv; then
@@ -43,10 +43,10 @@ if is_recent "$python"; then
     python=$(runs "$python" 'import sys; print(sys._base_executable)')
     has_uv || need_ensurepip "$python"
 elif has_uv; then
-    echo "$python is missing, or is older than 3.11. Using uv to find or download another Python ..."
-    python='>=3.11,<3.16'
+    echo "$python is missing, or is older than 3.14. Using uv to find or download another Python ..."
+    python='>=3.14,<3.16'
 else
-    fail "$python is missing, or is older than 3.11. Name another Python (make PYTHON=python3.14), or install" \
+    fail "$python is missing, or is older than 3.14. Name another Python (make PYTHON=python3.14), or install" \
         "uv (https://docs.astral.sh/uv), with which make downloads one."
 fi
 step mkdir -p "$venv"

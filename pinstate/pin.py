@@ -157,7 +157,7 @@ class Pin(Struct, frozen=True, kw_only=True, gc=False):
         """Show the fields that are set, with CIDs, peer IDs, multiaddrs and times as text."""
         try:
             texts = self.to_json()
-        except (ValueError, TypeError, AttributeError):  # The constructor checks no field.
+        except ValueError, TypeError, AttributeError:  # The constructor checks no field.
             texts = {}
         shown = (
             f"{name}={texts.get(name, value) if name in _SHOWN_AS_TEXT else value!r}"

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Collection, Container, Sequence
 from datetime import UTC, datetime
 from itertools import compress, pairwise
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -27,7 +27,6 @@ from pinstate.pin_protobuf import decode_pin
 
 _NO_TIME: Final = time_text(None)
 _ENCODER: Final = msgspec.json.Encoder()
-_T = TypeVar("_T")
 
 _PIN_MARK: Final = PinColumns(
     type=[0],
@@ -116,7 +115,7 @@ def _usual_lines(
         nothing,
         _times(_singles(pins.timestamp, count)),
     ]
-    return list(map(_Line, *columns))
+    return list(map(_Line, *columns, strict=False))
 
 
 def _times(seconds: Sequence[int]) -> list[datetime | str]:
@@ -156,7 +155,7 @@ def _read_columns(values: Sequence[bytes]) -> PinColumns:
     return PinColumns.FromString(_PIN_MARK.join([b"", *values]))
 
 
-def _singles(column: Sequence[_T], count: int) -> Sequence[_T]:
+def _singles[T](column: Sequence[T], count: int) -> Sequence[T]:
     """Return the value of each of ``count`` pins, for a field that is no list."""
     if len(column) == 2 * count:
         return column[1::2]

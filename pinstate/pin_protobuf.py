@@ -108,7 +108,7 @@ def canonical(value: bytes, cid: bytes) -> bytes:
 
 def _is_in_order(items: Sequence[pin_pb2.Metadata]) -> bool:
     keys = [item.key for item in items]
-    return all(map(lt, keys, keys[1:]))
+    return all(map(lt, keys, keys[1:], strict=False))
 
 
 def _parse(value: bytes) -> pin_pb2.Pin:

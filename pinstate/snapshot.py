@@ -99,7 +99,9 @@ class _Reader:
             piece = chunk[start : start + UNPACK_SLICE_BYTES]
             self._fed_bytes += len(piece)
             records, ends = self._unpack(piece)
-            yield from usual_pins(records) or filter(None, map(_pin_of, records, ends))
+            yield from usual_pins(records) or filter(
+                None, map(_pin_of, records, ends, strict=False)
+            )
 
     def check_end(self) -> None:
         """Raise MalformedSnapshot if the input ends within a record."""

@@ -57,7 +57,7 @@ def usual_pins(records: Sequence[Any]) -> list[tuple[bytes, bytes]]:
             has_cids = all(value.startswith(b"\n%c%b" % (len(cid), cid)) for cid, value in pins)
             if has_cids and _have_usual_fields(values) and _survive_encoding(values):
                 return pins
-    except (ValueError, KeyError, DecodeError):
+    except ValueError, KeyError, DecodeError:
         pass
     return []
 

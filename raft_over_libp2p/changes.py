@@ -4,19 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, Generic, Protocol, Self, TypeVar
+from typing import Any, Protocol, Self
 
 import trio
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.errors import ProposalRefused
 
-StateT = TypeVar("StateT")
-OpT = TypeVar("OpT")
-
 
 @dataclass(frozen=True, slots=True)
-class Change(Generic[StateT, OpT]):
+class Change[StateT, OpT]:
     """A new state, and the operations that led to it."""
 
     state: StateT
@@ -38,7 +35,7 @@ class Replay(Protocol):
         """Return when the replay is over. Raises ``ProposalRefused`` if the server shuts down before."""
 
 
-class Changes(Generic[StateT, OpT]):
+class Changes[StateT, OpT]:
     """An async iterator over changes of the state. The first one is the current state.
 
     After a restart or a join, the first change waits until the server has replayed its old log, or is in

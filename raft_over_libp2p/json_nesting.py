@@ -1,7 +1,7 @@
-"""Limit the nesting of JSON in the same way on each version of Python.
+"""Limit the nesting of JSON in the same way on each member.
 
-The decoders of Python 3.11 raise ``RecursionError`` near 1000 levels. Since Python 3.14, only the size of the
-stack limits them. They may then return a value that is too deep to be encoded or shown in a message.
+Only the size of the stack limits Python's decoders. So they may return a value that is too deep to be encoded
+or shown in a message. A member of release 0.7 on Python 3.11 raises ``RecursionError`` near 1000 levels.
 """
 
 from __future__ import annotations

@@ -16,7 +16,7 @@ import zlib
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import suppress
 from itertools import chain, product
-from typing import Any, Final, Generic, Self, TypeVar, get_type_hints
+from typing import Any, Final, Self, get_type_hints
 
 import msgspec
 
@@ -32,8 +32,6 @@ from raft_over_libp2p.object_graph import Editor, Path, find_not_finite, shared_
 from raft_over_libp2p.signatures import annotated_names, signature_of
 from raft_over_libp2p.state_comparison import SplitObject, check_only_fields, check_same_state
 
-Op = TypeVar("Op")
-
 _EXACT: Final = b"\t"
 _NOT_FINITE: Final = re.compile(rb"\xcb[\x7f\xff][\xf0-\xff]")
 _SHARED: Final = b"\r\t\r"
@@ -41,7 +39,7 @@ _DIGITS: Final = b" \t\n\r"
 _BYTES: Final = tuple(map(bytes, product(_DIGITS, repeat=4)))
 
 
-class JSONCodec(Generic[Op]):
+class JSONCodec[Op]:
     """The default codec: JSON, checked against the type of the operation that ``apply`` takes.
 
     Without an annotation, any JSON value is an operation, and tuples become lists. ``inf`` and
@@ -71,8 +69,8 @@ class JSONCodec(Generic[Op]):
         data = msgspec.json.encode(op)
         if data.count(b"null"):
             _check_finite(op)
-        # ``decode`` misses a deep value whose key occurs twice, as 1 and "1". Python 3.14 could then
-        # commit an entry that 3.11 cannot decode. ``decode`` must go on accepting what old logs hold.
+        # ``decode`` misses a deep value whose key occurs twice, as 1 and "1". We could then commit an
+        # entry that another member cannot decode. ``decode`` must go on accepting what old logs hold.
         if is_too_deep(data.decode("latin-1")):
             raise LocalProtocolError(
                 f"nothing was proposed: the operation is nested more than {MAX_JSON_NESTING} levels deep"

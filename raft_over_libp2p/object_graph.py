@@ -6,11 +6,10 @@ import dataclasses
 import math
 from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 
 import msgspec
 
-T = TypeVar("T")
 Value: TypeAlias = Any
 """A part of an application's state or operation."""
 Path: TypeAlias = tuple[str | int, ...]
@@ -19,7 +18,7 @@ Path: TypeAlias = tuple[str | int, ...]
 SCALARS: Final[frozenset[type]] = frozenset({str, int, float, bool, bytes, type(None)})
 
 
-def _cached(function: Callable[[type], T]) -> Callable[[type], T]:
+def _cached[T](function: Callable[[type], T]) -> Callable[[type], T]:
     return lru_cache(function)  # As a decorator, mypy would not accept classes as its keys.
 
 

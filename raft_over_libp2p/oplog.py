@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager
-from typing import Any, Generic, Protocol, Self, TypeVar
+from typing import Any, Protocol, Self
 from weakref import WeakSet
 
 from raft_over_libp2p.changes import Changes
@@ -23,15 +23,11 @@ from raft_over_libp2p.storage.interface import Stores
 from raft_over_libp2p.transport.interface import Transport
 from raft_over_libp2p.types import Index, LogEntry
 
-OpT = TypeVar("OpT")
-_OpT_contra = TypeVar("_OpT_contra", contravariant=True)
-StateT = TypeVar("StateT", bound="State[Any]")
 
-
-class State(Protocol[_OpT_contra]):
+class State[OpT](Protocol):
     """An immutable state that operations are applied to (go-libp2p-consensus ``State``)."""
 
-    def apply(self, ops: Sequence[_OpT_contra]) -> Self:
+    def apply(self, ops: Sequence[OpT]) -> Self:
         """Return the state after ``ops`` were applied in order. This must be deterministic.
 
         Raises:
@@ -64,7 +60,7 @@ class State(Protocol[_OpT_contra]):
         ...
 
 
-class OpFSM(Generic[StateT, OpT]):
+class OpFSM[StateT: State[Any], OpT]:
     """Applies entries like go-libp2p-raft's FSM, but decodes each entry to a new object.
 
     An entry is either an operation or a rollback, which makes the state consistent again. Any other
@@ -154,7 +150,7 @@ class OpFSM(Generic[StateT, OpT]):
         self._publish(None)
 
 
-class PersistentOpFSM(OpFSM[StateT, OpT], PersistentFSM[StateT, StateT]):
+class PersistentOpFSM[StateT: State[Any], OpT](OpFSM[StateT, OpT], PersistentFSM[StateT, StateT]):
     """The base of an ``OpFSM`` that stores its state by itself."""
 
     def prepare(self, commands: Sequence[LogEntry]) -> int:
@@ -172,7 +168,7 @@ class PersistentOpFSM(OpFSM[StateT, OpT], PersistentFSM[StateT, StateT]):
         return len(ops)
 
 
-class OpLog(Generic[StateT, OpT]):
+class OpLog[StateT: State[Any], OpT]:
     """A replicated log of operations and the resulting state. Create one with :meth:`open`."""
 
     @classmethod
@@ -336,7 +332,7 @@ class OpLog(Generic[StateT, OpT]):
         return changes
 
 
-def new_fsm(
+def new_fsm[StateT: State[Any], OpT](
     state: StateT,
     codec: OpCodec[OpT],
     applied: Callable[[Sequence[OpT]], None] = lambda _ops: None,

@@ -92,7 +92,7 @@ class _Comparison:
                 self.compare(olds, news, where)
         elif issubclass(cls, (set, frozenset)):
             _check_equal(olds, news, where)
-            members = chain.from_iterable(map(_in_same_order, olds, news))
+            members = chain.from_iterable(map(_in_same_order, olds, news, strict=False))
             self.compare([*chain.from_iterable(olds)], [*members], where)
         elif _has_value(olds[0]):
             _check_equal(olds, news, where)
@@ -118,7 +118,14 @@ class _Comparison:
     ) -> tuple[list[Value], list[Value]]:
         """Record the copies, and return the objects that no earlier column contained."""
         mask = [id(old) not in self._copies for old in olds]
-        if not all(map(is_, map(self._copies.setdefault, map(id, olds), news), news)):
+        if not all(
+            map(
+                is_,
+                map(self._copies.setdefault, map(id, olds), news, strict=False),
+                news,
+                strict=False,
+            )
+        ):
             raise SplitObject(
                 f"JSON would split an object that is in the field {where} and in another place; "
                 "store it once, and refer to it by a key"

@@ -9,11 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import TypeVar
 
 import trio
-
-T = TypeVar("T")
 
 
 def check_trio(name: str, advice: str) -> None:
@@ -22,7 +19,7 @@ def check_trio(name: str, advice: str) -> None:
         raise RuntimeError(f"{name} needs trio; in asyncio or without an event loop, {advice}")
 
 
-async def run_in_thread(work: Callable[..., T], *arguments: object) -> T:
+async def run_in_thread[T](work: Callable[..., T], *arguments: object) -> T:
     """Start ``work`` in a thread at once, and return its result.
 
     A cancelled caller still waits for the thread. So there are never more threads than callers.
@@ -30,7 +27,7 @@ async def run_in_thread(work: Callable[..., T], *arguments: object) -> T:
     return await trio.to_thread.run_sync(work, *arguments, limiter=trio.CapacityLimiter(1))
 
 
-async def result_of(future: Future[T]) -> T:
+async def result_of[T](future: Future[T]) -> T:
     """Wait in trio until another thread has completed ``future``, and return its result."""
     token, has_ended = trio.lowlevel.current_trio_token(), trio.Event()
 

@@ -14,7 +14,7 @@ concurrency:
 
 jobs:
   test:
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     # Three times the time in docs/internals/testing.md. Downloads and an empty cache of Go add to that time.
     timeout-minutes: 75
     steps:
@@ -23,21 +23,28 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - uses: actions/setup-go@v6
         with:
           go-version-file: tests/support/processes/go/peer/go.mod
           cache-dependency-path: tests/**/go.sum
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       # Root creates the network namespaces of the tests.
-      - run: sudo --preserve-env env "PATH=$PATH" PYTHON=python3 .ci/run
+      - run: sudo --preserve-env env "PATH=$PATH" .ci/run
 
   # docs/install.md calls these platforms untested. Change that once this job has passed on them.
   other-platforms:
     strategy:
       fail-fast: false
       matrix:
-        system: [ubuntu-24.04-arm, macos-15]
-        python: ["3.11", "3.15"]
+        system: [ubuntu-26.04-arm, macos-15]
+        python: ["3.14", "3.15"]
     runs-on: ${{ matrix.system }}
     timeout-minutes: 30
     env:

@@ -11,23 +11,21 @@ from collections.abc import (
     Iterable,
     Iterator,
 )
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from node.api.errors import InvalidRequest
-
-_T = TypeVar("_T")
 
 FILL_S: Final = 0.2
 """A batch ends with the first item that arrives after this time, so a slow source is not kept waiting."""
 _IN_MEMORY: Final = (list, tuple, set, frozenset, dict)
 
 
-class Batches(Generic[_T]):
+class Batches[T]:
     """Takes items only when they are needed, and loses none. A sync iterable never blocks an event loop."""
 
     def __init__(
         self,
-        items: Iterable[_T] | AsyncIterable[_T],
+        items: Iterable[T] | AsyncIterable[T],
         size: int,
         now: Callable[[], float],
         run_blocking: Callable[[Callable[[], None]], Awaitable[None]],
@@ -42,14 +40,14 @@ class Batches(Generic[_T]):
         self._size = size
         self._now = now
         self._run_blocking = run_blocking
-        self._rest: Iterator[_T] | None = None
-        self._async_rest: AsyncIterator[_T] | None = None
+        self._rest: Iterator[T] | None = None
+        self._async_rest: AsyncIterator[T] | None = None
         self._has_ended = False
         self._error: Exception | None = None
 
-    async def take(self) -> list[_T]:
+    async def take(self) -> list[T]:
         """Return the next items, or none at the end. An error of the iterable follows the items before it."""
-        batch: list[_T] = []
+        batch: list[T] = []
         if not self._has_ended:
             self._has_ended = True
             try:
@@ -65,7 +63,7 @@ class Batches(Generic[_T]):
             raise self._error
         return batch
 
-    def _fill(self, items: Iterable[_T], batch: list[_T], now: Callable[[], float]) -> None:
+    def _fill(self, items: Iterable[T], batch: list[T], now: Callable[[], float]) -> None:
         deadline = now() + FILL_S
         if self._rest is None:
             self._rest = iter(items)
@@ -75,7 +73,7 @@ class Batches(Generic[_T]):
                 self._has_ended = False
                 return
 
-    async def _fill_async(self, items: AsyncIterable[_T], batch: list[_T]) -> None:
+    async def _fill_async(self, items: AsyncIterable[T], batch: list[T]) -> None:
         deadline = self._now() + FILL_S
         if self._async_rest is None:
             self._async_rest = aiter(items)

@@ -6,15 +6,12 @@ from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
 from functools import update_wrapper
 from inspect import signature
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate
 
 from node.api.cluster import Cluster
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-def _blocking(
+def _blocking[**P, T](
     method: Callable[Concatenate[Any, P], Awaitable[T]],
 ) -> Callable[Concatenate[BlockingCluster, P], T]:
     """Return an async ``method`` of ``Cluster`` as a method of ``BlockingCluster``."""
@@ -26,14 +23,12 @@ def _blocking(
     return call
 
 
-def _iterating(
-    method: Callable[Concatenate[Any, P], AsyncGenerator[T, None]],
-) -> Callable[Concatenate[BlockingCluster, P], Generator[T, None, None]]:
+def _iterating[**P, T](
+    method: Callable[Concatenate[Any, P], AsyncGenerator[T]],
+) -> Callable[Concatenate[BlockingCluster, P], Generator[T]]:
     """Return a ``method`` of ``Cluster`` that yields items as a method of ``BlockingCluster``."""
 
-    def call(
-        self: BlockingCluster, /, *args: P.args, **kwargs: P.kwargs
-    ) -> Generator[T, None, None]:
+    def call(self: BlockingCluster, /, *args: P.args, **kwargs: P.kwargs) -> Generator[T]:
         return self._iterate(lambda cluster: method(cluster, *args, **kwargs))
 
     update_wrapper(call, method, assigned=("__name__", "__doc__"))
@@ -75,11 +70,9 @@ class BlockingCluster(ABC):
     watch = _iterating(Cluster.watch)
 
     @abstractmethod
-    def _run(self, call: Callable[[Cluster], Awaitable[T]]) -> T:
+    def _run[T](self, call: Callable[[Cluster], Awaitable[T]]) -> T:
         """Pass the :class:`Cluster` to ``call``, and return its result or raise its error."""
 
     @abstractmethod
-    def _iterate(
-        self, start: Callable[[Cluster], AsyncGenerator[T, None]]
-    ) -> Generator[T, None, None]:
+    def _iterate[T](self, start: Callable[[Cluster], AsyncGenerator[T]]) -> Generator[T]:
         """Pass the :class:`Cluster` to ``start`` and yield its items. Close its generator at the end."""

@@ -77,7 +77,7 @@ class BulkCalls(Calls):
         origins: Sequence[str | PeerMultiaddr] = (),
         keep_names: bool = False,
         timeout_s: float | None = None,
-    ) -> AsyncGenerator[PinOutcome, None]:
+    ) -> AsyncGenerator[PinOutcome]:
         """Pin each of ``items`` while you iterate, and yield their outcomes in the same order.
 
         Items are taken and sent in batches of up to 500. If you stop early, the rest of the batch may be
@@ -101,7 +101,7 @@ class BulkCalls(Calls):
 
     def unpin_many(
         self, items: Iterable[CIDLike] | AsyncIterable[CIDLike], *, timeout_s: float | None = None
-    ) -> AsyncGenerator[PinOutcome, None]:
+    ) -> AsyncGenerator[PinOutcome]:
         """Remove the pin of each of ``items`` while you iterate, as :meth:`pin_many` adds them.
 
         A CID that is not in the pinset has the outcome ``not-done``, with the error :class:`NotFound`.
@@ -115,12 +115,12 @@ class BulkCalls(Calls):
         items: Iterable[CIDLike] | AsyncIterable[CIDLike],
         fields_of: Callable[[object], PinFields],
         timeout_s: float | None,
-    ) -> AsyncGenerator[PinOutcome, None]:
+    ) -> AsyncGenerator[PinOutcome]:
         """Check the arguments at once. The result warns if it is dropped before its first step."""
         call_s = self._call_s(timeout_s)
         batches = Batches(items, limits.MAX_CLIENT_LIST_PINS, self._now, self._run_blocking)
 
-        async def outcomes() -> AsyncGenerator[PinOutcome, None]:
+        async def outcomes() -> AsyncGenerator[PinOutcome]:
             forgotten.detach()
             while batch := await batches.take():
                 checked = [_checked(fields_of, item) for item in batch]

@@ -5,14 +5,11 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TypeVar
 
 from node import limits
 from node.api.errors import OutcomeUnknown, Unavailable
 from node.api.pin_query import checked_seconds
 from node.api.waiting import FIRST_POLL_S
-
-_T = TypeVar("_T")
 
 
 class Calls(ABC):
@@ -47,7 +44,7 @@ class Calls(ABC):
         """Wait for this time on the clock of ``_now``."""
 
     @abstractmethod
-    async def _run_blocking(self, call: Callable[[], _T]) -> _T:
+    async def _run_blocking[T](self, call: Callable[[], T]) -> T:
         """Return the result of ``call``, which reads files. A read of a pipe may block for ever."""
 
 

@@ -18,7 +18,7 @@ from contextlib import aclosing, contextmanager
 from datetime import date
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from node.api.bulk import BulkCalls
 from node.api.calls import reading
@@ -60,7 +60,6 @@ from pinstate.pin import Pin, PinMode, PinType
 if TYPE_CHECKING:
     from keys.peer_id import PeerMultiaddr
 
-_T = TypeVar("_T")
 
 _LINEARIZABLE: Final = {"consistency": "linearizable"}
 _MIN_SIZED_STATUS_S: Final = 2.0
@@ -271,7 +270,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
 
     async def pins(
         self, *, local: bool = False, timeout_s: float | None = None
-    ) -> AsyncGenerator[Pin, None]:
+    ) -> AsyncGenerator[Pin]:
         """Yield all pins. They are as fresh as those of :meth:`get`.
 
         ``timeout_s`` limits the wait for each pin, so the loop may take any time.
@@ -356,7 +355,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         page_size: int = MAX_HITS,
         local: bool = False,
         timeout_s: float | None = None,
-    ) -> AsyncGenerator[SearchHit, None]:
+    ) -> AsyncGenerator[SearchHit]:
         """Yield the hits of all pages of :meth:`search`. ``timeout_s`` applies to each page."""
         cursor = None
         while True:
@@ -479,7 +478,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         target = None if peer_id is None else checked_peer_id(peer_id)
         return await self._transfer_leadership(target, self._call_s(timeout_s))
 
-    def watch(self) -> AsyncGenerator[Event, None]:
+    def watch(self) -> AsyncGenerator[Event]:
         """Yield the changes of pins, of their status, of the members and of the leader.
 
         The watch begins with the iteration. Its first events are ``LeaderChanged`` and
@@ -500,14 +499,14 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         except NotFound:
             return None
 
-    async def _read(
+    async def _read[T](
         self,
-        read: Callable[[Mapping[str, str], float], Awaitable[_T]],
+        read: Callable[[Mapping[str, str], float], Awaitable[T]],
         query: dict[str, str],
         timeout_s: float,
         *,
         is_local: bool,
-    ) -> _T:
+    ) -> T:
         """Read with the leader's confirmation, unless ``is_local`` or the leader is a Go peer."""
         deadline = self._now() + timeout_s
         if not is_local:
@@ -633,7 +632,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         """``GET /allocations/<cid>``; raises NotFound. ``query`` may have ``consistency``."""
 
     @abstractmethod
-    def _pins(self, query: Mapping[str, str], timeout_s: float) -> AsyncGenerator[Pin, None]:
+    def _pins(self, query: Mapping[str, str], timeout_s: float) -> AsyncGenerator[Pin]:
         """``GET /allocations``. ``query`` may have ``consistency`` and ``filter``."""
 
     @abstractmethod
@@ -645,7 +644,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         """``GET /pins/<cid>``, perhaps with ``size=true``."""
 
     @abstractmethod
-    def _statuses(self, wanted: str, timeout_s: float) -> AsyncGenerator[PinStatus, None]:
+    def _statuses(self, wanted: str, timeout_s: float) -> AsyncGenerator[PinStatus]:
         """``GET /pins?filter=<wanted>``."""
 
     @abstractmethod
@@ -673,7 +672,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         """``POST /raft/leader/transfer``; return the new leader."""
 
     @abstractmethod
-    def _watch(self) -> AsyncGenerator[Event, None]:
+    def _watch(self) -> AsyncGenerator[Event]:
         """``GET /raft/watch``."""
 
 

@@ -216,7 +216,7 @@ class ContentCalls(Calls):
         turn_s: float,  # noqa: ARG002
         head_s: float,  # noqa: ARG002
         pause_s: float,  # noqa: ARG002
-    ) -> AsyncGenerator[ContentHead | bytes, None]:
+    ) -> AsyncGenerator[ContentHead | bytes]:
         """``GET /ipfs/<path>``. Yield the head within ``head_s``, then bytes within ``pause_s`` each.
 
         Before these times begin, wait up to ``turn_s`` behind other reads.
@@ -257,7 +257,7 @@ def _listing(body: bytes, path: ContentPath) -> list[Entry]:
         raise Unavailable(f"the daemon's list of {path} is malformed: {error}") from error
 
 
-async def _counted(head: ContentHead, chunks: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+async def _counted(head: ContentHead, chunks: AsyncIterator[bytes]) -> AsyncGenerator[bytes]:
     done_bytes = 0
     async for chunk in chunks:
         done_bytes += len(chunk)

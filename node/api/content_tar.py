@@ -13,12 +13,11 @@ from __future__ import annotations
 
 import tarfile
 from collections.abc import Generator
-from typing import Final, NamedTuple, TypeAlias, TypeVar
+from typing import Final, NamedTuple
 
 from node.api.content_request import FILE, FOLDER, SYMLINK, is_name
 
-_T = TypeVar("_T")
-_Reading: TypeAlias = Generator[None, None, _T]
+type _Reading[T] = Generator[None, None, T]
 """A parsing step: a generator that yields whenever it needs more input."""
 
 MAX_DEPTH: Final = 256

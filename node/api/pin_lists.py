@@ -29,7 +29,7 @@ from node.api.pin_names import sole_name
 from node.api.pin_query import EXPIRE_IN, KEEP_NAMES, PinFields, query_of
 from node.errors import Cause, ExitCode
 
-Sender: TypeAlias = Callable[[Sequence[PinFields]], AsyncGenerator[ClusterError | None, None]]
+Sender: TypeAlias = Callable[[Sequence[PinFields]], AsyncGenerator[ClusterError | None]]
 """Sends a group once, and yields the error of each pin, or None. A raised error concerns all further pins."""
 
 RETRIED: Final = frozenset({ExitCode.OUTCOME_UNKNOWN, ExitCode.NO_LEADER})

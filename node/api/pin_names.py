@@ -59,7 +59,7 @@ def parse_record(text: str) -> _Record | None:
     """Return the record in a value of metadata, or None. It may belong to another CID."""
     try:
         return _DECODER.decode(text)
-    except (msgspec.DecodeError, UnicodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeError, RecursionError:
         return None
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from datetime import datetime
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec import Struct, field, structs
@@ -12,8 +12,6 @@ from msgspec import Struct, field, structs
 from node.api.search_query import PageInJSON
 from node.escaping import escape_controls
 from pinstate.pin import Pin
-
-_ResultT = TypeVar("_ResultT", bound=Struct)
 
 
 class Result(Struct, frozen=True):
@@ -136,7 +134,7 @@ def search_page_from_json(fields: object) -> SearchPage:
     return SearchPage(hits=tuple(hits), cursor=page.cursor)
 
 
-def result_from_json(fields: object, kind: type[_ResultT]) -> _ResultT:
+def result_from_json[ResultT: Struct](fields: object, kind: type[ResultT]) -> ResultT:
     """Return the result in an object from ``json.loads``. Unknown and null fields are ignored.
 
     Raises:

@@ -50,7 +50,7 @@ def with_missing_room(text: str, missing_bytes: int) -> str:
     return f"{text}; up to {size_text(missing_bytes)} of room is missing" if missing_bytes else text
 
 
-async def checked_lines(lines: AsyncGenerator[Line, None]) -> AsyncGenerator[Line, None]:
+async def checked_lines(lines: AsyncGenerator[Line]) -> AsyncGenerator[Line]:
     """Yield the lines of one round. Raises ``ClusterError`` unless the round is completed."""
     line: Line = {}
     async with aclosing(lines):
@@ -88,14 +88,14 @@ class _Totals:
 class Rounds:
     """The rounds of one drain, repair or rebalance."""
 
-    read: Callable[[Mapping[str, str]], AsyncGenerator[Line, None]]
+    read: Callable[[Mapping[str, str]], AsyncGenerator[Line]]
     """Runs one round with this query."""
     timeout_s: float
     """How long a round is started again while there is no leader."""
     now: Callable[[], float]
     sleep: Callable[[float], Awaitable[None]]
 
-    async def run(self, stall_s: float, *, is_dry_run: bool = False) -> AsyncGenerator[Step, None]:
+    async def run(self, stall_s: float, *, is_dry_run: bool = False) -> AsyncGenerator[Step]:
         """Run rounds until no pin is waiting, or none has finished for ``stall_s``."""
         fewest, since, pause_s = math.inf, self.now(), FIRST_PAUSE_S
         started, query, totals = since, dict[str, str](), _Totals()
@@ -120,7 +120,7 @@ class Rounds:
             pause_s = min(max(pause_s, FIRST_PAUSE_S), MAX_PAUSE_S)
             await self.sleep(pause_s)
 
-    async def _round(self, query: Mapping[str, str]) -> AsyncGenerator[tuple[Line, bool], None]:
+    async def _round(self, query: Mapping[str, str]) -> AsyncGenerator[tuple[Line, bool]]:
         """Start the round again after a change of the leader, which is harmless.
 
         Yield each line, and whether it is the first of its request.

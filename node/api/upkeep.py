@@ -8,7 +8,7 @@ import inspect
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterable, Callable, Iterable, Mapping
 from contextlib import aclosing, nullcontext
-from typing import Final, Literal, NamedTuple, TypeVar
+from typing import Final, Literal, NamedTuple
 
 from node.api.batches import Batches
 from node.api.calls import Calls, reading
@@ -17,8 +17,6 @@ from node.api.pin_query import CIDLike, MemberLike, checked_cid, checked_peer_id
 from node.api.results import Result, result_from_json
 from node.api.rounds import STALL_S, VERIFIED_CIDS, Line, Rounds, checked_lines, with_missing_room
 from node.api.upkeep_results import MoveProgress, Unfinished, Verification, VerifiedPin
-
-_ResultT = TypeVar("_ResultT", bound=Result)
 
 MAX_FINDINGS: Final = 1000
 """The result of ``verify`` lists at most this many pins."""
@@ -179,7 +177,7 @@ class UpkeepCalls(Calls):
         timeout_s: float,
         *,
         is_dry_run: bool,
-    ) -> AsyncGenerator[Line, None]:
+    ) -> AsyncGenerator[Line]:
         named = (
             None if cids is None else Batches(cids, VERIFIED_CIDS, self._now, self._run_blocking)
         )
@@ -229,7 +227,9 @@ class UpkeepCalls(Calls):
                 if step.is_last:
                     return last
 
-    async def _report(self, callback: Callable[[_ResultT], object] | None, value: _ResultT) -> None:
+    async def _report[ResultT: Result](
+        self, callback: Callable[[ResultT], object] | None, value: ResultT
+    ) -> None:
         """Call ``callback``. A plain function may block, so it must not run in a peer's event loop."""
         if callback is not None:
             # Trio refuses a coroutine as the result of a worker thread, so it comes in a list.
@@ -239,7 +239,7 @@ class UpkeepCalls(Calls):
 
     def _round(
         self, request: Round, query: Mapping[str, str], timeout_s: float
-    ) -> AsyncGenerator[Line, None]:
+    ) -> AsyncGenerator[Line]:
         """Yield the lines of the route. ``timeout_s`` limits only the waits for a leader."""
         raise Unsupported(f"{type(self).__name__} cannot {request.kind}")
 
@@ -253,7 +253,7 @@ def _check_callback(callback: object) -> None:
         raise InvalidRequest(f"on_progress must be a function, not {type(callback).__name__}")
 
 
-def _result_of(line: Line, kind: type[_ResultT]) -> _ResultT:
+def _result_of[ResultT: Result](line: Line, kind: type[ResultT]) -> ResultT:
     try:
         return result_from_json(line, kind)
     except ValueError as error:

@@ -19,7 +19,7 @@ from collections.abc import (
 from dataclasses import dataclass
 from pathlib import Path
 from threading import get_ident
-from typing import Any, Final, NamedTuple, Protocol, Self, TypeAlias, TypeVar
+from typing import Any, Final, NamedTuple, Protocol, Self, TypeAlias
 from urllib.parse import quote_plus
 
 from node import limits
@@ -49,7 +49,6 @@ _PART_HEAD_BYTES: Final = 4096
 _TICK_NS: Final = 2 * 10**9
 """The coarsest step of a file system's times, that of FAT. Two writes within one step may get one time."""
 
-_T = TypeVar("_T")
 _Piece: TypeAlias = tuple[bytes, int]
 """Some bytes of the body, and how many of them are content."""
 
@@ -57,7 +56,7 @@ _Piece: TypeAlias = tuple[bytes, int]
 class RunBlocking(Protocol):
     """Runs a call that blocks. With an event loop, it uses a worker thread."""
 
-    def __call__(self, call: Callable[[], _T], /) -> Awaitable[_T]: ...
+    def __call__[T](self, call: Callable[[], T], /) -> Awaitable[T]: ...
 
 
 class Added(NamedTuple):

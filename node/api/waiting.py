@@ -39,7 +39,7 @@ class Waiter:
     """Polls a peer. A wait that fails raises ClusterError, or the error of one of these functions."""
 
     status: Callable[[str], Awaitable[PinStatus]]
-    statuses: Callable[[str], AsyncGenerator[PinStatus, None]]
+    statuses: Callable[[str], AsyncGenerator[PinStatus]]
     """Yields the statuses that match a filter of ``GET /pins``."""
     is_sharded: Callable[[str], Awaitable[bool]]
     parts: Callable[[], Awaitable[set[str]]]

@@ -131,7 +131,7 @@ class UploadContent:
     async def _naming_faults(self) -> AsyncIterator[None]:
         try:
             yield
-        except (IPFSUnavailable, AlteredBlock):
+        except IPFSUnavailable, AlteredBlock:
             raise
         except IPFSError as error:
             await self._look_for_altered()

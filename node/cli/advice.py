@@ -13,7 +13,7 @@ import shlex
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -26,7 +26,6 @@ from pinstate.cid import parse_cid
 if TYPE_CHECKING:
     from node.client.json_client import JSONClient
 
-_T = TypeVar("_T")
 
 _CID_ARGUMENTS: Final = ("cids", "items", "path", "old", "new")
 """The arguments of commands that take CIDs or IPFS paths."""
@@ -71,7 +70,7 @@ def add_advice(
         error.args = (f"{error}\n{advice}",)
 
 
-def _ask(connect: Callable[[], JSONClient], question: Callable[[JSONClient], _T]) -> _T | None:
+def _ask[T](connect: Callable[[], JSONClient], question: Callable[[JSONClient], T]) -> T | None:
     """Return None if the daemon is down, or is a Go peer, which lacks these routes."""
     with suppress(NodeError, click.UsageError, OSError), connect() as client:
         return question(replace(client, timeout_s=min(client.timeout_s, _QUESTION_S)))

@@ -241,7 +241,8 @@ def _precedence(pin: Mapping[str, Any], clock: Clock) -> tuple[bool, *tuple[floa
     )
     expiry = version.expire_at or math.inf
     is_valid = not version.expire_at or expiry > clock()
-    return is_valid, bool(version.max_depth), version.timestamp or 0, expiry, *holders
+    ranks = bool(version.max_depth), version.timestamp or 0, expiry, *holders
+    return is_valid, *ranks
 
 
 def _python_leader(client: JSONClient, members: _Members) -> str:

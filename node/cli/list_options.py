@@ -22,7 +22,7 @@ def _encoding(name: str) -> str:
     try:
         codec = codecs.lookup(name).name
         "CID".encode(codec)
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         codec = "undefined"
     if codec in _NOT_FOR_FILES:
         raise ValueError(
@@ -38,7 +38,7 @@ def _time_zone(name: str) -> tzinfo | None:
         if name.upper() == "UTC" or name.startswith(("+", "-")):
             return datetime.strptime(name.upper().replace("UTC", "Z"), "%z").tzinfo
         return ZoneInfo(name)
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         raise ValueError(f"{name!r} is not a zone such as UTC, +09:00 or Europe/Berlin") from None
 
 

@@ -101,7 +101,7 @@ def main(arguments: Sequence[str] | None = None) -> NoReturn:
     except click.ClickException as error:
         error.show()
         code = ExitCode.USAGE
-    except (click.Abort, KeyboardInterrupt):  # click turns only the first Ctrl-C into Abort.
+    except click.Abort, KeyboardInterrupt:  # click turns only the first Ctrl-C into Abort.
         code = ExitCode.OUTCOME_UNKNOWN if run.may_have_changed else ExitCode.NOT_DONE
         _print_last(f"aborted: {run.describe()}")
     except NodeError as error:
@@ -124,7 +124,7 @@ def main(arguments: Sequence[str] | None = None) -> NoReturn:
         if code is ExitCode.NOT_DONE and run.may_have_changed:
             code = ExitCode.OUTCOME_UNKNOWN
             _print_last(run.describe())
-    except (Exception, BaseExceptionGroup):
+    except Exception, BaseExceptionGroup:
         # Python would exit with 1. trio can wrap Ctrl-C in a group, and an import in a RuntimeError.
         if not run.may_have_changed:
             raise

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from urllib.parse import quote
 
 import click
@@ -24,7 +24,6 @@ from pinstate.pin_json import pin_from_json
 if TYPE_CHECKING:
     from node.client.json_client import JSONClient
 
-_T = TypeVar("_T")
 _Batch: TypeAlias = list[dict[str, Any]]
 
 _NOT_CONFIRMED: Final = frozenset({503, 504})
@@ -128,9 +127,9 @@ def _query_of(conditions: Mapping[str, Any]) -> dict[str, str]:
     return search_query(**{**conditions, "metadata": metadata})
 
 
-def _freshest(
-    read: Callable[[dict[str, str]], Iterator[_T]], query: dict[str, str], *, is_local: bool
-) -> Iterator[_T]:
+def _freshest[T](
+    read: Callable[[dict[str, str]], Iterator[T]], query: dict[str, str], *, is_local: bool
+) -> Iterator[T]:
     """Yield from a linearisable read, or from the peer's own copy if no leader answers."""
     has_begun = False
     try:

@@ -76,7 +76,7 @@ class PinTable:
         line = self._format(*cells)
         if line.isascii() and line.isprintable():
             return line
-        return _GAP.join(map(_padded, map(escape_controls, cells), self._widths))
+        return _GAP.join(map(_padded, map(escape_controls, cells), self._widths, strict=False))
 
     def _narrow_lines(self, cells: Sequence[str]) -> str:
         """Return the CID, the name and the date. A name that does not fit gets a second line."""

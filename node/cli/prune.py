@@ -20,7 +20,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 import click
 
@@ -51,7 +51,6 @@ from pinstate.pin_json import pin_from_json
 if TYPE_CHECKING:
     from node.client.json_client import JSONClient
 
-_T = TypeVar("_T")
 
 MAX_VERSIONS: Final = 100_000
 """The command refuses a name with more pins, because it keeps all versions in memory."""
@@ -186,7 +185,7 @@ def _lack_of_data(newest: Sequence[_Version]) -> str:
     return f"{first.cid} cannot be read, and no newer version has data" if first.read_error else ""
 
 
-def _latest(ask: Callable[[dict[str, str]], _T], query: dict[str, str]) -> _T:
+def _latest[T](ask: Callable[[dict[str, str]], T], query: dict[str, str]) -> T:
     """Make a linearisable read, or under a Go leader, a read of the peer's own copy."""
     with ignoring_go_leader():
         return ask(query | {"consistency": "linearizable"})

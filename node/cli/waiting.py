@@ -85,7 +85,7 @@ def _waiter(
         on_status(fields := client.get(pin_path(cid)))
         return status_of(fields)
 
-    async def statuses(wanted: str) -> AsyncGenerator[PinStatus, None]:
+    async def statuses(wanted: str) -> AsyncGenerator[PinStatus]:
         for fields in survey(client, "/pins", {"filter": wanted}):
             yield status_of(fields)
 

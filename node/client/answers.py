@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass
 from http import HTTPStatus
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import httpx
 import msgspec
@@ -22,8 +22,6 @@ from node.api.errors import (
     error_of,
 )
 from node.errors import ExitCode
-
-_T = TypeVar("_T")
 
 CONNECTION_ERRORS: Final = (httpx.TransportError, OSError)
 """httpx passes some errors of TLS on as they are."""
@@ -53,7 +51,7 @@ class Answer:
     is_late: Callable[[], bool]
     """Tells whether the time for a whole body is over."""
 
-    async def whole(self, parse: Callable[[Any], _T]) -> _T:
+    async def whole[T](self, parse: Callable[[Any], T]) -> T:
         """Return the parsed JSON value in the body. ``parse`` gets None for 204, and raises ValueError."""
         body = await self._body(limits.MAX_CLIENT_ANSWER_BYTES)
         try:
@@ -62,9 +60,9 @@ class Answer:
         except (ValueError, RecursionError) as error:
             raise self._foreign() from error
 
-    async def objects(
-        self, parse: Callable[[Any], _T], max_line_bytes: int = limits.MAX_CLIENT_ITEM_BYTES
-    ) -> AsyncGenerator[_T, None]:
+    async def objects[T](
+        self, parse: Callable[[Any], T], max_line_bytes: int = limits.MAX_CLIENT_ITEM_BYTES
+    ) -> AsyncGenerator[T]:
         """Yield the parsed JSON value on each line of the body."""
         try:
             async with aclosing(self.lines(max_line_bytes)) as lines:
@@ -75,7 +73,7 @@ class Answer:
         except (*CONNECTION_ERRORS, ValueError, RecursionError) as error:
             raise self._incomplete(error) from error
 
-    async def batches(self, parse: Callable[[Any], _T]) -> AsyncGenerator[list[_T], None]:
+    async def batches[T](self, parse: Callable[[Any], T]) -> AsyncGenerator[list[T]]:
         """Yield what :meth:`objects` does, in lists. This is faster for a long answer."""
         try:
             async with aclosing(self._blocks(limits.MAX_CLIENT_ITEM_BYTES)) as blocks:
@@ -84,7 +82,7 @@ class Answer:
         except (*CONNECTION_ERRORS, ValueError, RecursionError) as error:
             raise self._incomplete(error) from error
 
-    async def lines(self, max_line_bytes: int) -> AsyncGenerator[bytes, None]:
+    async def lines(self, max_line_bytes: int) -> AsyncGenerator[bytes]:
         """Yield the lines of the body without their ends; raises ValueError if one is too long."""
         async with aclosing(self._blocks(max_line_bytes)) as blocks:
             async for block in blocks:
@@ -93,7 +91,7 @@ class Answer:
                         raise _too_long(max_line_bytes)
                     yield line.removesuffix(b"\r")
 
-    async def _blocks(self, max_line_bytes: int) -> AsyncGenerator[bytes, None]:
+    async def _blocks(self, max_line_bytes: int) -> AsyncGenerator[bytes]:
         """Yield the whole lines that have arrived, without the end of the last one."""
         rest = bytearray()
         async for chunk in self.chunks:
@@ -121,7 +119,7 @@ class Answer:
             return self._foreign()
         try:
             body = json.loads(await self._body(limits.MAX_CLIENT_ITEM_BYTES))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             body = None
         is_of_peer = isinstance(body, dict) and isinstance(body.get("message"), str)
         if not is_of_peer:

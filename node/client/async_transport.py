@@ -6,7 +6,7 @@ import ssl
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import anyio
 import httpcore
@@ -16,8 +16,6 @@ from node import limits
 from node.client.connections import Connections, Queue
 from node.client.transport import Exchange
 from raft_over_libp2p.host.resolver import Resolver, first_connection
-
-_T = TypeVar("_T")
 
 
 class AsyncTransport:
@@ -63,7 +61,7 @@ class AsyncTransport:
     async def sleep(self, seconds: float) -> None:
         await anyio.sleep(seconds)
 
-    async def run_blocking(self, call: Callable[[], _T]) -> _T:
+    async def run_blocking[T](self, call: Callable[[], T]) -> T:
         return await anyio.to_thread.run_sync(call, abandon_on_cancel=True, limiter=self._threads)
 
     async def aclose(self) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
-from typing import Self, TypeVar
+from typing import Self
 
 from node import limits
 from node.api.blocking import BlockingCluster
@@ -11,8 +11,6 @@ from node.api.cluster import Cluster
 from node.client.async_transport import AsyncTransport
 from node.client.http_cluster import Certificate, HTTPCluster
 from node.client.transport import BlockingTransport, iterate_now, run_now
-
-_T = TypeVar("_T")
 
 
 class ClusterClient(BlockingCluster):
@@ -55,12 +53,10 @@ class ClusterClient(BlockingCluster):
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _run(self, call: Callable[[Cluster], Awaitable[_T]]) -> _T:
+    def _run[T](self, call: Callable[[Cluster], Awaitable[T]]) -> T:
         return run_now(call(self._cluster))
 
-    def _iterate(
-        self, start: Callable[[Cluster], AsyncGenerator[_T, None]]
-    ) -> Generator[_T, None, None]:
+    def _iterate[T](self, start: Callable[[Cluster], AsyncGenerator[T]]) -> Generator[T]:
         return iterate_now(start(self._cluster))
 
 

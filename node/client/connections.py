@@ -14,12 +14,9 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from enum import Enum, auto
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import httpx
-
-_ConnectionT = TypeVar("_ConnectionT", httpx.HTTPTransport, httpx.AsyncHTTPTransport)
-_SemaphoreT = TypeVar("_SemaphoreT")
 
 SOCKET_PATH: Final = "socket_path"
 """The key in an httpx request's ``extensions`` that holds the path of its Unix socket, if any."""
@@ -52,7 +49,7 @@ PLACES: Final = {
 """The calls of each kind that one client runs at once."""
 
 
-class Connections(Generic[_ConnectionT, _SemaphoreT]):
+class Connections[ConnectionT: (httpx.HTTPTransport, httpx.AsyncHTTPTransport), SemaphoreT]:
     """Lends connections to any number of threads or tasks.
 
     Each connection is an httpx pool of its own. A shared pool looks at all its connections and waiting
@@ -61,24 +58,24 @@ class Connections(Generic[_ConnectionT, _SemaphoreT]):
 
     def __init__(
         self,
-        kind: Callable[..., _ConnectionT],
-        semaphore: Callable[[int], _SemaphoreT],
+        kind: Callable[..., ConnectionT],
+        semaphore: Callable[[int], SemaphoreT],
         *,
         verify: ssl.SSLContext | bool,
     ) -> None:
-        self._kind: Callable[..., _ConnectionT] = kind
+        self._kind: Callable[..., ConnectionT] = kind
         self._semaphore = semaphore
         self._trust = httpx.create_ssl_context(verify=verify, trust_env=False)
-        self._processes: dict[int, _Process[_ConnectionT, _SemaphoreT]] = {}
+        self._processes: dict[int, _Process[ConnectionT, SemaphoreT]] = {}
         """A child keeps its parent's entry, because a finalizer could disturb the parent's sockets."""
 
-    def places(self, queue: Queue) -> _SemaphoreT:
+    def places(self, queue: Queue) -> SemaphoreT:
         """Return the semaphore that counts the free places of ``queue``."""
         places = self._own().places
         return places.get(queue) or places.setdefault(queue, self._semaphore(PLACES[queue]))
 
     @contextmanager
-    def lend(self, request: httpx.Request) -> Iterator[_ConnectionT]:
+    def lend(self, request: httpx.Request) -> Iterator[ConnectionT]:
         """Yield a connection to the daemon of ``request`` that nothing else uses."""
         own, path = self._own(), request.extensions.get(SOCKET_PATH)
         idle = own.idle[path, request.url.scheme, request.url.netloc]
@@ -92,20 +89,20 @@ class Connections(Generic[_ConnectionT, _SemaphoreT]):
         finally:
             idle.append(connection)
 
-    def all(self) -> list[_ConnectionT]:
+    def all(self) -> list[ConnectionT]:
         """Return the connections of this process."""
         return list(self._own().connections)
 
-    def _own(self) -> _Process[_ConnectionT, _SemaphoreT]:
+    def _own(self) -> _Process[ConnectionT, SemaphoreT]:
         process_id = os.getpid()
         return self._processes.get(process_id) or self._processes.setdefault(process_id, _Process())
 
 
-class _Process(Generic[_ConnectionT, _SemaphoreT]):
+class _Process[ConnectionT: (httpx.HTTPTransport, httpx.AsyncHTTPTransport), SemaphoreT]:
     def __init__(self) -> None:
-        self.connections: list[_ConnectionT] = []
-        self.idle: defaultdict[object, list[_ConnectionT]] = defaultdict(list)
-        self.places: dict[Queue, _SemaphoreT] = {}
+        self.connections: list[ConnectionT] = []
+        self.idle: defaultdict[object, list[ConnectionT]] = defaultdict(list)
+        self.places: dict[Queue, SemaphoreT] = {}
 
 
 def check_reader(process_id: int) -> None:

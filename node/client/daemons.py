@@ -25,7 +25,7 @@ import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, aclosing, nullcontext
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
 import httpx
@@ -48,7 +48,6 @@ from node.client.transport import Transport
 if TYPE_CHECKING:
     from node.api.upload import Upload
 
-_T = TypeVar("_T")
 
 WATCH_PATH: Final = "/raft/watch"
 MARGIN_S: Final = 2.0
@@ -165,18 +164,18 @@ class Daemons:
         self._is_closed = True
         await self.transport.aclose()
 
-    async def fetch(self, call: Call, parse: Callable[[Any], _T]) -> _T:
+    async def fetch[T](self, call: Call, parse: Callable[[Any], T]) -> T:
         """Return the one JSON value in the answer; see :meth:`Answer.whole`."""
 
-        async def read(answer: Answer) -> AsyncGenerator[_T, None]:
+        async def read(answer: Answer) -> AsyncGenerator[T]:
             yield await answer.whole(parse)
 
         [value] = [value async for value in self.stream(call, read)]
         return value
 
-    async def stream(
-        self, call: Call, read: Callable[[Answer], AsyncGenerator[_T, None]]
-    ) -> AsyncGenerator[_T, None]:
+    async def stream[T](
+        self, call: Call, read: Callable[[Answer], AsyncGenerator[T]]
+    ) -> AsyncGenerator[T]:
         """Yield what ``read`` finds in the first successful answer."""
         deadline = self.transport.now() + call.timeout_s
         is_batch = call.queue is Queue.BULK
@@ -196,9 +195,9 @@ class Daemons:
         finally:
             free_place()
 
-    async def _fail_over(
-        self, call: Call, read: Callable[[Answer], AsyncGenerator[_T, None]], deadline: float
-    ) -> AsyncGenerator[_T, None]:
+    async def _fail_over[T](
+        self, call: Call, read: Callable[[Answer], AsyncGenerator[T]], deadline: float
+    ) -> AsyncGenerator[T]:
         count = len(self.urls)
         order = [0] if call.is_for_first else [(self._first + n) % count for n in range(count)]
         left_s = max(deadline - self.transport.now(), _MIN_ATTEMPT_S)
@@ -230,16 +229,16 @@ class Daemons:
                 break
         raise self._summary(failures)
 
-    async def _ask(
+    async def _ask[T](
         self,
         url: str,
         call: Call,
-        read: Callable[[Answer], AsyncGenerator[_T, None]],
+        read: Callable[[Answer], AsyncGenerator[T]],
         left_s: float,
         *,
         is_last: bool,
         needs_sync: bool,
-    ) -> AsyncGenerator[_T, None]:
+    ) -> AsyncGenerator[T]:
         """Send ``call`` to one daemon."""
         if self._is_closed:
             raise NotDone("the client is closed")

@@ -123,7 +123,7 @@ class HTTPCluster(HTTPContent, Cluster):
         call = Call.of("GET", f"/allocations/{cid}", query, timeout_s)
         return await self._daemons.fetch(call, _pin_of)
 
-    async def _pins(self, query: Mapping[str, str], timeout_s: float) -> AsyncGenerator[Pin, None]:
+    async def _pins(self, query: Mapping[str, str], timeout_s: float) -> AsyncGenerator[Pin]:
         call = Call.of("GET", "/allocations", {"filter": "all", **query}, timeout_s)
         call = replace(call, pause_s=timeout_s)
         batches = self._daemons.stream(call, lambda answer: answer.batches(_pin_of))
@@ -140,12 +140,12 @@ class HTTPCluster(HTTPContent, Cluster):
         call = Call.of("GET", pin_path(cid), {"size": "true"} if with_size else {}, timeout_s)
         return await self._daemons.fetch(call, _status_of)
 
-    def _statuses(self, wanted: str, timeout_s: float) -> AsyncGenerator[PinStatus, None]:
+    def _statuses(self, wanted: str, timeout_s: float) -> AsyncGenerator[PinStatus]:
         call = replace(Call.of("GET", "/pins", {"filter": wanted}, timeout_s), pause_s=timeout_s)
         return self._daemons.stream(call, lambda answer: answer.objects(_status_of))
 
     async def _peers(self, timeout_s: float) -> list[PeerInfo]:
-        async def read(answer: Answer) -> AsyncGenerator[list[PeerInfo], None]:
+        async def read(answer: Answer) -> AsyncGenerator[list[PeerInfo]]:
             # The list is one item, so that the next daemon is asked if it breaks off.
             yield [peer async for peer in answer.objects(_peer_of)]
 
@@ -181,14 +181,14 @@ class HTTPCluster(HTTPContent, Cluster):
         )
         return await self._daemons.fetch(call, _leader_of)
 
-    def _watch(self) -> AsyncGenerator[Event, None]:
+    def _watch(self) -> AsyncGenerator[Event]:
         return watch(self._daemons, self._timeout_s)
 
     # -- drain, repair, rebalance and verify
 
     async def _round(
         self, request: Round, query: Mapping[str, str], timeout_s: float
-    ) -> AsyncGenerator[Line, None]:
+    ) -> AsyncGenerator[Line]:
         wait_s = BATCH_S + timeout_s
         if request.kind != "verify":  # The round begins with a survey of all pins.
             asking = Call("GET", "/raft/status", timeout_s=timeout_s)
@@ -242,7 +242,7 @@ def _nothing(value: object) -> None:
         raise ValueError("expected an empty answer")
 
 
-async def watch(daemons: Daemons, timeout_s: float) -> AsyncGenerator[Event, None]:
+async def watch(daemons: Daemons, timeout_s: float) -> AsyncGenerator[Event]:
     """Yield the events of one daemon after another, until none has answered for ``timeout_s``.
 
     ``EventsMissed`` is yielded only when the next stream has begun. So a program that then reads the
@@ -271,7 +271,7 @@ async def watch(daemons: Daemons, timeout_s: float) -> AsyncGenerator[Event, Non
         await clock.sleep(limits.WATCH_RECONNECT_S)
 
 
-async def _events(answer: Answer) -> AsyncGenerator[Event, None]:
+async def _events(answer: Answer) -> AsyncGenerator[Event]:
     """Yield the events in the body, and raise Unavailable when it ends."""
     name, data = "", bytearray()
     try:

@@ -17,7 +17,7 @@ import zlib
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from http import HTTPStatus
-from typing import Final, TypeVar
+from typing import Final
 
 from node import limits
 from node.api.content_calls import ContentCalls, no_turn
@@ -34,7 +34,6 @@ from node.client.connections import Queue
 from node.client.daemons import Call, Daemons
 from node.errors import Cause
 
-_T = TypeVar("_T")
 _CAR_TYPE: Final = "application/vnd.ipld.car"
 
 
@@ -49,12 +48,12 @@ class HTTPContent(ContentCalls):
     async def _sleep(self, seconds: float) -> None:
         await self._daemons.transport.sleep(seconds)
 
-    async def _run_blocking(self, call: Callable[[], _T]) -> _T:
+    async def _run_blocking[T](self, call: Callable[[], T]) -> T:
         return await self._daemons.transport.run_blocking(call)
 
     async def _content(
         self, request: ContentRequest, turn_s: float, head_s: float, pause_s: float
-    ) -> AsyncGenerator[ContentHead | bytes, None]:
+    ) -> AsyncGenerator[ContentHead | bytes]:
         free_place = await self._daemons.transport.take_place(Queue.CONTENT, turn_s)
         if free_place is None:
             raise no_turn(turn_s)
@@ -67,7 +66,7 @@ class HTTPContent(ContentCalls):
 
     async def _transfer(
         self, request: ContentRequest, head_s: float, pause_s: float
-    ) -> AsyncGenerator[ContentHead | bytes, None]:
+    ) -> AsyncGenerator[ContentHead | bytes]:
         transfer, breach = _Transfer(request), None
         # Without a format, the caller wants a file. A folder's list would read a block of each entry.
         query: dict[str, str] = (
@@ -129,7 +128,7 @@ class _Transfer:
             span = range(self._head.body_bytes or 0)
         return None if span is None else span[self.done_bytes :]
 
-    async def read(self, answer: Answer) -> AsyncGenerator[ContentHead | bytes, None]:
+    async def read(self, answer: Answer) -> AsyncGenerator[ContentHead | bytes]:
         """Yield what ``answer`` has beyond the earlier answers."""
         head = self._checked_head(answer)
         is_file = self._is_file(head)

@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator, Callable, Generator, Iterator, Mappi
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Self, cast
 
 import msgspec
 
@@ -19,9 +19,6 @@ from node.client.transport import iterate_now, run_now
 
 if TYPE_CHECKING:
     from node.api.upload import Upload
-
-_S = TypeVar("_S", bound=msgspec.Struct)
-_T = TypeVar("_T", bound="dict[str, Any] | list[Any]")
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,9 +44,9 @@ class JSONClient:
         """Return the JSON object at ``path``."""
         return self._fetch(self._call("GET", path, params), dict)
 
-    def get_as(self, kind: type[_S], path: str, params: Mapping[str, str]) -> _S:
+    def get_as[S: msgspec.Struct](self, kind: type[S], path: str, params: Mapping[str, str]) -> S:
         """Return the JSON object at ``path``, which must have the fields of ``kind``."""
-        parse: Callable[[object], _S] = partial(msgspec.convert, type=kind)
+        parse: Callable[[object], S] = partial(msgspec.convert, type=kind)
         return run_now(self.daemons.fetch(self._call("GET", path, params), parse))
 
     def get_list(self, path: str) -> list[Any]:
@@ -78,7 +75,7 @@ class JSONClient:
         method: str = "GET",
         content: bytes | None = None,
         timeout_s: float | None = None,
-    ) -> Generator[dict[str, Any], None, None]:
+    ) -> Generator[dict[str, Any]]:
         """Yield the object on each line of the answer.
 
         ``timeout_s`` limits the time until the answer, and between two parts of it.
@@ -94,9 +91,7 @@ class JSONClient:
             )
         )
 
-    def batches(
-        self, path: str, params: Mapping[str, str]
-    ) -> Generator[list[dict[str, Any]], None, None]:
+    def batches(self, path: str, params: Mapping[str, str]) -> Generator[list[dict[str, Any]]]:
         """Yield the objects of :meth:`stream` in lists, which is faster for a long answer."""
         call = self._call("GET", path, params)
         call = replace(call, pause_s=self.timeout_s + (MARGIN_S if call.daemon_s else 0))
@@ -124,11 +119,11 @@ class JSONClient:
     def _call(self, method: str, path: str, params: Mapping[str, str] | None) -> Call:
         return Call.of(method, path, params, self.timeout_s)
 
-    def _fetch(self, call: Call, kind: type[_T]) -> _T:
+    def _fetch[T: dict[str, Any] | list[Any]](self, call: Call, kind: type[T]) -> T:
         return run_now(self.daemons.fetch(call, partial(_of_kind, kind)))
 
 
-def _of_kind(kind: type[_T], value: object) -> _T:
+def _of_kind[T: dict[str, Any] | list[Any]](kind: type[T], value: object) -> T:
     """Return an object or a list. Go writes an empty one as null."""
     if value is None:
         return kind()
@@ -137,7 +132,7 @@ def _of_kind(kind: type[_T], value: object) -> _T:
     return value
 
 
-async def _size_and_parts(answer: Answer) -> AsyncGenerator[int | bytes, None]:
+async def _size_and_parts(answer: Answer) -> AsyncGenerator[int | bytes]:
     yield int(answer.response.headers.get("content-length", 0))
     try:
         async for chunk in answer.chunks:

@@ -44,7 +44,7 @@ class ListRequests:
         clock = self.daemons.transport
         return await change_group(self._send, group, self.timeout_s, clock.now, clock.sleep)
 
-    async def _send(self, pins: Sequence[PinFields]) -> AsyncGenerator[ClusterError | None, None]:
+    async def _send(self, pins: Sequence[PinFields]) -> AsyncGenerator[ClusterError | None]:
         if not is_path(pins[0]):
             errors = self.daemons.stream(self._call_for(pins), lambda it: _errors_in(it, pins))
             try:
@@ -152,7 +152,7 @@ async def find_pin(
 
 async def _errors_in(
     answer: Answer, pins: Sequence[PinFields]
-) -> AsyncGenerator[ClusterError | None, None]:
+) -> AsyncGenerator[ClusterError | None]:
     """Yield the error of each pin. The answer ends at a line that is no result."""
     count, lacks_leader = 0, False
     async with aclosing(answer.objects(object_of)) as lines:

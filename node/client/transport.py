@@ -8,13 +8,11 @@ import threading
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from typing import Protocol, TypeAlias, TypeVar
+from typing import Protocol, TypeAlias
 
 import httpx
 
 from node.client.connections import Connections, Queue, check_reader
-
-_T = TypeVar("_T")
 
 Exchange: TypeAlias = tuple[httpx.Response, AsyncIterator[bytes]]
 """The head of a response, and its body."""
@@ -37,7 +35,7 @@ class Transport(Protocol):
     async def sleep(self, seconds: float) -> None:
         """Wait for this time."""
 
-    async def run_blocking(self, call: Callable[[], _T]) -> _T:
+    async def run_blocking[T](self, call: Callable[[], T]) -> T:
         """Return the result of ``call``, without blocking an event loop."""
 
     async def aclose(self) -> None:
@@ -64,7 +62,7 @@ class BlockingTransport:
         """Only the timeouts in ``request`` apply, because nothing can interrupt the thread."""
         process_id = os.getpid()
 
-        async def read(response: httpx.Response) -> AsyncGenerator[bytes, None]:
+        async def read(response: httpx.Response) -> AsyncGenerator[bytes]:
             for chunk in response.iter_raw():
                 yield chunk
                 check_reader(process_id)
@@ -84,7 +82,7 @@ class BlockingTransport:
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251 - there is no event loop
 
-    async def run_blocking(self, call: Callable[[], _T]) -> _T:
+    async def run_blocking[T](self, call: Callable[[], T]) -> T:
         return call()
 
     async def aclose(self) -> None:
@@ -92,17 +90,17 @@ class BlockingTransport:
             connection.close()
 
 
-def run_now(awaitable: Awaitable[_T]) -> _T:
+def run_now[T](awaitable: Awaitable[T]) -> T:
     """Return the result of a coroutine that never suspends, because its transport blocks."""
     try:
         next(awaitable.__await__())
     except StopIteration as end:
-        result: _T = end.value
+        result: T = end.value
         return result
     raise RuntimeError("a coroutine of a blocking client tried to use an event loop")
 
 
-def iterate_now(items: AsyncGenerator[_T, None]) -> Generator[_T, None, None]:
+def iterate_now[T](items: AsyncGenerator[T]) -> Generator[T]:
     """Yield the items of an async generator that never suspends, and close it."""
     try:
         while True:

@@ -236,7 +236,7 @@ def _statuses(*paths: Path) -> list[os.stat_result]:
     for path in paths:
         try:
             found.append(path.stat())
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             continue
         except OSError as error:
             raise FolderError(explain(error)) from error

@@ -284,7 +284,7 @@ def _api_config(name: str, folder: Folder, service: ServiceJSON, tables: _Tables
     table = as_api_table(table) if name == "ipfsproxy" else table
     is_enabled = service.has_api(name)
     read_timeout_s = table["read_timeout"] or math.inf
-    values = _same_names(APIConfig, table) | {
+    values: dict[str, Any] = _same_names(APIConfig, table) | {
         "section": f"api.{name}",
         "is_enabled": is_enabled,
         "listen_key": "listen_multiaddress" if name == "ipfsproxy" else "http_listen_multiaddress",

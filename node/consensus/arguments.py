@@ -9,7 +9,6 @@ import os
 from collections.abc import Iterable
 from collections.abc import Set as AbstractSet
 from pathlib import Path
-from typing import TypeVar
 
 from multiaddr import Multiaddr
 
@@ -17,8 +16,6 @@ from keys.peer_id import PeerID, PeerLike
 from pinstate.multiaddr_check import parse_multiaddr
 from pinstate.pin import Pin, check_field_types
 from raft_over_libp2p.storage.cluster_store import MemberFile
-
-_T = TypeVar("_T")
 
 
 def peer_multiaddr(peer: PeerLike) -> str:
@@ -39,7 +36,7 @@ def founder_multiaddrs(cluster_peers: Iterable[PeerLike]) -> list[str]:
     return sorted(lines, key=PeerID.of) if isinstance(cluster_peers, AbstractSet) else lines
 
 
-def checked(argument: str, value: _T, kind: type[_T]) -> _T:
+def checked[T](argument: str, value: T, kind: type[T]) -> T:
     """Return ``value`` if it is a ``kind``."""
     if not isinstance(value, kind):
         raise TypeError(f"{argument} must be a {kind.__name__}, not {type(value).__name__}")

@@ -118,7 +118,7 @@ def surely_unchanged(
     try:
         state = _pinset_of(oplog)
         return look_up_here(state, cids) and [_digest(state.get(cid)) for cid in cids] == [*digests]
-    except (InconsistentState, StorageError, ValueError):
+    except InconsistentState, StorageError, ValueError:
         return False
 
 

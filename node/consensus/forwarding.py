@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Hashable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Generic, TypeAlias, TypeVar
 
 import trio
 
@@ -37,16 +36,12 @@ from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.types import ServerID
 
-T = TypeVar("T")
-A = TypeVar("A")
-R = TypeVar("R")
-
-RunAtGoLeader: TypeAlias = Callable[[PeerID, float], Awaitable[T]]
+type RunAtGoLeader[T] = Callable[[PeerID, float], Awaitable[T]]
 """Runs an operation for which a Go leader has no method. Takes its ID and the seconds left."""
 
 
 @dataclass(frozen=True)
-class RemoteCall(Generic[A, R]):
+class RemoteCall[A, R]:
     """A method of the leader, and its argument."""
 
     method: RemoteMethod[A, R]
@@ -115,7 +110,7 @@ class Forwarder:
         default_s = self._config.leader_timeout_s + self._config.network_timeout_s
         return trio.current_time() + (default_s if timeout_s is None else timeout_s)
 
-    async def run_at_leader(
+    async def run_at_leader[T, A, R](
         self,
         local: Callable[[float], Awaitable[T]],
         remote: RemoteCall[A, R],
@@ -166,7 +161,7 @@ class Forwarder:
 
         return await self._retry(raft, run_once, deadline, forwarded_by)
 
-    async def _retry(
+    async def _retry[T](
         self,
         raft: Raft[bytes, PinState],
         run_once: Callable[[], Awaitable[T]],
@@ -196,7 +191,7 @@ class Forwarder:
                 if trio.current_time() >= deadline:
                     raise raft.no_leader(str(error)) from error
 
-    async def _call_while_it_leads(
+    async def _call_while_it_leads[A, R](
         self,
         raft: Raft[bytes, PinState],
         leader: ServerID,
@@ -226,7 +221,7 @@ class Forwarder:
             raise OutcomeUnknown(f"the operation may be applied: {text}")
         raise _LeaderUnavailable(text)
 
-    async def call(
+    async def call[A, R](
         self,
         leader: PeerID,
         call: RemoteCall[A, R],

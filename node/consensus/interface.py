@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from keys.peer_id import PeerID
 from node.consensus.history import History
@@ -13,14 +13,12 @@ from pinstate.state import PinState
 from raft_over_libp2p.errors import NoState
 from raft_over_libp2p.raft.raft import Raft
 
-T_contra = TypeVar("T_contra", contravariant=True)
 
-
-class Operation(Protocol[T_contra]):
+class Operation[T](Protocol):
     """A change that a follower forwards to the leader."""
 
     def __call__(
-        self, argument: T_contra, /, *, timeout_s: float | None, forwarded_by: PeerID | None = None
+        self, argument: T, /, *, timeout_s: float | None, forwarded_by: PeerID | None = None
     ) -> Awaitable[None]: ...
 
 

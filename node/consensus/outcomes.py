@@ -6,22 +6,19 @@ from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from functools import wraps
 from http import HTTPStatus
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from node.api.errors import OutcomeUnknown
 from raft_over_libp2p import errors as raft_errors
 
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
 
-
-def raises_node_errors(
-    method: Callable[_P, Coroutine[Any, Any, _T]],
-) -> Callable[_P, Coroutine[Any, Any, _T]]:
+def raises_node_errors[**P, T](
+    method: Callable[P, Coroutine[Any, Any, T]],
+) -> Callable[P, Coroutine[Any, Any, T]]:
     """Run ``method`` in a block of :func:`node_errors`."""
 
     @wraps(method)
-    async def wrapper(*args: _P.args, **kwargs: _P.kwargs) -> _T:
+    async def wrapper(*args: P.args, **kwargs: P.kwargs) -> T:
         with node_errors():
             return await method(*args, **kwargs)
 

@@ -37,7 +37,7 @@ import math
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 from weakref import WeakValueDictionary
 
 import trio
@@ -70,8 +70,6 @@ _OWN_STATE_S: Final = 2.0
 _MAX_EQUAL_REFUSALS: Final = 3
 """Fewer refusals of one pin may have a harmless cause: other writes have changed it, and changed it back."""
 
-_NewPin = TypeVar("_NewPin", bound=Pin | None)
-
 
 def may_go_lead(consensus: ServedConsensus) -> bool:
     """Return False only if the leader is known to be a Python peer, of any release.
@@ -93,14 +91,14 @@ class PinWriter:
         self._consensus = consensus
         self._locks: WeakValueDictionary[bytes, trio.Lock] = WeakValueDictionary()
 
-    async def commit(
+    async def commit[NewPinT: Pin | None](
         self,
         cid: bytes,
-        decide: Callable[[Pin | None], _NewPin],
+        decide: Callable[[Pin | None], NewPinT],
         deadline: float,
         *,
         may_overwrite: bool = False,
-    ) -> tuple[Pin | None, _NewPin]:
+    ) -> tuple[Pin | None, NewPinT]:
         """Commit a user's pin or unpin. Return the stored pin and the new one.
 
         The write has a condition under a Python leader, because an unseen write may have added a name.
@@ -135,14 +133,14 @@ class PinWriter:
         elif stored:
             await self._consensus.log_unpin(stored, timeout_s=deadline - trio.current_time())
 
-    async def change(
+    async def change[NewPinT: Pin | None](
         self,
         cid: bytes,
-        decide: Callable[[Pin | None], _NewPin],
+        decide: Callable[[Pin | None], NewPinT],
         deadline: float,
         *,
         may_overwrite: bool = False,
-    ) -> tuple[Pin | None, _NewPin]:
+    ) -> tuple[Pin | None, NewPinT]:
         """Decide and write until no other write comes first. Return the stored pin and the new one.
 
         Nothing is written if ``decide`` returns the very object that it got. Invariant 7 explains

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from importlib import metadata
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 import trio
 from multiaddr import Multiaddr
@@ -43,7 +43,6 @@ if TYPE_CHECKING:
 
 VERSION: Final = metadata.version("raft-over-libp2p")
 
-_T = TypeVar("_T")
 _SYNC_S: Final = 5.0
 """For a new peer to get a leader's first heartbeat, which comes every 0.1 s by default."""
 _PEER_ADD_S: Final = 20.0
@@ -126,8 +125,8 @@ def consensus_methods(consensus: ServedConsensus, served_s: float = SERVED_S) ->
         ids = [each for each in members.ids if not members.is_voter(each)]
         return Standing(ids, raft.status().cluster_id, raft.is_in_sync)
 
-    def change(method: RemoteMethod[_T, None], operation: Operation[_T]) -> dict[str, Method]:
-        async def serve(caller: PeerID, argument: _T) -> None:
+    def change[T](method: RemoteMethod[T, None], operation: Operation[T]) -> dict[str, Method]:
+        async def serve(caller: PeerID, argument: T) -> None:
             await operation(argument, timeout_s=served_s, forwarded_by=caller)
 
         return method.handler(serve)

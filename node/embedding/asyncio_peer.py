@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass
-from typing import Any, ParamSpec, TypeVar, overload
+from typing import Any, overload
 from weakref import WeakKeyDictionary
 
 import anyio.to_thread
@@ -19,11 +19,8 @@ from raft_over_libp2p.threaded.asyncio_caller import AsyncioCaller, running
 from raft_over_libp2p.threaded.server_thread import describe_like
 from raft_over_libp2p.threads import result_of
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-def _in_thread(
+def _in_thread[**P](
     open_peer: Callable[P, AbstractAsyncContextManager[ClusterPeer]],
 ) -> Callable[P, AbstractAsyncContextManager[AsyncioClusterPeer]]:
     @asynccontextmanager
@@ -45,11 +42,11 @@ class _LoopBridge:
     caller: AsyncioCaller[ClusterPeer]
     loop: asyncio.AbstractEventLoop
 
-    async def in_peer(self, call: Callable[[ClusterPeer], Awaitable[T]]) -> T:
+    async def in_peer[T](self, call: Callable[[ClusterPeer], Awaitable[T]]) -> T:
         result: T = await self.caller.run(call)
         return result
 
-    async def in_caller(self, call: Callable[[], Awaitable[T]]) -> T:
+    async def in_caller[T](self, call: Callable[[], Awaitable[T]]) -> T:
         async def run() -> T:
             return await call()
 
@@ -71,9 +68,9 @@ class AsyncioClusterPeer(PeerHandle, ThreadedCluster):
         """Any event loop may call the peer, but a limiter works in only one."""
 
     @overload
-    async def run(self, call: Callable[[ClusterPeer], Awaitable[T]]) -> T: ...
+    async def run[T](self, call: Callable[[ClusterPeer], Awaitable[T]]) -> T: ...
     @overload
-    async def run(self, call: Callable[[ClusterPeer], T]) -> T: ...
+    async def run[T](self, call: Callable[[ClusterPeer], T]) -> T: ...
     async def run(self, call: Callable[[ClusterPeer], object]) -> object:
         """Pass the :class:`ClusterPeer` to ``call`` in the peer's thread. ``call`` may be async, in trio.
 
@@ -88,7 +85,7 @@ class AsyncioClusterPeer(PeerHandle, ThreadedCluster):
     async def _sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    async def _run_blocking(self, call: Callable[[], T]) -> T:
+    async def _run_blocking[T](self, call: Callable[[], T]) -> T:
         loop = asyncio.get_running_loop()
         limiter = self._threads.setdefault(loop, anyio.CapacityLimiter(limits.CALLER_THREADS))
         return await anyio.to_thread.run_sync(call, abandon_on_cancel=True, limiter=limiter)
@@ -125,7 +122,7 @@ class AsyncioStore(AsyncContentStore):
         return await run_in_loop(self._loop, self._store.verify(cid))
 
 
-async def run_in_loop(loop: asyncio.AbstractEventLoop, call: Coroutine[Any, Any, T]) -> T:
+async def run_in_loop[T](loop: asyncio.AbstractEventLoop, call: Coroutine[Any, Any, T]) -> T:
     """Run ``call`` as a task of ``loop``, and wait for it in trio."""
     future = asyncio.run_coroutine_threadsafe(call, loop)
     try:

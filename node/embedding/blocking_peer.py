@@ -8,7 +8,7 @@ from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
 from pathlib import Path
 from queue import SimpleQueue
-from typing import ParamSpec, TypeVar, cast, overload
+from typing import cast, overload
 
 from node.api.blocking import BlockingCluster
 from node.api.cluster import Cluster
@@ -20,11 +20,8 @@ from node.embedding.peer_thread import PeerHandle, PeersOwn, PeerThread, Threade
 from raft_over_libp2p.threaded.server_thread import Inbox, describe_like, running
 from raft_over_libp2p.threads import result_of
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-def _in_thread(
+def _in_thread[**P](
     open_peer: Callable[P, AbstractAsyncContextManager[ClusterPeer]],
 ) -> Callable[P, AbstractContextManager[BlockingClusterPeer]]:
     @contextmanager
@@ -43,11 +40,11 @@ class _ThreadBridge:
         self._thread = thread
         self._inbox: Inbox = SimpleQueue()
 
-    async def in_peer(self, call: Callable[[ClusterPeer], Awaitable[T]]) -> T:
+    async def in_peer[T](self, call: Callable[[ClusterPeer], Awaitable[T]]) -> T:
         result: T = self._thread.run(call, self._inbox)
         return result
 
-    async def in_caller(self, call: Callable[[], Awaitable[T]]) -> T:
+    async def in_caller[T](self, call: Callable[[], Awaitable[T]]) -> T:
         future = Future[T]()
 
         def run() -> None:
@@ -80,7 +77,7 @@ class _BlockedCluster(ThreadedCluster):
     async def _sleep(self, seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251 - there is no event loop
 
-    async def _run_blocking(self, call: Callable[[], T]) -> T:
+    async def _run_blocking[T](self, call: Callable[[], T]) -> T:
         return call()
 
 
@@ -97,17 +94,15 @@ class BlockingClusterPeer(PeerHandle, BlockingCluster):
         self._cluster = _BlockedCluster(thread)  # type: ignore[abstract]
 
     @overload
-    def run(self, call: Callable[[ClusterPeer], Awaitable[T]]) -> T: ...
+    def run[T](self, call: Callable[[ClusterPeer], Awaitable[T]]) -> T: ...
     @overload
-    def run(self, call: Callable[[ClusterPeer], T]) -> T: ...
+    def run[T](self, call: Callable[[ClusterPeer], T]) -> T: ...
     def run(self, call: Callable[[ClusterPeer], object]) -> object:
         """Pass the :class:`ClusterPeer` to ``call``, as :meth:`AsyncioClusterPeer.run` does."""
         return run_now(self._cluster._run_in_peer(call))  # noqa: SLF001
 
-    def _run(self, call: Callable[[Cluster], Awaitable[T]]) -> T:
+    def _run[T](self, call: Callable[[Cluster], Awaitable[T]]) -> T:
         return run_now(call(self._cluster))
 
-    def _iterate(
-        self, start: Callable[[Cluster], AsyncGenerator[T, None]]
-    ) -> Generator[T, None, None]:
+    def _iterate[T](self, start: Callable[[Cluster], AsyncGenerator[T]]) -> Generator[T]:
         return iterate_now(start(self._cluster))

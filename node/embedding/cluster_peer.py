@@ -188,7 +188,7 @@ class ClusterPeer(QueuedCluster):
         check_process(self._process_id)
         return super()._now()
 
-    def _watch(self) -> AsyncGenerator[Event, None]:
+    def _watch(self) -> AsyncGenerator[Event]:
         check_process(self._process_id)
         return super()._watch()
 

@@ -13,7 +13,7 @@ from collections.abc import (
 )
 from contextlib import aclosing, closing, contextmanager
 from functools import cached_property, partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import trio
 from starlette.datastructures import QueryParams
@@ -64,8 +64,6 @@ from pinstate.pin import Pin
 from pinstate.pin_protobuf import decode_pin
 from pinstate.state import PinState
 
-T = TypeVar("T")
-
 METRICS_S: Final = 20.0
 """For the metrics of new members to arrive. Go peers publish theirs every 15 s."""
 _METRICS_POLL_S: Final = 0.1
@@ -85,7 +83,7 @@ class LocalContent(ContentCalls):
 
     async def _content(
         self, request: ContentRequest, turn_s: float, head_s: float, pause_s: float
-    ) -> AsyncGenerator[ContentHead | bytes, None]:
+    ) -> AsyncGenerator[ContentHead | bytes]:
         with trio.move_on_after(turn_s) as waiting:
             await self._content_places.acquire()
         if waiting.cancelled_caught:
@@ -99,7 +97,7 @@ class LocalContent(ContentCalls):
 
     async def _read_content(
         self, request: ContentRequest, head_s: float, pause_s: float
-    ) -> AsyncGenerator[ContentHead | bytes, None]:
+    ) -> AsyncGenerator[ContentHead | bytes]:
         path, span = request.path, request.span
         opening = ContentHandlers(self._backend).open(
             parse_cid(path.cid), path.names, request.format or "bytes"
@@ -188,7 +186,7 @@ class LocalCluster(LocalContent, Cluster):
 
     async def _send_list(
         self, method: str, timeout_s: float, pins: Sequence[PinFields]
-    ) -> AsyncGenerator[ClusterError | None, None]:
+    ) -> AsyncGenerator[ClusterError | None]:
         """Add (POST) or remove (DELETE) ``pins``, and yield the outcome of each."""
         if is_path(pins[0]):
             if method == "POST":
@@ -260,7 +258,7 @@ class LocalCluster(LocalContent, Cluster):
             raise NotFound(str(NotPinned()))
         return pin
 
-    async def _pins(self, query: Mapping[str, str], timeout_s: float) -> AsyncGenerator[Pin, None]:
+    async def _pins(self, query: Mapping[str, str], timeout_s: float) -> AsyncGenerator[Pin]:
         types = wanted_types(query.get("filter", "all"))
         state = await self._pinset(query, timeout_s)
         with as_cluster_error():
@@ -290,7 +288,7 @@ class LocalCluster(LocalContent, Cluster):
         with limited(timeout_s):
             return pin_status_of(await ask(parse_cid(cid)))
 
-    async def _statuses(self, wanted: str, timeout_s: float) -> AsyncGenerator[PinStatus, None]:
+    async def _statuses(self, wanted: str, timeout_s: float) -> AsyncGenerator[PinStatus]:
         with limited(timeout_s):
             infos = self._backend.content.status.status_all(wanted_statuses(wanted))
         async with aclosing(pin_statuses(infos)) as pages:
@@ -298,7 +296,7 @@ class LocalCluster(LocalContent, Cluster):
                 for status in page:
                     yield status
 
-    async def _watch(self) -> AsyncGenerator[Event, None]:
+    async def _watch(self) -> AsyncGenerator[Event]:
         with as_cluster_error():
             watch = self._backend.watches.open()
         with closing(watch):
@@ -346,14 +344,14 @@ class LocalCluster(LocalContent, Cluster):
     async def _sleep(self, seconds: float) -> None:
         await trio.sleep(seconds)
 
-    async def _run_blocking(self, call: Callable[[], T]) -> T:
+    async def _run_blocking[T](self, call: Callable[[], T]) -> T:
         return await trio.to_thread.run_sync(call, abandon_on_cancel=True, limiter=self._threads)
 
     # -- drain, repair, rebalance and verify
 
     async def _round(
         self, request: Round, query: Mapping[str, str], timeout_s: float
-    ) -> AsyncGenerator[Line, None]:
+    ) -> AsyncGenerator[Line]:
         with as_cluster_error():
             wait_s = BATCH_S + timeout_s + len(pinset_of(self._backend.consensus)) * PIN_S
         is_change = not request.is_dry_run
@@ -376,7 +374,7 @@ class LocalCluster(LocalContent, Cluster):
             await self._backend.content.drain.cancel(PeerID.parse(peer_id))
 
 
-async def _next_batch(
+async def _next_batch[T](
     batches: AsyncIterator[T], timeout_s: float, *, is_change: bool = False
 ) -> T | None:
     """Return the next of ``batches`` within ``timeout_s``, or None at their end."""
@@ -391,7 +389,7 @@ def needs_of(group: Sequence[PinFields]) -> dict[str, str]:
     return query_of(factors | {"user_allocations": group[0].get("user_allocations")})
 
 
-async def _one_piece(body: bytes) -> AsyncGenerator[bytes, None]:
+async def _one_piece(body: bytes) -> AsyncGenerator[bytes]:
     yield body
 
 

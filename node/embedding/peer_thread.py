@@ -13,7 +13,7 @@ from contextlib import aclosing, closing, contextmanager
 from dataclasses import dataclass
 from inspect import isawaitable, iscoroutinefunction
 from pathlib import Path
-from typing import Any, Final, Generic, Protocol, TypeAlias, TypeVar
+from typing import Any, Final, Protocol, TypeAlias
 
 import trio
 
@@ -28,8 +28,6 @@ from node.embedding.local_cluster import LocalCluster
 from raft_over_libp2p import errors as raft_errors
 from raft_over_libp2p.threaded.server_thread import ServerThread
 
-T = TypeVar("T")
-
 PeerThread: TypeAlias = ServerThread[ClusterPeer]
 
 _RELAYED_ITEMS: Final = 256
@@ -41,10 +39,10 @@ _STOPPED: Final = "this peer has stopped"
 class Bridge(Protocol):
     """Connects the caller of one primitive with the peer's thread."""
 
-    async def in_peer(self, call: Callable[[ClusterPeer], Awaitable[T]]) -> T:
+    async def in_peer[T](self, call: Callable[[ClusterPeer], Awaitable[T]]) -> T:
         """Run ``call`` in the peer's thread. The caller awaits this."""
 
-    async def in_caller(self, call: Callable[[], Awaitable[T]]) -> T:
+    async def in_caller[T](self, call: Callable[[], Awaitable[T]]) -> T:
         """Run ``call`` in the caller's loop or thread. The peer awaits this."""
 
 
@@ -73,7 +71,7 @@ class PeerHandle:
         """The URL of the HTTP API, if ``api`` was given."""
 
 
-def _forward_primitives(cls: type[T]) -> type[T]:
+def _forward_primitives[T](cls: type[T]) -> type[T]:
     """Give ``cls`` each primitive that ``LocalCluster`` implements, except the clock of ``Calls``."""
     for name in set(dir(Cluster)) - set(dir(Calls)):
         primitive = getattr(LocalCluster, name)
@@ -93,10 +91,10 @@ def _calling(name: str) -> Callable[..., Awaitable[object]]:
     return call
 
 
-def _iterating(name: str) -> Callable[..., AsyncGenerator[object, None]]:
+def _iterating(name: str) -> Callable[..., AsyncGenerator[object]]:
     async def call(
         self: ThreadedCluster, /, *args: object, **kwargs: object
-    ) -> AsyncGenerator[object, None]:
+    ) -> AsyncGenerator[object]:
         check_process(self._thread.process_id)
         bridge = self._bridge()
         start = _bound(name, args, kwargs, bridge)
@@ -151,7 +149,7 @@ class ThreadedCluster(_Forwarding):
     def _now(self) -> float:
         return time.monotonic()
 
-    async def _in_peer(self, call: Callable[[ClusterPeer], Awaitable[T]]) -> T:
+    async def _in_peer[T](self, call: Callable[[ClusterPeer], Awaitable[T]]) -> T:
         check_process(self._thread.process_id)
         with _thread_errors():
             return await self._bridge().in_peer(call)
@@ -174,7 +172,7 @@ class ThreadedCluster(_Forwarding):
             raise error
         return result
 
-    async def _watch(self) -> AsyncGenerator[Event, None]:
+    async def _watch(self) -> AsyncGenerator[Event]:
         with reading():
             async with aclosing(super()._watch()) as events:  # type: ignore[safe-super]
                 async for event in events:
@@ -198,11 +196,11 @@ class _CallersItems:
         return await self._bridge.in_caller(self._items.__anext__)
 
 
-class _Relay(Generic[T]):
+class _Relay[T]:
     """Runs a generator in the peer's thread, and hands its items to another thread in batches."""
 
     def __init__(
-        self, thread: PeerThread, start: Callable[[ClusterPeer], AsyncGenerator[T, None]]
+        self, thread: PeerThread, start: Callable[[ClusterPeer], AsyncGenerator[T]]
     ) -> None:
         self._start = start
         self._items: list[T] = []

@@ -11,7 +11,7 @@ from contextlib import (
     suppress,
 )
 from inspect import signature
-from typing import Any, ParamSpec, TypeVar, overload
+from typing import Any, overload
 
 from keys.peer_id import PeerID, PeerLike
 from node.consensus import Consensus
@@ -29,16 +29,13 @@ from raft_over_libp2p.threaded import asyncio_caller, server_thread
 from raft_over_libp2p.threaded.asyncio_caller import AsyncioCaller, AsyncioChanges, asyncio_method
 from raft_over_libp2p.threaded.server_thread import ServerThread, blocking_method, describe_like
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
 
 def _check_host(*args: Any, **kwargs: Any) -> None:  # noqa: ANN401 - the arguments of ``Consensus.open``
     host = signature(Consensus.open).bind(*args, **kwargs).arguments["host"]
     server_thread.check_host(host, is_strict=True)
 
 
-def _open_for_asyncio(
+def _open_for_asyncio[**P](
     open_member: Callable[P, AbstractAsyncContextManager[Consensus]],
 ) -> Callable[P, AbstractAsyncContextManager[AsyncioConsensus]]:
     @asynccontextmanager
@@ -51,7 +48,7 @@ def _open_for_asyncio(
     return open_in_thread
 
 
-def _open_for_threads(
+def _open_for_threads[**P](
     open_member: Callable[P, AbstractAsyncContextManager[Consensus]],
 ) -> Callable[P, AbstractContextManager[BlockingConsensus]]:
     @contextmanager
@@ -110,9 +107,9 @@ class AsyncioConsensus(_ConsensusHandle):
         self._caller = AsyncioCaller(thread)
 
     @overload
-    async def run(self, call: Callable[[Consensus], Awaitable[T]]) -> T: ...
+    async def run[T](self, call: Callable[[Consensus], Awaitable[T]]) -> T: ...
     @overload
-    async def run(self, call: Callable[[Consensus], T]) -> T: ...
+    async def run[T](self, call: Callable[[Consensus], T]) -> T: ...
     async def run(self, call: Callable[[Consensus], object]) -> object:
         """Pass the :class:`Consensus` to ``call`` in the member's thread. ``call`` may be async, in trio."""
         with node_errors():
@@ -166,9 +163,9 @@ class BlockingConsensus(_ConsensusHandle):
     open = staticmethod(_open_for_threads(Consensus.open))
 
     @overload
-    def run(self, call: Callable[[Consensus], Awaitable[T]]) -> T: ...
+    def run[T](self, call: Callable[[Consensus], Awaitable[T]]) -> T: ...
     @overload
-    def run(self, call: Callable[[Consensus], T]) -> T: ...
+    def run[T](self, call: Callable[[Consensus], T]) -> T: ...
     def run(self, call: Callable[[Consensus], object]) -> object:
         """Pass the :class:`Consensus` to ``call`` in the member's thread. ``call`` may be async, in trio."""
         with node_errors():

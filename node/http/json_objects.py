@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
-from typing import Final, TypeAlias, TypeVar
+from typing import Final, TypeAlias
 
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
@@ -17,7 +17,6 @@ from raft_over_libp2p.json_nesting import check_nesting
 JSONObject: TypeAlias = dict[str, object]
 Lines: TypeAlias = Sequence[JSONObject] | bytes
 """Objects, or their encoded lines."""
-_ItemT = TypeVar("_ItemT")
 
 _MEDIA_TYPE: Final = "application/json"
 _STREAM_ERROR: Final = "X-Stream-Error"
@@ -107,9 +106,9 @@ async def _send_lines(first: Lines, others: AsyncGenerator[Lines], send: Send) -
     return ""
 
 
-async def with_error_line(
-    batches: AsyncGenerator[_ItemT], report: Callable[[Exception], tuple[_ItemT, Exception]]
-) -> AsyncGenerator[_ItemT]:
+async def with_error_line[ItemT](
+    batches: AsyncGenerator[ItemT], report: Callable[[Exception], tuple[ItemT, Exception]]
+) -> AsyncGenerator[ItemT]:
     """Yield ``batches``. If they fail after the first one, yield a line about the error before raising.
 
     The status 200 has been sent by then, and most clients drop the trailer that holds the error.

@@ -11,13 +11,12 @@ Invariants:
 from __future__ import annotations
 
 from collections.abc import Generator
-from typing import Final, NamedTuple, TypeAlias, TypeVar
+from typing import Final, NamedTuple
 
 from node.ipfs.multipart import BadUpload
 from pinstate.cid import check_cid_bytes, read_varint
 
-T = TypeVar("T")
-_Reading: TypeAlias = Generator[None, None, T]
+type _Reading[T] = Generator[None, None, T]
 """A parsing step: a generator that yields whenever it needs more input."""
 
 MAX_BLOCK_BYTES: Final = 4_000_000

@@ -10,7 +10,7 @@ from collections.abc import (
 )
 from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import trio
 
@@ -25,8 +25,6 @@ from node.kubo.health import Health
 from node.kubo.supervisor import ManagedKubo
 from node.work.notice import Notice
 from pinstate.pin import PinMode
-
-T = TypeVar("T")
 
 _SETTING: Final = "ipfs_connector.ipfshttp.node_multiaddress"
 
@@ -131,7 +129,7 @@ class Commands:
         """After the body, wait until a managed Kubo's blocks are durable. Any other daemon syncs itself."""
         return self.durability.covering() if self.durability else nullcontext()
 
-    async def _ask(
+    async def _ask[T](
         self,
         command: str,
         query: Query,

@@ -317,7 +317,7 @@ class Exchange:
             if lines.strip():
                 try:
                     return _JSON_OBJECTS.decode_lines(lines)
-                except (ValueError, RecursionError):
+                except ValueError, RecursionError:
                     return [_decode(line) for line in lines.split(b"\n") if line]
             self._check()
             if self._is_complete:
@@ -486,6 +486,6 @@ def _error_message(status: int, body: bytearray) -> str:
     """Return the message in an error response, which is JSON or plain text."""
     try:
         return str(json.loads(body)["Message"]) or f"HTTP status {status}"
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         text = body.decode("utf-8", "replace").strip()
         return f"the IPFS daemon answered with HTTP status {status}: {text[:200]}"

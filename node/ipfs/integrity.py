@@ -144,7 +144,7 @@ class IntegrityCommands(WalkCommands):
         texts = cid_texts(cids)
         with suppress_unless_outage() if raises_outage else suppress(IPFSError):
             query = {"arg": texts, "type": "recursive"}
-            return await self._ask("pin/ls", query, lambda a: a["Keys"].keys() >= set(texts))
+            return await self._ask("pin/ls", query, lambda a: set(texts).issubset(a["Keys"].keys()))
         return False
 
 

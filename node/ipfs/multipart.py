@@ -18,9 +18,7 @@ _END_OF_HEADERS: Final = re.compile(rb"\n\r?\n")
 _WORD: Final = r"[!#-'*+\-.0-9A-Z^-~]++"
 _PARAMETER: Final = re.compile(rf'\s*+;\s*+({_WORD})\s*+=\s*+(?:{_WORD}|"(?:\\.|[^"\\])*")')
 _DISPOSITION: Final = re.compile(rf"{_WORD}(?:{_PARAMETER.pattern})*\s*+;?\s*")
-"""RFC 2183, as Go's ``mime.ParseMediaType`` reads it.
-
-The groups are not possessive, because Python before 3.11.5 matches those wrongly."""
+"""RFC 2183, as Go's ``mime.ParseMediaType`` reads it."""
 _NESTED_TYPE: Final = "multipart/form-data"
 _FOLDER_TYPES: Final = frozenset({"application/x-directory", _NESTED_TYPE})
 _SYMLINK_TYPE: Final = "application/symlink"

@@ -30,14 +30,12 @@ from contextlib import (
     contextmanager,
 )
 from itertools import chain
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import trio
 
 from node.errors import NO_CAUSE, Cause, IPFSError
 from node.ipfs.awaited_pins import AwaitedPins
-
-T = TypeVar("T")
 
 TURN_S: Final = 30.0
 """How long a removal waits for earlier removals."""
@@ -61,7 +59,7 @@ class DaemonBusy(IPFSError):
     """A removal or an upload was not started, because other work is in its way."""
 
 
-class _Lane(Generic[T]):
+class _Lane[T]:
     """Tracks running calls, such as all pins or all uploads, and can make new ones wait."""
 
     def __init__(self) -> None:
@@ -284,7 +282,7 @@ class PinGate:
             try:
                 await self._pins.until_empty()
                 yield
-            except (trio.Cancelled, BaseExceptionGroup):
+            except trio.Cancelled, BaseExceptionGroup:
                 with trio.CancelScope(shield=True):
                     await trio.sleep(_IN_TRANSIT_S)
                 raise

@@ -25,7 +25,7 @@ from collections.abc import (
 )
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import trio
 
@@ -45,8 +45,6 @@ from node.rpc.peer_description import IPFSDescription
 from node.work.batches import batched
 from pinstate.cid import cid_text, parse_cid
 from pinstate.pin import PinMode
-
-T = TypeVar("T")
 
 logger = logging.getLogger(__name__)
 
@@ -295,7 +293,7 @@ class StoreConnector(IPFSDaemon):
                 "or pass ipfs= beside store="
             )
 
-    async def _answer(self, ask: Callable[[], Awaitable[T]]) -> T:
+    async def _answer[T](self, ask: Callable[[], Awaitable[T]]) -> T:
         with trio.move_on_after(self._request_timeout_s), _as_ipfs_error():
             return await ask()
         raise IPFSError(f"the store did not answer within {self._request_timeout_s:g} s")
@@ -344,7 +342,7 @@ class _InThreads:
         return await _in_thread(lambda: self._store.verify(cid), self._verifications)
 
 
-async def _in_thread(call: Callable[[], T], limiter: trio.CapacityLimiter) -> T:
+async def _in_thread[T](call: Callable[[], T], limiter: trio.CapacityLimiter) -> T:
     return await trio.to_thread.run_sync(call, abandon_on_cancel=True, limiter=limiter)
 
 

@@ -43,6 +43,7 @@ class KuboProcess:
         socket = config.socket
         api = f"--api=/unix{socket if _fits(socket) else _PROC / 'cwd' / socket.name}"
         command = [program, "daemon", api, "--migrate=true"]
+        private = PRIVATE_VARIABLES if config.is_private else {}
 
         def start_guard() -> subprocess.Popen[bytes]:
             return subprocess.Popen(  # noqa: S603
@@ -51,8 +52,7 @@ class KuboProcess:
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
                 cwd=socket.parent,
-                env=kubo_environment(config.repository)
-                | (PRIVATE_VARIABLES if config.is_private else {}),
+                env=kubo_environment(config.repository) | private,
                 start_new_session=True,  # After Ctrl-C, the peer's running requests still need Kubo.
             )
 

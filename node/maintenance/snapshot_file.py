@@ -135,7 +135,7 @@ class _ArchiveReader:
         """Return the folder and the size of the next file in the archive, which must be ``name``."""
         try:
             header = tarfile.TarInfo.frombuf(self._read(_BLOCK), "utf-8", "strict")
-        except (tarfile.HeaderError, UnicodeDecodeError):
+        except tarfile.HeaderError, UnicodeDecodeError:
             header = tarfile.TarInfo()
         folder, _, found = header.name.rpartition("/")
         if found != name:

@@ -79,6 +79,6 @@ def _why_no_identity(folder: Folder) -> str:
             return (
                 f"{folder.path} was migrated before: {read_limited(folder.raft).decode().strip()}"
             )
-        except (OSError, UnicodeDecodeError):
+        except OSError, UnicodeDecodeError:
             pass
     return f"{folder.identity_json} does not exist: {folder.path} is not a peer's folder."

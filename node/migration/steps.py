@@ -191,7 +191,7 @@ def staging(fs: FileSystem, migration: Migration, files: Mapping[str, bytes]) ->
                 write_file(fs, f"{path}/{name}", content)
             path = f"{path}/raft"
         yield path
-    except (StorageError, FolderError):
+    except StorageError, FolderError:
         with suppress(StorageError):
             if not fs.exists(migration.journal):
                 discard_staged(fs, migration)

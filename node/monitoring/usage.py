@@ -72,7 +72,7 @@ def usage_of(views: Sequence[MemberView], largest: Sequence[LargePin] | None) ->
         daemons.append(daemon := _daemon_space(spaces))
         for view, space in zip(sharing, spaces, strict=True):
             other_bytes = None if space.pinned_bytes is None else daemon.other_bytes
-            fields = structs.asdict(space) | {"other_bytes": other_bytes}
+            fields = structs.asdict(structs.replace(space, other_bytes=other_bytes))
             members[view["id"]] = MemberUsage(id=view["id"], name=view["name"], **fields)
     notes = list(_notes(views, list(by_daemon.values())))
     if largest is None:

@@ -17,13 +17,11 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 from time import monotonic
-from typing import Generic, Self, TypeVar
+from typing import Self
 
 import trio
 
 from node.pinset import limits
-
-_T = TypeVar("_T")
 
 
 class Reader:
@@ -36,13 +34,13 @@ class Reader:
         self._slow_until = 0.0
         self._query_cids = 1
 
-    async def run(self, read: Callable[[], _T]) -> _T:
+    async def run[T](self, read: Callable[[], T]) -> T:
         """Return the result of ``read``, which must not use what other tasks change."""
         if self._is_inline:
             return read()
         return await trio.to_thread.run_sync(read, limiter=self._page_threads)
 
-    def each(self, pages: Iterable[_T], *, ahead: int = 1) -> Pages[_T]:
+    def each[T](self, pages: Iterable[T], *, ahead: int = 1) -> Pages[T]:
         """Return ``pages`` for ``async for``. A thread takes up to ``ahead`` of them at a time."""
         return Pages(self, pages, 1 if self._is_inline else ahead)
 
@@ -74,19 +72,19 @@ class Reader:
             await trio.to_thread.run_sync(fetch, part, limiter=self._lookup_threads)
 
 
-class Pages(Generic[_T]):
+class Pages[T]:
     """The result of :meth:`Reader.each`. It may be left at any time, and needs no closing."""
 
-    def __init__(self, reader: Reader, pages: Iterable[_T], ahead: int) -> None:
+    def __init__(self, reader: Reader, pages: Iterable[T], ahead: int) -> None:
         self._reader = reader
         self._pages = iter(pages)
         self._ahead = ahead
-        self._taken: deque[_T] = deque()
+        self._taken: deque[T] = deque()
 
     def __aiter__(self) -> Self:
         return self
 
-    async def __anext__(self) -> _T:
+    async def __anext__(self) -> T:
         if not self._taken:
             await self._reader.run(self._take)
         if not self._taken:

@@ -92,7 +92,7 @@ class ScratchTables:
             raise ScratchFailed(self._failure)
         try:
             yield
-        except (sqlite3.IntegrityError, sqlite3.ProgrammingError):
+        except sqlite3.IntegrityError, sqlite3.ProgrammingError:
             raise  # The statement is wrong, and not the file.
         except (sqlite3.DatabaseError, OSError) as error:
             where = self._folder or tempfile.gettempdir()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import filterfalse
-from typing import Final, TypeAlias, TypeVar
+from typing import Final, TypeAlias
 
 from rpds import HashTrieMap
 
@@ -19,7 +19,6 @@ from pinstate.pin_protobuf import encode_pin
 from pinstate.snapshot import read_rollback
 from pinstate.state import PinState
 
-_T = TypeVar("_T")
 _Journal: TypeAlias = "tuple[_Journal, Sequence[Change]] | None"
 """Earlier changes, and the latest ones."""
 _Layer: TypeAlias = dict[bytes, bytes | None]
@@ -207,7 +206,7 @@ def pages_of(state: PinState) -> Pages[Sequence[tuple[bytes, bytes]]]:
     return reader_of(state).each(state.pages(), ahead=limits.PAGES_AHEAD)
 
 
-def reading(state: PinState, batches: Iterable[_T]) -> Pages[_T]:
+def reading[T](state: PinState, batches: Iterable[T]) -> Pages[T]:
     """Wrap ``batches`` for ``async for``, as :func:`pages_of` does.
 
     The iterator may run in a thread. It may read ``state``, but nothing that other tasks change.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from typing import TypeVar
 
 import trio
 
@@ -15,11 +14,10 @@ from node.rpc.methods import CLUSTER_ID, CLUSTER_PEERS
 from node.rpc.peer_description import PeerDescription, SilentPeer
 from raft_over_libp2p.raft.single_error import single_error
 
-K = TypeVar("K")
-R = TypeVar("R")
 
-
-async def ask_all(members: Iterable[K], ask: Callable[[K], Awaitable[R]]) -> dict[K, R | Exception]:
+async def ask_all[K, R](
+    members: Iterable[K], ask: Callable[[K], Awaitable[R]]
+) -> dict[K, R | Exception]:
     """Call ``ask`` for all ``members`` at once. Return each result or ``CALL_FAILED``, in their order."""
     asked = dict.fromkeys(members)
     answers: dict[K, R | Exception] = {}
@@ -36,12 +34,12 @@ async def ask_all(members: Iterable[K], ask: Callable[[K], Awaitable[R]]) -> dic
     return {member: answers[member] for member in asked}
 
 
-def successes(answers: Mapping[K, R | Exception]) -> dict[K, R]:
+def successes[K, R](answers: Mapping[K, R | Exception]) -> dict[K, R]:
     """Return the ``answers`` that are not errors."""
     return {key: answer for key, answer in answers.items() if not isinstance(answer, Exception)}
 
 
-async def call_each(function: Callable[[K], Awaitable[R]], arguments: Sequence[K]) -> list[R]:
+async def call_each[K, R](function: Callable[[K], Awaitable[R]], arguments: Sequence[K]) -> list[R]:
     """Call ``function`` with all ``arguments`` at once, and return the results in their order.
 
     An error of ``CALL_FAILED`` cancels no other call. That of the earliest argument is raised at the end.

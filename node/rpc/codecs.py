@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -17,11 +17,9 @@ from pinstate.pin import Pin
 from pinstate.pin_msgpack import decode_pin, encode_pin
 from raft_over_libp2p.errors import MalformedMessage
 
-T = TypeVar("T")
-
 
 @dataclass(frozen=True)
-class Codec(Generic[T]):
+class Codec[T]:
     """Converts between a value and one object of the RPC. ``subject`` names the value in errors."""
 
     subject: str
@@ -41,7 +39,7 @@ class Codec(Generic[T]):
         return value
 
 
-def message(
+def message[T](
     subject: str,
     kind: type[T],
     *,

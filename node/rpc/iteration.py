@@ -4,13 +4,10 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator
 from contextlib import asynccontextmanager
-from typing import TypeVar
-
-T = TypeVar("T", bound=AsyncIterable[object])
 
 
 @asynccontextmanager
-async def closing(items: T) -> AsyncIterator[T]:
+async def closing[T: AsyncIterable[object]](items: T) -> AsyncIterator[T]:
     """Close ``items`` at the end of the block if they come from an async generator.
 
     Otherwise a generator that is left early would run its ``finally`` blocks only when it is

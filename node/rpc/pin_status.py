@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from enum import IntFlag
 from functools import lru_cache
 from itertools import chain
-from typing import Final, TypeVar
+from typing import Final
 
 from keys.peer_id import PeerID
 from node.config.peer_multiaddr import with_one_peer_id
@@ -25,8 +25,6 @@ from pinstate.multiaddr_check import check_multiaddr, parse_multiaddr
 from pinstate.pin import Pin
 from pinstate.pin_msgpack import pack_metadata, pack_strings, pin_of_unpacked
 from raft_over_libp2p.errors import MalformedMessage
-
-_T = TypeVar("_T")
 
 CLOCK_CID: Final = raw_sha256_cid(b"raft-node asks for the time")
 """Members read each other's clocks from the status of this CID. The IPFS daemon is not asked about it."""
@@ -164,7 +162,7 @@ def with_flag(status: bytes, key: bytes) -> bytes:
     return go_msgpack.pack_map_header((status[0] & 0x0F) + 1) + status[1:] + key + b"\xc3"
 
 
-def _encode_field(key: bytes, pack: Callable[[_T], bytes], value: _T | None) -> bytes:
+def _encode_field[T](key: bytes, pack: Callable[[T], bytes], value: T | None) -> bytes:
     """Return the encoded field, or nothing for None."""
     return b"" if value is None else key + pack(value)
 

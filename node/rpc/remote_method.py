@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 from dataclasses import KW_ONLY, dataclass, replace
-from typing import Any, Generic, TypeAlias, TypeVar, cast
+from typing import Any, TypeAlias, cast
 
 import trio
 
@@ -19,11 +19,6 @@ from node.rpc.streaming import StreamingMethod
 from node.rpc.wire import NIL, ErrorType, ServiceID
 from raft_over_libp2p.errors import MalformedMessage
 
-A = TypeVar("A")
-R = TypeVar("R")
-OtherA = TypeVar("OtherA")
-OtherR = TypeVar("OtherR")
-
 Method: TypeAlias = Callable[[PeerID, bytes], Awaitable[bytes]]
 """Serves one method: takes the calling peer and the encoded argument, returns the encoded reply.
 
@@ -31,7 +26,7 @@ It may raise ``ANSWERED_ERRORS``."""
 
 
 @dataclass(frozen=True, eq=False)
-class RemoteMethod(ServiceID, Generic[A, R]):
+class RemoteMethod[A, R](ServiceID):
     """A method with one argument, and with one reply or a stream of replies."""
 
     argument: Codec[A]
@@ -42,7 +37,7 @@ class RemoteMethod(ServiceID, Generic[A, R]):
     """Whether a member that recently lacked the method gets no call. It may have been upgraded since,
     so set this only if the caller's fallback checks as much as the method does."""
 
-    def with_codecs(
+    def with_codecs[OtherA, OtherR](
         self, argument: Codec[OtherA], reply: Codec[OtherR]
     ) -> RemoteMethod[OtherA, OtherR]:
         """Return this method with types of a package that ``node.rpc`` cannot import."""

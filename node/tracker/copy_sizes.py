@@ -226,7 +226,7 @@ class CopySizes:
             del self._new[cid]
         try:
             await self._measure(cids)
-        except (IPFSError, StorageError):
+        except IPFSError, StorageError:
             self._new |= dict.fromkeys(cids)
             raise
 

@@ -8,9 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from hashlib import blake2b
-from typing import Final, Generic, NamedTuple, TypeVar
-
-V = TypeVar("V")
+from typing import Final, NamedTuple
 
 MAX_BYTES: Final = 16_000_000
 MAX_VALUES: Final = 10_000
@@ -18,7 +16,7 @@ FINGERPRINT_BYTES: Final = 100
 """The memory of a fingerprint in a set."""
 
 
-class Recent(Generic[V]):
+class Recent[V]:
     """Keeps the values that were used last, within ``MAX_BYTES`` and ``MAX_VALUES``."""
 
     def __init__(self) -> None:

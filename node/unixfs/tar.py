@@ -22,7 +22,7 @@ import struct
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
-from typing import Final, NamedTuple, TypeAlias, TypeVar, cast
+from typing import Final, NamedTuple, TypeAlias, cast
 
 from node.api.content_request import is_name
 from node.ipld.dag_pb import Link, Node
@@ -34,8 +34,6 @@ from node.unixfs.folders import entries_by_block
 from node.unixfs.memory import Share
 from node.unixfs.recent import fingerprint
 
-K = TypeVar("K")
-V = TypeVar("V")
 _Key: TypeAlias = tuple[bytes, int, int]
 """A block, the length of its path, and its depth. The headers and the limits below it depend on these."""
 
@@ -258,7 +256,7 @@ class _Tally:
             raise BadDag(self._root, f"has more than {MAX_MEASURED_ENTRIES:,} entries")
         check_length(self._root, self.length_bytes)
 
-    def _remember(self, known: dict[K, V], key: K, value: V) -> None:
+    def _remember[K, V](self, known: dict[K, V], key: K, value: V) -> None:
         if (before := len(known)) >= (
             _SCARCE_REMEMBERED if self._memory.is_scarce else _REMEMBERED
         ):

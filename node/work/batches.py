@@ -2,21 +2,16 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from itertools import islice
-from typing import TypeVar
 
 import trio
 
-T = TypeVar("T")
 
-
-def batched(items: Iterable[T], size: int) -> Iterator[list[T]]:
-    """Yield ``items`` in lists of at most ``size``. Python 3.11 lacks ``itertools.batched``."""
-    rest = iter(items)
-    while batch := list(islice(rest, size)):
-        yield batch
+def batched[T](items: Iterable[T], size: int) -> Iterator[list[T]]:
+    """Yield ``items`` in lists of at most ``size``."""
+    return map(list, itertools.batched(items, size, strict=False))
 
 
 class BatchSize:

@@ -15,14 +15,11 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Hashable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import trio
 
 from node.work.task import Errors
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 MAX_GROUP_ITEMS: Final = 64
 """The maximum number of items in a group. The tracker pins the same number in one call."""
@@ -67,7 +64,7 @@ class CallGroups:
             finally:
                 self._nursery = None
 
-    async def join(
+    async def join[T, R](
         self,
         kind: Hashable,
         call: Callable[[list[T]], Awaitable[Sequence[R]]],
@@ -101,7 +98,7 @@ class CallGroups:
                 return result
         return (await call([item]))[0]
 
-    async def _run(
+    async def _run[T, R](
         self,
         kind: Hashable,
         call: Callable[[list[T]], Awaitable[Sequence[R]]],

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Generic, ParamSpec
-
-P = ParamSpec("P")
 
 
-class Notice(Generic[P]):
+class Notice[**P]:
     """Something that happens, such as the stop of the IPFS daemon. Listeners join in their constructors.
 
     A lower part often learns a fact that a higher part must act on before any other task runs. If the lower

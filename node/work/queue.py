@@ -17,15 +17,13 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Hashable, Iterable
 from dataclasses import dataclass, field
 from itertools import count
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 from weakref import WeakValueDictionary
 
 import trio
 
 from node.work.backoff import Backoff
 from node.work.task import EXPECTED_ERRORS, BackgroundTask, Errors
-
-K = TypeVar("K", bound=Hashable)
 
 QUICK_RETRY: Final = Backoff(0.25, 30.0)
 
@@ -49,7 +47,7 @@ _NO_PAUSE: Final = _Pause(-math.inf, 0.0)
 
 
 @dataclass(slots=True, eq=False)
-class _Job(Generic[K]):
+class _Job[K: Hashable]:
     keys: dict[K, bool]
     """The keys that were not discarded, and whether each has got a pause."""
     began_at: float
@@ -57,7 +55,7 @@ class _Job(Generic[K]):
 
 
 @dataclass(slots=True)
-class _Lane(Generic[K]):
+class _Lane[K: Hashable]:
     """The places of short or of long jobs, and the keys that wait only for a place."""
 
     places: int
@@ -74,7 +72,7 @@ class _Lane(Generic[K]):
         return [self.due.popitem(self.takes_newest)[0] for _ in range(min(most, len(self.due)))]
 
 
-class WorkQueue(BackgroundTask, Generic[K]):
+class WorkQueue[K: Hashable](BackgroundTask):
     """The keys that wait or run. A key is finished when its job returns, unless it was added again."""
 
     def __init__(

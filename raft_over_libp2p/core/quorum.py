@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypeVar
-
-Number = TypeVar("Number", int, float)
 
 
 def majority(voters: int) -> int:
@@ -13,7 +10,7 @@ def majority(voters: int) -> int:
     return voters // 2 + 1
 
 
-def reached_by_majority(values: Sequence[Number], lowest: Number) -> Number:
+def reached_by_majority[Number: (int, float)](values: Sequence[Number], lowest: Number) -> Number:
     """Return the largest value that a majority of the voters has reached.
 
     ``values`` contains one value for each voter. Returns ``lowest`` if there are no voters.

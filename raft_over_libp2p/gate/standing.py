@@ -186,7 +186,7 @@ class Standing:
     async def confirm_removal(self, members: Collection[str]) -> None:
         """Let any leader admit this server, which is not among the committed ``members``."""
         self._has_lost = self._must_be_added = False
-        if len(members) == 1 and self.greetings.keys().isdisjoint(members):
+        if len(members) == 1 and set(members).isdisjoint(self.greetings):
             # A Go peer cannot claim the exception for a cluster of two in a greeting.
             await self._admit(ClusterRecord(floor=NO_FLOOR))
 

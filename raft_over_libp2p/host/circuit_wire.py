@@ -8,7 +8,7 @@ read nor change what they send.
 
 from __future__ import annotations
 
-from typing import Final, TypeVar
+from typing import Final
 
 from google.protobuf.message import DecodeError
 from libp2p.io.abc import ReadWriteCloser
@@ -30,8 +30,6 @@ _MAX_PEER_ID_BYTES: Final = 44
 _MORE: Final = 0x80
 """The bit of a varint's byte which says that another byte follows."""
 
-_Message = TypeVar("_Message", HopMessage, StopMessage)
-
 
 class InvalidRelayMessage(ValueError):
     """The other peer does not follow the relay protocol."""
@@ -43,7 +41,9 @@ def encode(message: HopMessage | StopMessage) -> bytes:
     return encode_uvarint(len(data)) + data
 
 
-async def receive(stream: YamuxStream, kind: type[_Message]) -> _Message:
+async def receive[MessageT: (HopMessage, StopMessage)](
+    stream: YamuxStream, kind: type[MessageT]
+) -> MessageT:
     """Read one message, and no byte after it. The following bytes belong to the relayed connection.
 
     Raises:
@@ -73,7 +73,9 @@ def named_peer(message: HopMessage | StopMessage) -> ID:
     return ID(message.peer.id)
 
 
-async def ask(stream: YamuxStream, protocol: str, request: _Message) -> _Message:
+async def ask[MessageT: (HopMessage, StopMessage)](
+    stream: YamuxStream, protocol: str, request: MessageT
+) -> MessageT:
     """Propose ``protocol`` on the new ``stream``, send ``request``, and return the answer.
 
     Raises:

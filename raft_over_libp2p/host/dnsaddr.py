@@ -34,7 +34,7 @@ async def look_up_txt(domain: str) -> list[bytes]:
         backend = dns.asyncbackend.get_backend("trio")
         resolver = dns.asyncresolver.Resolver()
         answer = await resolver.resolve(domain, "TXT", search=True, backend=backend)
-    except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+    except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
         return []
     except (dns.exception.DNSException, OSError, ValueError) as error:
         raise DialFailed(f"{domain} cannot be resolved: {error}") from error
@@ -73,7 +73,7 @@ def parse_record(record: bytes) -> tuple[str, str | None] | None:
         if (bare := without_peer_id(text)) != text:  # The package multiaddr does not read /ipfs/ID.
             text = f"{bare}/p2p/{text.rpartition('/')[2]}"
         normal = str(Multiaddr(text))
-    except (MultiaddrError, ValueError):
+    except MultiaddrError, ValueError:
         return None
     address = without_peer_id(normal)
     if not address or not address.isprintable():

@@ -95,7 +95,7 @@ class Relay:
             _log.debug("%s asked for a circuit wrongly: %s", stream.muxed_conn.peer_id, error)
             with suppress(MuxedStreamError):
                 await _answer(stream, Status.MALFORMED_MESSAGE)
-        except (MuxedStreamError, trio.TooSlowError):
+        except MuxedStreamError, trio.TooSlowError:
             await stream.reset()
         finally:
             await _finish(stream)

@@ -21,7 +21,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future
 from contextlib import ExitStack, suppress
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import anyio
 import trio
@@ -32,9 +32,6 @@ from raft_over_libp2p.threads import result_of
 
 class _Stream(Protocol):
     async def aclose(self) -> None: ...
-
-
-_StreamT = TypeVar("_StreamT", bound=_Stream)
 
 
 class Resolver:
@@ -100,18 +97,18 @@ class Resolver:
         return lookup
 
 
-async def first_connection(
+async def first_connection[StreamT: _Stream](
     addresses: Sequence[str],
-    connect: Callable[[str], Awaitable[_StreamT]],
+    connect: Callable[[str], Awaitable[StreamT]],
     failure: type[Exception],
-) -> _StreamT:
+) -> StreamT:
     """Return the first stream that ``connect`` opens, or raise its last ``failure``.
 
     The next address is tried as soon as one fails or is slow. This works in trio and in asyncio.
     """
     if len(addresses) == 1:
         return await connect(addresses[0])
-    streams: list[_StreamT] = []
+    streams: list[StreamT] = []
     errors: list[Exception] = []
 
     async def attempt(address: str, has_failed: anyio.Event) -> None:

@@ -38,7 +38,7 @@ def flight_of(stream: trio.SocketStream) -> Flight | None:
         info = stream.socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
         segment_bytes, sacked, round_trip_us, acknowledged_bytes = _TCP_INFO.unpack(info)
         held = fcntl.ioctl(stream.socket.fileno(), termios.TIOCOUTQ, bytes(4))
-    except (OSError, struct.error):  # The socket is closed, or Linux is older than 4.1.
+    except OSError, struct.error:  # The socket is closed, or Linux is older than 4.1.
         return None
     if not segment_bytes:  # gVisor reports 0, and the limit of the flight divides by this size.
         return None

@@ -893,7 +893,7 @@ class YamuxConnection(IMuxedConn):
             return
         try:
             self._to_accept.send_nowait(stream)
-        except (trio.WouldBlock, trio.BrokenResourceError):
+        except trio.WouldBlock, trio.BrokenResourceError:
             self.send_reset(stream.stream_id)
             stream.mark_reset("too many streams wait to be accepted")
 

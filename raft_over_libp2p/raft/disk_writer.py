@@ -148,7 +148,7 @@ class DiskWriter:
     def _has_space(self) -> bool:
         try:
             self._log.check_space()
-        except (DiskFull, TooManyOpenFiles):
+        except DiskFull, TooManyOpenFiles:
             return False  # not a new failure
         return True
 

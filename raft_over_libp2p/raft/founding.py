@@ -39,7 +39,7 @@ import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import trio
 
@@ -54,8 +54,6 @@ from raft_over_libp2p.transport.founders import FounderReport, Stage
 from raft_over_libp2p.types import Configuration, ServerID
 from raft_over_libp2p.wire.configuration import encode_configuration
 
-_K = TypeVar("_K")
-_V = TypeVar("_V")
 _log = logging.getLogger(__name__)
 
 
@@ -328,11 +326,11 @@ def _finish_bootstrap(driver: Driver) -> None:
         driver.standing.load(is_founder=True)
 
 
-async def ask_each(keys: Iterable[_K], ask: Callable[[_K], Awaitable[_V]]) -> dict[_K, _V]:
+async def ask_each[K, V](keys: Iterable[K], ask: Callable[[K], Awaitable[V]]) -> dict[K, V]:
     """Call ``ask`` for all ``keys`` at the same time, and return the results in the order of the keys."""
-    wanted, answers = list(keys), dict[_K, _V]()
+    wanted, answers = list(keys), dict[K, V]()
 
-    async def ask_one(key: _K) -> None:
+    async def ask_one(key: K) -> None:
         answers[key] = await ask(key)
 
     async with trio.open_nursery() as nursery:

@@ -117,7 +117,7 @@ def _fingerprint(machine: object) -> bytes | None:
     attributes.update(getattr(machine, "__dict__", {}))
     try:
         return hashlib.sha256(msgspec.msgpack.encode(attributes, enc_hook=_plain)).digest()
-    except (TypeError, ValueError, OverflowError, RecursionError):
+    except TypeError, ValueError, OverflowError, RecursionError:
         return None
 
 

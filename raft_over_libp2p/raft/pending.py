@@ -6,7 +6,7 @@ import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from itertools import chain, groupby
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import trio
 
@@ -31,10 +31,8 @@ from raft_over_libp2p.raft.request_ids import (
 )
 from raft_over_libp2p.types import NO_INDEX, NO_TERM, Index, LogEntry, LogType, ServerID, Term
 
-T = TypeVar("T")
 
-
-class Waiter(Generic[T]):
+class Waiter[T]:
     """A result that the driver sets once and a caller waits for. Later results are ignored.
 
     The driver may still set the result after the task was cancelled.

@@ -17,7 +17,7 @@ from collections.abc import (
     Sequence,
 )
 from contextlib import asynccontextmanager, contextmanager
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import trio
 
@@ -67,13 +67,8 @@ if TYPE_CHECKING:
 
     from raft_over_libp2p.transport.streams import Host
 
-T = TypeVar("T")
-R = TypeVar("R")
-Op = TypeVar("Op")
-Result = TypeVar("Result")
 
-
-class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
+class Raft[Op, Result](deprecated_calls.DeprecatedCalls):
     """A running server of a cluster. Create one with :meth:`serve`.
 
     ``Op`` is the type of operations, and ``Result`` the type of their results.
@@ -88,7 +83,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
 
     @staticmethod
     @asynccontextmanager
-    async def serve(
+    async def serve[T, R](
         host: Host,
         folder: str | os.PathLike[str],
         state_machine: StateMachine[T, R, Any],
@@ -133,7 +128,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
 
     @staticmethod
     @asynccontextmanager
-    async def open(
+    async def open[T, R](
         *,
         folder: Stores,
         transport: Transport,
@@ -187,7 +182,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
 
     @staticmethod
     @asynccontextmanager
-    async def open_fsm(
+    async def open_fsm[R](
         *,
         folder: Stores,
         transport: Transport,
@@ -465,7 +460,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
 
     # -- reads
 
-    async def read(self, view: Callable[[], T], *, timeout_s: float = CALL_TIMEOUT_S) -> T:
+    async def read[T](self, view: Callable[[], T], *, timeout_s: float = CALL_TIMEOUT_S) -> T:
         """Call ``view`` when the state contains every write that was acknowledged before this call.
 
         Works on any member, and waits for a leader. ``view`` reads your state machine and must not
@@ -820,7 +815,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
 
     # -- events
 
-    def changes(self, view: Callable[[], T]) -> Changes[T, Op]:
+    def changes[T](self, view: Callable[[], T]) -> Changes[T, Op]:
         """Subscribe to the operations that this server applies from now on.
 
         Each change has the operations, their results, and what ``view`` returns after them. ``view``
@@ -879,7 +874,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
         with self._driver.published.observe(is_wanted) as observer:
             yield observer
 
-    def leader_changes(self) -> AsyncGenerator[LeaderChanged, None]:
+    def leader_changes(self) -> AsyncGenerator[LeaderChanged]:
         """Yield the current leader, and then each change, until the server shuts down.
 
         Between two steps of the iteration, only the newest change is kept. The last item describes the
@@ -887,7 +882,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
         """
         return self._newest(lambda: self._driver.published.leader_changed)
 
-    def state_changes(self) -> AsyncGenerator[RoleChanged, None]:
+    def state_changes(self) -> AsyncGenerator[RoleChanged]:
         """Yield this server's role and term, and then each change, as :meth:`leader_changes`.
 
         If leadership was lost and won again between two steps, the term shows it. (hashicorp/raft's
@@ -895,7 +890,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
         """
         return self._newest(lambda: self._driver.published.role_changed)
 
-    async def _newest(self, current: Callable[[], T]) -> AsyncGenerator[T, None]:
+    async def _newest[T](self, current: Callable[[], T]) -> AsyncGenerator[T]:
         seen: T | None = None
         while not self._driver.published.end_reason:
             if (value := current()) != seen:

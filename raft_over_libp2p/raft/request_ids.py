@@ -26,15 +26,13 @@ from collections import OrderedDict, deque
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.interfaces import LogReader
 from raft_over_libp2p.core.ready import Write
 from raft_over_libp2p.errors import LocalProtocolError
 from raft_over_libp2p.types import NO_INDEX, Index, LogEntry
-
-Result = TypeVar("Result")
 
 _MAGIC: Final = b"\xf5rlp/id\x01"
 _VALUE_BYTES: Final = 16
@@ -96,7 +94,7 @@ class RequestID:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AppliedOnce(Generic[Result]):
+class AppliedOnce[Result]:
     """The result of ``Raft.apply_once``. The operation was applied once, at ``index``."""
 
     index: Index

@@ -23,7 +23,7 @@ import time
 from collections.abc import Callable, Generator, Iterable, Iterator
 from dataclasses import replace
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
@@ -63,10 +63,8 @@ from raft_over_libp2p.storage.snapshot_store import check_snapshot_space
 from raft_over_libp2p.transport.interface import Spool
 from raft_over_libp2p.types import CallID, Index, ServerID, Term
 
-Image = TypeVar("Image")
 
-
-def decode_snapshot(fsm: FSM[Any, Image], reader: SnapshotReader) -> Image:
+def decode_snapshot[Image](fsm: FSM[Any, Image], reader: SnapshotReader) -> Image:
     """Decode a snapshot and return the state for ``fsm.adopt``. Closes ``reader``.
 
     Raises:
@@ -83,7 +81,7 @@ def decode_snapshot(fsm: FSM[Any, Image], reader: SnapshotReader) -> Image:
         reader.close()
 
 
-def decode_stored(fsm: FSM[Any, Image], store: SnapshotStore, info: SnapshotInfo) -> Image:
+def decode_stored[Image](fsm: FSM[Any, Image], store: SnapshotStore, info: SnapshotInfo) -> Image:
     """Verify and decode the snapshot that a server's log continues.
 
     Raises:

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from operator import length_hint
 from struct import Struct
-from typing import Final, Generic, Protocol, TypeVar, final
+from typing import Final, Protocol, final
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.errors import LocalProtocolError, RaftError
@@ -21,19 +21,12 @@ from raft_over_libp2p.signatures import signature_of
 from raft_over_libp2p.types import Index, LogEntry, Term
 from raft_over_libp2p.wire.go_time import unix_ns
 
-T = TypeVar("T")
-Op = TypeVar("Op")
-Result = TypeVar("Result")
-Image = TypeVar("Image")
-Op_contra = TypeVar("Op_contra", contravariant=True)
-Result_co = TypeVar("Result_co", covariant=True)
-
 _SNAPSHOT_MAGIC: Final = b"\xf5rlp/sm\x01"
 _SNAPSHOT_HEADER: Final = Struct(">8sd")
 """Precedes the snapshot of a ``StateMachine``: the magic, and the time of the last operation."""
 
 
-class OpCodec(Protocol[Op]):
+class OpCodec[Op](Protocol):
     """Converts operations to and from the data of log entries."""
 
     def encode(self, op: Op) -> bytes:
@@ -50,7 +43,7 @@ class OpCodec(Protocol[Op]):
         ...
 
 
-class Snapshotable(Protocol[Image]):
+class Snapshotable[Image](Protocol):
     """The part of a state machine that writes and reads snapshots.
 
     ``snapshot`` and ``adopt`` run on the trio thread. They must not block, and should take well
@@ -83,7 +76,7 @@ class Snapshotable(Protocol[Image]):
         ...
 
 
-class StateMachine(Snapshotable[Image], Protocol[Op_contra, Result_co, Image]):
+class StateMachine[Op, Result, Image](Snapshotable[Image], Protocol):
     """A deterministic state machine (Raft paper, section 2).
 
     The same operations in the same order must produce the same state and the same results on every
@@ -91,7 +84,7 @@ class StateMachine(Snapshotable[Image], Protocol[Op_contra, Result_co, Image]):
     ``testing.check_state_machine`` checks this. ``JSONState`` provides all methods but ``apply``.
     """
 
-    def apply(self, op: Op_contra, now_s: float, /) -> Result_co:
+    def apply(self, op: Op, now_s: float, /) -> Result:
         """Apply ``op`` and return its result. This runs on the trio thread, and must not block.
 
         ``now_s`` is the time at which the leader appended the operation, in seconds since 1970. It is
@@ -103,14 +96,14 @@ class StateMachine(Snapshotable[Image], Protocol[Op_contra, Result_co, Image]):
         ...
 
 
-class FSM(Snapshotable[Image], Protocol[Result_co, Image]):
+class FSM[Result, Image](Snapshotable[Image], Protocol):
     """A deterministic state machine that receives log entries (hashicorp/raft ``BatchingFSM``).
 
     Use :class:`StateMachine` unless you need batches, the index, the term or the extensions of
     entries, or snapshots that Go peers can read.
     """
 
-    def apply(self, entries: Sequence[LogEntry]) -> Sequence[Result_co]:
+    def apply(self, entries: Sequence[LogEntry]) -> Sequence[Result]:
         """Apply ``entries``, all of type COMMAND, in order and return one result for each.
 
         The same rules apply as for :meth:`StateMachine.apply`.
@@ -118,7 +111,7 @@ class FSM(Snapshotable[Image], Protocol[Result_co, Image]):
         ...
 
 
-class PersistentFSM(FSM[Result_co, Image], Protocol[Result_co, Image]):
+class PersistentFSM[Result, Image](FSM[Result, Image], Protocol):
     """An :class:`FSM` that stores its state by itself, so that a start need not read a snapshot.
 
     The iterator that ``snapshot`` returns must not depend on later entries. The server does not check that.
@@ -151,7 +144,7 @@ class PersistentFSM(FSM[Result_co, Image], Protocol[Result_co, Image]):
         return len(commands)
 
 
-def encode_op(codec: OpCodec[Op], op: Op) -> bytes:
+def encode_op[Op](codec: OpCodec[Op], op: Op) -> bytes:
     """Encode ``op``, and check that the codec can decode the result.
 
     In the log, an entry that cannot be decoded would stop every server.
@@ -186,7 +179,7 @@ class BytesCodec:
         return data
 
 
-class GuardedFSM(Generic[Result, Image]):
+class GuardedFSM[Result, Image]:
     """Keeps other servers away from an application's ``FSM``, and isolates its snapshots."""
 
     def __init__(self, fsm: FSM[Result, Image]) -> None:
@@ -209,7 +202,7 @@ class GuardedFSM(Generic[Result, Image]):
         self._fsm.adopt(image)
 
 
-class DecodingFSM(Generic[Op, Result, Image]):
+class DecodingFSM[Op, Result, Image]:
     """Adapts a ``StateMachine`` and its codec to the ``FSM`` interface, and keeps its time."""
 
     def __init__(
@@ -266,7 +259,7 @@ class DecodingFSM(Generic[Op, Result, Image]):
         self._machine.adopt(state)
 
 
-def _check_interface(machine: StateMachine[Op, Result, Image]) -> None:
+def _check_interface[Op, Result, Image](machine: StateMachine[Op, Result, Image]) -> None:
     """Raise LocalProtocolError for mistakes that would show only after a commit, or never."""
     if isinstance(machine, type):
         raise LocalProtocolError(f"pass a state machine, not its class: {machine.__name__}()")
@@ -284,7 +277,7 @@ def _check_interface(machine: StateMachine[Op, Result, Image]) -> None:
         raise LocalProtocolError(f"{name} needs the method apply(self, op, now_s)") from None
 
 
-class _Batch(list[T]):
+class _Batch[T](list[T]):
     """A list that records how far it was iterated, without overhead per item."""
 
     _reader: Iterator[T] | None = None
@@ -301,7 +294,9 @@ class _Batch(list[T]):
         return max(len(self) - length_hint(self._reader) - 1, 0)
 
 
-def apply_batch(fsm: FSM[Result, Image], entries: Sequence[LogEntry]) -> Sequence[Result]:
+def apply_batch[Result, Image](
+    fsm: FSM[Result, Image], entries: Sequence[LogEntry]
+) -> Sequence[Result]:
     """Apply ``entries`` to ``fsm``, and check the results.
 
     Raises:

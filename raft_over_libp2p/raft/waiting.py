@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import trio
 
@@ -22,10 +21,8 @@ from raft_over_libp2p.raft.published import PublishedState
 from raft_over_libp2p.raft.request_ids import RequestID
 from raft_over_libp2p.types import Index
 
-T = TypeVar("T")
 
-
-async def with_retries(
+async def with_retries[T](
     driver: Driver, attempt: Callable[[float], Awaitable[T]], timeout_s: float
 ) -> T:
     """Call ``attempt`` with the seconds that are left, until a leader accepts it.

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError
-from typing import TypeVar
 
 import trio
 
 from raft_over_libp2p.storage.interface import SnapshotReader
-
-T = TypeVar("T")
 
 
 class Worker:
@@ -20,7 +17,7 @@ class Worker:
         self._is_inline = is_inline
         self._one_at_a_time = trio.CapacityLimiter(1)
 
-    async def run(self, work: Callable[[], T]) -> T:
+    async def run[T](self, work: Callable[[], T]) -> T:
         """Return the result of ``work``.
 
         A cancelled caller still waits for a call that has begun. So no thread writes to the data folder

@@ -18,7 +18,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from hashlib import sha256
 from secrets import token_hex
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 import msgspec
 
@@ -42,7 +42,6 @@ NO_FLOOR: Final = LogPosition(NO_TERM, NO_INDEX)
 
 _MAX_FILE_BYTES: Final = 4 * limits.KIB
 
-_T = TypeVar("_T")
 _log = logging.getLogger(__name__)
 
 
@@ -222,7 +221,7 @@ class ClusterFiles(ClusterStore):
             # Any contents are an ID, so a damaged file counts as one more contradiction.
             self.fork_id = self.next_fork_id = _fork_id(read_file(fs, fork_path, _MAX_FILE_BYTES))
 
-    def _read(self, path: str, kind: type[_T]) -> _T:
+    def _read[T](self, path: str, kind: type[T]) -> T:
         data = read_file(self._fs, path, _MAX_FILE_BYTES)
         try:
             return msgspec.json.decode(data, type=kind)
@@ -235,7 +234,7 @@ class ClusterFiles(ClusterStore):
         try:
             data = read_file(self._fs, self.member_file.path, _MAX_FILE_BYTES)
             found = msgspec.json.decode(data, type=_Membership)
-        except (StorageError, msgspec.DecodeError, UnicodeDecodeError):
+        except StorageError, msgspec.DecodeError, UnicodeDecodeError:
             return ""  # Even an unreadable file shows that a member ran here.
         return found.cluster_id if found.peer_id == self.server_id else None
 
@@ -261,7 +260,7 @@ class ClusterFiles(ClusterStore):
     def _write_outside(self, path: str, data: bytes, event: str) -> None:
         try:
             replace_file(self._fs, path, data)
-        except (DiskFull, TooManyOpenFiles, DurabilityLost):
+        except DiskFull, TooManyOpenFiles, DurabilityLost:
             raise
         except StorageError as error:
             # The data folder may be the only one that this program can write to.

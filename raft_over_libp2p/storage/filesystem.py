@@ -31,7 +31,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from raft_over_libp2p.errors import (
     READ_ONLY_ADVICE,
@@ -54,8 +54,6 @@ _ZEROS_AT_ONCE: Final = 1 << 20
 _NO_RIGHT: Final = "Check the owners and modes of the folder and its files."
 _DESCRIPTOR_RETRY_S: Final = 0.05
 _DESCRIPTOR_RETRIES: Final = 100
-
-_T = TypeVar("_T")
 
 
 class File(Protocol):
@@ -183,7 +181,7 @@ class FileSystem(Protocol):
         ...
 
 
-def with_patience(call: Callable[[], _T]) -> _T:
+def with_patience[T](call: Callable[[], T]) -> T:
     """Repeat ``call`` for some seconds if it raises ``TooManyOpenFiles``. This blocks the thread."""
     for _ in range(_DESCRIPTOR_RETRIES):
         try:

@@ -228,7 +228,7 @@ class FileSnapshotSink:
         fs.mkdir(self._path)
         try:
             self._file = fs.open_file(f"{self._path}/{_STATE_NAME}", create=True)
-        except (DiskFull, TooManyOpenFiles):
+        except DiskFull, TooManyOpenFiles:
             fs.rmdir(self._path)
             raise
 
@@ -284,7 +284,7 @@ class FileSnapshotSink:
             meta = with_checksum(encode_meta(info))
             write_file(self._fs, f"{self._path}/{_META_NAME}", meta)
             self._fs.sync_directory(self._path)
-        except (DiskFull, TooManyOpenFiles, CorruptSnapshot):
+        except DiskFull, TooManyOpenFiles, CorruptSnapshot:
             self.cancel()
             raise
         self._sealed = info

@@ -24,7 +24,7 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial, wraps
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import Any, Final, cast
 
 import trio
 
@@ -41,12 +41,8 @@ from raft_over_libp2p.transport.memory import MemoryNetwork
 from raft_over_libp2p.transport.timing import TransportTiming
 from raft_over_libp2p.types import NO_INDEX, Configuration, Index, ServerID
 
-Op = TypeVar("Op")
-Machine = TypeVar("Machine", bound=StateMachine[Any, Any, Any])
-
 _POLL_S: Final = 0.005
 """Interval to check the conditions of callers. With the autojump clock, polling takes no time."""
-Init = TypeVar("Init", bound=Callable[..., None])
 
 _OLD: Final = (
     "nursery",
@@ -60,7 +56,7 @@ _OLD: Final = (
 )
 
 
-def accept_codec_and_config(init: Init) -> Init:
+def accept_codec_and_config[Init: Callable[..., None]](init: Init) -> Init:
     """Let the constructor also take the arguments ``_OLD``. Their number tells the forms apart."""
 
     @wraps(init)
@@ -79,14 +75,14 @@ def accept_codec_and_config(init: Init) -> Init:
 
 
 @dataclass(frozen=True, slots=True)
-class _Run(Generic[Op, Machine]):
+class _Run[Op, Machine: StateMachine[Any, Any, Any]]:
     raft: Raft[Op, Any]
     machine: Machine
     scope: trio.CancelScope
     is_over: trio.Event
 
 
-class ClusterServer(Generic[Op, Machine]):
+class ClusterServer[Op, Machine: StateMachine[Any, Any, Any]]:
     """A server of a :class:`MemoryCluster`, running or stopped, with its stores."""
 
     def __init__(
@@ -151,7 +147,7 @@ class ClusterServer(Generic[Op, Machine]):
         return f"<{self.server_id}{'' if self.is_running else ', stopped'}>"
 
 
-class MemoryCluster(Generic[Op, Machine]):
+class MemoryCluster[Op, Machine: StateMachine[Any, Any, Any]]:
     """A cluster. Create it with :func:`memory_cluster`."""
 
     @accept_codec_and_config
@@ -356,7 +352,7 @@ def _innermost(group: BaseExceptionGroup[BaseException]) -> Exception:
 
 
 @asynccontextmanager
-async def memory_cluster(
+async def memory_cluster[Machine: StateMachine[Any, Any, Any]](
     size: int,
     *,
     state_machine: Callable[[], Machine],

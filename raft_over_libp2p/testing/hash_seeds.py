@@ -83,7 +83,7 @@ def _reference(factory: Callable[..., object]) -> tuple[str, str, str]:
 def _create(module_name: str, path: str, name: str) -> Any:  # noqa: ANN401 - a class of the user
     try:
         return attrgetter(name)(importlib.import_module(module_name))()
-    except (ImportError, AttributeError):  # a script, or a test file outside of sys.path
+    except ImportError, AttributeError:  # a script, or a test file outside of sys.path
         spec = importlib.util.spec_from_file_location("checked_module", path)
         if spec is None or spec.loader is None:
             raise

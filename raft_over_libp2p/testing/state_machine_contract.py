@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from types import FrameType
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.json_state import JSONCodec
@@ -26,10 +26,6 @@ from raft_over_libp2p.raft.deprecated_machines import BatchMachine, current_mach
 from raft_over_libp2p.raft.state_machine import OpCodec, StateMachine
 from raft_over_libp2p.testing.contract import ContractBroken, check_equal
 from raft_over_libp2p.testing.hash_seeds import check_hash_seeds
-
-Op = TypeVar("Op")
-Result = TypeVar("Result")
-Image = TypeVar("Image")
 
 _CUTS: Final = 64
 """Number of places between the operations at which a snapshot is taken."""
@@ -56,7 +52,7 @@ _ADVICE: Final = {
 """By the name of the built-in function."""
 
 
-def check_state_machine(
+def check_state_machine[Op, Result, Image](
     make: Callable[[], StateMachine[Op, Result, Image]],
     ops: Sequence[Op],
     *,
@@ -102,7 +98,7 @@ def check_state_machine(
     contract.check_damaged_snapshots()
 
 
-def check_codec(codec: OpCodec[Op], ops: Sequence[Op], *, seed: int = 0) -> None:
+def check_codec[Op](codec: OpCodec[Op], ops: Sequence[Op], *, seed: int = 0) -> None:
     """Check that ``codec`` decodes each operation to an equal one, and rejects invalid data.
 
     Invalid data must raise a ``ValueError``.
@@ -127,7 +123,7 @@ def check_codec(codec: OpCodec[Op], ops: Sequence[Op], *, seed: int = 0) -> None
             _only_value_errors(f"decode({damaged!r})", partial(codec.decode, damaged))
 
 
-class _Positions(Generic[Op]):
+class _Positions[Op]:
     """Encodes operations as their positions, because ``apply(ops)`` has no default codec."""
 
     def __init__(self) -> None:
@@ -141,7 +137,7 @@ class _Positions(Generic[Op]):
         return self._ops[int(data)]
 
 
-class _Contract(Generic[Op, Result, Image]):
+class _Contract[Op, Result, Image]:
     """The individual checks of a state machine."""
 
     def __init__(
@@ -225,7 +221,7 @@ class _Contract(Generic[Op, Result, Image]):
         check_equal("restore changed the state", self._state, _state(machine))
 
 
-def _state(machine: StateMachine[Op, Result, Image]) -> bytes:
+def _state[Op, Result, Image](machine: StateMachine[Op, Result, Image]) -> bytes:
     return b"".join(machine.snapshot())
 
 

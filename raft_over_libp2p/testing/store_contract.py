@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final, TypeAlias, TypeVar
+from typing import Final, TypeAlias
 
 from raft_over_libp2p.core.ready import HardState, SnapshotMeta
 from raft_over_libp2p.errors import LocalProtocolError
@@ -39,10 +39,6 @@ from raft_over_libp2p.types import (
 from raft_over_libp2p.wire.configuration import GoConfigurationCodec
 from raft_over_libp2p.wire.log_entry import encode_entry
 
-LogT = TypeVar("LogT", bound=LogStore)
-StableT = TypeVar("StableT", bound=StableStore)
-SnapshotsT = TypeVar("SnapshotsT", bound=SnapshotStore)
-
 _ReopenLog: TypeAlias = Callable[[], LogStore]
 _ReopenStable: TypeAlias = Callable[[], StableStore]
 _ReopenSnapshots: TypeAlias = Callable[[], SnapshotStore]
@@ -51,7 +47,7 @@ _ALL: Final = 1 << 30
 _MEMBERS: Final = Configuration.of_voters(ServerID("a"), ServerID("b"))
 
 
-def check_log_store(
+def check_log_store[LogT: LogStore](
     make: Callable[[], LogT], reopen: Callable[[LogT], LogStore] = lambda log: log
 ) -> None:
     """Run every check of a ``LogStore``.
@@ -65,7 +61,7 @@ def check_log_store(
         check(log, partial(reopen, log))
 
 
-def check_stable_store(
+def check_stable_store[StableT: StableStore](
     make: Callable[[], StableT], reopen: Callable[[StableT], StableStore] = lambda stable: stable
 ) -> None:
     """Run every check of a ``StableStore``. Raises the errors of :func:`check_log_store`."""
@@ -74,7 +70,7 @@ def check_stable_store(
         check(stable, partial(reopen, stable))
 
 
-def check_snapshot_store(
+def check_snapshot_store[SnapshotsT: SnapshotStore](
     make: Callable[[], SnapshotsT],
     reopen: Callable[[SnapshotsT], SnapshotStore] = lambda snapshots: snapshots,
 ) -> None:

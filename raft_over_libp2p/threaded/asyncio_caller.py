@@ -7,25 +7,20 @@ import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
-from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
+from typing import Any, Concatenate, Self
 
 from raft_over_libp2p.changes import Change
 from raft_over_libp2p.errors import ProposalRefused
 from raft_over_libp2p.threaded.mailbox import Mailbox
 from raft_over_libp2p.threaded.server_thread import (
-    ServerT,
     ServerThread,
     change_fetcher,
     describe_as,
 )
 
-P = ParamSpec("P")
-T = TypeVar("T")
-Op = TypeVar("Op")
-
 
 @asynccontextmanager
-async def running(
+async def running[ServerT](
     serving: AbstractAsyncContextManager[ServerT],
 ) -> AsyncIterator[ServerThread[ServerT]]:
     """Run ``serving`` in a thread until the block ends. Raises the errors of its start and of its end."""
@@ -43,7 +38,7 @@ async def running(
         await asyncio.wrap_future(thread.stop())
 
 
-def asyncio_method(
+def asyncio_method[**P, T](
     method: Callable[Concatenate[Any, P], Awaitable[T]],
 ) -> Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]:
     """Return ``method`` of a server as a method of its form for asyncio, which must have ``run``."""
@@ -56,7 +51,7 @@ def asyncio_method(
     return call
 
 
-class AsyncioCaller(Generic[ServerT]):
+class AsyncioCaller[ServerT]:
     """Calls a server from any event loop. Calls from the loop that created it share their wake-ups."""
 
     def __init__(self, thread: ServerThread[ServerT]) -> None:
@@ -77,7 +72,7 @@ class AsyncioCaller(Generic[ServerT]):
             raise
 
 
-class AsyncioChanges(Generic[T, Op]):
+class AsyncioChanges[T, Op]:
     """Unlike a generator, this iterator can be used again after a timeout, and loses no change."""
 
     def __init__(self, thread: ServerThread[Any], *view: Callable[[], T]) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+from typing import TYPE_CHECKING, Any, overload
 
 from raft_over_libp2p.changes import Change
 from raft_over_libp2p.config import RaftConfig
@@ -29,13 +29,8 @@ from raft_over_libp2p.threaded.server_thread import (
 if TYPE_CHECKING:
     from raft_over_libp2p.transport.streams import Host
 
-T = TypeVar("T")
-R = TypeVar("R")
-Op = TypeVar("Op")
-Result = TypeVar("Result")
 
-
-class AsyncioRaft(ServerHandle, Generic[Op, Result]):
+class AsyncioRaft[Op, Result](ServerHandle):
     """A server for asyncio programs. Its methods have the arguments and errors of :class:`Raft`.
 
     The server and its state machine run in a thread of their own. Access the state machine only in the
@@ -48,7 +43,7 @@ class AsyncioRaft(ServerHandle, Generic[Op, Result]):
 
     @staticmethod
     @asynccontextmanager
-    async def serve(
+    async def serve[T, R](
         host: Host,
         folder: str | os.PathLike[str],
         state_machine: StateMachine[T, R, Any],
@@ -68,9 +63,9 @@ class AsyncioRaft(ServerHandle, Generic[Op, Result]):
             yield AsyncioRaft(thread)
 
     @overload
-    async def run(self, call: Callable[[Raft[Op, Result]], Awaitable[T]]) -> T: ...
+    async def run[T](self, call: Callable[[Raft[Op, Result]], Awaitable[T]]) -> T: ...
     @overload
-    async def run(self, call: Callable[[Raft[Op, Result]], T]) -> T: ...
+    async def run[T](self, call: Callable[[Raft[Op, Result]], T]) -> T: ...
     async def run(self, call: Callable[[Raft[Op, Result]], object]) -> object:
         """Pass the :class:`Raft` to ``call`` in the server's thread. ``call`` may be async, in trio."""
         return await self._caller.run(call)
@@ -79,11 +74,11 @@ class AsyncioRaft(ServerHandle, Generic[Op, Result]):
         """Apply ``op`` at most once, and return its result; see :meth:`Raft.propose`."""
         return await self.run(lambda raft: raft.propose(op, timeout_s=timeout_s))
 
-    async def read(self, view: Callable[[], T], *, timeout_s: float = CALL_TIMEOUT_S) -> T:
+    async def read[T](self, view: Callable[[], T], *, timeout_s: float = CALL_TIMEOUT_S) -> T:
         """Call ``view`` when the state is up to date; see :meth:`Raft.read`."""
         return await self.run(lambda raft: raft.read(view, timeout_s=timeout_s))
 
-    def changes(self, view: Callable[[], T]) -> AsyncIterator[Change[T, Op]]:
+    def changes[T](self, view: Callable[[], T]) -> AsyncIterator[Change[T, Op]]:
         """Iterate over the applied operations; see :meth:`Raft.changes`."""
         return AsyncioChanges(self._thread, view)
 

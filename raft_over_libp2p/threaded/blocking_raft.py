@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+from typing import TYPE_CHECKING, Any, overload
 
 from raft_over_libp2p.changes import Change
 from raft_over_libp2p.config import RaftConfig
@@ -23,13 +23,8 @@ from raft_over_libp2p.threaded.server_thread import (
 if TYPE_CHECKING:
     from raft_over_libp2p.transport.streams import Host
 
-T = TypeVar("T")
-R = TypeVar("R")
-Op = TypeVar("Op")
-Result = TypeVar("Result")
 
-
-class BlockingRaft(ServerHandle, Generic[Op, Result]):
+class BlockingRaft[Op, Result](ServerHandle):
     """A server for any number of threads. Its methods have the arguments and errors of :class:`Raft`.
 
     The server and its state machine run in a thread of their own. Access the state machine only in the
@@ -38,7 +33,7 @@ class BlockingRaft(ServerHandle, Generic[Op, Result]):
 
     @staticmethod
     @contextmanager
-    def serve(
+    def serve[T, R](
         host: Host,
         folder: str | os.PathLike[str],
         state_machine: StateMachine[T, R, Any],
@@ -58,9 +53,9 @@ class BlockingRaft(ServerHandle, Generic[Op, Result]):
             yield BlockingRaft(thread)
 
     @overload
-    def run(self, call: Callable[[Raft[Op, Result]], Awaitable[T]]) -> T: ...
+    def run[T](self, call: Callable[[Raft[Op, Result]], Awaitable[T]]) -> T: ...
     @overload
-    def run(self, call: Callable[[Raft[Op, Result]], T]) -> T: ...
+    def run[T](self, call: Callable[[Raft[Op, Result]], T]) -> T: ...
     def run(self, call: Callable[[Raft[Op, Result]], object]) -> object:
         """Pass the :class:`Raft` to ``call`` in the server's thread. ``call`` may be async, in trio."""
         return self._thread.run(call)
@@ -70,12 +65,12 @@ class BlockingRaft(ServerHandle, Generic[Op, Result]):
         result: Result = self.run(lambda raft: raft.propose(op, timeout_s=timeout_s))
         return result
 
-    def read(self, view: Callable[[], T], *, timeout_s: float = CALL_TIMEOUT_S) -> T:
+    def read[T](self, view: Callable[[], T], *, timeout_s: float = CALL_TIMEOUT_S) -> T:
         """Call ``view`` when the state is up to date; see :meth:`Raft.read`."""
         value: T = self.run(lambda raft: raft.read(view, timeout_s=timeout_s))
         return value
 
-    def changes(self, view: Callable[[], T]) -> Iterator[Change[T, Op]]:
+    def changes[T](self, view: Callable[[], T]) -> Iterator[Change[T, Op]]:
         """Iterate over the applied operations; see :meth:`Raft.changes`."""
         return self._thread.changes(view)
 

@@ -18,7 +18,7 @@ from concurrent.futures import Future, InvalidStateError
 from contextlib import AbstractAsyncContextManager, contextmanager, suppress
 from functools import partial, update_wrapper
 from queue import SimpleQueue
-from typing import Any, Concatenate, Generic, ParamSpec, TypeAlias, TypeVar
+from typing import Any, Concatenate, TypeAlias
 
 import trio
 
@@ -29,10 +29,6 @@ from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.threaded.mailbox import Mailbox
 from raft_over_libp2p.types import Configuration, ServerID
 
-P = ParamSpec("P")
-T = TypeVar("T")
-ServerT = TypeVar("ServerT")
-
 AnyRaft: TypeAlias = Raft[Any, Any]
 Report: TypeAlias = Callable[[Any, BaseException | None], object]
 """Receives the result of a call, or its error. It must not block or raise."""
@@ -42,7 +38,7 @@ Inbox: TypeAlias = "SimpleQueue[tuple[object, BaseException | None] | Callable[[
 _log = logging.getLogger(__name__)
 
 
-class ServerThread(Generic[ServerT]):
+class ServerThread[ServerT]:
     """Enters ``serving`` in a new thread, and leaves it after :meth:`stop`."""
 
     def __init__(self, serving: AbstractAsyncContextManager[ServerT]) -> None:
@@ -158,7 +154,7 @@ class ServerThread(Generic[ServerT]):
             raise error
         return result
 
-    def changes(self, *view: Callable[[], T]) -> Iterator[Change[T, Any]]:
+    def changes[T](self, *view: Callable[[], T]) -> Iterator[Change[T, Any]]:
         """Yield the items of the server's ``changes(*view)``, and block while there is none."""
         fetch = change_fetcher(*view)
         with suppress(ProposalRefused):  # the server is shut down
@@ -217,7 +213,9 @@ class ServerThread(Generic[ServerT]):
 
 
 @contextmanager
-def running(serving: AbstractAsyncContextManager[ServerT]) -> Iterator[ServerThread[ServerT]]:
+def running[ServerT](
+    serving: AbstractAsyncContextManager[ServerT],
+) -> Iterator[ServerThread[ServerT]]:
     """Run ``serving`` in a thread until the block ends. Raises the errors of its start and of its end."""
     thread = ServerThread(serving)
     try:
@@ -275,7 +273,7 @@ class ServerHandle:
         return self._thread.server.configuration()
 
 
-def blocking_method(
+def blocking_method[**P, T](
     method: Callable[Concatenate[Any, P], Awaitable[T]],
 ) -> Callable[Concatenate[Any, P], T]:
     """Return ``method`` of a server as a method of its blocking form, which must have ``run``."""
@@ -305,7 +303,7 @@ def describe_like(
     vars(wrapper)["__signature__"] = inspect.signature(model).replace(return_annotation=result)
 
 
-def change_fetcher(*view: Callable[[], T]) -> Callable[[Any], Awaitable[Change[T, Any] | None]]:
+def change_fetcher[T](*view: Callable[[], T]) -> Callable[[Any], Awaitable[Change[T, Any] | None]]:
     """Return a function with which another thread reads a server's changes, one at a time.
 
     Its first call subscribes with ``server.changes(*view)``. It returns None after the last change.

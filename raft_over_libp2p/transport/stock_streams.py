@@ -19,7 +19,7 @@ from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 import trio
 from libp2p.abc import IMuxedStream, INetConn, INetStream
@@ -34,8 +34,6 @@ _ABANDONED_S: Final = 60.0
 """A connection that takes no frame for this long is lost, so a cancellation does no further harm."""
 _QUIC_ID_STEP: Final = 4
 _FAILURE: Final = Boundary(lambda error: ConnectionError(describe(error)))
-
-_T = TypeVar("_T")
 
 
 class StockStream:
@@ -136,11 +134,11 @@ async def close_stock_connection(connection: INetConn, swarm: Swarm) -> None:
         await _in_host_task(swarm, connection.close)
 
 
-async def _in_host_task(
+async def _in_host_task[T](
     swarm: Swarm,
-    call: Callable[[], Awaitable[_T]],
-    undo: Callable[[_T], Awaitable[None]] | None = None,
-) -> _T:
+    call: Callable[[], Awaitable[T]],
+    undo: Callable[[T], Awaitable[None]] | None = None,
+) -> T:
     """Return the result of ``call``, which starts and goes on even if the caller is cancelled.
 
     ``undo`` gets the result if the caller does not.
@@ -149,7 +147,7 @@ async def _in_host_task(
         ConnectionError: ``call`` failed, or the host has stopped.
 
     """
-    outcome: Future[_T] = Future()
+    outcome: Future[T] = Future()
     scope, has_ended, has_left = trio.CancelScope(), trio.Event(), trio.Event()
     is_abandoned = True
 

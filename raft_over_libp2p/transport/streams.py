@@ -193,7 +193,7 @@ class RaftStream:
         with self._boundary:
             try:
                 data: bytes = await self._muxed.read(_READ_BYTES)
-            except (MuxedStreamEOF, EOFError):
+            except MuxedStreamEOF, EOFError:
                 return b""
         return data
 
@@ -374,7 +374,7 @@ class HostAdapter:
         """Return the protocols that ``peer`` supports according to identify, if known."""
         try:
             return self._host.get_peerstore().get_protocols(_peer_id(peer))
-        except (PeerStoreError, PeerUnreachable):
+        except PeerStoreError, PeerUnreachable:
             return ()
 
     def is_connected(self, peer: ServerID) -> bool:

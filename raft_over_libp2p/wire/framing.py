@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections import deque
 from dataclasses import dataclass
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.messages import InstallSnapshotRequest, Request, Response
@@ -27,8 +27,6 @@ _REQUEST_BUDGETS: Final = {
     RPCType.INSTALL_SNAPSHOT: limits.MAX_SNAPSHOT_HEADER_BYTES,
 }
 _RPC_TYPES: Final = {int(rpc_type): rpc_type for rpc_type in RPCType}
-
-Decoded = TypeVar("Decoded")
 
 
 class UnknownRPCType(MalformedMessage):
@@ -52,7 +50,7 @@ class DecodedResponse:
     size_bytes: int
 
 
-class FrameReader(Generic[Decoded]):
+class FrameReader[Decoded]:
     """Buffers incomplete messages, and handles errors. Each kind of message has a subclass."""
 
     def __init__(self) -> None:

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, fields
-from typing import Any, Final, TypeAlias, TypeVar, get_args
+from typing import Any, Final, TypeAlias, get_args
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.messages import Request, Response
@@ -24,9 +24,6 @@ from raft_over_libp2p.wire.msgpack_reader import MsgpackReader
 
 Values: TypeAlias = dict[str, Any]
 """The values of a struct by Go field name. The ``GoType`` of a field determines its type."""
-
-T = TypeVar("T")
-Message = TypeVar("Message", bound=Request | Response)
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,13 +117,13 @@ def values_of(message: Request | Response) -> Values:
     return {go_name: getattr(message, name) for name, go_name in _NAMES[type(message)]}
 
 
-def message_of(message_type: type[Message], values: Values) -> Message:
+def message_of[Message: Request | Response](message_type: type[Message], values: Values) -> Message:
     """Return a message with the fields that ``values`` contains by Go name."""
     names = _NAMES[message_type]
     return message_type(**{name: values[go_name] for name, go_name in names if go_name in values})
 
 
-def read_slice(
+def read_slice[T](
     reader: MsgpackReader, read_element: Callable[[MsgpackReader], T], max_length: int
 ) -> list[T] | None:
     """Decode a Go slice of at most ``max_length`` elements. Return None for nil."""

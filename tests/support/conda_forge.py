@@ -7,13 +7,7 @@ from node.kubo.program import locked
 from tests.support.paths import PROJECT
 
 CACHE = PROJECT / ".cache" / "conda-forge"
-PYTHONS = {
-    "3.11": "3.11.17",
-    "3.12": "3.12.15",
-    "3.13": "3.13.16",
-    "3.14": "3.14.8",
-    "3.15": "3.15.1",
-}
+PYTHONS = {"3.14": "3.14.8", "3.15": "3.15.1"}
 """The release that the checks use for each supported version."""
 
 

@@ -43,9 +43,7 @@ def extract_fixture(name: str, target: Path) -> Path:
 def extract_archive(path: Path, target: Path) -> Path:
     """Extract a tar file that this project made into ``target``, and return it."""
     with tarfile.open(path) as archive:
-        # Python has extraction filters since 3.11.4, and Debian 12 has 3.11.2.
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
-        archive.extractall(target)  # noqa: S202 - the filter is set above
+        archive.extractall(target, filter="data")
         for member in archive:
             if member.isdir():  # The filter ignores the modes of folders.
                 (target / member.name).chmod(member.mode)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
@@ -32,9 +32,6 @@ from node.rpc.remote_method import Method
 from node.rpc.streaming import StreamingMethod
 from node.space.ipfs_space import IPFSSpace
 from node.tracker.interface import PinInfo, PinTracker, TrackerStatus
-
-_A = TypeVar("_A")
-_R = TypeVar("_R")
 
 _INFO: Final = Codec("status of a CID", encode_pin_info, decode_pin_info)
 STATUS: Final = PIN_TRACKER_STATUS.with_codecs(CID, _INFO)
@@ -97,10 +94,10 @@ class ContentServices:
         return self._tracker.status_all(TrackerStatus(wanted) or None)
 
 
-def in_time(serve: Callable[[_A], Awaitable[_R]]) -> Callable[[PeerID, _A], Awaitable[_R]]:
+def in_time[A, R](serve: Callable[[A], Awaitable[R]]) -> Callable[[PeerID, A], Awaitable[R]]:
     """Return a method that fails after ``SERVED_S``, so that a stuck IPFS daemon blocks no other calls."""
 
-    async def method(_caller: PeerID, argument: _A) -> _R:
+    async def method(_caller: PeerID, argument: A) -> R:
         with trio.move_on_after(SERVED_S):
             return await serve(argument)
         raise IPFSUnavailable(f"the IPFS daemon did not answer within {SERVED_S:g} s")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, AsyncIterator, Container, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
-from typing import Final, TypeAlias, TypeVar
+from typing import Final
 
 import trio
 from msgspec import UNSET
@@ -37,8 +37,7 @@ from pinstate.pin import PinMode
 from pinstate.state import PinState
 from raft_over_libp2p.errors import MalformedMessage
 
-_T = TypeVar("_T")
-Stream: TypeAlias = AbstractAsyncContextManager[AsyncIterator[_T]]
+type Stream[T] = AbstractAsyncContextManager[AsyncIterator[T]]
 
 VERIFY_WAIT_S: Final = 1.0
 """For a member to verify a batch. Longer verifications go on, and are asked about again."""

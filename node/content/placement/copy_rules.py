@@ -7,15 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Hashable, Iterable
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import Final
 
 from node import limits
 from node.errors import Cause
 from node.tracker.interface import ANY_ERROR, PinInfo, TrackerStatus
 from node.tracker.verification import Finding, Verification
 from pinstate.pin import NANOSECONDS_PER_S, Pin
-
-_Member = TypeVar("_Member", bound=Hashable)
 
 FAILED: Final = ANY_ERROR | TrackerStatus.UNEXPECTEDLY_UNPINNED
 """The statuses that are errors."""
@@ -94,11 +92,11 @@ def with_failure_shown(report: PinInfo) -> PinInfo:
 # -- the number of copies
 
 
-def distinct(
-    members: Iterable[_Member], ipfs_id_of: Callable[[_Member], str | None]
-) -> frozenset[_Member]:
+def distinct[MemberT: Hashable](
+    members: Iterable[MemberT], ipfs_id_of: Callable[[MemberT], str | None]
+) -> frozenset[MemberT]:
     """Return the first of ``members`` on each IPFS daemon. Members that share a daemon are one copy."""
-    first: dict[Hashable, _Member] = {}
+    first: dict[Hashable, MemberT] = {}
     for member in members:
         first.setdefault(ipfs_id_of(member) or member, member)
     return frozenset(first.values())

@@ -8,7 +8,7 @@ import math
 import time
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import KW_ONLY, dataclass, replace
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
@@ -27,8 +27,6 @@ from node.swarm.floodsub import Floodsub
 from node.tracker.interface import PinTracker
 from node.work.worker import Worker
 from pinstate.pin import NANOSECONDS_PER_S
-
-_AnswerT = TypeVar("_AnswerT")
 
 _log = logging.getLogger(__name__)
 
@@ -155,7 +153,7 @@ class Informer:
         else:
             self._publish("freespace", str(free), lifetime_s, weight=free)
 
-    async def _ask(self, question: Callable[[], Awaitable[_AnswerT]]) -> _AnswerT | None:
+    async def _ask[AnswerT](self, question: Callable[[], Awaitable[AnswerT]]) -> AnswerT | None:
         """Return the answer of the IPFS daemon, or None if it is down."""
         # A daemon that hangs must not delay the next ping until the last one has expired.
         with trio.move_on_after(self._interval_s / 3):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import aclosing
 from functools import lru_cache
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from keys.peer_id import PeerID
 from node.api.results import PeerStatus, PinStatus
@@ -16,24 +16,22 @@ from pinstate.cid import cid_text, cid_texts
 from pinstate.pin import Pin
 from pinstate.pin_protobuf import decode_pin
 
-_T = TypeVar("_T")
-
 PIN_TIME: Final = 1
 """In a template, this time stands for the timestamp of the pin. No stored pin has such a fraction."""
 _MAX_TEMPLATE_STATUSES: Final = 1024
 """In all templates of one listing. In JSON, a status has the addresses of an IPFS daemon, about 1 KiB."""
 
 
-class Templates(Generic[_T]):
+class Templates[T]:
     """Converts the statuses of unreported pins once for all pins with the same holders."""
 
-    def __init__(self, survey: Survey, make: Callable[[Pin, Mapping[PeerID, PinInfo]], _T]) -> None:
+    def __init__(self, survey: Survey, make: Callable[[Pin, Mapping[PeerID, PinInfo]], T]) -> None:
         """``make`` gets one of these pins, and the statuses that they all have."""
         self._survey = survey
         self._make = make
-        self._made: dict[tuple[object, ...], _T | None] = {}
+        self._made: dict[tuple[object, ...], T | None] = {}
 
-    def of(self, message: pin_pb2.Pin, least: int) -> _T | None:
+    def of(self, message: pin_pb2.Pin, least: int) -> T | None:
         """Return the template for a pin that needs ``least`` holders; None if no status is wanted."""
         key = (message.type, least, *message.allocations[:])
         try:

@@ -218,7 +218,7 @@ class Uploads:
 
         try:
             await read()
-        except (MissingBlocks, AlteredBlock):
+        except MissingBlocks, AlteredBlock:
             if not await upload.confirmation.verify([self._consensus.peer_id]):
                 raise
             await read()
@@ -257,7 +257,7 @@ class Uploads:
             try:
                 async with _checking(upload):
                     sent = await self._keep_and_send(kept, expected, upload, is_local=is_local)
-            except (trio.Cancelled, BaseExceptionGroup):
+            except trio.Cancelled, BaseExceptionGroup:
                 # No commit was tried. If ``keep`` saw this error, it would hold the room for minutes.
                 await kept.aclose()
                 raise
@@ -411,7 +411,7 @@ async def _checking(upload: _Upload) -> AsyncIterator[None]:
     """Check afterwards that the content is whole. Missing blocks replace the error that they have caused."""
     try:
         yield
-    except (IPFSUnavailable, AlteredBlock):
+    except IPFSUnavailable, AlteredBlock:
         raise
     except _FAILED:
         with suppress(IPFSUnavailable):

@@ -18,7 +18,7 @@ from __future__ import annotations
 import logging
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager, suppress
-from typing import Final, TypeAlias, TypeVar
+from typing import Final, TypeAlias
 
 import trio
 from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
@@ -36,7 +36,6 @@ from raft_over_libp2p.raft.single_error import single_error
 Headers: TypeAlias = list[tuple[bytes, bytes]]
 """HTTP headers as pairs of name and value. The names are in lower case."""
 
-_ResultT = TypeVar("_ResultT")
 
 _log = logging.getLogger(__name__)
 
@@ -193,7 +192,7 @@ async def _relay(response: _Response, send: Send) -> None:
     await to_client({"type": "http.response.trailers", "headers": response.trailers})
 
 
-async def _in_time(step: Awaitable[_ResultT]) -> _ResultT:
+async def _in_time[ResultT](step: Awaitable[ResultT]) -> ResultT:
     """Await ``step`` with a timeout for a stalled client.
 
     The server's timeout covers one direction at a time.

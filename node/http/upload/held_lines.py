@@ -12,14 +12,12 @@ from collections.abc import AsyncGenerator
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import IO, Final, Generic, TypeVar
+from typing import IO, Final
 
 import trio
 
 from node.http.errors import APIError
 from raft_over_libp2p.threads import run_in_thread
-
-T = TypeVar("T")
 
 MAX_MEMORY_BYTES: Final = 256 * 1024
 """Maximum size of the lines kept in memory. Further lines go to a temporary file."""
@@ -27,7 +25,7 @@ MAX_HELD_BYTES: Final = 4 * 1024**3
 """Maximum total size of one list. A line takes about 100 bytes plus the path of its file."""
 
 
-class HeldLines(Generic[T]):
+class HeldLines[T]:
     """A list of JSON values. Add all of them first. Then any number of tasks may read the list."""
 
     def __init__(self, folder: Path) -> None:

@@ -515,7 +515,7 @@ class OwnedPins:
             if not (pin_together and await pin_together(cid)):
                 await self.pin(Pin.of(cid), lambda _blocks: None, is_offline=True, is_upload=True)
             yield
-        except (OutcomeUnknown, trio.Cancelled, BaseExceptionGroup):
+        except OutcomeUnknown, trio.Cancelled, BaseExceptionGroup:
             if cid not in self._pinset() and self.is_recorded(cid):
                 self._holds.in_doubt_until[cid] = trio.current_time() + limits.UPLOAD_IN_DOUBT_S
             raise

@@ -243,7 +243,7 @@ class TemporaryPins:
             if pin := self._pin_of(job):
                 with self._pins.running() as progress:
                     await self._pin_if_whole(pin, progress)
-        except (IPFSUnavailable, RaftError):
+        except IPFSUnavailable, RaftError:
             self._end(job, is_done=False)
             raise
         except IPFSError as error:

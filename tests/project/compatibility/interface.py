@@ -140,7 +140,7 @@ def _holds_in_python(line: str) -> bool:
         if parameters is None and inspect.isclass(owner) and name in _members(owner):
             return True
         value = pkgutil.resolve_name(path)
-    except (AttributeError, ImportError):
+    except AttributeError, ImportError:
         return False
     if parameters is None:
         return True

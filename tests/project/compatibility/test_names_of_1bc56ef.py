@@ -76,7 +76,7 @@ def broken_forms(line: str) -> Iterator[str]:
     name = path.partition(":")[2]
     try:
         found = pkgutil.resolve_name(path)
-    except (AttributeError, ImportError):
+    except AttributeError, ImportError:
         owner, _, attribute = path.rpartition(".")
         if "." not in name or not is_set_on_instances(pkgutil.resolve_name(owner), attribute):
             yield name

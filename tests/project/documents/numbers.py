@@ -72,7 +72,9 @@ class Number:
         """Return the values at each place where the page has the text. The set is empty if it has none."""
         pattern = _QUANTITY.join(map(re.escape, self.text.split("{}")))
         found = (match.groups() for match in re.finditer(pattern, _text_of(self.page)))
-        return {_rounded([*map(_value, groups[::2], groups[1::2])]) for groups in found}
+        return {
+            _rounded([*map(_value, groups[::2], groups[1::2], strict=False)]) for groups in found
+        }
 
 
 def each_number(

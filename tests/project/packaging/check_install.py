@@ -209,7 +209,7 @@ def test_demo_runs_in_a_fresh_clone(user: User, clone: Path) -> None:
     assert (clone / f".venv/lib/python{user.python}").is_dir()
 
 
-@_on_pythons("3.11", "3.14")
+@_on_pythons("3.14", "3.15")
 def test_readme_puts_the_command_on_the_path(user: User, clone: Path) -> None:
     program = _install_command("clone", user, clone)
 
@@ -264,7 +264,7 @@ def test_library_installs_into_the_environment_of_a_program(
 def test_library_installs_into_a_project_of_uv(user: User, clone: Path) -> None:
     url, [settings] = _git_url(user, clone), blocks(_GUIDE, "toml")
     settings = settings.replace("STAND_INS", f"{url}#subdirectory=packaging/stand_ins")
-    project = '[project]\nname = "program"\nversion = "1"\nrequires-python = ">=3.11"\n'
+    project = '[project]\nname = "program"\nversion = "1"\nrequires-python = ">=3.14"\n'
     (user.home / "pyproject.toml").write_text(project + settings)
 
     user.run("uv", "add", f"raft-over-libp2p[daemon,kubo] @ {url}")
@@ -284,7 +284,7 @@ def test_pip_installs_without_uv(user: User, clone: Path) -> None:
 
 @_on_pythons()
 def test_pip_installs_from_a_git_url(user: User, clone: Path) -> None:
-    _needs_a_compiler, commands = _commands("With pip, from a git URL")
+    [commands] = _commands("With pip, from a git URL")
     for file in (_LOCK, "requirements/stand-ins.txt"):
         shutil.copy(clone / file, user.home)
     commands = commands.replace("git+URL@COMMIT", _git_url(user, clone))
@@ -295,7 +295,7 @@ def test_pip_installs_from_a_git_url(user: User, clone: Path) -> None:
     _check_library(user)
 
 
-@pytest.mark.parametrize("python", ["3.11"])
+@pytest.mark.parametrize("python", ["3.14"])
 @pytest.mark.parametrize(
     "platform", ["x86_64-manylinux_2_28", "aarch64-manylinux_2_28", "aarch64-apple-darwin"]
 )
@@ -314,6 +314,7 @@ def test_each_package_has_a_wheel_or_else_a_stand_in(platform: str, user: User) 
         )
 
     real = re.findall(r"(?m)^(\w.*) ;", stand_ins.REQUIREMENTS.read_text())
+    real += ["coincurve==21.0.0", "miniupnpc>=2.3,<3"]  # What libp2p requires.
     for version in PYTHONS:
         for lock in ("run", "test"):
             locked = resolve(version, "-r", str(PROJECT / f"requirements/{lock}.lock"))

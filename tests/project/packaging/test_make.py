@@ -48,7 +48,7 @@ def failed_make(clone, python=PYTHON, **variables):
 def test_missing_python_is_named(clone):
     said = failed_make(clone, "python9")
 
-    assert "python9 is missing, or is older than 3.11. Name another Python" in said
+    assert "python9 is missing, or is older than 3.14. Name another Python" in said
     assert not (clone / ".venv").exists()
 
 

@@ -3,14 +3,12 @@
 import hashlib
 import os
 import re
-import runpy
 import subprocess
 import sys
 import tomllib
 from itertools import product
-from types import SimpleNamespace
 
-import coincurve as installed
+import coincurve
 import pytest
 from cryptography.hazmat.primitives.asymmetric.utils import (
     decode_dss_signature,
@@ -30,6 +28,7 @@ SECRETS = [
     *(hashlib.sha256(b"%d" % n).digest() for n in range(200)),
 ]
 SHA256_OF_REAL_RESULTS = "3ee6c1f7ab73379f8f9bfaec90bc2adaa5e218478e95722b0b44e34f9980fce5"
+"""What the first test computes with coincurve 21.0.0."""
 SYSTEMS = [
     {
         "python_version": f"3.{minor}",
@@ -38,20 +37,12 @@ SYSTEMS = [
         "platform_machine": machine,
     }
     for minor, (system, machine) in product(
-        range(11, 16), [("linux", "x86_64"), ("linux", "aarch64"), ("darwin", "arm64")]
+        (14, 15), [("linux", "x86_64"), ("linux", "aarch64"), ("darwin", "arm64")]
     )
 ]
 
 
-@pytest.fixture(params=["installed", "stand-in"])
-def coincurve(request):
-    """Up to Python 3.13, the installed package is the real one. It then confirms what the tests expect."""
-    if request.param == "installed":
-        return installed
-    return SimpleNamespace(**runpy.run_path(stand_ins.FOLDER / "coincurve/coincurve.py"))
-
-
-def test_keys_and_signatures_have_the_bytes_of_the_real_coincurve(coincurve):
+def test_keys_and_signatures_have_the_bytes_of_the_real_coincurve():
     results = hashlib.sha256()
     for length, secret in enumerate(SECRETS):
         key, message = coincurve.PrivateKey(secret), b"m" * length
@@ -62,7 +53,7 @@ def test_keys_and_signatures_have_the_bytes_of_the_real_coincurve(coincurve):
     assert SHA256_OF_REAL_RESULTS == results.hexdigest()
 
 
-def test_signature_of_another_message_or_key_or_with_a_high_s_is_refused(coincurve):
+def test_signature_of_another_message_or_key_or_with_a_high_s_is_refused():
     key, other = coincurve.PrivateKey(), coincurve.PrivateKey()
     public = coincurve.PublicKey.from_secret(key.secret)
     r, s = decode_dss_signature(key.sign(b"message"))
@@ -84,7 +75,7 @@ def test_signature_of_another_message_or_key_or_with_a_high_s_is_refused(coincur
         lambda module: module.PublicKey.from_secret(b"\1").verify(b"no DER", b"message"),
     ],
 )
-def test_malformed_key_or_signature_raises_value_error(coincurve, call):
+def test_malformed_key_or_signature_raises_value_error(call):
     with pytest.raises(ValueError):
         call(coincurve)
 
@@ -118,6 +109,10 @@ def requirements_in(text):
     return [Requirement(line) for line in re.findall(r"(?m)^(\w.*?)(?: \\)?$", lines)]
 
 
+def applies(requirement, system):
+    return requirement.marker is None or requirement.marker.evaluate(system)
+
+
 @pytest.mark.parametrize("lock", ["run", "test", "dev"])
 def test_each_system_gets_either_the_locked_package_or_its_stand_in(lock):
     named = requirements_in(stand_ins.REQUIREMENTS.read_text())
@@ -125,7 +120,7 @@ def test_each_system_gets_either_the_locked_package_or_its_stand_in(lock):
 
     for system, folder in product(SYSTEMS, stand_ins.FOLDER.iterdir()):
         [chosen], in_lock = (
-            [each for each in some if each.name == folder.name and each.marker.evaluate(system)]
+            [each for each in some if each.name == folder.name and applies(each, system)]
             for some in (named, locked)
         )
         assert bool(chosen.url) != bool(in_lock), (system, folder)

@@ -21,7 +21,7 @@ from node.errors import NodeError
 from node.kubo.program import install_program
 from tests.support.conda_forge import CACHE, PYTHONS, install, python_of
 from tests.support.paths import PROJECT
-from tests.support.processes.go_build import GoBuildError, build_go_program
+from tests.support.processes.go_build import NEWER_GO_TAG, GoBuildError, build_go_program
 
 _PIN_TESTS: Final = ("tests/unit/node/ipfs/test_ipfs.py", "tests/system/interop/test_kubo.py")
 _ALL_KUBO_TESTS: Final = (
@@ -41,11 +41,11 @@ def _from_conda_forge(package: str, version: str, program: str) -> Path:
     return install([f"{package}=={version}"], CACHE / f"{package}-{version}") / program
 
 
-def _built_kubo(version: str, *flags: str) -> Path:
+def _built_kubo(version: str) -> Path:
     """Build a release in its own module, so that it has the dependencies that it was released with."""
     download = ["go", "mod", "download", "-json", f"github.com/ipfs/kubo@v{version}"]
     module = json.loads(subprocess.check_output(download, cwd=PROJECT, timeout=600))
-    return build_go_program(module["Dir"], "./cmd/ipfs", flags=flags)
+    return build_go_program(module["Dir"], "./cmd/ipfs", flags=[NEWER_GO_TAG])
 
 
 def _managed_kubo() -> Path:
@@ -62,6 +62,7 @@ def _lowest_bounds() -> int:
         python = Path(folder, "bin/python")
         subprocess.check_call([uv, "venv", "--quiet", "--python", sys.executable, folder])
         install_with = [uv, "pip", "install", "--python", python]
+        install_with += ["--overrides", "requirements/stand-ins.txt"]
         for arguments in (
             ["--resolution=lowest-direct", "-r", "pyproject.toml", "--group=test"],
             ["--no-deps", "--no-build-isolation", "--editable", "."],
@@ -97,8 +98,7 @@ _RUNS: Final[dict[str, Callable[[], int]]] = {
     "kubo-0.12": partial(
         _kubo_tests, partial(_from_conda_forge, "go-ipfs", "0.12.2", "ipfs"), _PIN_TESTS
     ),
-    # Without the tag, a hash table in this release refuses to compile with Go 1.26.
-    "kubo-0.39": partial(_kubo_tests, partial(_built_kubo, "0.39.0", "-tags=untested_go_version")),
+    "kubo-0.39": partial(_kubo_tests, partial(_built_kubo, "0.39.0")),
     "kubo-0.42": partial(_kubo_tests, partial(_built_kubo, "0.42.0")),
 }
 

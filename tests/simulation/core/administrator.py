@@ -98,7 +98,7 @@ class Administrator:
             placed = machine.change_membership(
                 MembershipChange(kind, target, target), server.local_now(), prev_index=prev_index
             )
-        except (NotLeader, ProposalRefused):
+        except NotLeader, ProposalRefused:
             world.marks["change refused"] += 1
             return False
         world.marks[kind.value] += 1
@@ -199,7 +199,7 @@ class Administrator:
             return False
         try:
             chosen = machine.transfer_leadership(target, server.local_now())
-        except (NotLeader, ProposalRefused):
+        except NotLeader, ProposalRefused:
             self.world.marks["transfer refused"] += 1
             return False
         self.world.marks["transfer begun"] += 1

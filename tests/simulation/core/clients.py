@@ -62,7 +62,7 @@ class Clients:
         self._next += count
         try:
             first, term = machine.propose(payloads, server.local_now())
-        except (NotLeader, ProposalRefused):
+        except NotLeader, ProposalRefused:
             self.world.marks["proposal refused"] += 1
             return []
         self.world.tell(f"{server.id} is asked to write {payloads} at ({first}, {term})")
@@ -104,7 +104,7 @@ class Clients:
         floor = self.world.clients.floor()
         try:
             machine.read_index(token, server.local_now())
-        except (NotLeader, ProposalRefused):
+        except NotLeader, ProposalRefused:
             self.world.marks["read not taken"] += 1
             return
         self.world.tell(f"{server.id} is asked to read {token}; {floor} is visible")

@@ -61,7 +61,7 @@ if TYPE_CHECKING:
 
 
 HELD: Final = None
-Task: TypeAlias = Generator[float | None, None, None]
+Task: TypeAlias = Generator[float | None]
 
 
 class GoRaft:

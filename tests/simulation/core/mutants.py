@@ -135,7 +135,7 @@ def _transcript(number: int, name: str, transcript: str) -> Mutant:
         with fault.seeded():
             try:
                 is_same = replayed(text) == text
-            except (BadCommand, InvariantViolation):
+            except BadCommand, InvariantViolation:
                 is_same = False
         return Caught("" if is_same else _TRANSCRIPT, f"{transcript}.txt")
 

@@ -186,7 +186,7 @@ class World:
                 self.push(self.now, self.workload.run, None)
                 self.run_until(lambda: self.steps >= steps and self.now >= self.lasts_until)
                 Recovery(self).demand()
-        except (Violation, GoFault):
+        except Violation, GoFault:
             raise
         except Exception as error:
             # An exception in the core or the simulator fails this seed, but not the whole run.

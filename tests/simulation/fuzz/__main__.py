@@ -1,7 +1,7 @@
 """Fuzz decoders, guided by coverage: ``python -m tests.simulation.fuzz TARGET [--seconds N]``, or ``all``.
 
-This needs atheris on Linux with Python 3.11 to 3.13. No lock file contains it, so install it with
-``pip install atheris==3.0.0``. A target ends at its first finding, and prints the input in
+This needs atheris on Linux with Python 3.14. No lock file contains it, so install it with
+``pip install atheris==3.1.0``. A target ends at its first finding, and prints the input in
 hexadecimal. The last line counts the findings.
 """
 
@@ -94,7 +94,7 @@ def main() -> int:
     options = parser.parse_args()
     if find_spec("atheris") is None:
         print(
-            f"atheris is not installed. Run: {sys.executable} -m pip install atheris==3.0.0",
+            f"atheris is not installed. Run: {sys.executable} -m pip install atheris==3.1.0",
             file=sys.stderr,
         )
         return 2

@@ -67,7 +67,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=None, help="of the draws (a new one)")
     options = parser.parse_args()
     if go_command() is None:
-        print("go is not installed (https://go.dev/dl, 1.26 or later)", file=sys.stderr)
+        print("go is not installed (https://go.dev/dl, 1.27 or later)", file=sys.stderr)
         return 2
     names = options.target or list(GO_TARGETS)
     if unknown := [name for name in names if name not in GO_TARGETS]:

@@ -160,7 +160,7 @@ def rpc_objects(data: bytes) -> None:
                 reader.feed(piece)
                 while (one := reader.take()) is not None:
                     found.append(one)
-        except (MalformedMessage, FrameTooLarge):
+        except MalformedMessage, FrameTooLarge:
             return found, False
         return found, True
 

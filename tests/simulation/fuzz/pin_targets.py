@@ -66,7 +66,7 @@ def protobuf_pin(data: bytes) -> None:
 def json_pin(data: bytes) -> None:
     try:
         fields: Any = json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return
     pin = pin_from_json(fields)
     try:

@@ -55,7 +55,7 @@ def _comes_out_as_written(transcript: str) -> bool:
     text = (FOLDER / f"{transcript}.txt").read_text()
     try:
         return replayed(text) == text
-    except (BadCommand, InvariantViolation):
+    except BadCommand, InvariantViolation:
         return False
 
 

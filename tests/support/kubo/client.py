@@ -32,7 +32,7 @@ async def _next_answer(answers: Answers) -> object:
     """Pass an error of the model through the real decoder, because Kubo sends only a text."""
     try:
         return await anext(answers, None)
-    except (IPFSUnavailable, AnswerTooLarge):
+    except IPFSUnavailable, AnswerTooLarge:
         raise
     except IPFSError as error:
         raise ipfs_error(str(error)) from None

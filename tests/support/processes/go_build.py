@@ -40,6 +40,9 @@ _CLUSTER_COMMANDS: Final = "github.com/ipfs-cluster/ipfs-cluster/cmd"
 _IPFS: Final = "github.com/ipfs/kubo/cmd/ipfs"
 _PROMTOOL: Final = "github.com/prometheus/prometheus/cmd/promtool"
 
+NEWER_GO_TAG: Final = "-tags=untested_go_version"
+"""Without this flag, the hash table cockroachdb/swiss refuses a Go release that is newer than itself."""
+
 _NO_DEBUG_INFO: Final = ("-gcflags=all=-dwarf=false", "-ldflags=-s -w")
 """Builds are faster without it. Stack traces keep their names and lines."""
 
@@ -67,13 +70,15 @@ def build_go_peer(release: str = DEFAULT_RELEASE) -> Path:
 @cache
 def build_cluster_daemon() -> Path:
     """Return the binary of ``ipfs-cluster-service``. See :func:`build_go_program`."""
-    return build_go_program("daemon", f"{_CLUSTER_COMMANDS}/ipfs-cluster-service")
+    return build_go_program(
+        "daemon", f"{_CLUSTER_COMMANDS}/ipfs-cluster-service", flags=[NEWER_GO_TAG]
+    )
 
 
 @cache
 def build_cluster_ctl() -> Path:
     """Return the binary of ``ipfs-cluster-ctl``. See :func:`build_go_program`."""
-    return build_go_program("daemon", f"{_CLUSTER_COMMANDS}/ipfs-cluster-ctl")
+    return build_go_program("daemon", f"{_CLUSTER_COMMANDS}/ipfs-cluster-ctl", flags=[NEWER_GO_TAG])
 
 
 def build_ipfs() -> Path:
@@ -108,7 +113,7 @@ def build_go_program(
     """
     go = go_command()
     if go is None:
-        raise GoBuildError("go is not installed (https://go.dev/dl, 1.26 or later)")
+        raise GoBuildError("go is not installed (https://go.dev/dl, 1.27 or later)")
     folder = _MODULES / module
     flags = ["-buildvcs=false", "-trimpath", *_NO_DEBUG_INFO, f"-modfile={module_file}", *flags]
     name = folder.name if package == "." else package.rpartition("/")[2]

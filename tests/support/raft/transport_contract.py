@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 import pytest
 import trio
@@ -43,8 +42,6 @@ from raft_over_libp2p.transport.interface import Transport
 from raft_over_libp2p.transport.timing import TransportTiming
 from raft_over_libp2p.types import CallID, Configuration, Index, LogEntry, ServerID, Term
 
-E = TypeVar("E", bound=Event)
-
 SHORT = TransportTiming(
     network_timeout_s=0.4,
     heartbeat_call_timeout_s=0.2,
@@ -67,7 +64,7 @@ class Inbox:
     def deliver(self, event: Event) -> None:
         self._send.send_nowait(event)
 
-    async def next(self, kind: type[E]) -> E:
+    async def next[E: Event](self, kind: type[E]) -> E:
         """Return the next event of ``kind``, and drop other events before it."""
         with trio.fail_after(8):
             while True:

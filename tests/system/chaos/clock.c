@@ -12,17 +12,17 @@
 #include <time.h>
 #include <unistd.h>
 
-#define SECOND 1000000000LL
+constexpr int64_t SECOND = 1'000'000'000;
 
 static volatile int64_t *offset;
 static int (*real_clock_gettime)(clockid_t, struct timespec *);
 
-__attribute__((constructor)) static void open_offset(void) {
+[[gnu::constructor]] static void open_offset() {
     real_clock_gettime = dlsym(RTLD_NEXT, "clock_gettime");
     const char *path = getenv("CHAOS_CLOCK");
     int fd = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
     if (fd < 0) return;
-    void *page = mmap(NULL, 2 * sizeof *offset, PROT_READ, MAP_SHARED, fd, 0);
+    void *page = mmap(nullptr, 2 * sizeof *offset, PROT_READ, MAP_SHARED, fd, 0);
     close(fd);
     if (page != MAP_FAILED) offset = page;
 }
@@ -40,7 +40,7 @@ int clock_gettime(clockid_t which, struct timespec *now) {
 /* Reads the delay again and again, so that a hanging sync ends with its fault. */
 static int sync_late(long call, int fd) {
     const struct timespec step = {0, SECOND / 50};
-    for (int64_t waited = 0; offset && waited < offset[1]; waited += step.tv_nsec) nanosleep(&step, NULL);
+    for (int64_t waited = 0; offset && waited < offset[1]; waited += step.tv_nsec) nanosleep(&step, nullptr);
     return syscall(call, fd);
 }
 
@@ -48,9 +48,8 @@ int fsync(int fd) { return sync_late(SYS_fsync, fd); }
 
 int fdatasync(int fd) { return sync_late(SYS_fdatasync, fd); }
 
-int gettimeofday(struct timeval *restrict now, void *restrict zone) {
+int gettimeofday(struct timeval *restrict now, void *restrict) {
     struct timespec precise;
-    (void)zone;
     int failed = clock_gettime(CLOCK_REALTIME, &precise);
     if (failed) return failed;
     now->tv_sec = precise.tv_sec;

@@ -72,9 +72,8 @@ def build_clock(folder: Path) -> Path | None:
         return None
     source = Path(__file__).resolve().parent / "clock.c"
     library = folder / "clock.so"
-    subprocess.run(
-        [compiler, "-O2", "-shared", "-fPIC", "-o", str(library), str(source), "-ldl"], check=True
-    )
+    flags = ["-std=c23", "-O2", "-shared", "-fPIC"]
+    subprocess.run([compiler, *flags, "-o", library, source, "-ldl"], check=True)
     return library
 
 

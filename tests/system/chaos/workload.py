@@ -173,6 +173,6 @@ def outcome_of(kind: Kind, answer: Answer) -> tuple[Outcome, str, str]:
     try:
         said = answer.json()
         outcome, message = said["outcome"], said["message"]
-    except (json.JSONDecodeError, KeyError, TypeError):
+    except json.JSONDecodeError, KeyError, TypeError:
         return "unknown", ABSENT, f"answered {answer.status}"
     return ("unknown" if outcome == "unknown" else "not-done"), ABSENT, message

@@ -340,4 +340,4 @@ def open_machines(
             (daemon.folder / "peerstore").write_text("".join(f"{d.multiaddr}\n" for d in daemons))
             daemon.start()
         cluster.wait_until_ready()
-        yield Machines(folder, list(map(Machine, daemons, sites)), stack)
+        yield Machines(folder, list(map(Machine, daemons, sites, strict=False)), stack)

@@ -6,14 +6,14 @@ import shutil
 import subprocess
 import sys
 
+from node.kubo.builds import install_packages
+from tests.support.conda_forge import PYTHONS
 from tests.support.paths import PROJECT
 
 CACHE = (PROJECT / ".cache").resolve() / "deploy"
 
-_DEBIAN_PACKAGES = (
-    "systemd,dbus,sudo,python3,python3-venv,ca-certificates,iproute2,procps,curl,"
-    "busybox-static,tini,gosu"
-)
+_DEBIAN_PACKAGES = "systemd,dbus,sudo,ca-certificates,iproute2,procps,curl,busybox-static,tini,gosu"
+_PYTHON = (PROJECT / ".python-version").read_text().strip()
 _TIMEOUT_S = 1800
 
 
@@ -38,7 +38,7 @@ def _run(*arguments, cwd=None):
 
 
 def debian_with_wheels():
-    """Return the root of a Debian 12, in which pip finds the locked packages without a network."""
+    """Return the root of a Debian 12 with our Python, in which pip finds the locked packages without a network."""
     lock = PROJECT / "requirements" / "run.lock"
 
     def build(root):
@@ -46,14 +46,18 @@ def debian_with_wheels():
         debootstrap = ["debootstrap", "--variant=minbase", f"--include={_DEBIAN_PACKAGES}"]
         _run("unshare", "--mount", *debootstrap, "bookworm", root)
         pip = [sys.executable, "-m", "pip", "download", "--quiet", "--dest", root / "wheels"]
-        _run(*pip, "--python-version=3.11", "--no-deps", "--require-hashes", "-r", lock)
+        _run(*pip, f"--python-version={_PYTHON}", "--no-deps", "--require-hashes", "-r", lock)
         _run(*pip, "setuptools", "wheel")
         (root / "etc/pip.conf").write_text("[global]\nno-index = true\nfind-links = /wheels\n")
-        (root / "usr/local/bin/python").symlink_to("/usr/bin/python3")
+        # Python finds its library relative to its program, so it also runs when this folder is the root.
+        (root / "opt/python").mkdir()
+        install_packages([f"python=={PYTHONS[_PYTHON]}"], root / "opt/python")
+        for name in ("python", "python3"):
+            (root / "usr/local/bin" / name).symlink_to("/opt/python/bin/python")
         for package in (root / "var/cache/apt/archives").glob("*.deb"):
             package.unlink()
 
-    return cached("debian", (_DEBIAN_PACKAGES, lock.read_text()), build)
+    return cached("debian", (_DEBIAN_PACKAGES, PYTHONS[_PYTHON], lock.read_text()), build)
 
 
 def containerd():

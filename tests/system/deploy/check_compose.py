@@ -80,7 +80,7 @@ def test_compose_file_is_valid_for_docker_and_needs_a_secret(machine):
     services = json.loads(machine.run(config).stdout)["services"]
     assert {secret} == {services[peer]["environment"][_PREVIOUS] for peer in PEERS}
 
-    (machine.folder / "Context").write_text("FROM python:3.11-slim\nCOPY . /context\n")
+    (machine.folder / "Context").write_text("FROM python:3.14-slim\nCOPY . /context\n")
     machine.run("git init --quiet; git check-ignore packaging/.env; cp packaging/.env node")
     machine.run("podman build --tag context --file ../Context .")
     context = machine.run("podman run --rm context find /context").stdout

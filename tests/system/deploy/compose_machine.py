@@ -103,7 +103,7 @@ class Machine:
         """Run curl in a container of its own, in the cluster's network."""
         return self.run(
             f"podman run --rm --network raft-node_default -v {self.folder / 'tmp'}:/files -w /files "
-            f"python:3.11-slim curl --silent --show-error --fail-with-body {arguments}",
+            f"python:3.14-slim curl --silent --show-error --fail-with-body {arguments}",
             **options,
         )
 

@@ -1,6 +1,6 @@
 """Builds the project's image, and stand-ins for the images that come from a registry.
 
-The stand-in for ``python:3.11-slim`` is Debian 12 with its Python 3.11. The one for Kubo has the
+The stand-in for ``python:3.14-slim`` is Debian 12 with conda-forge's Python. The one for Kubo has the
 layout of Kubo's own image: BusyBox, tini, gosu, and the start scripts from Kubo's source.
 It has telemetry and Kubo's public configuration service switched off.
 """
@@ -18,7 +18,7 @@ from tests.system.deploy.podman import set_up_podman
 from tests.system.deploy.sandbox import Sandbox
 
 NAMES = {
-    "python": "docker.io/library/python:3.11-slim",
+    "python": "docker.io/library/python:3.14-slim",
     "kubo": "docker.io/ipfs/kubo:v0.43.1",
     "pause": "localhost/pause:latest",
     "raft-node": "localhost/raft-node:latest",

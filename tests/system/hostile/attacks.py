@@ -221,7 +221,7 @@ async def flood(
     for number in range(count):
         try:
             await open_stream(swarm, victim, beginnings[number % len(beginnings)])
-        except (MuxedConnUnavailable, MuxedStreamError):
+        except MuxedConnUnavailable, MuxedStreamError:
             await trio.sleep(0.001)
         if number % _GUST == 0:
             await trio.sleep(0.02)

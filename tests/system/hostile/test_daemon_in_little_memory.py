@@ -48,7 +48,7 @@ def _shout_at_the_api(daemon: Daemon, held: ExitStack) -> None:
         client.setblocking(False)
         try:
             client.send(beginnings[number % len(beginnings)])
-        except (BlockingIOError, ConnectionError):
+        except BlockingIOError, ConnectionError:
             continue
 
 

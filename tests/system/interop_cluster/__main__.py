@@ -22,7 +22,8 @@ def main(arguments: list[str]) -> int:
         os.environ["INTEROP_REWRITE"] = "1"
         arguments = [argument for argument in arguments if argument != "--rewrite"]
     count = CaseCount()
-    # A traceback of all threads, which pytest prints after a while, can crash Python 3.11.
+    # A traceback of all threads, which pytest prints after a while, reads their frames without a lock,
+    # and can crash Python.
     options = ["-o", "faulthandler_timeout=0"]
     code = pytest.main([str(Path(__file__).parent), *options, *arguments], plugins=[count])
     sys.stdout.write(f"\n{count}\n")

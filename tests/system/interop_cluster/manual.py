@@ -7,21 +7,19 @@ import os
 import shutil
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 from uuid import uuid4
 
 from tests.support.processes.cluster import PATIENCE_S, Cluster
 from tests.support.processes.daemons import Daemon, start_together
 
-_Test = TypeVar("_Test", bound=Callable[..., None])
-
 PATIENT = ("--stall-timeout", f"{PATIENCE_S}s")
 
 
-def follows(*headings: str) -> Callable[[_Test], _Test]:
+def follows[Test: Callable[..., None]](*headings: str) -> Callable[[Test], Test]:
     """Name the sections of the manual that a test runs. ``test_manual_is_covered`` reads them."""
 
-    def mark(test: _Test) -> _Test:
+    def mark(test: Test) -> Test:
         test.procedures = (*getattr(test, "procedures", ()), *headings)
         return test
 

@@ -1,6 +1,6 @@
 """The host of ``open_swarm`` against go-libp2p and js-libp2p.
 
-The file's name keeps it out of ``make test-all``, because it downloads Node and npm packages.
+The file's name keeps it out of ``make test-all``, because it downloads npm packages.
 """
 
 from __future__ import annotations

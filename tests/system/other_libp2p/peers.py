@@ -10,7 +10,6 @@ multiaddr, and then answers each command with one line, which starts with ``erro
 
 from __future__ import annotations
 
-import os
 import shutil
 import subprocess
 from collections.abc import AsyncIterator, Sequence
@@ -22,15 +21,12 @@ from typing import Final
 
 import trio
 
-from tests.support.conda_forge import CACHE, install
 from tests.support.processes.go_build import build_go_program
 
 DIGEST_PROTOCOL: Final = "/test/digest/1.0.0"
 """Reads a stream to its end, and answers with the SHA-256 in hexadecimal digits."""
 
 _HERE: Final = Path(__file__).resolve().parent
-_NODE_RELEASE: Final = "24.16.0"
-"""js-libp2p needs Node 22 or later, which many distributions lack."""
 _INSTALL_S: Final = 600
 
 
@@ -41,17 +37,15 @@ def build_go() -> list[Path]:
 
 def install_js(folder: Path) -> list[Path]:
     """Install the js-libp2p peer and its locked packages in ``folder``, and return its command."""
-    programs = install([f"nodejs=={_NODE_RELEASE}"], CACHE / f"nodejs-{_NODE_RELEASE}")
     for name in ("package.json", "package-lock.json", "peer.mjs"):
         shutil.copy(_HERE / "js" / name, folder)
     subprocess.run(
-        [programs / "npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"],
+        ["npm", "ci", "--engine-strict", "--ignore-scripts", "--no-audit", "--no-fund"],
         cwd=folder,
-        env=os.environ | {"PATH": f"{programs}{os.pathsep}{os.environ['PATH']}"},
         check=True,
         timeout=_INSTALL_S,
     )
-    return [programs / "node", folder / "peer.mjs"]
+    return [Path("node"), folder / "peer.mjs"]
 
 
 @dataclass(frozen=True)

@@ -32,7 +32,7 @@ _EMPTY_FOLDER: Final = "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn"
 def build_gate(folder: Path) -> Path:
     """Compile the library that holds back a peer's syncs of blocks."""
     source, library = Path(__file__).with_name("sync_gate.c"), folder / "sync_gate.so"
-    subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", library, source], check=True)
+    subprocess.run(["cc", "-std=c23", "-O2", "-shared", "-fPIC", "-o", library, source], check=True)
     return library
 
 
@@ -192,7 +192,7 @@ def open_members(folder: Path, count: int, gate: Path, kind: Kind) -> Iterator[l
             for number in range(count)
         ]
         daemons = stack.enter_context(made_peers(folder, count, ipfs=("managed",) * count))
-        members = list(map(Member, daemons, disks))
+        members = list(map(Member, daemons, disks, strict=False))
         for member in members:
             stack.callback(member.kill)
             with member.daemon.settings() as service:

@@ -8,14 +8,14 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-#define PAUSE_US 10000
+constexpr useconds_t PAUSE_US = 10'000;
 
-static void wait_at_gate(void) {
+static void wait_at_gate() {
     const char *gate = getenv("SYNC_GATE");
     while (gate && access(gate, F_OK) == 0) usleep(PAUSE_US);
 }
 
-static int is_of_blocks(int fd) {
+static bool is_of_blocks(int fd) {
     char link[32], path[PATH_MAX] = "";
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
     return readlink(link, path, sizeof path - 1) > 0 && strstr(path, "/kubo/repo/blocks");

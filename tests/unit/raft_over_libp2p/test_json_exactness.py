@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta, tzinfo
 from functools import cached_property
 from http import HTTPStatus
 from threading import Lock
-from typing import Annotated, Any, Generic, NamedTuple, TypedDict, TypeVar
+from typing import Annotated, Any, NamedTuple, TypedDict
 
 import attrs
 import msgspec
@@ -18,8 +18,6 @@ from raft_over_libp2p import DecodingFSM, JSONCodec, JSONState, LocalProtocolErr
 from raft_over_libp2p.json_state import to_whitespace
 from raft_over_libp2p.replicated import Put
 from raft_over_libp2p.testing import check_state_machine, memory_cluster
-
-T = TypeVar("T")
 
 
 @dataclass
@@ -33,7 +31,7 @@ class NewItem(Item):
 
 
 @dataclass(frozen=True)
-class Frozen(Generic[T]):
+class Frozen[T]:
     price: T
 
 
@@ -56,7 +54,7 @@ class Pair(NamedTuple):
 
 class Sell(Operation):
     item: Item
-    then: "Sell | None" = None
+    then: Sell | None = None
 
 
 class Shop(JSONState):
@@ -177,7 +175,7 @@ class Noted(Item):
         self.note = None
 
 
-def with_note(value: T) -> T:
+def with_note[T](value: T) -> T:
     value.note = "undeclared"
     return value
 

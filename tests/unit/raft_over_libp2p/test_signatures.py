@@ -39,8 +39,7 @@ class Book:
 def program(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
     module = ModuleType("program")
     monkeypatch.setitem(sys.modules, "program", module)
-    first_line = "" if sys.version_info >= (3, 14) else "from __future__ import annotations"
-    exec(compile(first_line + PROGRAM, "program", "exec", dont_inherit=True), vars(module))  # noqa: S102
+    exec(compile(PROGRAM, "program", "exec", dont_inherit=True), vars(module))  # noqa: S102
     return module
 
 

@@ -1,7 +1,7 @@
 // Go's decoders for the tests: versions as tests/support/processes/go/peer has them.
 module raft-over-libp2p/tests/simulation/fuzz/go
 
-go 1.26
+go 1.27
 
 require (
 	github.com/hashicorp/go-msgpack/v2 v2.1.2

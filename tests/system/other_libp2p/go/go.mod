@@ -1,7 +1,7 @@
 // A peer of the newest tested go-libp2p. The other modules keep the releases that IPFS Cluster and Kubo ship.
 module raft-over-libp2p/tests/system/other_libp2p/go
 
-go 1.26.0
+go 1.27
 
 require github.com/libp2p/go-libp2p v0.55.0
 

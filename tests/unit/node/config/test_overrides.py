@@ -65,7 +65,7 @@ def test_other_combinations_of_secrets_start_and_warn_of_what_is_overridden(
     warnings = list(override_warnings(config))
 
     assert len(expected) == len(warnings)
-    assert all(map(str.startswith, warnings, expected)), warnings
+    assert all(map(str.startswith, warnings, expected, strict=False)), warnings
     assert not any(each in str(warnings).lower() for each in (OLD, NEW, RANDOM))
 
 

@@ -331,7 +331,7 @@ class Race:
         self.expected |= {new.name: old for old, new in changes}
         try:
             done = await peer.log_if_unchanged(changes, timeout_s=self.rng.choice([0.1, 1, 5]))
-        except (NoLeader, ProposalRefused):
+        except NoLeader, ProposalRefused:
             done = [False] * len(pins)
         self.outcomes.update(zip([new.name for new in pins], done, strict=True))
 

@@ -309,7 +309,7 @@ def test_migration_can_be_resumed_after_a_failed_directory_sync(case: Case) -> N
         fs.failing_directory_syncs = {number}
         try:
             migrate(fs, case)
-        except (DurabilityLost, MigrationUnfinished):
+        except DurabilityLost, MigrationUnfinished:
             failures += 1
         fs.failing_directory_syncs = set()
         fs.kill()

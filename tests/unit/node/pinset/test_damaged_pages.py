@@ -77,7 +77,7 @@ async def use(world, folder, *, may_miss: bool = False, reads_first: bool = True
                 await read(peer, may_miss=may_miss)
             await write(peer, [pin.replace(timestamp=11 * 10**17) for pin in PINS])
             await read(peer)
-        except (DatabaseDamaged, IndexesUnfinished):
+        except DatabaseDamaged, IndexesUnfinished:
             await trio.sleep(5)
             pytest.fail("the peer goes on with a damaged database")
 

@@ -156,7 +156,7 @@ class Simulation:
                 for key in set(keys) - self.discarded:
                     self.paused_until[key] = trio.current_time() + max(2, 2 * work_s)
                 raise TaskFailed  # noqa: TRY301 - the model treats it like a cancellation
-        except (TaskFailed, trio.Cancelled):
+        except TaskFailed, trio.Cancelled:
             self.wanted_at |= dict.fromkeys(set(keys) - self.discarded, now)
             raise
         finally:

@@ -45,7 +45,7 @@ class Socket:
     """One end of a TCP connection that sends over ``link``."""
 
     link: Link
-    other: "Socket | None" = None
+    other: Socket | None = None
     written_bytes: int = 0
     acknowledged_bytes: int = 0
     round_trip_s: float = 0.0

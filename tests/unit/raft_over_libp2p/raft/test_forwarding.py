@@ -302,7 +302,7 @@ async def test_outcomes_of_proposals_are_true_under_random_faults(
                 with suppress(OutcomeUnknown):
                     assert 1 == await raft.propose(Add(name, 1), timeout_s=rng.choice([0.5, 10]))
                     allowed[name] = {1}
-            except (NoLeader, ProposalRefused):
+            except NoLeader, ProposalRefused:
                 allowed[name] = {0}
 
     async with memory_cluster(

@@ -172,7 +172,7 @@ def test_every_flipped_bit_of_our_own_file_is_noticed_or_changes_nothing() -> No
             damaged[place] ^= 1 << bit
             try:
                 found = parse_meta(bytes(damaged))
-            except (MalformedMessage, UnsupportedVersion):
+            except MalformedMessage, UnsupportedVersion:
                 continue
             assert found == INFO
 

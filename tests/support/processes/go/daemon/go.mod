@@ -1,7 +1,7 @@
 // IPFS Cluster's own daemon, as it is released, for tests beside it.
 module raft-over-libp2p/tests/support/processes/go/daemon
 
-go 1.26
+go 1.27
 
 tool (
 	github.com/ipfs-cluster/ipfs-cluster/cmd/ipfs-cluster-ctl

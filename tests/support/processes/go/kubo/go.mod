@@ -1,7 +1,7 @@
 // An IPFS daemon (Kubo) for tests that pin content.
 module raft-over-libp2p/tests/support/processes/go/kubo
 
-go 1.26.5
+go 1.27
 
 tool github.com/ipfs/kubo/cmd/ipfs
 

@@ -1,7 +1,7 @@
 // A real go-libp2p-raft peer for the tests: its versions are those IPFS Cluster 1.1.6 ships.
 module raft-over-libp2p/tests/support/processes/go/peer
 
-go 1.26
+go 1.27
 
 require (
 	github.com/hashicorp/go-hclog v1.6.3

@@ -1,7 +1,7 @@
 // The test peer on hashicorp/raft 1.6.0, before pre-vote; go.mod says the rest.
 module raft-over-libp2p/tests/support/processes/go/peer
 
-go 1.26
+go 1.27
 
 require (
 	github.com/hashicorp/go-hclog v1.6.3

@@ -1,7 +1,7 @@
 // promtool, as Prometheus releases it, checks the metrics and the alerts.
 module raft-over-libp2p/tests/support/processes/go/promtool
 
-go 1.26.7
+go 1.27
 
 tool github.com/prometheus/prometheus/cmd/promtool
 
