@@ -1,7 +1,5 @@
 """Sends to trio's sockets without a task switch, and keeps their unsent data short."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import select
@@ -20,6 +18,8 @@ from raft_over_libp2p.host.flight_limit import Flight
 _TCP_INFO: Final = struct.Struct("=16xI8xI36xI48xQ")
 """Of Linux's ``tcp_info``: snd_mss, sacked, rtt and bytes_acked."""
 _MICROSECOND_S: Final = 1e-6
+_NOTSENT_LOWAT: Final = 25 if sys.platform == "linux" else getattr(socket, "TCP_NOTSENT_LOWAT", 0)
+"""0 if the system lacks the option. conda-forge's Python lacks its name, although Linux has it."""
 
 
 def send_nowait(stream: trio.SocketStream, data: bytes) -> bytes:
@@ -60,7 +60,7 @@ class UnsentLimit:
         self._socket = stream.socket
         self._limit_bytes = 0
         self._poll = None
-        if hasattr(socket, "TCP_NOTSENT_LOWAT"):
+        if _NOTSENT_LOWAT:
             self._poll = select.poll()
             self._poll.register(stream.socket.fileno(), select.POLLOUT)
         self.allow(0)
@@ -71,7 +71,7 @@ class UnsentLimit:
         if limit_bytes != self._limit_bytes and self._poll is not None:
             self._limit_bytes = limit_bytes
             with suppress(OSError):  # The socket is closed, or the system lacks the option.
-                self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, limit_bytes)
+                self._socket.setsockopt(socket.IPPROTO_TCP, _NOTSENT_LOWAT, limit_bytes)
 
     @property
     def is_reached(self) -> bool:

@@ -18,3 +18,12 @@ def test_flight_is_unknown_without_a_segment_size(segment_bytes, is_known):
         reporting = SimpleNamespace(fileno=real.fileno, getsockopt=lambda *_: info)
 
         assert is_known == (sockets.flight_of(SimpleNamespace(socket=reporting)) is not None)
+
+
+@pytest.mark.linux
+def test_unsent_data_is_limited_on_a_python_that_lacks_the_name_of_the_option(monkeypatch):
+    monkeypatch.delattr(socket, "TCP_NOTSENT_LOWAT", raising=False)
+    with socket.socket() as real:
+        sockets.UnsentLimit(SimpleNamespace(socket=real)).allow(1 << 20)
+
+        assert 1 << 20 == real.getsockopt(socket.IPPROTO_TCP, 25)
