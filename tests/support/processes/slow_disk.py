@@ -7,8 +7,6 @@ A keeper process owns the mounts, and serves the file. It unmounts the disk when
 So nothing stays behind, even if the user of the disk is killed.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os
@@ -206,7 +204,10 @@ class _SlowFile:
 
 def _empty_ext4() -> int:
     """Return the descriptor of a new image in memory."""
-    image = os.memfd_create("slow-disk")
+    # conda-forge's Python lacks os.memfd_create.
+    image: int = ctypes.CDLL(None, use_errno=True).memfd_create(b"slow-disk", 0)
+    if image < 0:
+        raise OSError(ctypes.get_errno(), "cannot create a file in memory")
     os.ftruncate(image, _SIZE_BYTES)
     # Otherwise the kernel would initialize the tables in the background, during a measurement.
     at_once = "lazy_itable_init=0,lazy_journal_init=0"

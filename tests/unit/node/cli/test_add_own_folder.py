@@ -1,7 +1,5 @@
 """An upload leaves out the peer's own folder, and warns of other folders with keys."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from pathlib import Path
@@ -133,9 +131,9 @@ def _with_threads(folder: Path, content: Path) -> None:
 def test_embedded_peer_leaves_out_its_folder(home: Path, monkeypatch, caplog, form: str) -> None:
     bodies = []
 
-    async def pin_without_blocks(self, _query, body, timeout_s):
+    async def pin_without_blocks(self, _path, _query, body, timeout_s):
         bodies.append(b"".join([piece async for piece in body]))
-        return (await self._pin(cid("home"), {}, timeout_s)).cid_text
+        return [{"cid": (await self._pin(cid("home"), {}, timeout_s)).cid_text}]
 
     monkeypatch.setattr(LocalCluster, "_add", pin_without_blocks)
     arguments = home / "peer", home

@@ -1,7 +1,5 @@
 """The peers for asyncio and for threads."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import os
@@ -134,7 +132,7 @@ def test_blocking_peer_reads_an_iterator_in_the_caller_s_thread_and_gives_up_on_
         threads.add(threading.current_thread())
         yield b"content"
 
-    async def read_body(self: object, query: object, body: Upload, timeout_s: float) -> str:
+    async def read_body(self, path, query, body: Upload, timeout_s):
         with limited(timeout_s):
             raise NotFound(str(b"content" in b"".join([piece async for piece in body])))
 
