@@ -1,7 +1,5 @@
 """``python -m benchmarks`` runs the benchmark suite."""
 
-from __future__ import annotations
-
 import sys
 
 from benchmarks.parts import (

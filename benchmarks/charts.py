@@ -1,7 +1,5 @@
 """Draws the results of a part, with one panel for each metric. Needs matplotlib."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from pathlib import Path

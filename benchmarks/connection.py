@@ -1,7 +1,5 @@
 """Sends plain data between two processes, over a connection like that of two members."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

@@ -1,7 +1,5 @@
 """The Raft implementations that are compared."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """A cluster in which each peer has a real Kubo, or a stand-in for it."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

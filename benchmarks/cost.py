@@ -4,8 +4,6 @@ All clusters run at the same time and take turns with short loads, so that a cha
 machine affects all of them. Each cost is given as "leader / follower". Needs git, go and strace.
 """
 
-from __future__ import annotations
-
 import argparse
 import signal
 import subprocess

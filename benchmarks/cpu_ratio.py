@@ -4,8 +4,6 @@ All clusters run at the same time and take turns with short loads. Each round gi
 checkout. The result is the median ratio, with its 95 % confidence interval. Needs Linux.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

@@ -1,7 +1,5 @@
 """Clusters of real daemons: ``raft-node`` or ``ipfs-cluster-service``."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

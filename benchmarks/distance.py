@@ -1,7 +1,5 @@
 """Puts a distance between processes on one machine, with the router of the chaos tests."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 from collections.abc import Iterator

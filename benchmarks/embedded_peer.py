@@ -1,7 +1,5 @@
 """A replicated dict on the embedding API, with its defaults. ``--api`` selects who calls it."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import threading

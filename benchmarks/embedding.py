@@ -1,7 +1,5 @@
 """``python -m benchmarks.embedding`` compares a key-value store on ``Raft.serve`` with PySyncObj."""
 
-from __future__ import annotations
-
 import sys
 from dataclasses import replace
 from typing import Final

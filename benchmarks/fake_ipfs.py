@@ -1,7 +1,5 @@
 """Serves the model of Kubo to benchmarks, because a Go peer without Kubo never becomes ready."""
 
-from __future__ import annotations
-
 import multiprocessing
 import socket
 from collections.abc import Iterator, Sequence

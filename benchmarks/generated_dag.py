@@ -1,7 +1,5 @@
 """A large DAG whose leaves are computed when they are read, so that it needs no disk."""
 
-from __future__ import annotations
-
 import hashlib
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Sorts figures of the manual into wins, ties and losses, for the README."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """The file ``results.jsonl``, which gets one line for each part of each run."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import asdict

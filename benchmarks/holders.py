@@ -4,8 +4,6 @@ The questions share two cores with the load that they observe. So a wait asks ab
 time, and lists all pins only when the last answers were right.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Single HTTP requests, with little processor time: the client shares the cores with the peers."""
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence

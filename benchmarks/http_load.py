@@ -1,7 +1,5 @@
 """Sends one HTTP request per pin. Uses plain sockets, because it shares the cores with the peers."""
 
-from __future__ import annotations
-
 import random
 import selectors
 import socket

@@ -1,7 +1,5 @@
 """Real Kubos, and the cheapest way to read from them."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

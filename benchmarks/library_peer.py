@@ -1,7 +1,5 @@
 """Lets ``RaftCluster`` control a replicated dict, with a subset of the test peers' commands."""
 
-from __future__ import annotations
-
 import argparse
 import hashlib
 import os

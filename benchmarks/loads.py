@@ -1,7 +1,5 @@
 """The loads of a pin's whole life: uploading, pinning, fetching, reading, healing, moving and removing."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

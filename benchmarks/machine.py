@@ -1,7 +1,5 @@
 """Describes the machine and the commit that a run measures."""
 
-from __future__ import annotations
-
 import os
 import platform
 import statistics

@@ -4,8 +4,6 @@ Each daemon has a stand-in for Kubo that pins at once, so the figures are those 
 run fails if a write is refused, a member lacks an allocation, or a non-voter gets a vote.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import statistics

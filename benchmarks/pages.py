@@ -4,8 +4,6 @@ Each row stands either in the manual or on the page of the detailed results. A r
 part's whole section, so a table never mixes the figures of two runs.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """What a run measures: its parts, sizes, and the order of the contenders."""
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from collections.abc import Callable, Iterator, Sequence

@@ -4,8 +4,6 @@ The pins are numbered. A pin is one raw block with its number, so a scrub can ve
 file gives the number of a CID. No process keeps the pinset in memory.
 """
 
-from __future__ import annotations
-
 import math
 import mmap
 import tempfile

@@ -1,7 +1,5 @@
 """``python -m benchmarks.pysyncobj_peer [--tuned]`` runs one peer of a dict on PySyncObj."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """Clusters of one contender, with a process for each peer. The clients run inside a peer."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import AsyncIterator, Sequence

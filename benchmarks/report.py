@@ -1,7 +1,5 @@
 """Formats results as text and Markdown."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple

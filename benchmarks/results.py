@@ -1,7 +1,5 @@
 """Metrics, and their values in each round."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Runs parts. After each, prints its tables, and writes its results, chart and documentation."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import textwrap

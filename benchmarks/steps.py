@@ -1,7 +1,5 @@
 """Measures one step of a job on a cluster, and what the step does to the cluster meanwhile."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, nullcontext, suppress

@@ -1,7 +1,5 @@
 """Counts the bytes that peers send to each other, from the kernel's statistics of TCP. Linux only."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Measures the memory, processor time and disk space of a daemon. Linux only."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Checks whether a run counts."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

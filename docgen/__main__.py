@@ -1,7 +1,5 @@
 """Writes the generated pages."""
 
-from __future__ import annotations
-
 from docgen.pages import DOCS, PAGES
 
 for name, render in PAGES.items():

@@ -1,7 +1,5 @@
 """The page about the commands, from their definitions in click."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import Iterator, Sequence

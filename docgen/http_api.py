@@ -1,7 +1,5 @@
 """The page about an HTTP API, from its OpenAPI file."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The parts of a Markdown page. Each function returns a block without a line break at its end."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 

@@ -1,7 +1,5 @@
 """Reads an OpenAPI file."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path

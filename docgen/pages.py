@@ -1,7 +1,5 @@
 """The generated pages, and the function that returns the text of each."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path

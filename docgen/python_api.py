@@ -4,8 +4,6 @@ Signatures and docstrings are cut from the source text. ``inspect.signature`` an
 give another page on each version of Python.
 """
 
-from __future__ import annotations
-
 import ast
 import importlib
 import importlib.util

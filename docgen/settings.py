@@ -1,7 +1,5 @@
 """The page about the settings, from ``node.config.schema``."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Final

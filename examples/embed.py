@@ -1,7 +1,5 @@
 """Run a cluster of one peer and pin a CID. Run it: python examples/embed.py"""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

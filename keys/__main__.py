@@ -1,7 +1,5 @@
 """Print the peer ID of an identity file, and create the file if it is missing."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 

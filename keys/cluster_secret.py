@@ -1,7 +1,5 @@
 """The secret of a cluster: the pre-shared key (PSK) of its private libp2p network."""
 
-from __future__ import annotations
-
 import hmac
 import re
 import secrets

@@ -1,7 +1,5 @@
 """Errors for malformed peer IDs, identities and secrets. Their messages never show a secret."""
 
-from __future__ import annotations
-
 
 class InvalidPeerID(ValueError):
     """Text or bytes that are not a libp2p peer ID."""

@@ -7,8 +7,6 @@ A traceback may show local variables. Functions that handle key material therefo
 description of an error, and a caller without key material raises it.
 """
 
-from __future__ import annotations
-
 import base64
 import hmac
 import json

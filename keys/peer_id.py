@@ -4,8 +4,6 @@ By libp2p's peer-id spec, the ID of an Ed25519 key is an identity multihash: ``0
 and the 32 bytes of the key. Larger keys are hashed with SHA2-256.
 """
 
-from __future__ import annotations
-
 import base64
 from dataclasses import dataclass, field
 from functools import lru_cache, total_ordering

@@ -1,7 +1,5 @@
 """Reads and writes files with secrets, to which other users have no access."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

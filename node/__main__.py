@@ -1,7 +1,5 @@
 """Starts ``raft-node``."""
 
-from __future__ import annotations
-
 import gc
 import os
 import signal

@@ -12,8 +12,6 @@
 ``IPFSError`` has no exit code: the daemon continues.
 """
 
-from __future__ import annotations
-
 from enum import Flag, IntEnum, auto
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Shows texts that another peer or a user chose, without giving them control of the terminal."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Limits of the daemon, its HTTP API and its commands."""
 
-from __future__ import annotations
-
 from typing import Final
 
 KIB: Final = 1024

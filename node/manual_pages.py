@@ -1,7 +1,5 @@
 """Cites pages of the manual in messages. The wheel contains the manual, so the reader needs no clone."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 

@@ -6,8 +6,6 @@ while, and a forgotten line would switch off a guard without an error. If two pa
 they share into a small object that is built before both.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Checks and computes the hash of a block, with each function that Kubo accepts."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Mapping
 from functools import partial

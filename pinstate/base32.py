@@ -4,8 +4,6 @@ The standard library's functions loop in Python, and took half the time to read 
 treat the data as one large integer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import lru_cache
 from typing import Final

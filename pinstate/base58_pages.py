@@ -7,8 +7,6 @@ one large integer, and divides them all with one multiplication. The first step 
 A digit has 16 bits of space and needs 6. So no product of a number and a reciprocal reaches its neighbour.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cache
 from typing import Final

@@ -8,8 +8,6 @@ The rules are those of go-cid (``Decode``, ``Cast``) and go-multihash. As there,
 code is accepted.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

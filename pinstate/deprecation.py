@@ -1,7 +1,5 @@
 """Support for the deprecated forms of ``Pin`` and ``LogOp``."""
 
-from __future__ import annotations
-
 import dataclasses
 import inspect
 import warnings

@@ -1,7 +1,5 @@
 """Errors for bytes that are not a valid pin, operation or pinset."""
 
-from __future__ import annotations
-
 
 class MalformedPin(ValueError):
     """Bytes or JSON that are not a pin."""

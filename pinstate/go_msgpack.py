@@ -7,8 +7,6 @@ timestamp without the extension header. The decoder accepts every form that Go's
 Source: ugorji/go/codec v1.2.12 with a zero ``MsgpackHandle``, which also made the test vectors.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Collection, Sequence
 from typing import Final

@@ -8,8 +8,6 @@ The change applies to the whole process. A subclass of ``Multiaddr`` would not d
 creates and prints addresses itself.
 """
 
-from __future__ import annotations
-
 from multiaddr.codecs import CODEC_CACHE, domain
 from multiaddr.protocols import Protocol
 

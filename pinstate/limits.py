@@ -1,7 +1,5 @@
 """The limits of this package, each with its reason."""
 
-from __future__ import annotations
-
 from typing import Final
 
 KIB: Final = 1024

@@ -3,8 +3,6 @@
 Pins that are stored or committed already are not checked, because all members must have the same pinset.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pinstate.errors import UnstorablePin

@@ -5,8 +5,6 @@ address of a peer. Their multiaddr is inside the pin's CID (CIDv1, raw, identity
 ignore an operation of unknown type, but reject an entry with an unknown field.
 """
 
-from __future__ import annotations
-
 import re
 from enum import IntEnum
 from typing import Final

@@ -1,7 +1,5 @@
 """The metadata of a pin."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NoReturn
 

@@ -7,8 +7,6 @@ import the pin. So this module converts those parts itself, and leaves the other
 Invariant: every origin that ``check_multiaddr`` accepts has a text.
 """
 
-from __future__ import annotations
-
 from base64 import b32encode, urlsafe_b64encode
 from collections.abc import Callable, Iterator
 from typing import Final

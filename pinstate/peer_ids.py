@@ -1,7 +1,5 @@
 """Converts the peer IDs in pins between text and multihashes."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Final
 

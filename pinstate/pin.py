@@ -1,7 +1,5 @@
 """A pin: a CID to keep, with its options (``api.Pin`` in IPFS Cluster 1.x)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from types import UnionType

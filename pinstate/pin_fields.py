@@ -1,7 +1,5 @@
 """The types of the fields of a pin, and the functions that format these fields as text."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from enum import IntEnum

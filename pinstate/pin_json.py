@@ -5,8 +5,6 @@ Times are in RFC 3339 with up to nine decimals. Go's zero time is ``0001-01-01T0
 Source: the ``json`` tags of ``api.Pin`` in IPFS Cluster's ``api/types.go``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime, timedelta, timezone

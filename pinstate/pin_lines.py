@@ -10,8 +10,6 @@ that have their default. To show where each pin begins, a *mark* with the defaul
 The pins must be in canonical form: no field has its default, and only a list occurs twice.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Container, Sequence
 from datetime import UTC, datetime
 from itertools import compress, pairwise

@@ -4,8 +4,6 @@
 Go peers decode each entry over the previous one, so an omitted field would keep its old value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from operator import attrgetter
 from typing import Any, Final

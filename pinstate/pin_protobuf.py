@@ -7,8 +7,6 @@ form, so that a state built from the log equals one restored from a snapshot.
 Source: ``ProtoMarshal`` and ``ProtoUnmarshal`` in IPFS Cluster's ``api/types.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from operator import lt
 from typing import Final

@@ -7,8 +7,6 @@ the same format.
 Source: ``State.Marshal`` and ``Unmarshal`` in IPFS Cluster's ``state/dsstate/datastore.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

@@ -4,8 +4,6 @@ Invariant: :func:`usual_pins` returns exactly the pins that ``pinstate.snapshot`
 or nothing. So it changes no value and reports no error. It only recognises pages that need neither.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import count, pairwise
 from typing import Any, Final

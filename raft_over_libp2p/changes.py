@@ -1,7 +1,5 @@
 """Subscriptions to the operations that a server applies."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol, Self

@@ -4,8 +4,6 @@ The first half is random. The second half is an HMAC of the first, so a server t
 private key left still recognises the IDs that it created.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """The settings of a server, with hashicorp/raft's names and IPFS Cluster's defaults."""
 
-from __future__ import annotations
-
 from dataclasses import asdict, dataclass, fields, replace
 
 from raft_over_libp2p import limits

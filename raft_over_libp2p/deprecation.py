@@ -1,7 +1,5 @@
 """Warnings about deprecated forms. docs/guide/upgrading.md lists the forms."""
 
-from __future__ import annotations
-
 import inspect
 import pkgutil
 import warnings

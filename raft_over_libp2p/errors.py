@@ -41,8 +41,6 @@ or there was no operation.
     `- InvariantViolation          a bug in this package: the process must stop
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Final
 

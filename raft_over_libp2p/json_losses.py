@@ -1,7 +1,5 @@
 """Find what msgspec drops when it decodes JSON: unknown fields, and that a number was an int."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import repeat
 from typing import Final

@@ -4,8 +4,6 @@ Only the size of the stack limits Python's decoders. So they may return a value 
 or shown in a message. A member of release 0.7 on Python 3.11 raises ``RecursionError`` near 1000 levels.
 """
 
-from __future__ import annotations
-
 import re
 from itertools import accumulate
 from typing import Final

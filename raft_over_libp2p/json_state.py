@@ -9,8 +9,6 @@ releases wrote no tab and ignore it. Their data is decoded as they did, so their
 If a state has a mutable object in several places, white space after the tab encodes these places.
 """
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections.abc import Callable, Hashable, Iterable, Iterator

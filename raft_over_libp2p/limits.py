@@ -1,7 +1,5 @@
 """The limits of this package. Each queue, size and wait has one."""
 
-from __future__ import annotations
-
 from typing import Final
 
 KIB: Final = 1024

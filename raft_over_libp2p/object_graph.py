@@ -1,7 +1,5 @@
 """Inspect and change the values that JSON can encode: containers, dataclasses and structs."""
 
-from __future__ import annotations
-
 import dataclasses
 import math
 from collections.abc import Callable, Iterable, Iterator

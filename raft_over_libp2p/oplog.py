@@ -4,8 +4,6 @@ Applying operations creates a new state, so ``log_head()`` returns a consistent 
 copying or waiting.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager
 from typing import Any, Protocol, Self

@@ -1,7 +1,5 @@
 """Convert the text forms of a libp2p peer ID to the one that server IDs have."""
 
-from __future__ import annotations
-
 import base64
 from typing import Final
 

@@ -4,8 +4,6 @@ The server waits for this check. So it compares whole columns of values, such as
 objects in a dict, and leaves the loops to built-in functions.
 """
 
-from __future__ import annotations
-
 import builtins
 import math
 from datetime import datetime, time

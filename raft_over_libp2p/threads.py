@@ -4,8 +4,6 @@ trio's default limiter belongs to the program, whose threads may hold all of its
 ``trio.to_thread.run_sync`` in this project names a limiter. Code that must bound its threads keeps one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress

@@ -3,8 +3,6 @@
 The names are those of hashicorp/raft, which operators know.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final, NewType

@@ -1,7 +1,5 @@
 """Settings for the whole test suite: log segments, Hypothesis, stages, systems and skipped tests."""
 
-from __future__ import annotations
-
 import gc
 import os
 import signal

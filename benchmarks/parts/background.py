@@ -1,7 +1,5 @@
 """The slowest second of single writes during a comparison, a scrub and a count of the copies."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -1,7 +1,5 @@
 """What dead pins cost, and how long they delay live ones. Nobody provides the content of a dead pin."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """The time that a restarted follower needs for the entries that it missed."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import trio

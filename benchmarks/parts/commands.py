@@ -1,7 +1,5 @@
 """The processor time of a command, from the start of its process to its end."""
 
-from __future__ import annotations
-
 import os
 import resource
 import statistics

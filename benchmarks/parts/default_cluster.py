@@ -1,7 +1,5 @@
 """Everyday loads on members that manage their Kubos, on a fast and on a slow disk."""
 
-from __future__ import annotations
-
 import os
 import statistics
 import subprocess

@@ -1,7 +1,5 @@
 """The time without commits when the leader is killed, or transfers its leadership."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from time import perf_counter

@@ -1,7 +1,5 @@
 """Uploading, fetching, reading and healing, with a round trip of 50 ms between the members."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from benchmarks.content_cluster import content_cluster

@@ -1,7 +1,5 @@
 """Pins through the HTTP API of three daemons."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from benchmarks.content_cluster import ContentCluster, content_cluster

@@ -1,7 +1,5 @@
 """Three daemons with a large pinset: starting, joining, listing and searching, beside a writer."""
 
-from __future__ import annotations
-
 import json
 import statistics
 import sys

@@ -1,7 +1,5 @@
 """Calls of ``Consensus.log_pin``, beside those of ``LogPin`` in IPFS Cluster's consensus component."""
 
-from __future__ import annotations
-
 from itertools import product
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Pins, statuses and the idle cost of twelve members, each with a stand-in for Kubo."""
 
-from __future__ import annotations
-
 from functools import partial
 from time import monotonic, sleep
 from typing import Final

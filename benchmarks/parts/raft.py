@@ -1,7 +1,5 @@
 """Throughput and latency of Raft alone."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Reading a large file through the REST API, and pinning many CIDs from Python."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The time of a rebalance beside that of a drain, and its memory with a small and a large pinset."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator, Sequence

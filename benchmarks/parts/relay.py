@@ -1,7 +1,5 @@
 """An upload from one member behind NAT to another: through a relay, and over a direct connection."""
 
-from __future__ import annotations
-
 import json
 import os
 from typing import Final

@@ -1,7 +1,5 @@
 """The time from a client's first request until real Kubos hold the content, or have dropped it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """The time of ``pin verify`` beside Kubo's exports alone, and the memory with large and deep DAGs."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

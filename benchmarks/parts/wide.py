@@ -1,7 +1,5 @@
 """Commits over a network with long round trips, and elections under packet loss."""
 
-from __future__ import annotations
-
 import socket
 import statistics
 import subprocess

@@ -10,8 +10,6 @@ If the PATH has no recent `ipfs`, the demo downloads Kubo into the project's fol
 Exit code: 0 if the pinsets are equal and the folder came back byte for byte, else 1.
 """
 
-from __future__ import annotations
-
 import argparse
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """Three peers on this machine: each a folder and a process, driven by commands and the HTTP API."""
 
-from __future__ import annotations
-
 import os
 import random
 import secrets

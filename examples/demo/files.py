@@ -1,7 +1,5 @@
 """The content of the demo: files of Python's standard library."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

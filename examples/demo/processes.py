@@ -1,7 +1,5 @@
 """The processes of the demo: daemons that are killed and started again, and short commands."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

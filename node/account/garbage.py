@@ -11,8 +11,6 @@ the estimate is a range. Invariants:
    largest copy. Neither depends on how the garbage arose, so a restart hides none.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from enum import Flag, auto

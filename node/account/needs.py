@@ -11,8 +11,6 @@ tracker. An upload that does not fit makes a *request*, and its sender asks agai
 4. The waiting pins are retried when the smallest need may fit. A refusal notes the need again.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 from typing import Final

@@ -15,8 +15,6 @@ content would be admitted into the same space, and both would fail half-way at t
    too. Otherwise one pin that nobody provides could keep out all uploads.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field

@@ -7,8 +7,6 @@ The peer enforces both only for a managed Kubo. Any other Kubo is full at its li
 allocates no further pins to it. But it still stores the pins that it gets, as it does for a Go peer.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

@@ -7,8 +7,6 @@
    taken a quarter of it. Otherwise a full member could never repair its copies.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterable, Iterator
 from contextlib import contextmanager

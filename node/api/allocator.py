@@ -1,7 +1,5 @@
 """The interface of allocators, which choose the holders of a pin."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TypeAlias

@@ -1,7 +1,5 @@
 """Reads the iterable that a caller has given, in batches."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import (
     AsyncIterable,

@@ -1,7 +1,5 @@
 """The methods of a cluster for threads, and for programs without an event loop."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
 from functools import update_wrapper

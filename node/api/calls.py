@@ -1,7 +1,5 @@
 """The time limits and the clock that all methods of a cluster share."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -9,8 +9,6 @@ as a CAR. The peer checks, sends and confirms the DAG of that CAR like that of a
 4. An upload with a pipe or stream skips nothing, because the whole upload of 3 could not read it again.
 """
 
-from __future__ import annotations
-
 import os
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence

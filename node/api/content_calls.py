@@ -1,7 +1,5 @@
 """The methods of a cluster that read content."""
 
-from __future__ import annotations
-
 import io
 import os
 import threading

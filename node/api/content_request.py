@@ -1,7 +1,5 @@
 """Describes a read of content, and the head of its answer."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final, Literal
 from urllib.parse import quote

@@ -1,7 +1,5 @@
 """The entries of folders, as ``ls`` returns them."""
 
-from __future__ import annotations
-
 import json
 
 import msgspec

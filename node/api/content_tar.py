@@ -9,8 +9,6 @@ Invariants:
 4. Only files, folders and symbolic links are accepted. Modes, owners and times are ignored.
 """
 
-from __future__ import annotations
-
 import tarfile
 from collections.abc import Generator
 from typing import Final, NamedTuple

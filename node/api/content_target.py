@@ -13,8 +13,6 @@ Invariants:
    behind creates nothing after it.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

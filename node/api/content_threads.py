@@ -1,7 +1,5 @@
 """Runs the reads of an open file in the event loop that opened it, for a caller in another thread."""
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

@@ -1,7 +1,5 @@
 """The events of ``watch``, and their form in ``GET /raft/watch``."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, TypeAlias, cast

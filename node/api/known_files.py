@@ -9,8 +9,6 @@ Invariants:
 4. All lists together take at most ``MAX_BYTES``. The least recently written ones go first.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Mapping, Sequence

@@ -8,8 +8,6 @@ Invariants:
 3. The changes of one CID keep their order, because a group ends before the next one is sent.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import aclosing

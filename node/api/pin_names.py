@@ -14,8 +14,6 @@ A name has expired if its expiry is at most ``reached_ns``. A write passes a tim
 so that one wrong clock drops no name. With 0, no name has expired.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Iterable, Mapping
 from typing import Annotated, Final, NamedTuple, TypeAlias

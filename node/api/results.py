@@ -1,7 +1,5 @@
 """What the calls of peers and clients return, besides pins. The JSON forms are IPFS Cluster's."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import datetime
 from typing import Any

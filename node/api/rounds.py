@@ -1,7 +1,5 @@
 """Repeats the rounds of a drain, a repair or a rebalance until they are done, or make no progress."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import aclosing

@@ -1,7 +1,5 @@
 """The query of ``GET /raft/search`` for the arguments of a search, and the form of the answer."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import date, datetime
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Formats sizes for people. The web page has the same rule in ``text.js``."""
 
-from __future__ import annotations
-
 from typing import Final
 
 NO_LIMIT_BYTES: Final = 2**62

@@ -1,7 +1,5 @@
 """The base classes of stores, which hold a member's content somewhere else than on an IPFS daemon."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from contextlib import suppress

@@ -2,8 +2,6 @@
 
 # ruff: noqa: ARG002 - the primitives ignore their arguments until a subclass provides them
 
-from __future__ import annotations
-
 import inspect
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterable, Callable, Iterable, Mapping

@@ -1,7 +1,5 @@
 """The progress and the results of ``drain``, ``repair``, ``rebalance`` and ``verify``."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec import field

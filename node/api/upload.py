@@ -1,7 +1,5 @@
 """Writes files, folders and streams as the multipart body of ``POST /add``."""
 
-from __future__ import annotations
-
 import logging
 import os
 import secrets

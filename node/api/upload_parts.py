@@ -7,8 +7,6 @@ Invariants:
 2. A path that the user gave is never left out.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import stat

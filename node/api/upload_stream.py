@@ -8,8 +8,6 @@ Invariants:
 3. The source is never closed, and nothing is read before the upload asks for it.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import stat

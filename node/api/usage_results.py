@@ -1,7 +1,5 @@
 """The result of ``usage``, which is also the JSON of ``GET /raft/usage``. None means not known."""
 
-from __future__ import annotations
-
 from node.api.results import Result
 
 

@@ -1,7 +1,5 @@
 """Waits until the members have followed a committed change: ``wait=True`` and ``--wait``."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping
 from contextlib import aclosing, suppress

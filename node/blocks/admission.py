@@ -10,8 +10,6 @@
    waits, and asks for no collection. Otherwise all would send a part, fail, and have their parts collected.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing

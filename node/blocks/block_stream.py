@@ -4,8 +4,6 @@ The blocks go to ``block/put``, and not to ``dag/import``. Kubo imports with its
 pin that waits for an imported block would not notice that block.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, aclosing, nullcontext
 from functools import partial

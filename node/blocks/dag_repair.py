@@ -12,8 +12,6 @@ Invariants:
 5. A walk makes one call at a time, until blocks have come fast. It then splits each page among several calls.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from contextlib import aclosing, nullcontext, suppress

@@ -10,8 +10,6 @@ Invariants:
    It yields an empty list for each skipped batch, so its caller sees the progress.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncGenerator, Callable, Hashable, Iterable
 from contextlib import aclosing, suppress

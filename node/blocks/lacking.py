@@ -9,8 +9,6 @@ Invariants:
 5. The list of the blocks is on disk, so the memory does not grow with the DAG.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress

@@ -7,8 +7,6 @@ Invariants:
 3. This peer's IPFS daemon uses the network only if the other holders hand out no blocks.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import aclosing

@@ -3,8 +3,6 @@
 A member hands out each intact block that its IPFS daemon has, whatever the status of its own copy.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final, Protocol
 

@@ -8,8 +8,6 @@ Invariants:
 4. Reads and repairs do not wait for each other's calls. The wait for a turn is no part of a call's timeout.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections import Counter, defaultdict

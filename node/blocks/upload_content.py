@@ -4,8 +4,6 @@ Kubo skips the put of a block that it has, also if its copy is altered. So a suc
 show that the daemon can read the content.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing, asynccontextmanager, suppress
 from typing import Final, NamedTuple, Protocol

@@ -1,7 +1,5 @@
 """``raft-node completion``: complete commands and options with the Tab key."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """``raft-node cat``, ``ls`` and ``get``: read the files and folders below pinned CIDs."""
 
-from __future__ import annotations
-
 import codecs
 import errno
 import os

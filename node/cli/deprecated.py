@@ -1,7 +1,5 @@
 """Earlier names of commands. They work, but the help and the completion omit them."""
 
-from __future__ import annotations
-
 import click
 
 from node.cli.console import warn

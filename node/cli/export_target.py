@@ -8,8 +8,6 @@ Invariants:
 4. A pipe is opened before the work begins, so its reader sees the end even if the command fails.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import io

@@ -1,7 +1,5 @@
 """Runs the daemon's checks on the folder of a Go peer, before a command converts it."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from functools import partial

@@ -4,8 +4,6 @@
 files, so a later run can print them again.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 from pathlib import Path

@@ -1,7 +1,5 @@
 """``raft-node health`` and ``ipfs``: connections, metrics and alerts, and the peers' IPFS daemons."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -1,7 +1,5 @@
 """``raft-node help``: another way to write ``--help``."""
 
-from __future__ import annotations
-
 import click
 
 

@@ -1,7 +1,5 @@
 """Reads the rules of ``add --ignore`` and ``--ignore-rules-path``, which mean what they mean in git."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The flags of the commands that read a list of pins."""
 
-from __future__ import annotations
-
 import codecs
 from collections.abc import Mapping
 from datetime import datetime, tzinfo

@@ -4,8 +4,6 @@ Each command's module is imported when the command runs, so that ``--help`` impo
 commands that talk to a daemon never import libp2p.
 """
 
-from __future__ import annotations
-
 import importlib
 import sys
 from collections.abc import Sequence

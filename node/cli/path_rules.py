@@ -4,8 +4,6 @@ A rule is relative to the uploaded folder. So ``site/secrets`` matches nothing i
 the shell completes that path, and ``add`` prints it.
 """
 
-from __future__ import annotations
-
 import fnmatch
 import os
 import re

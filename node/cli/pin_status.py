@@ -1,7 +1,5 @@
 """``raft-node pin status`` and ``pin recover``: which peers hold the content of pins."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import lru_cache
 from itertools import starmap

@@ -1,7 +1,5 @@
 """The table of ``raft-node pin ls``. ``node.pinlist.listings`` reads it back, so no cell is cut."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """``raft-node pin rebalance``: move copies until the members are evenly filled."""
 
-from __future__ import annotations
-
 import click
 
 from node.api.rounds import Line, with_missing_room

@@ -1,7 +1,5 @@
 """``raft-node reload``: make a running daemon read its settings again."""
 
-from __future__ import annotations
-
 import os
 import sys
 

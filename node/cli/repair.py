@@ -1,7 +1,5 @@
 """``raft-node pin repair``: bring pins up to their replication factor."""
 
-from __future__ import annotations
-
 import click
 
 from node.api.rounds import with_missing_room

@@ -1,7 +1,5 @@
 """Keeps libraries from importing what no command uses. Imports take most of a short command's time."""
 
-from __future__ import annotations
-
 import importlib
 import sys
 from typing import Final

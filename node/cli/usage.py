@@ -1,7 +1,5 @@
 """``raft-node usage``: what uses the space of the cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

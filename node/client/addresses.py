@@ -1,7 +1,5 @@
 """Where the daemons are, and which certificate they must show."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reads the answer of one daemon, and tells the outcome if it is an error or breaks off."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from contextlib import aclosing

@@ -1,7 +1,5 @@
 """The input and output of a client under asyncio or trio."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress

@@ -1,7 +1,5 @@
 """``ClusterClient`` and ``AsyncClusterClient``."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
 from typing import Self
 

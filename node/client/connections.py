@@ -6,8 +6,6 @@
 3. A call sends nothing before it has left its queue.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 from collections import defaultdict

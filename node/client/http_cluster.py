@@ -1,7 +1,5 @@
 """The primitives of ``Cluster`` as requests to the HTTP API of Python and Go daemons."""
 
-from __future__ import annotations
-
 import json
 import os
 import ssl

@@ -10,8 +10,6 @@ Invariants:
 4. A daemon without a free place is asked again, until the time for a head has passed without progress.
 """
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections.abc import AsyncGenerator, Callable

@@ -1,7 +1,5 @@
 """Sends a group of pins to a daemon: with one request, or one by one to a Go daemon."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The input and output that a client needs, and their blocking form."""
 
-from __future__ import annotations
-
 import os
 import ssl
 import threading

@@ -1,7 +1,5 @@
 """Converts an ``AuthSecret`` of Kubo's ``API.Authorizations`` to the header that Kubo expects."""
 
-from __future__ import annotations
-
 import base64
 
 

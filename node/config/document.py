@@ -5,8 +5,6 @@ components are structs. A section is a map: the names of its components must mat
 sections of the same name are merged. In the document, every known key has its usual spelling.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Go's text format for durations ("2m0s", "500ms"), which service.json and the HTTP API use."""
 
-from __future__ import annotations
-
 import re
 from decimal import Decimal
 from typing import Final

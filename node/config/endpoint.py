@@ -8,8 +8,6 @@ The addresses of peers follow other rules, which ``raft_over_libp2p.host.endpoin
 Unix socket, and the protocols after their port select the transport.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from dataclasses import dataclass

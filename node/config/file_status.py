@@ -4,8 +4,6 @@ Since Python 3.14, the methods of ``Path`` with these names return False after a
 EIO. A caller would then replace a file that exists, or overlook a record of membership.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from pathlib import Path

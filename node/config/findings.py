@@ -1,7 +1,5 @@
 """Collects what is wrong with a configuration, so that an operator learns all of it at once."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field

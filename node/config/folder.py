@@ -1,7 +1,5 @@
 """The path of a peer's folder and of the files in it, which have IPFS Cluster's names."""
 
-from __future__ import annotations
-
 import logging
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Explains why a file or folder cannot be used."""
 
-from __future__ import annotations
-
 import errno
 import os
 import pwd

@@ -1,7 +1,5 @@
 """Checks the addresses in ``consensus.raft_node.founders``, and gives them a form in which they compare."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """CLUSTER_ID and CLUSTER_PRIVATEKEY, which replace the two fields of identity.json as in Go."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from typing import Final

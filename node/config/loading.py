@@ -1,7 +1,5 @@
 """Builds the configuration of a peer from the values of its settings, and checks their combinations."""
 
-from __future__ import annotations
-
 import math
 import os
 import re

@@ -4,8 +4,6 @@ A variable that overrides a different secret is normally only a warning. Charts 
 random secret of ``init`` in the file, and that looks the same as a secret that was changed there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

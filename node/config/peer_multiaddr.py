@@ -3,8 +3,6 @@
 A cluster name is ``/dnsaddr/NAME`` without an ID. It stands for every peer in its TXT records.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from pinstate.multiaddr_check import parse_multiaddr

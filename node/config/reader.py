@@ -4,8 +4,6 @@ The reader never stops at a fault. It adds the fault to its findings and goes on
 that one run names every reason for a refusal.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final, Protocol

@@ -10,8 +10,6 @@ that it does not know, but drops unknown keys of its own components (``config.Ma
 writes docs/reference/settings.md from them.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from node.config.sections.api import PINSVCAPI, RESTAPI

@@ -1,7 +1,5 @@
 """Reads, changes and writes service.json."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The configuration as the rest of the program uses it: one frozen dataclass per component."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path

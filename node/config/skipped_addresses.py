@@ -3,8 +3,6 @@
 These are the valid addresses of other transports, such as QUIC, and those that Go skips too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final
 

@@ -5,8 +5,6 @@ was probably meant as a guard: a setting that protects the cluster or its conten
 would start the peer without the protection that the operator asked for.
 """
 
-from __future__ import annotations
-
 import difflib
 import re
 from collections.abc import Collection, Iterable, Iterator

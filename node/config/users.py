@@ -4,8 +4,6 @@ No message contains a password. A role or a malformed name is not shown either, 
 password in the wrong place.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from enum import IntEnum

@@ -1,7 +1,5 @@
 """Checks the value of one setting and converts it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Each function raises ``TypeError`` or ``ValueError``, so call it before anything is stored.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from collections.abc import Set as AbstractSet

@@ -5,8 +5,6 @@ status ``remote`` here, and clients that wait for a pin do not wait for this pee
 metrics, so no member allocates content to it.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncIterator
 from dataclasses import replace

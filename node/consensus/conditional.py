@@ -23,8 +23,6 @@ compares with its own pinset, and writes at once. That overwrites a write which 
 in between.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Tells other members the recent digests of this peer's pinset (``node.monitoring.digest_check``)."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final, TypeAlias
 
 import msgspec

@@ -3,8 +3,6 @@
 A whole peer reports these with names and reasons instead (``node.monitoring.raft_monitor``).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator, Mapping
 from typing import Final

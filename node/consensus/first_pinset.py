@@ -3,8 +3,6 @@
 ``raft_over_libp2p.gate.first_state`` has the rules by which the founders compare that pinset.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from itertools import chain

@@ -4,8 +4,6 @@ Only operations that were definitely not done are retried. Between two attempts 
 the time of one election to replace a leader that did not answer, or that transfers its leadership.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Hashable
 from contextlib import suppress
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Within one history, a pin that is absent at a later index was removed. A foundin
 and a fork each begin a new history, which may lack pins that nobody removed.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from raft_over_libp2p.cluster_id import origin_of

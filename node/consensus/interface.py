@@ -1,7 +1,5 @@
 """The part of ``Consensus`` that its RPC methods and its writers use, which ``Consensus`` imports."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Sequence
 from typing import Protocol
 

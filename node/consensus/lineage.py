@@ -1,7 +1,5 @@
 """Lets two peers compare their pinsets by the index that each has applied."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from node.consensus.interface import ServedConsensus

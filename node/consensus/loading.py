@@ -4,8 +4,6 @@ Each answer from this peer's own pinset first passes :func:`until_loaded`. Decis
 garbage collection, wait for a sync instead, which includes the loading.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

@@ -3,8 +3,6 @@
 A Go leader logs no addresses, and a snapshot has none. So a peer asks the leader for them.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Makes ``Consensus`` raise the ``OutcomeUnknown`` that a program imports from ``node``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from functools import wraps

@@ -1,7 +1,5 @@
 """Lets a caller read what it has just written, on a peer that applies the log later than the leader."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

@@ -31,8 +31,6 @@ Invariants
    A write with ``may_overwrite`` is sent without a condition instead, unless the pin has a record of names.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from contextlib import suppress

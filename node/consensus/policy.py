@@ -5,8 +5,6 @@ peer that has the cluster secret. Here only members and the peers in ``trusted_p
 A peer that wants to join may ask to be added itself.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

@@ -13,8 +13,6 @@ A Python peer is always ready, but may serve pubsub and no RPC, too. Only Python
 for read indexes. Identify may not show this: py-libp2p's own host does not announce later protocols.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import trio

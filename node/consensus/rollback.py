@@ -1,7 +1,5 @@
 """Turns the pinset into another one with ordinary operations (``Consensus.rollback``)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import Final

@@ -9,8 +9,6 @@ A pair of members is in one of three states:
 - *Direct*: every other pair. So two Go members count as direct unless a relay carries their circuit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from itertools import combinations
 from math import comb

@@ -4,8 +4,6 @@ A daemon of IPFS Cluster 1.1.6 stores a pin if both replication factors are -1, 
 allocations (``Pin.IsRemotePin`` in ``api/types.go``). Nobody chooses allocations for a committed pin.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import time

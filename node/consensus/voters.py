@@ -12,8 +12,6 @@ Invariants
 - The leader makes one short attempt. The member that was asked repeats it until its time is over.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection
 from typing import Final, NoReturn, TypeAlias
 

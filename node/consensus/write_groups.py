@@ -1,7 +1,5 @@
 """Lets concurrent conditional writes share one request to the leader."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final

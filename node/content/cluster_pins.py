@@ -4,8 +4,6 @@
 what to write. ``PinWriter`` gives it the stored pin, and chooses how the decision reaches the log.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress

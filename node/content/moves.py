@@ -12,8 +12,6 @@ A Go holder unpins as soon as it is no longer allocated. So these invariants hol
    A Python leader's entries reset that list (``pin_msgpack.encode_every_field``).
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Builds each part of this package once, and gives it what it uses."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from functools import partial

@@ -5,8 +5,6 @@ not act in time, the next nearest one does. So a member in follower mode blocks 
 pinset find the pins, so a sweep takes no time in a healthy cluster.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections import Counter

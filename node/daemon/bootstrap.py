@@ -4,8 +4,6 @@ With this flag, Go moves its Raft log to a backup at every start. Here the flag 
 ``init --join``, and never changes a log. ``node.embedding.own_membership`` decides whether the peer joins.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from itertools import filterfalse
 

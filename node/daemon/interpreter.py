@@ -1,7 +1,5 @@
 """Settings of the Python interpreter for a process that is a server. The libraries change none."""
 
-from __future__ import annotations
-
 import gc
 import sqlite3
 import sys

@@ -7,8 +7,6 @@
 3. A probe binds a free port. So a port in use, or any other fault, never causes a wait.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import socket

@@ -4,8 +4,6 @@ Each connection is an open file. If clients could use all of them, the log could
 and the daemon would end as if its disk had failed.
 """
 
-from __future__ import annotations
-
 import resource
 from contextlib import suppress
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ environment is a warning, because it may be gone when the daemon starts. For exa
 the folder of a socket.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace

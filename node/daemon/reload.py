@@ -1,7 +1,5 @@
 """Takes over changes of service.json while the daemon runs: all of them, or none if one is malformed."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterable, Callable, Iterator, Sequence
 from dataclasses import replace
 

@@ -9,8 +9,6 @@ A signal has no answer, so the sender of SIGHUP cannot tell whether the reload w
 3. Such a name has no permissions, so each side checks the user of the other one.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

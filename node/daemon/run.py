@@ -1,7 +1,5 @@
 """Runs a peer as a process of its own: with signals, a log, systemd and exit codes."""
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

@@ -4,8 +4,6 @@ The protocol is that of ``sd_notify(3)``: datagrams to the socket in ``NOTIFY_SO
 ``Type=notify`` and ``WatchdogSec=``.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import socket

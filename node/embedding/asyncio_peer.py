@@ -1,7 +1,5 @@
 """``AsyncioClusterPeer``: a whole member of a cluster in an asyncio program."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager

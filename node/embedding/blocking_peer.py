@@ -1,7 +1,5 @@
 """``BlockingClusterPeer``: a whole member of a cluster in a program without an event loop."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterator, Sequence
 from concurrent.futures import Future

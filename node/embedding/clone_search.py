@@ -1,7 +1,5 @@
 """Runs the check of ``node.peers.clones`` with this machine's disk and network."""
 
-from __future__ import annotations
-
 from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.embedding.stored_peer import StoredPeer

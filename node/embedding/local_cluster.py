@@ -1,7 +1,5 @@
 """Runs the methods of ``Cluster`` on a member in this process, with the code of its HTTP routes."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import (
     AsyncGenerator,

@@ -14,8 +14,6 @@ a log without the note          asks for nothing
 ``node.peers.leaving`` and ``node.peers.returning`` have the invariants.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 import trio

@@ -4,8 +4,6 @@ A new folder saves the arguments in service.json. For an existing folder they ap
 that a program never rewrites what an operator has set.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import logging

@@ -4,8 +4,6 @@ Only the primitives of ``Cluster`` run in the peer's thread. The public methods 
 or thread, and so do the caller's iterables, files and callbacks. Those cannot stall the peer.
 """
 
-from __future__ import annotations
-
 import time
 from abc import abstractmethod, update_abstractmethods
 from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, Iterator

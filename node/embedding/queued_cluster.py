@@ -1,7 +1,5 @@
 """Lets any number of concurrent calls wait their turn, so that they do not overload the member."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from typing import Any, Final

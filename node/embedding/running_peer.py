@@ -3,8 +3,6 @@
 Each part stops after the parts that use it, so a request never reaches a stopped part.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Reads what a peer needs from its folder before it starts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace

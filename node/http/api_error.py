@@ -3,8 +3,6 @@
 This module imports no part of the daemon, because commands check pins by the handlers' rules.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Literal, TypeAlias

@@ -1,7 +1,5 @@
 """What both HTTP APIs have in common: access control, error responses, ``/token`` and ``/health``."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from starlette.applications import Starlette

@@ -1,7 +1,5 @@
 """Reads the bodies of requests: whole if they are small, or in pieces."""
 
-from __future__ import annotations
-
 import math
 import re
 from typing import Final, Self

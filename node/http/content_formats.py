@@ -4,8 +4,6 @@ The rules are those of https://specs.ipfs.tech/http-gateways/trustless-gateway/.
 ``Accept``. A wish that cannot be met gets 400 if it is in the query, and 406 if it is in ``Accept``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final, cast

@@ -10,8 +10,6 @@ Invariants:
 4. A request for a token is refused if any part of its query or body would be ignored.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import hmac

@@ -9,8 +9,6 @@
 
 # ruff: noqa: PLC0414 - handlers import the names of api_error from here
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, TypeAlias

@@ -1,7 +1,5 @@
 """Objects in JSON: parses requests, and creates responses with one object or with one on each line."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing

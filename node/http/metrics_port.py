@@ -7,8 +7,6 @@ it by DNS rebinding. An operator who opens it to other machines has published th
 answers to any name, since Prometheus usually knows its targets by name and has no password to show.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final

@@ -16,8 +16,6 @@ page could then read the cluster's content through its reader's browser.
 permission to use the API.
 """
 
-from __future__ import annotations
-
 import math
 import re
 import time

@@ -6,8 +6,6 @@ and would replace the options. Below ``KEEP_NAMES_PATH``, the pin keeps its name
 parameter ``keep-options`` takes the place of the first path.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 
 import trio

@@ -12,8 +12,6 @@ Invariants:
 6. A route can tell that a slash at the end was dropped. An empty variable in ``/pins/$CID`` leaves one.
 """
 
-from __future__ import annotations
-
 from typing import Final
 from urllib.parse import quote, unquote, unquote_to_bytes
 

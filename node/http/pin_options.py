@@ -4,8 +4,6 @@ IPFS Cluster ignores malformed options, such as an unknown mode. This parser ref
 differs from the request is worse than an error.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

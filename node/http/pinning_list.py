@@ -4,8 +4,6 @@ The index finds the pins, and a survey of unusual statuses tells which of them a
 decides the count and the candidates, and may be old. Each listed pin has its current status.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing

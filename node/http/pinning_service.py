@@ -9,8 +9,6 @@ stays in the pinset until its successor is stored.
 Source: https://ipfs.github.io/pinning-services-api-spec (version 1.0.0).
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection
 from dataclasses import replace

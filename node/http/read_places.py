@@ -17,8 +17,6 @@ Invariants:
    member, or for the memory of another walk, do not stop the other downloads.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager

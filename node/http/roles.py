@@ -8,8 +8,6 @@ Invariants:
 4. A refused request has done nothing: the check comes before the handler.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ A cursor holds a place, which only the peer that wrote it can interpret, and onl
 It carries a hash of both and of ``PinIndex.generation``, so that any other use is refused.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

@@ -1,7 +1,5 @@
 """The HTTP servers of a peer. Each entry of ``SERVICES`` is bound, run, reloaded and logged."""
 
-from __future__ import annotations
-
 import resource
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager

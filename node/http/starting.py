@@ -1,7 +1,5 @@
 """Answers on the API's port while a starting peer loads its pinset, which may take minutes."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Final, NoReturn

@@ -11,8 +11,6 @@ A Go peer checks the expiry, but its ``POST /token`` would exchange the token fo
 (``GenerateTokenHandler``).
 """
 
-from __future__ import annotations
-
 import base64
 import hmac
 import math

@@ -9,8 +9,6 @@ has taken the blocks. So that holder must not collect its garbage before the com
 3. Memory is bounded. Uploads that do not fit are awaited for the whole time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 

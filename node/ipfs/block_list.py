@@ -2,8 +2,6 @@
 
 # ruff: noqa: S608 - only constants and question marks are put into statements
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The commands of an IPFS daemon that add, read and find blocks."""
 
-from __future__ import annotations
-
 import logging
 import re
 import secrets

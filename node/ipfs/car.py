@@ -8,8 +8,6 @@ Invariants:
 3. The reader checks the framing only. The IPFS daemon checks the hash and the encoding of each block.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from typing import Final, NamedTuple
 

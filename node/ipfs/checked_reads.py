@@ -1,7 +1,5 @@
 """Reads one block from the IPFS daemon, and tells its flaw or its links. ``block/get`` checks no hash."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from enum import StrEnum

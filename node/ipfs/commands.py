@@ -1,7 +1,5 @@
 """Reaches the HTTP API of an IPFS daemon, reads its answers, and counts the commands for the metrics."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import (

@@ -1,7 +1,5 @@
 """The commands of an IPFS daemon (Kubo) about pins. ``node.ipfs.blocks`` has the others."""
 
-from __future__ import annotations
-
 import logging
 import math
 import re

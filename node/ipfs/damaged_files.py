@@ -4,8 +4,6 @@ Kubo skips the write of a block whose file exists. The upload's data is gone by 
 shows, and only the user has it. So the file is renamed, and never deleted.
 """
 
-from __future__ import annotations
-
 import re
 from base64 import b32decode
 from collections.abc import AsyncIterator

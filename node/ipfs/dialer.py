@@ -1,7 +1,5 @@
 """Opens connections to the HTTP API of an IPFS daemon: by TCP, by TLS or by a Unix socket."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from collections.abc import Awaitable, Callable

@@ -4,8 +4,6 @@ On a full disk, ``repo/stat`` still shows free space. Kubo also reports the refu
 fetched. Only ``refs`` hides that cause, and the pin that follows shows it.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterable, AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Follows a path through the maps and lists of a DAG-CBOR or DAG-JSON block."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Generator, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Checks a block against its CID."""
 
-from __future__ import annotations
-
 from node import multihash
 from node.ipfs.blocks import codec_and_multihash
 

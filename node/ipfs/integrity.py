@@ -1,7 +1,5 @@
 """The commands of an IPFS daemon that find missing and altered blocks."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import AsyncGenerator, Sequence

@@ -1,7 +1,5 @@
 """Finds the links in a block, without asking the IPFS daemon."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Reads the multipart body of an upload, and finds the faults that the IPFS daemon would not report."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import AsyncGenerator, AsyncIterable

@@ -19,8 +19,6 @@ The gate also knows what an automatic collection must wait for:
 8. An upload whose blocks are all pinned can step aside. Invariants 4 and 6 then no longer count it.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import (

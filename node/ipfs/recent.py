@@ -10,8 +10,6 @@ latest description is reused while all of these hold:
 4. No proxy seems to close idle connections. That looks like a restart, and frequent requests prevent it.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final, Protocol
 

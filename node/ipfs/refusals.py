@@ -1,7 +1,5 @@
 """Decodes the errors of Kubo that have a meaning only for an upload. ``node.rpc.causes`` has the others."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Encodes and decodes what peers exchange about the repositories of their IPFS daemons."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final

@@ -8,8 +8,6 @@ The tracker then treats the store like a daemon, with the same rules. Invariants
 3. Nothing is cached. Each answer about a CID comes from the store, after the question was asked.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import (
     AsyncGenerator,

@@ -10,8 +10,6 @@ Invariants:
 5. The memory does not grow with the DAG. The list of the blocks is on disk, and a request has a limit.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing

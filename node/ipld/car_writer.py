@@ -1,7 +1,5 @@
 """Writes a CAR file of version 1 with one root (https://ipld.io/specs/transport/car/)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from pinstate.cid import varint

@@ -4,8 +4,6 @@ A folder is *sharded* if and only if the names and CIDs of its entries exceed ``
 a hash trie (HAMT) of blocks.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from typing import Final, TypeAlias

@@ -4,8 +4,6 @@ Kubo writes a block into a temporary file, and then renames that file into one o
 folders. inotify reports each such rename, whichever command or peer has brought the block.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

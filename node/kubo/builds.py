@@ -3,8 +3,6 @@
 No server is trusted. ``fetch`` returns a program only if its hash, or its archive's, is in ``BUILDS``.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import os

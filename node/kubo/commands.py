@@ -1,7 +1,5 @@
 """Runs the short commands that set Kubo up. These functions block, so a peer calls them in a thread."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import time

@@ -6,8 +6,6 @@
 It is a process of its own, so that its caller can end it at once, and keeps none of the solver's memory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -16,8 +16,6 @@ A power failure can lose or tear each block that no finished sync covers. Invari
    syncs of Raft's log. For the same reason, the peer's own writes wait for a disk that falls behind.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -4,8 +4,6 @@ Kubo syncs the CID of that tree's root before the peer syncs its block, and does
 So the peer remembers the last root that it has synced, and puts it back after such a failure.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from pathlib import Path

@@ -8,8 +8,6 @@ parent. The last check is needed if a forked child of the peer keeps the input o
 command's output, and exits with the command's code, or with 128 plus the number of its signal.
 """
 
-from __future__ import annotations
-
 import ctypes
 import math
 import os

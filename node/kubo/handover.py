@@ -11,8 +11,6 @@ Invariants:
 4. A peer can manage the repository again, because each of its starts resets all that is changed here.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

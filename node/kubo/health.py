@@ -1,7 +1,5 @@
 """What the client of an IPFS daemon learns about it, and what its supervisor acts on."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

@@ -1,7 +1,5 @@
 """One run of the managed Kubo: its start, its output, its socket and its end."""
 
-from __future__ import annotations
-
 import logging
 import os
 import re

@@ -1,7 +1,5 @@
 """Finds the program ``ipfs``, or installs it. These functions block."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """Creates the repository of the managed Kubo, and prepares it for each start. These functions block."""
 
-from __future__ import annotations
-
 import copy
 import fcntl
 import json

@@ -8,8 +8,6 @@ deletes a file before such a start. Invariants:
 2. Otherwise the reserve grows only while Raft keeps ``_RAFT_BYTES``.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

@@ -1,7 +1,5 @@
 """The values that the peer sets in Kubo's configuration. An operator may change all others."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 from collections.abc import Mapping

@@ -5,8 +5,6 @@ space would then be too small for the member's pins. So the peer keeps a copy of
 repository. Without that copy, the old blocks count as room.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -1,7 +1,5 @@
 """Keeps the managed Kubo running, and tells why it does not run."""
 
-from __future__ import annotations
-
 import logging
 import math
 import re

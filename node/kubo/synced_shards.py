@@ -13,8 +13,6 @@ changes or neither. So a folder with its recorded inode and ctime has got no blo
 5. An entry stays true for ever. So an old, lost or damaged record only widens the search.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import math

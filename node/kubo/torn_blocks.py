@@ -4,8 +4,6 @@ Kubo checks no hash, and skips the write of a block whose file exists. So it wou
 a user uploaded the good data again. These functions block, and run only while no Kubo does.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

@@ -1,7 +1,5 @@
 """Reads the pins of an export as they are to be stored: with their allocations, parts and timestamps."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import BinaryIO, Final

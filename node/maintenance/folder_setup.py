@@ -5,8 +5,6 @@ service.json is written last. After a crash before that, the folder has no peer,
 IPFS Cluster once kept the identity in service.json. ``extract_old_identity`` completes such a folder.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -10,8 +10,6 @@ The pins come from exports, because only Go can read the CRDT store. Invariants:
 4. Re-pinning is off. Otherwise the first peer would take over the pins of all that have not joined yet.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass

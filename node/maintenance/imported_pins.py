@@ -1,7 +1,5 @@
 """Collects the pins of exports in a temporary database, and counts what the operator should know."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """What the daemon does, and tells its operator, when a member has lost its Raft folder."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

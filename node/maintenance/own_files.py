@@ -9,8 +9,6 @@ Kubernetes gives a group all rights on a volume at each start of a pod (``fsGrou
 4. Root does not change its own files in the folder of another user, who reads them through the group.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import re

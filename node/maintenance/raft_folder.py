@@ -1,7 +1,5 @@
 """Locks the Raft folder of a stopped peer, builds a new one beside it, and keeps the old one as a backup."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager

@@ -1,7 +1,5 @@
 """Changes the Raft data of a stopped peer: recovers a cluster, or starts one from a snapshot."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import closing, contextmanager

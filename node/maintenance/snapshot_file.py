@@ -9,8 +9,6 @@ given to Python and Go peers::
 The archive is not compressed, because it contains mostly hashes, which do not get smaller.
 """
 
-from __future__ import annotations
-
 import json
 import tarfile
 from collections.abc import Iterable

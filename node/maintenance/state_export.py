@@ -4,8 +4,6 @@ The pinset is that of the newest snapshot, followed by all entries of the log. T
 which entries are committed. Leaving them out would lose acknowledged pins, so all of them count.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass

@@ -12,8 +12,6 @@ Invariants, which also hold after a crash at any step:
 An interrupted command is completed by running it again.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

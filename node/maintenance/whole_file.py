@@ -1,7 +1,5 @@
 """Writes a large file for the operator, completely or not at all."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Converts a stopped Go peer's folder: the peer keeps its ID, term, vote, log and snapshot."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

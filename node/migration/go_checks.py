@@ -1,7 +1,5 @@
 """Refuses the settings that this program accepts, and with which ipfs-cluster-service 1.1.6 does not run."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Adapts a peer's files where the two programs would read them differently."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial

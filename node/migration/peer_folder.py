@@ -1,7 +1,5 @@
 """Reads the files of a peer that both programs share, which a migration may copy."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Where an offline command keeps a pinset: a small one in memory, a large one on the disk."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

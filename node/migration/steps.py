@@ -20,8 +20,6 @@ Each step is durable before the next one starts, and is skipped if it is already
 crash in steps 2 to 7, :func:`finish` completes the migration. No old data is deleted.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress

@@ -1,7 +1,5 @@
 """Reads a Go peer's data folder and summarises its content, before a migration and for the operator."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Tells from the members' totals whether ``pin rebalance`` would move copies, and whether room is missing."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple

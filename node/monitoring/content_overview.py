@@ -1,7 +1,5 @@
 """The part of the overview that answers "is my content safe?"."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 

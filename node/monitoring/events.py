@@ -8,8 +8,6 @@ because a member that has just joined has not told its name yet. Invariants:
 3. Only an event of the level ``info`` waits for a name, and for at most ``NAME_WAIT_S``.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections import deque

@@ -1,7 +1,5 @@
 """What systemd's journal expects of a program's output (``systemd.exec(5)``, ``sd-daemon(3)``)."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """Log levels as ipfs-cluster-service takes them: ``error,raft:debug``."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final

@@ -1,7 +1,5 @@
 """The log of a daemon: lines of text, or one JSON object per line."""
 
-from __future__ import annotations
-
 import logging
 import queue
 import threading

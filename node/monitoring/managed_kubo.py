@@ -1,7 +1,5 @@
 """Tells in which IPFS network the members' managed Kubos are, and why one was restarted."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 

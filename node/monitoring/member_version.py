@@ -1,7 +1,5 @@
 """Tells which program and version a member runs."""
 
-from __future__ import annotations
-
 import re
 from typing import Final, Literal, NamedTuple
 

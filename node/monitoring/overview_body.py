@@ -1,7 +1,5 @@
 """The JSON object of ``GET /raft/overview`` and of ``raft-node status --json`` (docs/reference/status.md)."""
 
-from __future__ import annotations
-
 from typing import Literal, NotRequired, TypeAlias, TypedDict
 
 from node.errors import Cause

@@ -1,7 +1,5 @@
 """Reports what happens in Raft: elections with their reason, faults, and the removal of this peer."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Tells which members this peer reaches, and describes them for the leader's report."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -4,8 +4,6 @@ Each Python peer measures its own disk. The leader also sees which members store
 only sign of a slow disk under a Go member.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import trio

@@ -1,7 +1,5 @@
 """Tells the operator of a starting daemon its addresses and members, and how other peers join."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TypeAlias
 

@@ -1,7 +1,5 @@
 """``GET /raft/status``: the cluster as this peer sees it. IPFS Cluster has no such path."""
 
-from __future__ import annotations
-
 from typing import TypedDict
 
 from node.monitoring.task_status import TaskStatus

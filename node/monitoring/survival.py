@@ -4,8 +4,6 @@ The status claims that the content survives a loss only after all pins are count
 or copies in one group, as soon as a count finds them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from node.content.counts.copy_counts import GroupCounts

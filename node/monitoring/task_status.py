@@ -1,7 +1,5 @@
 """Describes the background tasks (``node.work``) for the status, the metrics and the other members."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Literal, TypedDict
 

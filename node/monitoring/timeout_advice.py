@@ -1,7 +1,5 @@
 """Recommends Raft timeouts for the round trips that the leader measures, and after a lease has expired."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

@@ -3,8 +3,6 @@
 It lies in the data folder, so it is moved away with the log. ``node.peers.leaving`` has the invariants.
 """
 
-from __future__ import annotations
-
 from pathlib import PurePath
 from typing import Final
 

@@ -13,8 +13,6 @@ Invariants:
 6. A refusal lasts until the operator deletes its file, or the folder has another identity.
 """
 
-from __future__ import annotations
-
 import logging
 import zlib
 from collections.abc import Awaitable, Callable, Sequence

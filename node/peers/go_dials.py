@@ -15,8 +15,6 @@ member goes on after that. If a direct connection arrives later than the circuit
 new streams.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

@@ -6,8 +6,6 @@ unlisted member announces. An IP address outside the list is never a place, beca
 The file lies in the data folder, so it is moved away with the log.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from pathlib import PurePath

@@ -1,7 +1,5 @@
 """Asks the members whether this peer was removed. A removed peer may never get that entry itself."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

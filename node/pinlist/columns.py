@@ -1,7 +1,5 @@
 """The columns of a spreadsheet: what their headers mean, and how their cells become a pin."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 A pin that has this form already stays as it is, with every field.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from node.pinlist.limits import MAX_NOTES

@@ -1,7 +1,5 @@
 """Takes JSON from a text, one pin at a time, so that an array of any length needs little memory."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

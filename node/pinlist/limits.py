@@ -1,7 +1,5 @@
 """The limits of a list of pins, each with its reason. The number of pins has no limit."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from node.limits import KIB

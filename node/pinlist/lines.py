@@ -12,8 +12,6 @@ Each line shows its own form, and forms may be mixed, also with JSON. These thin
 - A name may contain a CID. But if that line is the only one, the list may have lost its line ends.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import suppress

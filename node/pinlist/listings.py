@@ -1,7 +1,5 @@
 """Recognises single lines of the text that Kubo, ``ipfs-cluster-ctl`` and ``raft-node`` print."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Any, Final

@@ -3,8 +3,6 @@
 The tracker writes this name. The reader of lists finds it in the output of ``ipfs pin ls``.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -8,8 +8,6 @@ Invariants:
 - The list can be read again. Read it once to the end before you act on the first entry.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections import Counter
 from collections.abc import Callable, Iterator

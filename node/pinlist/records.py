@@ -1,7 +1,5 @@
 """What the parsers of all forms have in common: their options, their result and their error."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import tzinfo
 from enum import StrEnum

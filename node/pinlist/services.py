@@ -6,8 +6,6 @@ Sources: https://ipfs.github.io/pinning-services-api-spec, https://docs.pinata.c
 https://docs.lighthouse.storage.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any, Final

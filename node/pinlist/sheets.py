@@ -8,8 +8,6 @@ A row that begins with # may be a comment, or its first cell may be a name such 
 if a space follows, or if it has no CID. Otherwise it is pinned, but it cannot remove a pin.
 """
 
-from __future__ import annotations
-
 import csv
 import re
 from collections.abc import Iterator

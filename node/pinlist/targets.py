@@ -1,7 +1,5 @@
 """Reads what an entry pins: a CID, an IPFS path, or a URL that contains one. No URL is fetched."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Turns the bytes of a list into text whose lines end in LF, a bounded piece at a time."""
 
-from __future__ import annotations
-
 import codecs
 import io
 from collections.abc import Iterator

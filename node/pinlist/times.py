@@ -1,7 +1,5 @@
 """Reads an expiry as programs print it and as spreadsheets save it."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from typing import Final

@@ -15,8 +15,6 @@ Invariants:
 5. The backfill changes no pin and no ``created``, and leaves the reserved space of the disk to the log.
 """
 
-from __future__ import annotations
-
 import logging
 import shutil
 import sqlite3

@@ -1,7 +1,5 @@
 """Tells searches whether the indexes of the current database are complete."""
 
-from __future__ import annotations
-
 import math
 from copy import copy
 

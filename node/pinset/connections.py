@@ -4,8 +4,6 @@ SQLite has one temporary folder for the whole process, and changing it is not sa
 uses SQLite. So only the command line sets it (``daemon/interpreter``), and a library never does.
 """
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from pathlib import Path

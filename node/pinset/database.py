@@ -11,8 +11,6 @@ Invariants:
    so each row has one, and the head has their sum.
 """
 
-from __future__ import annotations
-
 import errno
 import sqlite3
 import threading

@@ -10,8 +10,6 @@ imported, or if clocks differ. So a page reads all pins of the names that it sho
    pages show each unchanged pin once, even if the name crosses that limit meanwhile.
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from contextlib import aclosing
 from dataclasses import dataclass, field, replace

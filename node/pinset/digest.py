@@ -16,8 +16,6 @@ Invariants:
    are batched. So busy members have checkpoints in common. Idle members have the last one in common.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from hashlib import blake2b
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Tells which members a pin is allocated to."""
 
-from __future__ import annotations
-
 from keys.peer_id import PeerID
 from pinstate import pin_pb2
 from pinstate.pin import Pin

@@ -4,8 +4,6 @@ A search reads the entries of one condition, the one with the fewest, and checks
 conditions. It reads a page at a time, and continues by key.
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """The limits of the database, each with its reason."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from pinstate.limits import KIB, MIB

@@ -5,8 +5,6 @@ second file, and SQLite sorts them into their table. The head comes last: a file
 Only a small pinset gets its indexes here. For a large one, :mod:`node.pinset.backfill` adds them later.
 """
 
-from __future__ import annotations
-
 import logging
 import sqlite3
 import time

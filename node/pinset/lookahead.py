@@ -1,7 +1,5 @@
 """Looks up the pins of committed entries before they are applied, so that applying reads nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 

@@ -16,8 +16,6 @@ Invariants:
    entry is durable before a restart can skip that entry.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, asynccontextmanager, closing, suppress

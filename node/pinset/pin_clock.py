@@ -1,7 +1,5 @@
 """The clock that dates pins, and with which a pin's date must be compared."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
 from typing import Final

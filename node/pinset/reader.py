@@ -11,8 +11,6 @@ Invariants:
 4. An inline reader uses no thread and no clock, and lets no other task run. Simulations depend on that.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from itertools import islice

@@ -1,7 +1,5 @@
 """Searches in a pinset that is in memory, and so has no index."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Callable, Sequence
 
 import trio

@@ -1,7 +1,5 @@
 """A pinset of any size for a command that reads the folder of a stopped peer."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path

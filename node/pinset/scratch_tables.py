@@ -1,7 +1,5 @@
 """A private SQLite database for rows that may be too many for memory."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import tempfile

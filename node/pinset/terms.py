@@ -1,7 +1,5 @@
 """The terms under which the index lists a pin. The first byte of a term is its kind."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from hashlib import blake2b
 from typing import Final

@@ -8,8 +8,6 @@ Invariants:
 3. ``created`` and the digest do not depend on how the changes are divided into transactions.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import time
 from collections import deque

@@ -1,7 +1,5 @@
 """Asks several members at once, and asks members to describe themselves and each other."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
 import trio

@@ -3,8 +3,6 @@
 Each message is msgpack inside one byte string of the RPC. Readers ignore unknown fields.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Annotated, Final
 

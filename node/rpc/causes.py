@@ -5,8 +5,6 @@ A member also passes on the text of its Kubo or its store, so one table serves a
 Decode a text where it enters this process. An error that this process raises names its causes itself.
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Final

@@ -1,7 +1,5 @@
 """The encodings of arguments and replies that several methods share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final

@@ -8,8 +8,6 @@ The error of an IPFS daemon is sent without a code. The calls that can cause it 
 so their callers need no outcome, and ``ipfs-cluster-ctl`` shows the text to users.
 """
 
-from __future__ import annotations
-
 from typing import Final, TypeAlias
 
 from node.errors import IPFSError

@@ -1,7 +1,5 @@
 """The ways in which a call to a member fails."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import trio

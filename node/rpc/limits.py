@@ -1,7 +1,5 @@
 """Limits of the RPC between peers."""
 
-from __future__ import annotations
-
 from typing import Final
 
 MAX_RPC_MESSAGE_BYTES: Final = 256 * 1024

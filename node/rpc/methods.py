@@ -4,8 +4,6 @@
 completes the declaration with ``with_codecs``.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from node.rpc.codecs import (

@@ -1,7 +1,5 @@
 """Reads whole encoded objects from a stream."""
 
-from __future__ import annotations
-
 from node.rpc.wire import ObjectReader
 from raft_over_libp2p.transport.streams import RaftStream, StreamBroken
 

@@ -4,8 +4,6 @@
 rv e ip pn`` without empty fields, with peer IDs and multiaddrs as bytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property, lru_cache

@@ -3,8 +3,6 @@
 Python peers answer ``PEER_REPORT`` with a JSON object. Go peers have no such method.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace

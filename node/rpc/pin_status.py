@@ -4,8 +4,6 @@ It is a map in the order ``c m p o g t md pn i ia st ts e a y`` without empty fi
 describe the pin, and the others what the peer does about it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import IntFlag

@@ -1,7 +1,5 @@
 """The declaration of a method, from which its calls and its handler follow."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 from dataclasses import KW_ONLY, dataclass, replace

@@ -1,7 +1,5 @@
 """Serves calls of other peers, one per stream, as go-libp2p-gorpc's server does."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager

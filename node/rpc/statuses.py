@@ -3,8 +3,6 @@
 Each message is msgpack inside one byte string of the RPC. Readers ignore unknown fields.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final, TypeAlias
 
 from msgspec import UNSET, Meta, Struct, UnsetType

@@ -4,8 +4,6 @@ One task reads the arguments, and so it notices when the caller goes away. Anoth
 replies. Replies that wait for it are written together, because a write takes as long as many replies.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress

@@ -5,8 +5,6 @@ The caller sends one :class:`Question`. The member replies with an :class:`Openi
 ignore unknown fields.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final, TypeAlias, cast
 
 from msgspec import Meta, Struct

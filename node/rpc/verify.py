@@ -4,8 +4,6 @@ Each message is msgpack inside one byte string of the RPC. Readers ignore unknow
 so the clocks of the members need not agree. A slow connection only asks for a later verification.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final, TypeAlias
 
 from msgspec import UNSET, Meta, Struct, UnsetType

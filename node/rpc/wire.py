@@ -5,8 +5,6 @@ old msgpack specification (``raw`` strings, no ``bin``), one after another witho
 call has its own stream. Source: go-libp2p-gorpc v0.6.0, ``client.go`` and ``server.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum

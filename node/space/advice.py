@@ -4,8 +4,6 @@ Advice names only steps that can help. A member knows what bounds its own space,
 The member that shows the status knows whether copies can move, and applies :func:`without_moves` if not.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import Final
 

@@ -25,8 +25,6 @@ Invariants:
     fetches even more. Without a request or other garbage, the growing pauses of invariant 2 therefore apply.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import secrets

@@ -15,8 +15,6 @@ block may be the last good one of a pin that is lost, damaged or still being fet
 6. The operator can force a collection past invariants 1 to 5, but not past a pin that the member is making.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto

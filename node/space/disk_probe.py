@@ -8,8 +8,6 @@
 6. A managed Kubo is not probed below its floor, because the block would take the room of Raft.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from contextlib import suppress

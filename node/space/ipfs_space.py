@@ -9,8 +9,6 @@
    They are retried ``CHECK_S`` after the last sign of that full disk, and never more often.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from pathlib import Path

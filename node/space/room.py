@@ -4,8 +4,6 @@ A member's free space falls only when the content arrives. Without this count, a
 would go to the same member.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import insort
 from collections import Counter, defaultdict

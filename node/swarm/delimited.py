@@ -3,8 +3,6 @@
 libp2p's DHT and pubsub protocols frame their messages in this way.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from libp2p.utils.varint import encode_uvarint

@@ -1,7 +1,5 @@
 """Limits of the protocols that a member speaks beside Raft: RPC streams, the DHT, mDNS and pubsub."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raft_over_libp2p.host.limits import KIB

@@ -4,8 +4,6 @@ This is the only way to find members again after all of them got new addresses. 
 service with a random name. Its TXT record contains the strings ``dnsaddr=<multiaddr with peer ID>``.
 """
 
-from __future__ import annotations
-
 import logging
 import secrets
 import time

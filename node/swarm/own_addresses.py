@@ -1,7 +1,5 @@
 """Finds the addresses at which other peers can reach this one."""
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Reads and writes IPFS Cluster's file of peer addresses."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Adds an address book to a py-libp2p host that the embedding program opened."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Opens and serves the streams of ``node.rpc`` on a libp2p host."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Iterator
 from contextlib import contextmanager
 from functools import partial

@@ -11,8 +11,6 @@ other copy is read once in the background. Invariants:
 5. Only pinned content gets a size. The record also lists pins that were never made.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import aclosing, suppress

@@ -1,7 +1,5 @@
 """Keeps what all parts of the tracker know about the IPFS daemon."""
 
-from __future__ import annotations
-
 from node.ipfs.daemon import IPFSDaemon
 from node.rpc.peer_description import IPFSDescription
 from node.work.notice import Notice

@@ -1,7 +1,5 @@
 """Notices when the IPFS daemon stops, comes back or was replaced, and has its pins compared again."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final

@@ -5,8 +5,6 @@ store it in another way: it passes its own ``PinTracker`` to ``node.member.Membe
 ``Consensus.changes``.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from typing import Final, Protocol, runtime_checkable
 

@@ -1,7 +1,5 @@
 """Sizes and times of the pin tracker."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from node import limits

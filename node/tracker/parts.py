@@ -1,7 +1,5 @@
 """What the rest of a member may use of its tracker, beyond the interface ``PinTracker``."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial

@@ -1,7 +1,5 @@
 """Tells which pins of the pinset this peer must store."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 

@@ -4,8 +4,6 @@ A listing goes through the CIDs in order, and looks at each page in one step. So
 repeats a CID whose operation moves between memory and disk meanwhile.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing, suppress

@@ -1,7 +1,5 @@
 """Stores the content that is allocated to this peer on its IPFS daemon."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing, suppress
 from pathlib import Path

@@ -4,8 +4,6 @@ A holder *verifies* a pin by reading every block that the pin covers, without th
 hash checked. Damage is a missing block, a wrong hash, or a block that the disk fails to read again and again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from typing import Final, NamedTuple, Protocol, runtime_checkable

@@ -1,7 +1,5 @@
 """Defines the source of blocks that the readers of this package use. They do no I/O of their own."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol

@@ -4,8 +4,6 @@ Invariant: the last chunk is yielded only after every check has passed. So a rea
 shorter than its stated length, and a tar archive that fails has no end mark.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass

@@ -11,8 +11,6 @@ Anybody who may pin can choose every byte of a DAG. Invariants:
    them, so it reaches its limit without thousands of requests.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The errors of reading a DAG. ``Blocks`` raises its own ones if it cannot get a block."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from node.errors import IPFSUnavailable

@@ -10,8 +10,6 @@ The parts are those of https://specs.ipfs.tech/http-gateways/trustless-gateway/.
    export that broke off, even if the transport does not tell.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import AsyncGenerator, Iterable, Iterator
 from contextlib import aclosing, suppress

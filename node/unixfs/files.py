@@ -9,8 +9,6 @@ Invariants:
    size, so the limits concern the blocks that are visited, and equal blocks count each time.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Iterator
 from itertools import accumulate, pairwise
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ Invariant: each entry of a trie must lie where the hash of its name leads, and n
 empty. So no name is listed twice, and a trie that uses one shard in two places is refused at its second use.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Describes an item as JSON, with the entries of a folder."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import AsyncGenerator

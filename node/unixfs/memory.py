@@ -15,8 +15,6 @@ Invariants:
    of what it has sent since. A slow client pauses often, and each pause wastes what was read ahead.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from dataclasses import dataclass, field

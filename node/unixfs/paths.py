@@ -7,8 +7,6 @@ Invariants:
 2. A folder on the way may come from an earlier read. The block at the end is always fetched.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 Both follow from the hashes of blocks, so they never become wrong. Neither tells that a root is still pinned.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from hashlib import blake2b

@@ -16,8 +16,6 @@ Invariants:
 6. If the client pauses, the scouted files are reduced to their links, and the output fetches them again.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Sequence

@@ -1,7 +1,5 @@
 """Pauses that grow exponentially."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Splits work into batches, and adapts their size to the speed of the IPFS daemon."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager

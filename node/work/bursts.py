@@ -7,8 +7,6 @@ A task that woke for each write would delay the next write of a client. Invarian
 3. No pause follows a large change, because ``Changes`` forgets the operations if too many gather.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sized
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Carries news from a part to the parts that are built after it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 

@@ -7,8 +7,6 @@ pages adds one page to each of these passes, and so takes nearly all of the time
 2. A scan rests at most ``REST_PER_WRITE_S`` for each write. So a few writes a second slow it only a little.
 """
 
-from __future__ import annotations
-
 from typing import Final, Protocol
 
 import trio

@@ -9,8 +9,6 @@ Invariants:
 5. The successes of other keys do not hide a key that keeps failing.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 from collections import OrderedDict

@@ -1,7 +1,5 @@
 """Records the results of a background task, and decides when its failures are a problem."""
 
-from __future__ import annotations
-
 import logging
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable

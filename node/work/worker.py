@@ -1,7 +1,5 @@
 """Repeats one step in the background."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
 from typing import Final

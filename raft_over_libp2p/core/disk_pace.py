@@ -7,8 +7,6 @@
 5. A server with a stalled disk grants no pre-vote, because its vote would not follow.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

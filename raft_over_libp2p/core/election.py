@@ -1,7 +1,5 @@
 """How a server starts an election (Raft §5.2; pre-vote, thesis 9.6; mixed-cluster rules 9, 10, 22, 23)."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum
 from typing import Final

@@ -1,7 +1,5 @@
 """The events that a Raft server reacts to: the inputs of :meth:`Machine.handle`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import TypeAlias
 

@@ -1,7 +1,5 @@
 """How a server responds to the leader (Raft §5.3; mixed-cluster rules 1, 11, 14, 16, 24 and 27)."""
 
-from __future__ import annotations
-
 from raft_over_libp2p import limits
 from raft_over_libp2p.core import forks
 from raft_over_libp2p.core.messages import (

@@ -15,8 +15,6 @@ Invariants:
 5. A second leader in one term is refused (rule 24). If it is a member, its entries are compared for a proof.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raft_over_libp2p.core.messages import AppendEntriesRequest

@@ -1,7 +1,5 @@
 """What the core needs from its owner: the durable log, random numbers and the initial state."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol

@@ -1,7 +1,5 @@
 """What a leader does in its term (Raft §5.3, §5.4.2; thesis 3.10, 4.1, 4.2, 6.2, 6.4)."""
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Sequence

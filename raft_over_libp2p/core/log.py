@@ -8,8 +8,6 @@ Invariants, in the order of the log::
     entries from _unwritten_from on are in no write yet
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Sequence

@@ -19,8 +19,6 @@ is on the disk, with ``is_disk_full`` and with the numbering continued (``next_c
 ``next_write``), so that this server gives up its leadership first (mixed-cluster rule 9).
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final

@@ -4,8 +4,6 @@ A server uses a configuration as soon as its entry is in the log, committed or n
 truncated, the previous configuration is used again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Apply a change of one member to a configuration (hashicorp/raft ``nextConfiguration``)."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Final

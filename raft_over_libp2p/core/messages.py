@@ -4,8 +4,6 @@ The RPC header (protocol version, ID, address) is not part of them. ``wire`` wri
 ``transport`` compares that of a peer with the identity that libp2p authenticated.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 

@@ -9,8 +9,6 @@ while a request is in flight waits for the next one, because the leader may have
 before that read began.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass
 from typing import TypeAlias

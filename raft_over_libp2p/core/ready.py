@@ -25,8 +25,6 @@ If ``fork`` is set, the owner does nothing of the rest: it drops the core, and m
 7. ``read_states`` and ``observations``: pass them on to the callers and observers that wait.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import TypeAlias

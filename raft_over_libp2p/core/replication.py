@@ -22,8 +22,6 @@ Only the time of a message changes, never its meaning:
 - Nothing is held back from a peer that waits for it. A full request is never held back.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from dataclasses import dataclass

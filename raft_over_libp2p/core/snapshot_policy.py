@@ -23,8 +23,6 @@ Invariants:
 7. A peer that never says that it is loading, such as a Go peer, is judged by its match index alone.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

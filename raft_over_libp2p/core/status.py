@@ -1,7 +1,5 @@
 """The status of a server and its peers at one moment."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum
 

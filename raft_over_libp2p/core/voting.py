@@ -1,7 +1,5 @@
 """How a server responds to candidates (Raft §5.2, §5.4.1; thesis 4.2.3, 9.6; rules 14, 20, 21)."""
 
-from __future__ import annotations
-
 from enum import Enum
 
 from raft_over_libp2p.core.messages import (

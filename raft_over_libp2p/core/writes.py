@@ -1,7 +1,5 @@
 """Writes that are pending, and replies that wait for them (mixed-cluster rule 8)."""
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, replace
 

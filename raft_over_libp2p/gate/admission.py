@@ -19,8 +19,6 @@ the vote of a server that knows of no loss, and gets it again until it admits th
 a second voter could stop a cluster for ever.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TypeAlias
 

@@ -14,8 +14,6 @@ The order of the members does not count, because each Go peer puts itself last. 
 the members have changed gets the right ones from the log.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Awaitable, Callable, Collection
 from typing import Final, TypeAlias

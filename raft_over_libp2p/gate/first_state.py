@@ -16,8 +16,6 @@ Two cases cause only a warning, because a refusal could stop a cluster whose mem
 that runs Go or release 0.7 tells no fingerprint, or two fingerprints differ after both logs have grown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -7,8 +7,6 @@ that started later has compared the folders that both use now.
 Requests wait while their peer is greeted. After that, the check of a message is one lookup in a set.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence

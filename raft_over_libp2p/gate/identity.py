@@ -16,8 +16,6 @@ Invariants
   before. So for a founder with an ID, every other settled ID is that of another cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 

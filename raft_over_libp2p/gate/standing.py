@@ -4,8 +4,6 @@ The rules are in ``identity``, ``admission``, ``first_members``, ``first_state``
 This module keeps their state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import replace
 from secrets import token_bytes

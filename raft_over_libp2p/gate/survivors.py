@@ -22,8 +22,6 @@ On a transport without greetings, a survivor asks for votes at once, and only th
 Go peers and earlier releases do not wait. If they are a majority, they may elect an older log.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

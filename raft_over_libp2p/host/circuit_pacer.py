@@ -12,8 +12,6 @@ Invariants:
 3. The window is never below ``MIN_IN_FLIGHT_BYTES``, so other traffic cannot stop a transfer.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from typing import Final, NamedTuple

@@ -6,8 +6,6 @@ The two ends run the private network, the security handshake and the muxer insid
 read nor change what they send.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from google.protobuf.message import DecodeError

@@ -9,8 +9,6 @@ A relayed connection is an ordinary connection of the swarm, with three differen
 A circuit with a limit of time or bytes is refused. Go's relays make only such circuits.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Tells a swarm's direct connections from those that pass through a relay."""
 
-from __future__ import annotations
-
 from typing import cast
 
 from libp2p.abc import IMuxedConn

@@ -6,8 +6,6 @@ takes 250 ms or more (5), addresses are forgotten after two hours (15), and a lo
 counts as open for a while (16).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager

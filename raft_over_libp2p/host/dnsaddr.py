@@ -4,8 +4,6 @@ A record may name another ``/dnsaddr``. Nothing is cached, so each dial gets the
 are not trusted: their number is limited, and a peer proves its ID when it is dialled.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeAlias
 

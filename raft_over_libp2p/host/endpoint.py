@@ -11,8 +11,6 @@ These are the addresses of IPFS Cluster. The functions take the text of a valid 
 without a peer ID. This module does not import libp2p, so fast commands can use it.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from typing import Final

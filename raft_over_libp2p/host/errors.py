@@ -1,7 +1,5 @@
 """Errors of the swarm. This module does not import libp2p, so fast commands can use it."""
 
-from __future__ import annotations
-
 
 class DialFailed(Exception):
     """No connection to the peer was made; the message gives the reason for each address."""

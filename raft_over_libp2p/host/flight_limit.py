@@ -17,8 +17,6 @@ Invariants:
 4. The base rises only at the minimum, and falls with every shorter round trip.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Opens a libp2p host with the transport, security, muxer and dialler of this package."""
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Gives py-libp2p the key of an ``Identity``, and lets it verify every kind of key that Go accepts."""
 
-from __future__ import annotations
-
 from typing import cast
 
 import libp2p.crypto.rsa

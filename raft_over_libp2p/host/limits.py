@@ -1,7 +1,5 @@
 """Limits of the host: connections, streams, memory and waiting times."""
 
-from __future__ import annotations
-
 from typing import Final
 
 KIB: Final = 1024

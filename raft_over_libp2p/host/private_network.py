@@ -10,8 +10,6 @@ first bytes of every connection are known, so they tell which secret the other p
 py-libp2p's own ``psk`` uses an 8-byte nonce and cannot communicate with Go peers (upstream fault 6).
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from enum import Enum

@@ -21,8 +21,6 @@ Invariants:
    (``BareProtocols.take_turn``), so Raft's tasks keep their share of the processor.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -9,8 +9,6 @@ One task reads a session and one writes to it. Cancel a ``write`` only when the 
 may leave half a record on the wire.
 """
 
-from __future__ import annotations
-
 import ssl
 import struct
 from datetime import UTC, datetime, timedelta

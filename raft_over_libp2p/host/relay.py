@@ -10,8 +10,6 @@ needs no reservation. These rules hold instead:
 - The relay holds about one window of a circuit's bytes in each direction. A slow reader slows the writer.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Awaitable, Callable

@@ -10,8 +10,6 @@ keep one more of the program's threads. These rules hold instead:
 5. No result is kept, so each dial gets the present addresses.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import ipaddress

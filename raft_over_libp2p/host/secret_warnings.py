@@ -8,8 +8,6 @@
    So the warning about an accepted connection waits, and a good connection from that host withdraws it.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

@@ -14,8 +14,6 @@ Invariants:
 5. A *held* frame leaves with the next frame, or after ``HOLD_S``. It keeps its place in the order.
 """
 
-from __future__ import annotations
-
 import math
 from collections import OrderedDict, deque
 from dataclasses import dataclass, field

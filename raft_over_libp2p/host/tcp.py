@@ -12,8 +12,6 @@ It replaces py-libp2p's transport. The differences:
 * Reads and writes take no lock: one task reads a connection and one writes to it.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

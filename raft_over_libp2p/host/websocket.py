@@ -13,8 +13,6 @@ Invariants:
   next write, which the muxer's own pings cause within seconds.
 """
 
-from __future__ import annotations
-
 from http import HTTPStatus
 from itertools import islice
 from typing import cast

@@ -5,8 +5,6 @@ bytes of the nonce. Salsa20/20 runs under this subkey, with the last 8 bytes as 
 64-bit block counter from 0. pycryptodome has Salsa20 but not HSalsa20.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Final
 

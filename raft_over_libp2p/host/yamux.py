@@ -18,8 +18,6 @@ It replaces py-libp2p's muxer. The differences, with the numbers of docs/interna
   takes about 80 scheduler steps for each stream. A Go leader opens one stream per heartbeat.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections import deque

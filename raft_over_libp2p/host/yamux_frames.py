@@ -1,7 +1,5 @@
 """The header of a yamux frame: version, type, flags, stream ID and length."""
 
-from __future__ import annotations
-
 import struct
 from typing import Final
 

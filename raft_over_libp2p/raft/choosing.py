@@ -8,8 +8,6 @@ Invariants of :func:`apply_chosen`
 - Other proposals never wait for a choice, and the driver keeps no record for it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

@@ -13,8 +13,6 @@ Invariants
   entry that is never committed would give it "unknown".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final, TypeAlias
 

@@ -1,7 +1,5 @@
 """The deprecated methods and arguments of ``Raft``."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from raft_over_libp2p import limits

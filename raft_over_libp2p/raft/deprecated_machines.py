@@ -1,7 +1,5 @@
 """Adapters for state machines with the deprecated methods ``apply(ops)`` and ``restore(chunks)``."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from raft_over_libp2p.deprecation import warn_deprecated

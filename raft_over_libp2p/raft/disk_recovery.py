@@ -13,8 +13,6 @@ Invariants
 - The disk counts as full from ``begin`` until a probe succeeds, which is after the new core has started.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from contextlib import suppress

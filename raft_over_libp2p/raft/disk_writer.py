@@ -4,8 +4,6 @@ Writes that arrive during an fsync form the next group. A group takes one fsync 
 it contains a new term or vote.
 """
 
-from __future__ import annotations
-
 import queue
 import threading
 from collections.abc import Callable, Sequence

@@ -8,8 +8,6 @@ the state machine. So the cost per entry stays small under load.
 the reasons to make no turn.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections import deque

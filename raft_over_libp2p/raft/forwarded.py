@@ -10,8 +10,6 @@ Invariants
 - Few responses wait, and only briefly. The others say nothing of the commit, and the core sends it.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final, NamedTuple

@@ -20,8 +20,6 @@ that reports the commit lets the sender apply the entries sooner. Only ``Raft.pr
 and so takes that report for *done*.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence

@@ -32,8 +32,6 @@ A recovery makes a second cluster if the servers that it left out return. Their 
 the suffix. A server that does not tell its suffix is compared without it, so it causes no false alarm.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 from collections import Counter

@@ -7,8 +7,6 @@ Invariants
   still be refused when the core that took it is dropped, and the peer need not wait for its timeout.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 

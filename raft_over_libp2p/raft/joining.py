@@ -1,7 +1,5 @@
 """Check a server before and while the leader adds it (``Raft.join``)."""
 
-from __future__ import annotations
-
 import trio
 
 from raft_over_libp2p import limits

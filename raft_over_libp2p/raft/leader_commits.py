@@ -5,8 +5,6 @@ A Go leader sends its commit index with each AppendEntries, and when idle every 
 seconds or more, so contact with the leader does not show that the follower is up to date.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

@@ -10,8 +10,6 @@ Invariants
   follower only gets in sync more slowly, and a write takes the way that also works under Go.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Hashable
 from typing import Final

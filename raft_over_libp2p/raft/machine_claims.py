@@ -4,8 +4,6 @@ The record is kept for the whole process, and not in the object: a state machine
 may write all its attributes to its snapshots.
 """
 
-from __future__ import annotations
-
 import hashlib
 import inspect
 import logging

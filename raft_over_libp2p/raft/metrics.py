@@ -4,8 +4,6 @@ The cost is per write, not per entry. At most ``_MAX_WAITING`` writes are timed 
 ones are counted only.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import deque
 from dataclasses import dataclass, replace

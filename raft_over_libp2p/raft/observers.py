@@ -1,7 +1,5 @@
 """Subscriptions to the events of a server. Queues are bounded: a slow observer loses events."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TypeAlias

@@ -1,7 +1,5 @@
 """Proposals and linearisable reads whose callers wait for the driver."""
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Sequence

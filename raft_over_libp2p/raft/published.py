@@ -14,8 +14,6 @@ Invariants
   observer ends. The driver publishes nothing more.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 

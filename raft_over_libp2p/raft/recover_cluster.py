@@ -4,8 +4,6 @@
 :func:`restore_chunks` starts a new cluster from a snapshot, like ``etcdutl snapshot restore``.
 """
 
-from __future__ import annotations
-
 import time
 import warnings
 from collections.abc import Iterable, Iterator

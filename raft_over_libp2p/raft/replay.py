@@ -17,8 +17,6 @@ its files. Such a server cannot tell that its cluster exists, and a new cluster 
 without a leader. So the server yields an empty state, unless a peer reveals the existing cluster in time.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import trio

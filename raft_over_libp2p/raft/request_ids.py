@@ -19,8 +19,6 @@ So at most one entry per ID is committed, as long as the leader's log reaches ba
 entries of a forwarded batch share one ID, and count as one entry here (``raft.forwarding``).
 """
 
-from __future__ import annotations
-
 import secrets
 from collections import OrderedDict, deque
 from collections.abc import Sequence

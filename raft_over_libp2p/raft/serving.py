@@ -1,7 +1,5 @@
 """Assemble the server of ``Raft.serve``: host, data folder, transport, founding and driver."""
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import AsyncIterator, Iterable

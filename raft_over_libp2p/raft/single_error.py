@@ -1,7 +1,5 @@
 """Unwrap exception groups that contain a single error."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -4,8 +4,6 @@ Such a snapshot would contain operations that a restarted server applies again. 
 iterator at once would prevent that, but would stop a server with a large, immutable state.
 """
 
-from __future__ import annotations
-
 import dis
 import gc
 import inspect

@@ -17,8 +17,6 @@ leader would send it again and again. A snapshot of a later term ends an install
 was not told about, because the core would not adopt the result.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Carry a leader's snapshot from the transport to the disk."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress

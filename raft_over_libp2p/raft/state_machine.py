@@ -1,7 +1,5 @@
 """The interfaces of state machines and of operation codecs, and the calls to them."""
 
-from __future__ import annotations
-
 import inspect
 from abc import abstractmethod
 from collections.abc import Iterable, Iterator, Sequence

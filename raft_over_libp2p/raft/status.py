@@ -1,7 +1,5 @@
 """The status that a server reports about itself and its peers."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -7,8 +7,6 @@ commit index with each AppendEntries. So the server waits for one that the leade
 lease ends.
 """
 
-from __future__ import annotations
-
 import math
 
 import trio

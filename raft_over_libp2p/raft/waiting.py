@@ -1,7 +1,5 @@
 """The parts of ``Raft``'s calls that wait over several turns: for a leader or an entry."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import trio

@@ -1,7 +1,5 @@
 """Run blocking calls outside the event loop."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError
 

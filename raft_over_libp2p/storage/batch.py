@@ -22,8 +22,6 @@ This is how the log is truncated (see ``log_store``). With the reset bit, the ba
 earlier entries, and ``first_index`` can be any index.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Sequence
 from typing import Final

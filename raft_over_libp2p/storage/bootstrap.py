@@ -1,7 +1,5 @@
 """Create the first configuration of a cluster, and read that of a stopped server."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raft_over_libp2p.core.interfaces import ConfigurationCodec

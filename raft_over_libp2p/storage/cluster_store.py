@@ -11,8 +11,6 @@ The member file survives the loss of the folder. It is written after ``CLUSTER``
 before the server votes or takes an entry. A folder without these two gets them at its next start.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -17,8 +17,6 @@ When a folder is created, FORMAT is written after ``vote`` and ``log``. If FORMA
 crash interrupted the creation, which then starts again. ``snapshots`` is created later.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import stat

@@ -20,8 +20,6 @@ no file descriptor left. Nothing is lost then:
 - A start fails. It does not use an older snapshot because the newest one cannot be opened.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -8,8 +8,6 @@ All calls are synchronous. The log and the vote are used from one thread, the sn
 another, so a slow snapshot delays neither the log nor the event loop.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Protocol

@@ -1,7 +1,5 @@
 """An in-memory index of the log with the location and the term of each entry."""
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left
 from collections.abc import Iterable

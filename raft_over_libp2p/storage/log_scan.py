@@ -24,8 +24,6 @@ of its data is used. Earlier segments were synced before the last one was create
 zeros after the last complete batch, so the next batch can reuse the number of a dropped one.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from raft_over_libp2p.errors import CorruptLog

@@ -18,8 +18,6 @@ Truncated entries cannot reappear:
 explains how incomplete batches are distinguished from damage.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress

@@ -4,8 +4,6 @@ A server that lost its state must not start again with the same ID, because it c
 term.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Sequence
 from io import BytesIO

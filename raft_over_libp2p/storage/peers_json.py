@@ -9,8 +9,6 @@ Unlike Go, this rejects unknown and missing keys. Otherwise a misspelt ``non_vot
 voter.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Report long, blocking work in the log, and end it when its trio task is cancelled."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Iterable, Iterator

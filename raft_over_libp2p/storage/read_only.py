@@ -8,8 +8,6 @@ these changes stay in memory. The rules are:
 3. A lock file that exists is locked. A missing one is not created: no server runs without it.
 """
 
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass, field
 

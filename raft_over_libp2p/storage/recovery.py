@@ -23,8 +23,6 @@ A crash always leaves one of the first three cases:
 - An unfinished snapshot has a ``.tmp`` name and is ignored.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

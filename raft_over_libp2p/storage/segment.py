@@ -12,8 +12,6 @@ and renamed, and then its directory is synced. So a file with the final name alw
 header, and later writes do not need to sync the directory.
 """
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 from typing import Final

@@ -13,8 +13,6 @@ Go's file has no checksum. This package appends a key ``"MetaCRC":"<8 hexadecima
 CRC-32 of all bytes before it, and verifies it if it is present. Go ignores unknown keys.
 """
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from binascii import a2b_base64

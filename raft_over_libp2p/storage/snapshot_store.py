@@ -30,8 +30,6 @@ may not need it. No byte of a snapshot is used before its checksum was verified.
 Verifying stops when the trio task that waits for it is cancelled (``progress``).
 """
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Callable

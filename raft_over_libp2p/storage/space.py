@@ -1,7 +1,5 @@
 """Refuse a large write before it begins, if it would leave the log without space."""
 
-from __future__ import annotations
-
 from raft_over_libp2p import limits
 from raft_over_libp2p.errors import DiskFull
 from raft_over_libp2p.storage.filesystem import FileSystem

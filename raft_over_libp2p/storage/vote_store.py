@@ -22,8 +22,6 @@ At start the file is copied to a new one, which is synced and replaces it. After
 the kernel may have returned data that never reached the disk.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from dataclasses import dataclass

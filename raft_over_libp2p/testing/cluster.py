@@ -15,8 +15,6 @@ autojump clock (``autojump_clock`` of pytest-trio), a minute of elections takes 
 time that ``apply`` receives follows trio's clock, so leases expire without waiting.
 """
 
-from __future__ import annotations
-
 import math
 import random
 import time

@@ -1,7 +1,5 @@
 """The error of the contract checks, and the comparison that they share."""
 
-from __future__ import annotations
-
 
 class ContractBroken(AssertionError):
     """An implementation does not fulfil the contract of its interface."""

@@ -3,8 +3,6 @@
 This module is also the program of the other processes. It reads its task from standard input.
 """
 
-from __future__ import annotations
-
 import importlib
 import importlib.util
 import json

@@ -9,8 +9,6 @@ Pass operations of every kind, including invalid and repeated ones. The checks f
 these operations reach.
 """
 
-from __future__ import annotations
-
 import gc
 import random
 import sys

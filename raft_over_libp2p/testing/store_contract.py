@@ -10,8 +10,6 @@ Without it, the checks do not cover restarts. They cannot cover crashes and full
 with a faulty disk.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, TypeAlias

@@ -1,7 +1,5 @@
 """Lets asyncio tasks wait for calls in the thread of a server."""
 
-from __future__ import annotations
-
 import asyncio
 import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine

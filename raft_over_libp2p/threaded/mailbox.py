@@ -1,7 +1,5 @@
 """Passes work to the thread of an event loop, with one wake-up for all that arrives meanwhile."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress

@@ -5,8 +5,6 @@ and trio, a ``RuntimeError``, an ``AssertionError``, or a group of them. So no l
 and every call that dials, shakes hands, reads, writes or closes runs in a :class:`Boundary`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

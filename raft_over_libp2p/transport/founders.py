@@ -6,8 +6,6 @@
     response  stage:8, SHA2-256 of the first configuration
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass

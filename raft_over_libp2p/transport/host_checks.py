@@ -1,7 +1,5 @@
 """Checks a host before its first use, and keeps the errors of its streams and connections from ending it."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, cast

@@ -10,8 +10,6 @@ Invariants:
 3. When a server ends, the one that remains has the host's handlers (``HostAdapter.serving``).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ Each stream has its own task, so a slow stream does not delay others. If a peer 
 protocol, its stream is closed, as in Go, and the core does not receive the request.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter, deque
 from collections.abc import Collection, Iterable

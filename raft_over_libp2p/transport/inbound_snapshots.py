@@ -1,7 +1,5 @@
 """Pass the contents of the snapshots that peers send from their streams to spools."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import trio

@@ -3,8 +3,6 @@
 ``Libp2pTransport`` uses libp2p streams, and ``MemoryTransport`` is for tests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol, TypeAlias

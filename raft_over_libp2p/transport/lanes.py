@@ -1,7 +1,5 @@
 """Assign calls to streams. There is one stream to a peer for each lane."""
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final
 

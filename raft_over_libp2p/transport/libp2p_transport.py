@@ -1,7 +1,5 @@
 """The transport over libp2p streams, compatible with go-libp2p-raft."""
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import ExitStack

@@ -5,8 +5,6 @@ nothing else arrives on that stream, until its calls time out or the network pat
 delays use trio's clock, so tests can run with ``autojump_clock``.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 from collections import deque

@@ -5,8 +5,6 @@ client sends the proposal together with its first message, and reads the respons
 later. The peer may then have processed the message, unless it rejects the protocol.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 MULTISTREAM_HEADER: Final = b"\x13/multistream/1.0.0\n"

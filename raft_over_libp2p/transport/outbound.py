@@ -5,8 +5,6 @@ are matched by order. Therefore a timeout closes the stream: otherwise a late re
 matched to a later request.
 """
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The order in which the streams of one connection send, when the link is too slow for all."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 
 

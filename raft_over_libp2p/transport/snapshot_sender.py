@@ -6,8 +6,6 @@ peer. A Go peer processes nothing else until it has received the whole snapshot 
 are not delayed. A thread reads a large snapshot, so that a slow disk does not delay them either.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import closing
 from typing import Final

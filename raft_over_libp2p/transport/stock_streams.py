@@ -12,8 +12,6 @@ Invariants:
 * A cancelled read loses no data.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future

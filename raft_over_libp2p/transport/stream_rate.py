@@ -1,7 +1,5 @@
 """Limit the rate at which a peer opens streams."""
 
-from __future__ import annotations
-
 
 class StreamRate:
     """A token bucket with ``burst`` tokens, which refills by ``per_s`` tokens per second."""

@@ -7,8 +7,6 @@ The numbers of faults are those in docs/internals/upstream.md. Every call may be
 stream of the connection notices that. For py-libp2p's own muxers, ``transport.stock_streams`` sees to this.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence

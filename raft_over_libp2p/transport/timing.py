@@ -1,7 +1,5 @@
 """The timeouts of a transport."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, fields
 from typing import Final
 

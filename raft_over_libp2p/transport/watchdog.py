@@ -1,7 +1,5 @@
 """A deadline that is cheap to move, because moving that of a cancel scope takes a dozen calls."""
 
-from __future__ import annotations
-
 import math
 
 import trio

@@ -6,8 +6,6 @@ reads both formats from the log, and writes only the current one. Source: hashic
 ``configuration.go``.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 
 from raft_over_libp2p.errors import MalformedMessage

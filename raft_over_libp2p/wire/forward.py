@@ -12,8 +12,6 @@ Version 1.0.0 is that of releases before 0.6. It has no array of conditions, and
 Responses have the order of the requests. libp2p has authenticated the sender.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raft_over_libp2p import limits

@@ -7,8 +7,6 @@ the pieces are. No memory is allocated for lengths that a peer states, only for 
 is limited.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass
 from typing import Final

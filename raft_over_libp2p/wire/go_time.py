@@ -8,8 +8,6 @@ offset. Source: Go ``time.go``.
 
 # ruff: noqa: PLR2004 - the numbers are the sizes of the forms
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import Final
 

@@ -5,8 +5,6 @@ Request and response are both a ``Greeting``: a JSON object on one line. Unknown
 later release can add some.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

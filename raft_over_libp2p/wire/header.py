@@ -1,7 +1,5 @@
 """The header of every RPC, and the supported protocol versions."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final

@@ -9,8 +9,6 @@ Peers may send other valid forms, which are converted to the canonical one. Usua
 canonical form are recognised by patterns, and not encoded again.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raft_over_libp2p import limits

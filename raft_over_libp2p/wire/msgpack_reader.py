@@ -8,8 +8,6 @@ the length and received the data. Source: go-msgpack v2 ``decode.go``, ``msgpack
 
 # ruff: noqa: PLR2004 - the numbers are msgpack's type bytes and sizes
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import Final
 

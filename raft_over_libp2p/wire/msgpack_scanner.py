@@ -8,8 +8,6 @@ messages before memory is allocated for them: those that exceed the size limit, 
 
 # ruff: noqa: PLR2004 - the numbers are msgpack's type bytes and sizes
 
-from __future__ import annotations
-
 from typing import Final
 
 from raft_over_libp2p import limits

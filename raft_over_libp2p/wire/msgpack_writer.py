@@ -7,8 +7,6 @@ differs from an empty value.
 
 # ruff: noqa: PLR2004 - the numbers are msgpack's type bytes and sizes
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import Final
 

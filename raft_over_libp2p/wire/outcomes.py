@@ -1,7 +1,5 @@
 """Classify the error texts of Go peers, for programs that call Go peers themselves."""
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final
 

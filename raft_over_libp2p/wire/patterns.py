@@ -5,8 +5,6 @@ recognises that form several times as fast as ``MsgpackReader``. The reader deco
 not match, so a pattern may accept less than the reader, but never more.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

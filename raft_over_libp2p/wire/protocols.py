@@ -1,7 +1,5 @@
 """The libp2p protocols that servers use among themselves, with the encoding of each."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Final

@@ -11,8 +11,6 @@ Responses have the order of the requests, as in Go's protocol. Messages do not s
 because libp2p has authenticated it.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Encode and decode requests: a type byte and a struct. A snapshot follows an InstallSnapshot."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raft_over_libp2p import limits

@@ -4,8 +4,6 @@ Every field of Go must be written. Go decodes all responses of a peer into the s
 field would keep the value of the previous response.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raft_over_libp2p.core.messages import (

@@ -10,8 +10,6 @@ is read from a map in any order, or from an array in the order of declaration. S
 hashicorp/raft ``commands.go``, ``log.go``, ``configuration.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, fields
 from typing import Any, Final, TypeAlias, get_args

@@ -3,8 +3,6 @@
 The check knows an error's text by its name, so it misses one in a variable with a name such as ``text``.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The test tree keeps the shape that docs/internals/testing.md describes."""
 
-from __future__ import annotations
-
 import grimp
 import pytest
 

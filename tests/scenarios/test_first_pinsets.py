@@ -3,8 +3,6 @@
 Each seed is one world on the mock clock. The founders start in any order, and two further peers join.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import suppress
 from random import Random

@@ -1,7 +1,5 @@
 """What peers with a list of founders do in single situations."""
 
-from __future__ import annotations
-
 import subprocess
 from dataclasses import replace
 from functools import wraps

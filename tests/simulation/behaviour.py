@@ -7,8 +7,6 @@ The digests cover the traces of 300 simulator seeds, all scenarios, and Go's rec
 code encodes them. Texts for people (errors, alarms) are excluded.
 """
 
-from __future__ import annotations
-
 import argparse
 import hashlib
 import json

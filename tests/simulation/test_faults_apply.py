@@ -1,7 +1,5 @@
 """Each seeded fault still fits the code. ``make test-long`` shows that the simulations catch it."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.content import faults as content

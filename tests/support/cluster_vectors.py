@@ -1,7 +1,5 @@
 """Vectors and fixtures from IPFS Cluster, and strategies for random pins."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Reads the code blocks of the documents, and runs them."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

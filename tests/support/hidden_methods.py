@@ -1,7 +1,5 @@
 """The released methods that have no underscore, although ``:meta private:`` hides them from the Python API."""
 
-from __future__ import annotations
-
 from typing import Final
 
 _BY_CLASS: Final = {

@@ -1,7 +1,5 @@
 """Divides the cases of a test between CI and ``make test-long``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

@@ -1,7 +1,5 @@
 """Identities with the key types that only Go peers create."""
 
-from __future__ import annotations
-
 import base64
 import json
 from functools import cache

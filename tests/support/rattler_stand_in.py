@@ -1,7 +1,5 @@
 """A copy of the demo whose installer gets a stand-in for py-rattler, so that tests download nothing."""
 
-from __future__ import annotations
-
 import hashlib
 import platform
 import shutil

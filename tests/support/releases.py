@@ -4,8 +4,6 @@ Both are archives among the fixtures, so the tests also run in a checkout withou
 tests/project/compatibility/README.md says how to add a release.
 """
 
-from __future__ import annotations
-
 import sys
 import tarfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Files of which the system cannot tell whether they exist."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable, Iterator

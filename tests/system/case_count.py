@@ -1,7 +1,5 @@
 """Counts the passed and failed tests of a run."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 import pytest

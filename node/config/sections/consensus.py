@@ -1,7 +1,5 @@
 """The section ``consensus`` of service.json."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

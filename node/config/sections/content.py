@@ -1,7 +1,5 @@
 """The sections of service.json that say where and how content is stored."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from node.config.sections.setting import (

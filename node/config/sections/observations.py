@@ -1,7 +1,5 @@
 """The section ``observations`` of service.json."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from node.config.sections.setting import (

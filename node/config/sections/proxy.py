@@ -1,7 +1,5 @@
 """The section ``api.ipfsproxy`` of service.json."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """The description of a setting, and functions that create the usual ones."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from enum import Enum
 from typing import TypeAlias

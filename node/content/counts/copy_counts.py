@@ -1,7 +1,5 @@
 """The result of counting the copies of all pins, and its encoding between members."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final, TypeAlias, cast
 
 import msgspec

@@ -12,8 +12,6 @@ Python members answer from memory, except that the IPFS daemons of a small pinse
 the counts. Only such a list shows a pin that somebody has removed on a running daemon.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable

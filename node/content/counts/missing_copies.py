@@ -3,8 +3,6 @@
 Members list only the pins that they lack, so a healthy cluster sends and keeps nearly nothing.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Reversible, Sequence
 from typing import Final, NamedTuple

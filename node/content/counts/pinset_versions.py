@@ -4,8 +4,6 @@ Invariant: ``Version.written`` is None, or has the CID of each operation that wa
 and the latest call of :meth:`Versions.now`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Counts the pins of each placement, from the changes since the last count."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from typing import Final

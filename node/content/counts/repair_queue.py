@@ -10,8 +10,6 @@ The member that counts the copies (``node.content.counts.counter``) passes each 
 4. The queue is a hint. The reconciler asks the holders again before it changes a pin.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncGenerator, Callable, Collection, Iterable, Sequence
 from contextlib import aclosing, suppress

@@ -5,8 +5,6 @@ each placement. It then corrects that for the pins that a member lacks, and for 
 Its time does not grow with the number of other pins.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import partial
 from typing import Final, Literal, NamedTuple

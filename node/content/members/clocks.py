@@ -3,8 +3,6 @@
 Go and Python members put their current time into the status of a CID that is not pinned.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Serves the methods that Go and Python members call about content and about each other."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Final
 

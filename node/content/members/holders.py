@@ -7,8 +7,6 @@ A member that is about to give up a copy needs :meth:`Holders.verified`, which k
 2. Only a holder that cannot verify counts without a verification. A timeout or an error is no evidence.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field

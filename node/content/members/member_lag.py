@@ -4,8 +4,6 @@ A Go member does not tell which entries it has applied. Its pins do not show tha
 change a pin, or bring it back, with the same timestamp (``pin_dates``).
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Asks members how full they are. Go and old releases do not report that by themselves."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Asks the pin tracker of any member, this peer's included. No other module calls these methods."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Container, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace

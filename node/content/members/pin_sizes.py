@@ -11,8 +11,6 @@ links state it. Invariants:
 The argument of ``PinTracker.Size`` is the CID. Its reply is msgpack inside one byte string.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Annotated, Final, Literal
 

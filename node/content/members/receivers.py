@@ -3,8 +3,6 @@
 Go members, members of 0.5 or older, and stores answer neither question. No question changes anything.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial

@@ -5,8 +5,6 @@ CID on its denylist, a store and a program's own tracker are all handled by ``Pi
 Releases 0.3 and 0.4 also call ``PinTracker.Settled``, which is the same question about one new pin.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace

@@ -6,8 +6,6 @@ size on all its holders, so one answer is enough.
 Each message is msgpack inside one byte string of the RPC. Readers ignore unknown fields.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Collection, Sequence
 from dataclasses import dataclass
 from functools import partial

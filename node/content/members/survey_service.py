@@ -1,7 +1,5 @@
 """Answers the question which statuses of this peer are unusual (``node.rpc.unusual``)."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator
 from typing import Final, Protocol, runtime_checkable
 

@@ -1,7 +1,5 @@
 """``PinTracker.Verify``: has this peer's tracker verify its copies (``node.rpc.verify``)."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

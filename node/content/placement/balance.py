@@ -15,8 +15,6 @@ because that falls only after a garbage collection. Invariants:
    member that really stores less, also with half of that copy moved.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 The functions are pure. ``node.content.members.member_trackers`` gets the reports.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Hashable, Iterable
 from dataclasses import replace
 from typing import Final

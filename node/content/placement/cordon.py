@@ -3,8 +3,6 @@
 Such a member publishes no metrics but its ping, so neither Go nor Python peers allocate content to it.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Lets a program's own allocator choose between the members that can hold content."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from itertools import islice

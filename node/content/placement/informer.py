@@ -1,7 +1,5 @@
 """Publishes the metrics of this peer, as the informers of IPFS Cluster do."""
 
-from __future__ import annotations
-
 import json
 import logging
 import math

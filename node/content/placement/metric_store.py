@@ -8,8 +8,6 @@ The expiry is a time on the publisher's clock, and either clock may be wrong. So
 at least as long as this peer's own metric of that name, and its age is measured on trio's clock.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import time

@@ -1,7 +1,5 @@
 """Finds the errors of a pin that no member reports, such as holders that left the cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import replace

@@ -28,8 +28,6 @@ no priority (``scheduler``), its missing copies count at once (``tally``), a new
 the timestamps of sharded pins, which no list can write. A list removes the mark of ``replaced_pins``.
 """
 
-from __future__ import annotations
-
 from node.api.pin_names import keeps_names, names_of
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 

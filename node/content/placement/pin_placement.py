@@ -1,7 +1,5 @@
 """Reads where pins belong, for background tasks that go through the whole pinset."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pinstate import pin_pb2

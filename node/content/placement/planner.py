@@ -10,8 +10,6 @@ Invariants of :func:`plan`:
    twice, so a pin never has more allocations than the cluster has members.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property

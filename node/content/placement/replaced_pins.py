@@ -4,8 +4,6 @@ The mark is metadata, so it survives restarts, and a user's later write of the p
 the pin's own CID and time, because a Go peer can give a pin the metadata of another one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

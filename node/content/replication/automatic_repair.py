@@ -3,8 +3,6 @@
 Only the member that counts the copies has such pins in its ``RepairQueue``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import aclosing
 from dataclasses import dataclass

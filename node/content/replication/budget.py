@@ -16,8 +16,6 @@ After a restore, a pin is allocated only to former members. A pin without a copy
 so it cannot wait for one. A full member therefore gets such a pin only if it already has all the blocks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, replace

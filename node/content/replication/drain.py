@@ -11,8 +11,6 @@ succeeds only with a pinset that it has read after all members have stopped that
 it has stopped. Any other member, and one that does not answer, has stopped when the metrics have expired.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing

@@ -9,8 +9,6 @@ these invariants let a drain end, however large the pinset is:
    its holder reports it, and only for the same version of the pin. A lost table costs only time.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing, suppress

@@ -9,8 +9,6 @@ One survey at the start of a round replaces the question about a pin at a member
 In all other cases the member is asked. No holder is dropped on this evidence: ``Moves.finish`` asks again.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final

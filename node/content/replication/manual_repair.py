@@ -4,8 +4,6 @@ A member that a repair replaces stays allocated behind the others, and ``Unfinis
 store the content. The repair itself drops only members that have no IPFS daemon.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass

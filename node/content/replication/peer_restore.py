@@ -7,8 +7,6 @@ Invariant: with a leader and a working IPFS daemon, the restore always ends. It 
 made after its repair. It gives up each of its two steps after ``STALL_S`` without progress.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """What one round of a drain, a repair or a rebalance has found."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field

@@ -7,8 +7,6 @@
 3. Only a limited number of pins and bytes is on its way. A round ends early if none of them arrives.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
 from contextlib import aclosing

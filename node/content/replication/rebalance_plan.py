@@ -4,8 +4,6 @@ So a dry run shows the true result, and no pin moves twice. The pins wait in a s
 not grow with the pinset. A move that has begun earlier counts as done.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
 from contextlib import aclosing

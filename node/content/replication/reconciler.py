@@ -8,8 +8,6 @@ holders and retries fetches. :meth:`Reconciler.finish` ends moves and replacemen
 3. A replaced pin whose successor is gone loses its mark, and stays.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple

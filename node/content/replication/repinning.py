@@ -1,7 +1,5 @@
 """Replaces the holders that stop responding or are removed, as IPFS Cluster's re-pinning does."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import KW_ONLY, dataclass
 from functools import partial

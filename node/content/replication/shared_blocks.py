@@ -10,8 +10,6 @@ Each receiver has a list of the blocks that it stores, or for which it has been 
 5. A member whose count has failed is not asked again. Without a count, the whole size applies.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from contextlib import suppress

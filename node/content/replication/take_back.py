@@ -11,8 +11,6 @@ which copies it still has. So it needs nothing new from the leader or the other 
 4. The repair is on if it is on for any member. A silent member counts as off after ``DECISION_WAIT_S``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final

@@ -6,8 +6,6 @@ A member reads the whole pinset once when it starts, and from then on only the c
 again if it missed changes, or if there were more moves than it can watch.
 """
 
-from __future__ import annotations
-
 import math
 from contextlib import suppress
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Converts the status of pins into the results that programs get."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import aclosing
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Asks the members what they do about pins."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial

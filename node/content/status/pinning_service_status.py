@@ -1,7 +1,5 @@
 """Sums up the statuses of a pin in one word, and finds the pins that are not stored, without a scan."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path

@@ -5,8 +5,6 @@ A Python peer sends its whole pins. A Go peer tells other members only some fiel
 into a scratch database.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ it knows the latest pin, and that its IPFS daemon works. A Python member shows b
 list. Any other member, and one that lags, must answer for the latest pin and for one of its own.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Reversible, Sequence
 from contextlib import aclosing

@@ -5,8 +5,6 @@ DAG and each shard have a pin of their own. With more than ``MAX_LINKS`` shards 
 indirect: its root links to blocks without a pin, and these link to the shards.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing

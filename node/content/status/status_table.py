@@ -1,7 +1,5 @@
 """Keeps the statuses that members reported in a survey, sorted by CID."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 from operator import itemgetter

@@ -5,8 +5,6 @@ from the pin and that description. ``node.content.status.survey_round`` asks the
 member's silence about a pin means that it holds the pin.
 """
 
-from __future__ import annotations
-
 from collections.abc import (
     AsyncGenerator,
     Awaitable,

@@ -19,8 +19,6 @@ A count of copies leaves out the pins that change meanwhile. So it needs only ch
 stand in for it (``node.content.status.probe``). Its members end as probed, and never as proven.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Reversible, Sequence
 from contextlib import aclosing, suppress

@@ -1,7 +1,5 @@
 """Makes surveys of the status of all pins: chooses what the members are asked, and finds orphans."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack, aclosing
 from dataclasses import KW_ONLY, dataclass

@@ -17,8 +17,6 @@ Invariants:
 8. A pin that waits for room is not pushed. Its holder gets the blocks by itself when they fit.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import AsyncGenerator, Callable

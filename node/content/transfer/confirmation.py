@@ -6,8 +6,6 @@ them, or Bitswap may have stopped before the last ones.
 A holder that had the pin before the upload counts only after a verification, which heals it from this peer.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress

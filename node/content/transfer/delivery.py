@@ -10,8 +10,6 @@ Large content is offered first. A managed Kubo refuses what does not fit, and ge
 The refusal of a holder with a damaged copy does not count, because a full member still heals.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import aclosing, nullcontext, suppress

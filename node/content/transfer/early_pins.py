@@ -10,8 +10,6 @@ An early pin is only a head start, and no upload depends on it. Invariants:
 3. The holder's report is still the only evidence, and it needs the committed pin.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial

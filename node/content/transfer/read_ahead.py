@@ -14,8 +14,6 @@ Invariants:
 5. A block is dropped before its reader has taken it only if the walk holds ``_HELD_BYTES``, or pauses.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import chain

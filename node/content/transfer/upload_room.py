@@ -3,8 +3,6 @@
 An upload that too few members have room for is refused early, because its blocks would only become garbage.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, suppress

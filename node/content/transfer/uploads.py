@@ -26,8 +26,6 @@ With a program's own tracker there is no ``OwnedPins``. The reports of the holde
 evidence, also for a local upload.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Collection, Sequence

@@ -3,8 +3,6 @@
 The time is that of a majority (``Clocks``), and each removal depends on the pin being unchanged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import aclosing
 from dataclasses import dataclass

@@ -14,8 +14,6 @@ An *unattended* collection keeps all invariants but the second. Nobody retries a
 the collecting member verifies its copies. The survey still restores lost pins.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections import Counter

@@ -1,7 +1,5 @@
 """Keeps this peer's IPFS daemon connected to those of the other members, where it finds their content."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping, Sequence
 from typing import Final

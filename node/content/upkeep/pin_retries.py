@@ -1,7 +1,5 @@
 """Retries this peer's failed pins once in ``pin_recover_interval``."""
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

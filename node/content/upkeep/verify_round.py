@@ -8,8 +8,6 @@ Invariants:
 4. Only the first question about a copy resumes its stopped check, because the check may kill the daemon.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Sequence
 from contextlib import aclosing

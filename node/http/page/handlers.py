@@ -4,8 +4,6 @@ The page shows ``GET /raft/overview``, and draws its charts from ``GET /raft/his
 ``GET /raft/search``, its bars show ``GET /raft/usage``, and its folders come from ``GET /ipfs/``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import cache
 from importlib import resources

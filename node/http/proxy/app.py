@@ -1,7 +1,5 @@
 """Decides for each request whether the cluster runs its command, or the IPFS daemon does."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress

@@ -10,8 +10,6 @@ the proxy as harmless, and then remove a pin on the daemon. So:
    encoded again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from typing import Final

@@ -1,7 +1,5 @@
 """The limits of the IPFS proxy."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from node.limits import KIB

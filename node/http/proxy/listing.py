@@ -1,7 +1,5 @@
 """The response of ``pin/ls``. Both of its forms are streamed, so a pinset may have any size."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ These commands never change a pin of the IPFS daemon themselves. The tracker doe
 pin on the daemon stays. All paths of a command are resolved before the first change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Final

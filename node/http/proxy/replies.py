@@ -1,7 +1,5 @@
 """Responses in the form of Kubo's API."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """``repo/stat`` and ``repo/gc``, which act on the IPFS daemons of all members."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from contextlib import suppress
 

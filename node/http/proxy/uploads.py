@@ -5,8 +5,6 @@ user's, and never remove it. ``node.content.transfer.uploads`` makes the pins in
 A response names no CID until all content is stored.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterable, Mapping
 from contextlib import aclosing
 from dataclasses import replace

@@ -13,8 +13,6 @@ Invariants:
    Kubo's command line asks before each command, and which Kubo allows for every secret.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager, suppress

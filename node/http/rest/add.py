@@ -1,7 +1,5 @@
 """``POST /add``: add files to IPFS and pin them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from starlette.requests import Request

@@ -4,8 +4,6 @@ The path, the options and the response are those of ``POST /pins/<path>``. This 
 route, because Go peers and earlier releases ignore unknown options, and would report success.
 """
 
-from __future__ import annotations
-
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route

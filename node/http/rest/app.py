@@ -1,7 +1,5 @@
 """The HTTP API: the paths and JSON of IPFS Cluster, ``/raft/...``, and a web page at ``/``."""
 
-from __future__ import annotations
-
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
 

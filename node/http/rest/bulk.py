@@ -17,8 +17,6 @@ Read the response while you send the body, or send a few thousand lines at a tim
 no more lines while the client reads no results.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from functools import partial

@@ -9,8 +9,6 @@ The response has a line for each member, followed by one for each pin that diffe
 IPFS Cluster has no such path.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from contextlib import AsyncExitStack
 

@@ -13,8 +13,6 @@ Invariants:
    at ``_MIN_BYTES_PER_S`` would have read all bytes sent so far.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import re

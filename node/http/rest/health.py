@@ -3,8 +3,6 @@
 IPFS Cluster has no ``/health/live`` and ``/health/ready``. Its ``/health`` is in ``application``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from starlette.requests import Request

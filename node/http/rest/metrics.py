@@ -4,8 +4,6 @@ Metrics that IPFS Cluster has, too, have the same names here. Those of the proce
 all Prometheus clients.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress

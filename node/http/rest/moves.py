@@ -11,8 +11,6 @@ Repeat a drain or a repair with ``?retry=false``, so that holders do not begin t
 IPFS Cluster has no such paths.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import aclosing
 from functools import partial

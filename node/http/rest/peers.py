@@ -5,8 +5,6 @@ more specific: 404 if the peer is not a member, 409 if the cluster's current sta
 change, and 502 if the peer to be added does not answer or has another ID.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from dataclasses import asdict
 from typing import Final

@@ -9,8 +9,6 @@ Each write renews the pin's date. With ``keep-dates=true``, ``node.content.place
 No line drops a name of a pin that keeps its names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import trio

@@ -1,7 +1,5 @@
 """``GET /pins`` and ``/pins/.../recover``: what the peers do about the pins that are allocated to them."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from functools import partial
 from typing import Final

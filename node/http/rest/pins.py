@@ -5,8 +5,6 @@ tell how fresh that copy is. With ``?consistency=linearizable`` a read includes 
 acknowledged before it, and fails if no leader answers.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncGenerator
 from typing import Final

@@ -3,8 +3,6 @@
 IPFS Cluster has no such paths.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import trio

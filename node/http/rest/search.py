@@ -1,7 +1,5 @@
 """``/raft/search``: finds pins in this peer's indexes, one page at a time."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import cache
 from typing import Final

@@ -1,7 +1,5 @@
 """``GET /raft/snapshot``: the pinset and the members as one file (``node.maintenance.snapshot_file``)."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from functools import partial
 

@@ -4,8 +4,6 @@ A list takes its usual pins straight from their protobuf form, and their statuse
 lines have the same bytes as those of :func:`pin_info_to_json`.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
 from datetime import UTC, datetime

@@ -9,8 +9,6 @@ each pin of which some copy was not whole, and lines with the counts so far::
 The last line has ``is_complete``, or is an ``error`` with its ``outcome``. IPFS Cluster has no such path.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from typing import Final

@@ -1,7 +1,5 @@
 """``GET /raft/watch``: the events of this peer as server-sent events."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import dataclass
 from typing import Final

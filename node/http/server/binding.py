@@ -8,8 +8,6 @@ A Unix socket has a file, which a crash leaves behind. These rules hold for that
 3. The file has the permissions that the umask leaves, as in Go. A client needs the right to write it.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import ipaddress

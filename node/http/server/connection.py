@@ -1,7 +1,5 @@
 """One HTTP connection: reads requests, lets an ASGI application answer them, and enforces time limits."""
 
-from __future__ import annotations
-
 import math
 import socket
 import struct

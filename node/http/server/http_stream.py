@@ -1,7 +1,5 @@
 """Carries HTTP on libp2p streams, as go-libp2p-http does for ``ipfs-cluster-ctl --host /ip4/.../p2p/ID``."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import trio

@@ -1,7 +1,5 @@
 """Parser of one HTTP request."""
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 from urllib.parse import unquote

@@ -1,7 +1,5 @@
 """Encoder of one HTTP response."""
 
-from __future__ import annotations
-
 import time
 from email.utils import formatdate
 from functools import lru_cache

@@ -3,8 +3,6 @@
 The sockets are bound before the daemon starts anything else, so a busy port is an ordinary error.
 """
 
-from __future__ import annotations
-
 import logging
 import socket
 import ssl

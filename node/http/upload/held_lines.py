@@ -3,8 +3,6 @@
 An upload can have millions of files or blocks.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import tempfile

@@ -1,7 +1,5 @@
 """Reads the options of an upload from the query of a request."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

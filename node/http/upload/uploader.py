@@ -4,8 +4,6 @@ Many clients cannot read trailers, and take the last CID of a response for the s
 response contains no CID at all until the whole upload has succeeded. Only progress is sent earlier.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncGenerator
 from contextlib import aclosing

@@ -12,8 +12,6 @@ reason. Invariants:
    removed block is known to be back. That also holds if this peer is killed during the run.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from contextlib import aclosing

@@ -13,8 +13,6 @@ The read of one block can end the daemon: the pebble datastore exits at a wrong 
    At other times, no restart of the daemon can keep a block from being served.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, nullcontext

@@ -4,8 +4,6 @@ The verifier reads only finished pins. The daemon never fetches a block that it 
 with a bad block would fail at each retry.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable

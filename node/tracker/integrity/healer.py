@@ -9,8 +9,6 @@ Invariants:
    daemon ends only the pauses that its outage has caused.
 """
 
-from __future__ import annotations
-
 import math
 from collections import OrderedDict
 from collections.abc import Mapping, Sequence

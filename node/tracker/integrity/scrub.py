@@ -16,8 +16,6 @@ The scrub walks through the pinset, because the record of pins lacks those that 
    just that round.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Awaitable, Callable, Collection, Container, Sequence

@@ -13,8 +13,6 @@ clock. So a wall clock that jumps can make a check seem older, but not newer.
 
 # ruff: noqa: S608 - only constants and question marks are put into statements
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field

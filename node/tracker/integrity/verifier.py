@@ -9,8 +9,6 @@ Invariants:
 5. All blocks are read under ``CrashGuard``, whoever has asked for the verification.
 """
 
-from __future__ import annotations
-
 import math
 from collections import OrderedDict
 from collections.abc import Sequence

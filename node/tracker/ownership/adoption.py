@@ -14,8 +14,6 @@
    that the cluster never held, or would remove nothing.
 """
 
-from __future__ import annotations
-
 from node.ipfs.blocks import cid_versions
 from node.ipfs.daemon import HeldPin, IPFSDaemon
 from pinstate.cid import cid_text

@@ -10,8 +10,6 @@ list, it can take such a pin back after an absence (``node.tracker.pinning.absen
 4. If a CID cannot be written, its pin still succeeds. The next comparison with the daemon adds the CID.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

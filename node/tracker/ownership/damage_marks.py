@@ -8,8 +8,6 @@ Invariants:
    verification removes it.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable, Sequence

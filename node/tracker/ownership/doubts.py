@@ -5,8 +5,6 @@
 - The table ``recheck`` has a row while any copy may have lost a block.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass

@@ -17,8 +17,6 @@ Invariants:
 8. On a managed Kubo, a pin is suspect until its blocks are synced (``unsynced_pins``).
 """
 
-from __future__ import annotations
-
 from collections import Counter, OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import ExitStack, aclosing, asynccontextmanager, closing, nullcontext, suppress

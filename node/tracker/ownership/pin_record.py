@@ -2,8 +2,6 @@
 
 # ruff: noqa: S608 - only constants and question marks are put into statements
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from collections.abc import Callable, Container, Iterator, Sequence

@@ -4,8 +4,6 @@ Only in the same history is the absence of a pin evidence that the cluster remov
 *joins* the current history when the peer sees it in the pinset.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Callable, Collection, Container, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress

@@ -11,8 +11,6 @@ Invariants:
 4. A first record has its header before it gets its name. So an empty file is always damaged.
 """
 
-from __future__ import annotations
-
 import logging
 import sqlite3
 from collections.abc import Iterable

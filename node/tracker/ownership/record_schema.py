@@ -7,8 +7,6 @@ under earlier releases, too.
 Never change a released definition: a start takes that for damage. Add a table or trigger with a new name.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import sqlite3

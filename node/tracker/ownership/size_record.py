@@ -6,8 +6,6 @@ copy, and keep the totals. So the totals also stay right while an earlier releas
 
 # ruff: noqa: S608 - only constants and question marks are put into statements
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Container, Mapping, Sequence
 from contextlib import suppress

@@ -13,8 +13,6 @@ Invariants:
 5. A stalled shared call ends well before ``PIN_PATIENCE_S``. Each waiting pin then gets its own call.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress

@@ -14,8 +14,6 @@ a pin whose blocks are lost. Invariants:
    mark. A recursive pin of such a CID is treated as in 3. The row leaves only after that pin has its mark.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path

@@ -18,8 +18,6 @@ other holders, or only keeps it for them. Every other moved copy went in its abs
 Times are on the wall clock, because trio's clock stands still while the machine sleeps.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from contextlib import suppress

@@ -12,8 +12,6 @@ Invariants:
    daemon has stopped. Only a new stall of the pin begins another one.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from contextlib import aclosing, nullcontext

@@ -13,8 +13,6 @@ recursive ones. Invariants:
 4. While no result is known, a repair stops any other comparison. Its callers then wait for the repair.
 """
 
-from __future__ import annotations
-
 import heapq
 import logging
 from bisect import bisect_right

@@ -10,8 +10,6 @@ little memory. Invariants:
    CID, or if many CIDs need such a question.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 from dataclasses import dataclass
 from typing import Final

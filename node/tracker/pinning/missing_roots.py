@@ -12,8 +12,6 @@ Most of these pins are *dead*: nobody provides them. Invariants:
    displaces one waiter. A displaced pin counts as untried, so it does not wait behind the old ones.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from bisect import insort

@@ -11,8 +11,6 @@ from one state to the next: the ``Supply`` of its blocks, and the ``Failure`` of
 5. Success is no state. The scheduler forgets the operation.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from contextlib import contextmanager

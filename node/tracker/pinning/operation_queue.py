@@ -9,8 +9,6 @@ Invariants:
 
 # ruff: noqa: S608 - only constants and question marks are put into statements
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right, insort
 from collections import Counter, OrderedDict
 from collections.abc import Awaitable, Callable, Sequence

@@ -17,8 +17,6 @@ Each new pin passes through here. One call first tells which root blocks the dae
   workers, which wait for no root.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable, Collection, Iterable

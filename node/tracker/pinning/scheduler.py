@@ -9,8 +9,6 @@ Each attempt of a pin reads all blocks that the IPFS daemon has of it. So after 
    removed and arrives again counts, too, because a garbage collection spares no pin that shows an error.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress

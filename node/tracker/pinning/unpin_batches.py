@@ -11,8 +11,6 @@ Invariants:
    only its own pin. An unpin that arrives alone skips the batch, and so do those of a store.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -11,8 +11,6 @@ From the start of the operation, this peer no longer reports the content as stor
 gathered after that, and end with the operation. So two peers never release in reliance on each other.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Awaitable, Callable, Container, Mapping, Sequence

@@ -3,8 +3,6 @@
 OpenSSL does the arithmetic. Keys and signatures have the same bytes as those of the real package.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from cryptography.exceptions import InvalidSignature

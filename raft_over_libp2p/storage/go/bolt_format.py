@@ -21,8 +21,6 @@ it synced the transaction's pages, so the older meta page stays valid until the 
 Source: boltdb/bolt ``db.go``, ``page.go``, ``bucket.go``.
 """
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 from typing import Final

@@ -12,8 +12,6 @@ The reader holds at most one page per level in memory. It ignores free pages and
 caller must prevent writes meanwhile (Go holds a flock on the file).
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ Both meta pages refer to the same trees. No bucket is inline; BoltDB itself conv
 when it next writes to them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

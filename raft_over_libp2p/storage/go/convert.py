@@ -5,8 +5,6 @@ term and the vote would be unsafe: a Go peer that starts from a snapshot alone s
 may vote a second time in a term in which this peer has voted (mixed-cluster rule 2).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from itertools import zip_longest

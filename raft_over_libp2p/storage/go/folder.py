@@ -12,8 +12,6 @@ page or an entry is damaged, or if terms decrease. It is also rejected if a meta
 because the last transaction, possibly a vote, may be lost.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -9,8 +9,6 @@ Go saves a vote in two transactions, the term first. So after a crash the file m
 term with the previous candidate.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final

@@ -1,7 +1,5 @@
 """What the part ``default-cluster`` sends, counts and writes."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

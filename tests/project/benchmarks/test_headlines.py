@@ -1,7 +1,5 @@
 """How the README sorts the recorded figures into wins, ties and losses."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

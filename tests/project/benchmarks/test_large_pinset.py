@@ -1,7 +1,5 @@
 """The prepared pinset, its stand-in for Kubo, and the steps that are measured on it."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 from pathlib import Path

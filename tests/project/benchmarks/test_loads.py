@@ -1,7 +1,5 @@
 """How the benchmarks decide that a load has ended, and what they count meanwhile."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from time import perf_counter

@@ -1,7 +1,5 @@
 """Tables, and their places in the documentation."""
 
-from __future__ import annotations
-
 import pytest
 
 from benchmarks.__main__ import PARTS

@@ -1,7 +1,5 @@
 """Medians and ratios, and the figures of a load."""
 
-from __future__ import annotations
-
 import pytest
 
 from benchmarks.plan import Plan

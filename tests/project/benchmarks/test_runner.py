@@ -1,7 +1,5 @@
 """What a benchmark run writes, and its exit code."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The slow disk keeps its data, delays its syncs, and leaves nothing behind."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Failed operations and differing states make a benchmark run invalid."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

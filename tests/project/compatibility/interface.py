@@ -9,8 +9,6 @@ Run as a script, it prints the list for the packages that it imports. The lines 
     setting cluster.peername CLUSTER_PEERNAME
 """
 
-from __future__ import annotations
-
 import dis
 import inspect
 import pkgutil

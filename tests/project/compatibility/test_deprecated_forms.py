@@ -1,7 +1,5 @@
 """Each deprecated form does what it did, and warns at its caller."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import logging

@@ -1,7 +1,5 @@
 """Every name, argument, command, flag, route and setting of a release is still there."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from pathlib import Path

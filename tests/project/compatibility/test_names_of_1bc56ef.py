@@ -4,8 +4,6 @@
 commands with their flags. In a signature, ``=`` marks a default and ``*`` the start of the keywords.
 """
 
-from __future__ import annotations
-
 import inspect
 import pkgutil
 import re

@@ -5,8 +5,6 @@ A program that is the same in two releases runs once. ``test_with_go.py`` needs 
 ``tests/system/interop_cluster/test_consensus_examples.py`` runs it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import socket

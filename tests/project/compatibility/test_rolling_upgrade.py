@@ -1,7 +1,5 @@
 """A running cluster of an earlier release is upgraded peer by peer."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator, Sequence

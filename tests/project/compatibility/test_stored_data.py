@@ -1,7 +1,5 @@
 """What a release stored opens whole. ``write_data.py`` describes the data."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import sqlite3

@@ -42,8 +42,6 @@ Since 0.7, each managed Kubo has ``raft-node.unsynced`` and ``raft-node.files-ro
 The keys and the secret in these files protect nothing.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -10,8 +10,6 @@ The page may write a quantity as a reader likes it: ``56 KiB``, ``two minutes``,
 Its value is in bytes, in seconds, or without a unit.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Runs the code of the documentation, checks its types, and builds the documentation."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """Runs the examples with the commands that their first lines give."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Links, anchors and source paths in the documents exist, and so do the pages that the code names."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from functools import cache

@@ -1,7 +1,5 @@
 """The tests that the documentation names exist, and each rule has a test."""
 
-from __future__ import annotations
-
 import ast
 import re
 from functools import cache

@@ -1,7 +1,5 @@
 """The numbers in the pages about content are those of the constants that define them."""
 
-from __future__ import annotations
-
 import math
 import re
 import sys

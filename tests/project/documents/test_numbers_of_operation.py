@@ -1,7 +1,5 @@
 """The numbers in the pages about operation and embedding are those of the constants that define them."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

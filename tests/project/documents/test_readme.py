@@ -3,8 +3,6 @@
 ``tests/system/daemon/test_first_contact.py`` and ``tests/project/packaging/check_install.py`` run its commands and programs.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from benchmarks.headlines import OTHER_ROWS, headlines

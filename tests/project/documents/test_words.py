@@ -1,7 +1,5 @@
 """The hand-written pages use the words of the glossary: Kubo is Kubo, and the daemon is ``raft-node daemon``."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

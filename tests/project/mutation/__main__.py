@@ -1,7 +1,5 @@
 """Breaks each condition in the given files or functions, and prints which quick test then fails."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from pathlib import Path

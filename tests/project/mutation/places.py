@@ -1,7 +1,5 @@
 """Reads the lists of places. A place is ``FILE``, ``FILE::function`` or ``FILE::Class.method``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

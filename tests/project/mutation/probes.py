@@ -3,8 +3,6 @@
 A probe records the values of its condition. It can also force a value, or skip its call.
 """
 
-from __future__ import annotations
-
 import ast
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """The tool that breaks conditions, and its lists of places."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -4,8 +4,6 @@ uv and pip download the dependencies, and the peer downloads Kubo. Tests use onl
 collects this file only if it is named.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """No file in ``changelog.d/`` is left out of the changelog."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

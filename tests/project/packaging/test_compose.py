@@ -1,7 +1,5 @@
 """The peers of ``packaging/compose.yml``, as plain processes with folders for volumes and ports for names."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """The files in ``packaging/`` match the code."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import tomllib

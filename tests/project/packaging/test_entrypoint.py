@@ -1,7 +1,5 @@
 """The image's entrypoint survives a stop at any moment, and never founds a cluster beside an old one."""
 
-from __future__ import annotations
-
 import fcntl
 import itertools
 import os

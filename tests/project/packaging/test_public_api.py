@@ -1,7 +1,5 @@
 """The public names of each package. A change of these lists is a change of the API."""
 
-from __future__ import annotations
-
 import importlib
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The wheel contains the four packages, which can be imported, the manual, and no tests."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

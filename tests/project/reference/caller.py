@@ -1,7 +1,5 @@
 """A client that checks each request and answer against an OpenAPI file."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import defaultdict

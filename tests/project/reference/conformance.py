@@ -3,8 +3,6 @@
 The file allows unknown fields, because later versions may add some. This check allows none.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """``raft-node``, which appends the name of each query parameter that it looks up to ``$QUERY_LOG``."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The OpenAPI files are valid and have the routes of the applications; the check of answers is strict."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The reference pages of the manual agree with the code."""
 
-from __future__ import annotations
-
 import ast
 import os
 import pkgutil

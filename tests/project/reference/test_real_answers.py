@@ -1,7 +1,5 @@
 """Two real daemons answer every route as the OpenAPI files say. Only their IPFS daemons are fakes."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import signal

@@ -1,7 +1,5 @@
 """Each setting has the effect that the schema, and so docs/reference/settings.md, states."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from functools import partial

@@ -4,8 +4,6 @@ The programs come from conda-forge, PyPI and Go modules, so this needs the netwo
 arguments, all runs happen, one after another. The last line counts them.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -1,7 +1,5 @@
 """Steps that several scenarios about content share."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import trio

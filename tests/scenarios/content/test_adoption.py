@@ -1,7 +1,5 @@
 """An operator hands the copy on a member's Kubo, or in its store, over to the cluster."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """A member above ``gc_watermark`` collects its garbage by itself, and harms no pin or upload."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace

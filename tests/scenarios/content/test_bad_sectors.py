@@ -1,7 +1,5 @@
 """A bad sector can keep a new holder from pinning at all."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """A member removes a block only if the block still has a wrong hash."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import pytest

@@ -1,7 +1,5 @@
 """``usage`` and a rebalance beside Go members, dead pins, drained members and full disks."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

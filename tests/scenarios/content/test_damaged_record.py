@@ -1,7 +1,5 @@
 """A member whose record of pins fails does not look healthy, and recovers without losing a copy."""
 
-from __future__ import annotations
-
 import errno
 from unittest.mock import patch
 

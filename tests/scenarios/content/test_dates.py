@@ -1,7 +1,5 @@
 """Lists keep and restore the dates of pins, and no copy is dropped because of an old date."""
 
-from __future__ import annotations
-
 from urllib.parse import urlencode
 
 import trio

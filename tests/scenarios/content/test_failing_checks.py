@@ -1,7 +1,5 @@
 """Checks that fail slow down, blame the right pin, and keep the verdict from being safe."""
 
-from __future__ import annotations
-
 import json
 from unittest.mock import patch
 

@@ -1,7 +1,5 @@
 """Holders fetch small content in batches from the Kubos that they are connected to."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import pytest

@@ -1,7 +1,5 @@
 """Two of three members return from older images. The third has the only copy of a later pin."""
 
-from __future__ import annotations
-
 import math
 import shutil
 from unittest.mock import patch

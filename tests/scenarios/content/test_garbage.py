@@ -1,7 +1,5 @@
 """The cluster's garbage collection destroys nothing that is pinned."""
 
-from __future__ import annotations
-
 from contextlib import asynccontextmanager
 from typing import Any
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """A member that returns takes back the pins that moved in its absence, and no others."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import nullcontext
 from functools import partial

@@ -1,7 +1,5 @@
 """An idle cluster makes few calls to Kubo, and still notices what happens to it."""
 
-from __future__ import annotations
-
 from collections import Counter
 from unittest.mock import patch
 

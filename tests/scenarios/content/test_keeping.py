@@ -1,7 +1,5 @@
 """A member that is asked to pin content which its Kubo has keeps it until the holders do."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """What uploading or pinning a CID again does to its options and its copies."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

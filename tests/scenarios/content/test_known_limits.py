@@ -1,7 +1,5 @@
 """The losses that the manual names as limits. The checks accept each one, but not its near miss."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from unittest.mock import patch
 

@@ -1,7 +1,5 @@
 """A pin that Kubo has lost counts again only after a verification, whichever path restores it."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import pytest

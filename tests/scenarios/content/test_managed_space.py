@@ -3,8 +3,6 @@
 The stage also fails a scenario in which content takes a disk below half of the floor.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import product
 

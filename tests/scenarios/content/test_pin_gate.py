@@ -1,7 +1,5 @@
 """A member removes blocks only while its own pins are paused, and deletes none that they need."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from types import SimpleNamespace
 

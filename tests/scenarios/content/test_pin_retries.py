@@ -1,7 +1,5 @@
 """A pin that lacks a block is read once for each retry, and is stored when that block appears."""
 
-from __future__ import annotations
-
 from collections import Counter
 from unittest.mock import patch
 

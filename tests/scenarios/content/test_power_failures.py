@@ -1,7 +1,5 @@
 """No copy of a managed member counts before its sync, and a copy that a power failure tears heals."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.content import power_scripts

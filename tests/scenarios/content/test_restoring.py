@@ -1,7 +1,5 @@
 """A new peer is ready for content when it has the copies of a lost one, or when waiting cannot help."""
 
-from __future__ import annotations
-
 import math
 from unittest.mock import patch
 

@@ -1,7 +1,5 @@
 """Several jobs add, prune and expire the same content through different members."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass, field
 from random import Random

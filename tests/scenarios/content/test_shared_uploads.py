@@ -1,7 +1,5 @@
 """Files of one request, and uploads that arrive together, share their calls but not their outcomes."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import pytest

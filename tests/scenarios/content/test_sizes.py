@@ -1,7 +1,5 @@
 """The usage of a member counts only the content that its Kubo has pinned."""
 
-from __future__ import annotations
-
 import trio
 
 from tests.simulation.content.administrator import Administrator

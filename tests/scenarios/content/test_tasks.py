@@ -1,7 +1,5 @@
 """A background task that keeps failing is shown everywhere, and nothing else raises that alarm."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator

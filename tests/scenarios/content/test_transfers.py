@@ -1,7 +1,5 @@
 """Members pull and push the blocks of pins while their Kubos cannot reach each other."""
 
-from __future__ import annotations
-
 import math
 from unittest.mock import patch
 

@@ -1,7 +1,5 @@
 """``DELETE /raft/unchanged-pins`` removes a pin only if it is still as the client has listed it."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """A removed pin returns to its full holder, and that undo costs no other removed pin its blocks."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 

@@ -1,7 +1,5 @@
 """A member whose clock is off by a year gives a pin the right date, and the right expiry or none."""
 
-from __future__ import annotations
-
 import json
 from random import Random
 

@@ -1,7 +1,5 @@
 """Runs many seeds of the content simulation, or replays one."""
 
-from __future__ import annotations
-
 import argparse
 import math
 import multiprocessing

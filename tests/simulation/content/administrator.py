@@ -1,7 +1,5 @@
 """Follows the procedures of the manual one at a time, while requests and faults go on."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import AsyncIterator

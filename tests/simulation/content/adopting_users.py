@@ -1,7 +1,5 @@
 """Operators who hand their own copies over to the cluster, while members are killed."""
 
-from __future__ import annotations
-
 from urllib.parse import urlencode
 
 import trio

@@ -1,7 +1,5 @@
 """Sends one request to an HTTP API without a socket."""
 
-from __future__ import annotations
-
 import json
 import sys
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 No fault and no dead pin excuses the members here, so each command must reach its goal.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from contextvars import copy_context

@@ -1,7 +1,5 @@
 """The machines of one run, and what the checks know about them."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from functools import partial

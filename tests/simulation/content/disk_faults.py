@@ -1,7 +1,5 @@
 """The faults of the nemesis that damage blocks, or that make them seem damaged."""
 
-from __future__ import annotations
-
 import trio
 
 from pinstate.cid import cid_text

@@ -1,7 +1,5 @@
 """Scenarios that show the seeded faults for which the nemesis causes no event."""
 
-from __future__ import annotations
-
 import trio
 
 from node.errors import IPFSError

@@ -1,7 +1,5 @@
 """Breaks one rule about content at a time. The simulation must notice each."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from tests.simulation.content import (

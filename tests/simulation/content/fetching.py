@@ -1,7 +1,5 @@
 """Gives many small files to one Kubo, and pins them together."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

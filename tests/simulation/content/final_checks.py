@@ -1,7 +1,5 @@
 """Compares what the members report with what is on the Kubo daemons, after the faults have ended."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable
 

@@ -1,7 +1,5 @@
 """Checks that no member ends, swells or blocks its Kubo."""
 
-from __future__ import annotations
-
 import trio
 
 from pinstate.cid import cid_text

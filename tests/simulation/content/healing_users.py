@@ -1,7 +1,5 @@
 """The requests that verify copies, that pin difficult content, or that could destroy content which has no copy yet."""
 
-from __future__ import annotations
-
 import json
 
 import trio

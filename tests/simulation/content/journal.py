@@ -1,7 +1,5 @@
 """The members and files of all runs, and a journal that gives them short names."""
 
-from __future__ import annotations
-
 import re
 
 from keys.identity import Identity

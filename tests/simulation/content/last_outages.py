@@ -1,7 +1,5 @@
 """Keeps one fault after all others, until the members have done what they can in spite of it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Users whose lists give different versions of a pin the same timestamp."""
 
-from __future__ import annotations
-
 import json
 
 import trio

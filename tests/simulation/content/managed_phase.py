@@ -1,7 +1,5 @@
 """The calm phase of managed members. One of them gets little room, and nobody runs ``ipfs gc``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 import trio

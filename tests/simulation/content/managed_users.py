@@ -1,7 +1,5 @@
 """Users with large files, and a program that takes and frees the disks of managed members."""
 
-from __future__ import annotations
-
 from tests.simulation.content.cluster import Cluster
 from tests.simulation.content.journal import BIG_FILES, BLOCKS, VERSIONS
 from tests.simulation.content.list_users import ListUsers

@@ -1,7 +1,5 @@
 """Causes the faults that end by themselves, and collects garbage at any moment."""
 
-from __future__ import annotations
-
 import trio
 
 from tests.simulation.content.cluster import Cluster

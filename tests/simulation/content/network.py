@@ -1,7 +1,5 @@
 """Carries the Raft messages, the RPC streams and the metrics of members. A partition cuts all three."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextvars import Context, copy_context
 

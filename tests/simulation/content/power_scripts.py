@@ -1,7 +1,5 @@
 """Scenarios with slow syncs and power failures of managed members. Most also show a seeded fault."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import trio

@@ -1,7 +1,5 @@
 """Sets the limits of the Kubos, and runs rebalances while requests and faults go on."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import Any

@@ -3,8 +3,6 @@
 Reads are counted for each block, so that many calm pins cannot hide one that is read again and again.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, deque
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Runs one seed: requests and faults first, and then the cluster has to come to rest."""
 
-from __future__ import annotations
-
 import math
 import tempfile
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The configuration of simulated members."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

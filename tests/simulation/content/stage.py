@@ -1,7 +1,5 @@
 """Runs one scripted scenario on simulated members, without random requests and faults."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext

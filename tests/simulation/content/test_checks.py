@@ -1,7 +1,5 @@
 """Tests the simulation's checks: each must accept a rare correct run, and reject a similar faulty one."""
 
-from __future__ import annotations
-
 import json
 from unittest.mock import Mock, patch
 

@@ -1,7 +1,5 @@
 """The seeded faults of the content simulation."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.content.faults import FAULTS, try_fault

@@ -1,7 +1,5 @@
 """Fixed seeds of the content simulation."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Drains members, repairs pins and clears leftovers, and checks what these commands report."""
 
-from __future__ import annotations
-
 import json
 
 import trio

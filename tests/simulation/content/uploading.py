@@ -1,7 +1,5 @@
 """Sends uploads to a simulated member, and watches the commands that its Kubo gets."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from urllib.parse import urlencode

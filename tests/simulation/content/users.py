@@ -1,7 +1,5 @@
 """Sends requests to the HTTP APIs of random members, and checks the responses."""
 
-from __future__ import annotations
-
 import json
 from contextvars import copy_context
 from functools import partial

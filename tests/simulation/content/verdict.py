@@ -1,7 +1,5 @@
 """Checks that the verdict of ``status`` promises no more than the disks hold."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Run the simulator for one seed or many: ``python -m tests.simulation.core --help``."""
 
-from __future__ import annotations
-
 import argparse
 import secrets
 import sys

@@ -1,7 +1,5 @@
 """Seeded faults in membership changes, snapshots, compaction and leadership transfer."""
 
-from __future__ import annotations
-
 from tests.simulation.core.faults import fault_of
 
 CHANGE_BEFORE_OWN_COMMIT = fault_of(

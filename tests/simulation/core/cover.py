@@ -1,7 +1,5 @@
 """A small set of seeds that reaches every mark, so that CI notices when a rare event stops occurring."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 

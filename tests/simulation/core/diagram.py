@@ -4,8 +4,6 @@ Servers are lanes, calls are arrows, and time runs downwards. The input is the l
 ``World.tell``. Each event has one row, so distances do not show durations. The times are on the left.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """A simulated cluster without random faults. Tests cut links and kill servers step by step."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

@@ -8,8 +8,6 @@ one. The newest hard state may also become durable before the other writes of it
 Snapshots are in a separate store. Each one is durable as a whole or missing.
 """
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Random faults of the fake file system, for simulations with the real storage code."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ Entries that only a snapshot covers are taken from the committed log, so that th
 compare whole logs. ``first`` is the index at which the server's own log begins.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A fault replaces a piece of one function's source. If the core changes and the f
 contains that piece, ``Fault.seeded`` raises ``LookupError``, and the fault must be adapted.
 """
 
-from __future__ import annotations
-
 import importlib
 import inspect
 import random

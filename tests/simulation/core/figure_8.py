@@ -1,7 +1,5 @@
 """Raft Figure 8, step by step. Random runs seldom reach it."""
 
-from __future__ import annotations
-
 from tests.simulation.core.directed import Directed
 from tests.support.raft.traced_machine import Tracer
 

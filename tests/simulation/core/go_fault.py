@@ -1,7 +1,5 @@
 """The exception for safety violations that Go peers cause by themselves."""
 
-from __future__ import annotations
-
 
 class GoFault(Exception):
     """A Go peer broke a rule, and no Python peer could have prevented that.

@@ -11,8 +11,6 @@ An operation precedes another if it ended strictly before the other began. A wri
 outcome has no end. It is ignored if no read returned its value.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from bisect import bisect_left

@@ -1,7 +1,5 @@
 """A core with a fault that every check of reads must detect."""
 
-from __future__ import annotations
-
 from raft_over_libp2p.core.machine import Machine
 from raft_over_libp2p.core.ready import ReadState
 

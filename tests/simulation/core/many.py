@@ -1,7 +1,5 @@
 """Run many seeds in parallel processes. Runs are independent, so their order does not matter."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import time

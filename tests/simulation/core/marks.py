@@ -1,7 +1,5 @@
 """Marks: rare events that a long run must reach. A mark that is never reached is never tested."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from tests.simulation.core.moments import MOMENTS

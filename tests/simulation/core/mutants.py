@@ -8,8 +8,6 @@ A fault is caught by random runs (a fixed range of seeds), by a scenario, by a t
 function outside of the simulator. Some numbers have several faults.
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import os

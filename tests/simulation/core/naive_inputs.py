@@ -1,7 +1,5 @@
 """The naive specification of inputs: which changes of state each input may cause."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from raft_over_libp2p.core.events import (

@@ -1,7 +1,5 @@
 """The log and the disk that the naive specification expects of one server."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """The naive specification of outputs: what a server may write, apply and send."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from raft_over_libp2p.core.ready import Call, Reply, Role, SnapshotMeta, Write

@@ -1,7 +1,5 @@
 """The state of one server in the naive specification, and the invariants of each state."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from raft_over_libp2p.core.ready import Call, Role

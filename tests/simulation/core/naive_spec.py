@@ -5,8 +5,6 @@ sees no clocks, so a server may always refuse a request. Sources: Raft Figure 2,
 9.6, and the rules for mixed clusters (docs/internals/mixed-cluster-rules.md) by their numbers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raft_over_libp2p.core.ready import Role

@@ -3,8 +3,6 @@
 For each fault, a function runs the affected code, and raises ``Violation`` if a check fails.
 """
 
-from __future__ import annotations
-
 import trio
 from trio.testing import MockClock
 

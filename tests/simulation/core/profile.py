@@ -1,7 +1,5 @@
 """The cluster that a seed simulates: its size, its settings and its faults."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, field, replace
 

@@ -1,7 +1,5 @@
 """Profiles that make otherwise rare sequences of events likely."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The seeds that use the project's storage code, and the faults of their disks."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 

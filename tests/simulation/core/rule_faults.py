@@ -3,8 +3,6 @@
 ``mutants.py`` lists them by number.
 """
 
-from __future__ import annotations
-
 from tests.simulation.core.faults import fault_of
 
 STRANGER_LEADS = fault_of(

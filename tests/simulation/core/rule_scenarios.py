@@ -4,8 +4,6 @@ Each function raises ``Violation`` if a checker fails, or if the scenario does n
 Without a seeded fault, none does.
 """
 
-from __future__ import annotations
-
 from raft_over_libp2p.core.membership_change import ChangeKind
 from raft_over_libp2p.core.messages import AppendEntriesRequest, RequestVoteRequest
 from raft_over_libp2p.core.ready import Role

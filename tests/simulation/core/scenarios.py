@@ -4,8 +4,6 @@
 with faults in the core.
 """
 
-from __future__ import annotations
-
 from raft_over_libp2p.core.membership_change import ChangeKind
 from raft_over_libp2p.core.ready import Role
 from tests.simulation.core.directed import Directed

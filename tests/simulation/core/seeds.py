@@ -1,7 +1,5 @@
 """Runs the simulator with one or more seeds, and adds up the results."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Removes one rule for slow disks at a time. The seeds of ``slow_disks.py`` must notice each."""
 
-from __future__ import annotations
-
 from tests.simulation.core.faults import fault_of
 from tests.simulation.core.slow_disks import ELECTS, RESUMES, STAYS
 

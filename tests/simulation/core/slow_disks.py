@@ -1,7 +1,5 @@
 """Seeds in which only disks fail, so that the rules of ``core.disk_pace`` can be checked with time limits."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable
 

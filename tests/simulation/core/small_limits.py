@@ -1,7 +1,5 @@
 """Lowers the core's limits so far that short runs reach them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """The durable snapshots of one server, and the checksum that stands for a state."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterable
 from dataclasses import dataclass

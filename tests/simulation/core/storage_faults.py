@@ -1,7 +1,5 @@
 """Faults seeded into the storage code, which seeds with real storage must detect (see ``faults``)."""
 
-from __future__ import annotations
-
 from tests.simulation.core.faults import Fault
 
 

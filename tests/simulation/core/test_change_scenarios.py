@@ -1,7 +1,5 @@
 """Counterexamples with membership changes. Each also detects its seeded fault."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p.core.membership_change import ChangeKind

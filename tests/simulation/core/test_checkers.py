@@ -1,7 +1,5 @@
 """Checkers detect violations that no seeded fault causes. The tests create them by hand."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The diagram of a seed is valid SVG of limited size, and shows the servers, calls and violation."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Each seeded fault is detected by an expected checker within a limited number of seeds."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Clusters of Python servers and Go peers, which ``go_raft.py`` models."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 

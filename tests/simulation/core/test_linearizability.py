@@ -1,7 +1,5 @@
 """The linearizability checker gives the same result as a brute-force search."""
 
-from __future__ import annotations
-
 import math
 from itertools import permutations
 

@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.core.change_faults import CHANGE_FAULTS

@@ -1,7 +1,5 @@
 """Servers that adopt a leader's snapshot long before they have decoded it."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 

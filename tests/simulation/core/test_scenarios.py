@@ -1,7 +1,5 @@
 """Counterexamples that random runs rarely reach. Each also detects its seeded fault."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.core.faults import (

@@ -1,7 +1,5 @@
 """Clusters of one to five voters on slow and hanging disks, with and without a seeded fault."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.core.faults import Fault

@@ -1,7 +1,5 @@
 """The exception that checkers raise."""
 
-from __future__ import annotations
-
 from typing import NoReturn
 
 

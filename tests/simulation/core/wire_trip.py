@@ -1,7 +1,5 @@
 """Encodes and decodes messages, so that the simulator also tests the codec."""
 
-from __future__ import annotations
-
 from raft_over_libp2p.core.messages import Request, Response
 from raft_over_libp2p.types import ServerID
 from raft_over_libp2p.wire.protocols import encode_any_request, protocol_of

@@ -1,7 +1,5 @@
 """A simulated cluster. It has one event queue, and its seed determines the whole run."""
 
-from __future__ import annotations
-
 import heapq
 import random
 from collections import Counter

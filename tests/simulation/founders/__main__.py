@@ -1,7 +1,5 @@
 """Runs many seeds of the simulation of a list of founders, or replays one."""
 
-from __future__ import annotations
-
 import argparse
 
 from tests.simulation.core.many import cores

@@ -3,8 +3,6 @@
 Only ``CloneCheck`` runs here. A process that passes it answers handshakes, and does nothing else.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from itertools import count

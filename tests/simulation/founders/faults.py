@@ -1,7 +1,5 @@
 """Removes one safeguard of the founding at a time. The simulation must notice each."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from tests.simulation.core.faults import Fault, fault_of

@@ -1,7 +1,5 @@
 """Machines with one address each, and the peers that run on them as ``run_peer`` runs them."""
 
-from __future__ import annotations
-
 import traceback
 from collections.abc import Iterable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Recovers some voters of a whole cluster, and then lets the other peers return with their folders."""
 
-from __future__ import annotations
-
 import trio
 
 from tests.simulation.founders.machine import Machine, World, dns_name

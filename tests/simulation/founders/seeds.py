@@ -5,8 +5,6 @@ was made good, and the cluster has to be whole a minute after the last fault. In
 may be lost, so only the checks of safety apply.
 """
 
-from __future__ import annotations
-
 import itertools
 import logging
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Fixed seeds of the simulation of a list of founders, and its seeded faults."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

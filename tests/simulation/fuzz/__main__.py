@@ -7,8 +7,6 @@ hexadecimal. The last line counts the findings.
 
 # ruff: noqa: T201 - this command prints its results
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

@@ -6,8 +6,6 @@ This needs Go. Each disagreement is printed with its input in hexadecimal, and m
 
 # ruff: noqa: T201 - this command prints its results
 
-from __future__ import annotations
-
 import argparse
 import random
 import sys

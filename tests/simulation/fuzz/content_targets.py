@@ -1,7 +1,5 @@
 """Fuzz targets of reads: the blocks of DAGs, the answers that a client gets, and the size of a pin."""
 
-from __future__ import annotations
-
 import io
 import json
 import tarfile

@@ -1,7 +1,5 @@
 """The fuzz target of the addresses of HTTP servers."""
 
-from __future__ import annotations
-
 import os
 
 from node.client.addresses import base_url

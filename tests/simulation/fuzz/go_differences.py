@@ -5,8 +5,6 @@ the value that Go read, or the input. It checks our error message only if these 
 difference.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

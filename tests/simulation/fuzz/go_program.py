@@ -1,7 +1,5 @@
 """Builds and runs the program in ``go``, which contains Go's own decoders."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Our decoders and Go's in pairs. The results of both are converted to a common form."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

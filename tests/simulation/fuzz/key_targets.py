@@ -1,7 +1,5 @@
 """Private keys of each type, without the JSON and base64 around them, which hide most changes."""
 
-from __future__ import annotations
-
 from functools import cache
 
 from keys import Identity

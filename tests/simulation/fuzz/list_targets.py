@@ -1,7 +1,5 @@
 """Fuzz targets of ``node.pinlist``: whole lists in every form, and the values in them."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable
 

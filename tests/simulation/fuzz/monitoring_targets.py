@@ -1,7 +1,5 @@
 """What members tell each other about their disks, versions, pinsets and copies."""
 
-from __future__ import annotations
-
 from node.consensus.digests import PINSET_DIGESTS, PinsetDigests
 from node.consensus.topology import relayed_pairs
 from node.monitoring.digest_check import pinset_views

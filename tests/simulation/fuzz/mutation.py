@@ -1,7 +1,5 @@
 """Generates damaged input from valid input, with Hypothesis."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hypothesis import strategies as st

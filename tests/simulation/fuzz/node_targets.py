@@ -1,7 +1,5 @@
 """Fuzz targets of ``node``: its files, RPC, metrics, discovery, and HTTP requests."""
 
-from __future__ import annotations
-
 import json
 import math
 import tempfile

@@ -1,7 +1,5 @@
 """Fuzz targets of formats that only this project uses, and of ``peers.json``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import astuple
 from typing import Any

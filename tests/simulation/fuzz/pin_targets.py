@@ -1,7 +1,5 @@
 """Fuzz targets of pinstate: operations, pins, snapshots, rollback entries and CIDs."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from typing import Any

@@ -1,7 +1,5 @@
 """Fuzz targets of the IPFS proxy: the requests of its clients, and the responses of the IPFS daemon."""
 
-from __future__ import annotations
-
 import trio
 from trio.testing import MockClock
 

@@ -1,7 +1,5 @@
 """Fuzz targets of what starts a daemon: log levels, the identity in the environment, and founders."""
 
-from __future__ import annotations
-
 import json
 import logging
 

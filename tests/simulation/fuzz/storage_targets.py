@@ -1,7 +1,5 @@
 """Fuzz targets of the storage: damaged files are refused, or no durable data is lost."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cache

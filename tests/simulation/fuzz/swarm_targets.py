@@ -1,7 +1,5 @@
 """Fuzz targets of libp2p connections: /dnsaddr, WebSocket, private network, muxer, negotiation and relays."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from types import SimpleNamespace
 

@@ -4,8 +4,6 @@ A target fails on any other exception, on a failed assertion, and on a run that 
 ``SLOWEST_S``.
 """
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Callable, Iterator, Sequence

@@ -3,8 +3,6 @@
 ``python -m tests.simulation.fuzz.against_go`` makes the same comparison with more input.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from dataclasses import replace

@@ -3,8 +3,6 @@
 ``python -m tests.simulation.fuzz`` tests more input, guided by coverage.
 """
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """The fuzz target of the tokens of the HTTP APIs."""
 
-from __future__ import annotations
-
 import base64
 
 from node.http.tokens import bearer_token, parse_token

@@ -1,7 +1,5 @@
 """Fuzz targets of uploads: CAR files, their multipart bodies, and DAG-PB blocks."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
 from functools import partial

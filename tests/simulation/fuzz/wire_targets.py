@@ -1,7 +1,5 @@
 """Fuzz targets of the messages between Raft peers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any

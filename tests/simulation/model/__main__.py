@@ -1,7 +1,5 @@
 """Check the model with ``python -m tests.simulation.model``. FULL=1 adds larger configurations."""
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -1,7 +1,5 @@
 """The configurations in which TLC checks the model, and the seeded faults that it must detect."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Simulated runs whose traces are checked. No server loses its data folder in them."""
 
-from __future__ import annotations
-
 from itertools import cycle
 from typing import Final
 

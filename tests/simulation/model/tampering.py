@@ -1,7 +1,5 @@
 """Falsifies traces in one place. The model must refuse them there."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from tests.support.raft.trace_lines import Line

@@ -1,7 +1,5 @@
 """Checks traces of complete servers (driver, transport and stores) on a virtual clock."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache
 

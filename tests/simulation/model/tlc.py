@@ -1,7 +1,5 @@
 """Downloads and runs TLC, the model checker of TLA+."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import shutil

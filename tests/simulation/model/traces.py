@@ -1,7 +1,5 @@
 """Checks with TLC whether a trace is a behaviour of the model."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Runs many seeds of the server simulation, or replays one."""
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import sys

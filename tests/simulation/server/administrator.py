@@ -1,7 +1,5 @@
 """Makes every server a member, and follows the advice of errors and of ``Raft.status``."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import trio

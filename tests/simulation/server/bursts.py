@@ -1,7 +1,5 @@
 """Stalls followers of a healthy cluster while a client writes without a pause."""
 
-from __future__ import annotations
-
 import math
 from itertools import product
 

@@ -1,7 +1,5 @@
 """Calls of the public API, each with the check of its outcome."""
 
-from __future__ import annotations
-
 import math
 import traceback
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """The servers of one cluster, and how many folders it can lose."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from random import Random
 

@@ -1,7 +1,5 @@
 """Removes one safeguard of the server at a time. The simulation must notice each."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 

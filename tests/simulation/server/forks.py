@@ -1,7 +1,5 @@
 """Restores all servers but one from older images of their disks. That one is the witness of the fork."""
 
-from __future__ import annotations
-
 import trio
 
 from raft_over_libp2p import Configuration, DecodingFSM, RaftConfig, recover_cluster

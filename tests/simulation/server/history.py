@@ -4,8 +4,6 @@ Each write appends a unique number to a list. So a state is a prefix of that ord
 linearisable if its prefix contains all that was applied before the call began.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Iterator
 from itertools import takewhile

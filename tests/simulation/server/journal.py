@@ -1,7 +1,5 @@
 """The events of one run, and its first violation."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 

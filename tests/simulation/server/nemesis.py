@@ -1,7 +1,5 @@
 """Causes the faults of a run. It never loses more folders than the cluster tolerates."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The cluster, the settings and the kinds of faults that a seed draws."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from random import Random
 

@@ -1,7 +1,5 @@
 """Loses servers for good, and recovers the others as the manual says."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import trio

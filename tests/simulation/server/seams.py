@@ -1,7 +1,5 @@
 """Replaces what ``Raft.serve`` gets from outside: host, files, threads, time and random numbers."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext

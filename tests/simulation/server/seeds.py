@@ -1,7 +1,5 @@
 """Runs one seed: faults first, and then the cluster has to become whole again."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Removes and demotes voters of a whole cluster while others are dead, by the rule of the daemon."""
 
-from __future__ import annotations
-
 import math
 
 import trio

@@ -1,7 +1,5 @@
 """Makes the disks of a healthy cluster slow, or lets them hang, while clients write at all servers."""
 
-from __future__ import annotations
-
 import math
 
 import trio

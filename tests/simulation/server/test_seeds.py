@@ -1,7 +1,5 @@
 """Fixed seeds of the server simulation. ``tests/simulation/core/test_faults.py`` runs its seeded faults."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

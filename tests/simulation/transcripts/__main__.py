@@ -1,7 +1,5 @@
 """Replay transcripts, and compare or rewrite their results: ``python -m tests.simulation.transcripts --help``."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from pathlib import Path

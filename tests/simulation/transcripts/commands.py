@@ -1,7 +1,5 @@
 """The commands of transcripts. ``COMMANDS`` lists them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final

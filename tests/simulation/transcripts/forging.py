@@ -5,8 +5,6 @@ kinds are ``heartbeat``, ``vote`` and ``prevote`` (``last=3@t2``, ``transfer=yes
 (``last=``, ``voters=``), ``readindex`` and ``timeoutnow``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from raft_over_libp2p.core.messages import (

@@ -1,7 +1,5 @@
 """A server of a transcript: a core with a disk, which carries out each ``Ready``."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import Enum
 

@@ -3,8 +3,6 @@
 ``4@t2`` is the entry with index 4 and term 2. ``4..6@t2`` are the entries 4 to 6 of term 2.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Each seeded fault of the core changes the replay of a transcript."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p.errors import InvariantViolation

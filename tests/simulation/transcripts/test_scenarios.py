@@ -1,7 +1,5 @@
 """A replay of each transcript in this folder gives the same text."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

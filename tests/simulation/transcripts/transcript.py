@@ -4,8 +4,6 @@ Blank lines separate the blocks. Lines that begin with ``#`` are comments. The f
 what the file shows, and ends with the source.
 """
 
-from __future__ import annotations
-
 import difflib
 from pathlib import Path
 

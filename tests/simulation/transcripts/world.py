@@ -5,8 +5,6 @@ is lost and the call fails at once. On a held link, the message waits for ``deli
 only on a command, or during ``advance``. Writes are durable at once unless the disk is held.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace

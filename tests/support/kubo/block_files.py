@@ -1,7 +1,5 @@
 """A model of ``BlockFiles``, so that the real ``Durability`` syncs the blocks of a model of Kubo."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass

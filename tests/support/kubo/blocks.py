@@ -1,7 +1,5 @@
 """Makes blocks: those that Kubo makes of a small file with ``ADD_OPTIONS``, and unusual DAGs."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from functools import lru_cache

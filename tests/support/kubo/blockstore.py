@@ -1,7 +1,5 @@
 """The blocks of a model of Kubo: their files, the cache of their keys, and the damage that they can have."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """Connects the real ``IPFSDaemon`` to a model of Kubo, without HTTP."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterable, AsyncIterator, Sequence
 from contextlib import aclosing, asynccontextmanager
 from functools import cached_property

@@ -4,8 +4,6 @@ A collection waits for the running pins. Meanwhile no pin or unpin begins, even 
 collection has left.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

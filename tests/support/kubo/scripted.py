@@ -1,7 +1,5 @@
 """A model of Kubo that records its commands, and delays or fails those that a test names."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import aclosing
 from functools import partial

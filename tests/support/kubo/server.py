@@ -1,7 +1,5 @@
 """Serves a model of Kubo over HTTP/1.1: on socket pairs, which work with a mock clock, or on loopback."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager, closing, suppress

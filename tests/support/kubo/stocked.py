@@ -1,7 +1,5 @@
 """A model of Kubo that has the content of each :func:`cid`, for tests that care only about pins."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable
 from contextlib import aclosing, asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Builds CAR files."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 

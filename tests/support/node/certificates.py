@@ -1,7 +1,5 @@
 """Certificates and streams for tests of HTTPS."""
 
-from __future__ import annotations
-
 import ssl
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """Running a command line in this process, against a fake peer behind a real HTTP server."""
 
-from __future__ import annotations
-
 import io
 import sys
 import threading

@@ -1,7 +1,5 @@
 """One member of a cluster of three, without a network: what ``node.content`` is tested against."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Three members that collect the garbage of their models of Kubo. A test sets what their trackers report."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Collection, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace

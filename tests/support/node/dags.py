@@ -1,7 +1,5 @@
 """Builds UnixFS DAGs in memory, also malformed ones."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from contextlib import aclosing

@@ -1,7 +1,5 @@
 """Computes digests without a database, and changes the file of a stopped peer."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from contextlib import closing, suppress

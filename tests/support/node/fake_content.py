@@ -1,7 +1,5 @@
 """What RPC methods about content ask: a tracker, an IPFS daemon and a directory, all in one fake."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import nullcontext
 from dataclasses import dataclass, field

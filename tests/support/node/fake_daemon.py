@@ -1,7 +1,5 @@
 """The HTTP API of a Go peer, which answers each request as a real one did."""
 
-from __future__ import annotations
-
 import json
 import threading
 import time

@@ -1,7 +1,5 @@
 """A fake of ``node.swarm.floodsub``, and what tests of metrics need besides it."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from typing import Any

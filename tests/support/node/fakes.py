@@ -1,7 +1,5 @@
 """A peer without a network: what the HTTP API and the commands are tested against."""
 
-from __future__ import annotations
-
 import tempfile
 import time
 from collections.abc import AsyncIterator, Mapping, Sequence

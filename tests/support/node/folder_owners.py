@@ -1,7 +1,5 @@
 """Gives a folder to another user, and finds the files that root has left in it."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Responses of IPFS Cluster 1.1.6, recorded from its REST API."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The service.json that Go's ``init`` wrote, and changes to it."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A holder with a model of Kubo, and the members that give it blocks."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace

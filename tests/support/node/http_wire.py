@@ -1,7 +1,5 @@
 """A client that speaks raw HTTP to a connection in memory, and an application that echoes."""
 
-from __future__ import annotations
-
 import io
 import json
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Streams of a peer's own protocols in memory: a fake of ``node.swarm.stream_host``."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import trio

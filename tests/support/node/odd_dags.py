@@ -1,7 +1,5 @@
 """DAGs of unusual shapes and codecs. Each list has its root last."""
 
-from __future__ import annotations
-
 import hashlib
 
 from node.ipfs.car import Block

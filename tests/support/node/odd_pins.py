@@ -1,7 +1,5 @@
 """Unusual origins and a false holder, to test which pins a Go peer can still list."""
 
-from __future__ import annotations
-
 PEER = "12D3KooWQVHH5M6nE71dHvAqcBFRb9VK3nFQBSVbYFaJpzGmzUwb"
 ORIGINS = [
     f"/ip4/192.0.2.1/tcp/4001/p2p/{PEER}", f"/dnsaddr/東京.example/p2p/{PEER}", f"/ipfs/{PEER}",

@@ -3,8 +3,6 @@
 The lines of programs follow what Kubo 0.42 and ``ipfs-cluster-ctl`` 1.1.6 print.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """A proxy in memory, between a client that speaks raw HTTP and a scripted IPFS daemon."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress

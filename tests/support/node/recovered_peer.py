@@ -1,7 +1,5 @@
 """A stopped peer for the command that recovers a cluster."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A TCP port that refuses connections, and that no other test can take meanwhile."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager

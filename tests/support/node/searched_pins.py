@@ -1,7 +1,5 @@
 """A small pinset for the tests of searches."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from keys.peer_id import PeerID

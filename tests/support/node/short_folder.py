@@ -1,7 +1,5 @@
 """A folder for Unix sockets. The paths of ``tmp_path`` can be too long for them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from tempfile import TemporaryDirectory

@@ -1,7 +1,5 @@
 """Files and folders with DAG-PB leaves, whose links state true sizes."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from node.ipld.dag_pb import Kind, Link, Node, UnixFS, encode_node

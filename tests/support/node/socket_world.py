@@ -1,7 +1,5 @@
 """Three peers in one process on real sockets, and attackers that have the cluster secret."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable

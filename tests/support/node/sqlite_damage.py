@@ -1,7 +1,5 @@
 """Damages the pages of any SQLite file. See https://www.sqlite.org/fileformat.html."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing

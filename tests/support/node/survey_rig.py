@@ -1,7 +1,5 @@
 """Three members that survey each other over RPC in memory. Their trackers are models."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator, Collection
 from contextlib import AsyncExitStack, asynccontextmanager

@@ -1,7 +1,5 @@
 """A pin tracker on a model of Kubo, with a pinset that a test changes."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field

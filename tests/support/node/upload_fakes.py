@@ -1,7 +1,5 @@
 """What an upload at ``OWN`` sees of its IPFS daemon, its tracker and the two other members."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing, asynccontextmanager

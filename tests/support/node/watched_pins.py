@@ -1,7 +1,5 @@
 """Shows how much of a pinset a task reads, and how much memory it takes."""
 
-from __future__ import annotations
-
 import tracemalloc
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager

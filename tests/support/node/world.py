@@ -1,7 +1,5 @@
 """Peers' components in one process: a network, streams, disks and address books in memory."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Clusters of real daemons: Go peers and Python peers, each with an IPFS daemon of its own."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field

@@ -7,8 +7,6 @@ A request is a JSON object with file descriptors: a socket for the replies, the 
 the namespaces. The first reply is the process ID with a pidfd. The second reply is the exit code.
 """
 
-from __future__ import annotations
-
 import atexit
 import ctypes
 import gc

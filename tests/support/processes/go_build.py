@@ -9,8 +9,6 @@ version in a module file, ``python -m tests.support.processes.go_build update`` 
 their sums.
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os

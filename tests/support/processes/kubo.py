@@ -1,7 +1,5 @@
 """Runs Kubo, the IPFS daemon, in a private network."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -6,8 +6,6 @@ variable such as ``LD_PRELOAD`` or ``PYTHONPATH``. On systems other than Linux, 
 subprocess.
 """
 
-from __future__ import annotations
-
 import atexit
 import json
 import os

@@ -5,8 +5,6 @@ they exist only as long as a process or a file descriptor uses them. The file sy
 mount namespace of this process.
 """
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import os

@@ -3,8 +3,6 @@
 The Go peer (``go/peer``) and the Python peer (``python_peer``) take the same flags and commands.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

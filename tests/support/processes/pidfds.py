@@ -1,7 +1,5 @@
 """Makes Linux's pidfd system calls through ctypes, because conda-forge's Python lacks ``os.pidfd_open``."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 from typing import Final

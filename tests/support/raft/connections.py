@@ -1,7 +1,5 @@
 """Hosts that echo, ports that refuse, and the request that opens a WebSocket."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """A small, correct state machine. Tests derive incorrect ones from it."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ steps are appends of all sizes, truncations, votes, compactions, snapshots that 
 installed, writes on a full disk, and restarts.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ server. Log and vote must be as before the current step, or as after it. Then th
 writes, loses power again, and recovers again.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Gives a storage test its own directory, on the real file system or on a simulated one."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass
 

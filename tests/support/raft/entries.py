@@ -1,7 +1,5 @@
 """Log entries for storage tests. They are encoded, as the log requires."""
 
-from __future__ import annotations
-
 from raft_over_libp2p.types import Index, LogEntry, LogType, Term
 from raft_over_libp2p.wire.log_entry import encode_entry
 

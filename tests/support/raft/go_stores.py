@@ -1,7 +1,5 @@
 """``raft.db`` files for tests: the recorded ones of Go peers, and new ones."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from struct import pack_into
 

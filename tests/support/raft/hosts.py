@@ -1,7 +1,5 @@
 """Hosts of each kind that py-libp2p's ``new_host()`` makes, and those of ``open_host``."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager

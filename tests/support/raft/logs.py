@@ -1,7 +1,5 @@
 """Logs and configurations in memory, for the tests of the core."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Replaces the operating system's lookups, so that no test asks a name server."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Iterator

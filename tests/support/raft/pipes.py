@@ -1,7 +1,5 @@
 """Connections in memory, as py-libp2p's layers see them: tests cut and stall them."""
 
-from __future__ import annotations
-
 import trio
 from libp2p.connection_types import ConnectionType
 from libp2p.crypto.ed25519 import create_new_key_pair

@@ -1,7 +1,5 @@
 """The recorded output of real Go code (tests/support/vectors/raft.json), as plain values of this package."""
 
-from __future__ import annotations
-
 import json
 from functools import cache
 from struct import pack

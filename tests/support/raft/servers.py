@@ -1,7 +1,5 @@
 """Transports on loopback that know each other."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

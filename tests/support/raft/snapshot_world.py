@@ -6,8 +6,6 @@ find an incomplete snapshot. Then the recovered server appends, takes a snapshot
 power again, and recovers again.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace

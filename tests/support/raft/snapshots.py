@@ -1,7 +1,5 @@
 """Snapshots for storage tests: copies of Go's, and new ones."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Runs a transport against a stock host of py-libp2p."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 

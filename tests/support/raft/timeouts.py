@@ -1,7 +1,5 @@
 """Draws accepted settings with which a healthy cluster has to keep its leader."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from random import Random

@@ -5,8 +5,6 @@ clock. A server writes each line before it carries out the action, so the merged
 sending of a message before its receipt.
 """
 
-from __future__ import annotations
-
 import heapq
 import json
 import os

@@ -1,7 +1,5 @@
 """Converts trace records to the lines that RaftTrace.tla checks. Each line is one action of the model."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias

@@ -4,8 +4,6 @@ Each record contains the state of the core after the transition. The names of tr
 ``state_trace.go`` of etcd's raft.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass

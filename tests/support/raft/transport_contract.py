@@ -1,7 +1,5 @@
 """The contract of transports. The in-memory transport and the libp2p transport must pass these tests."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """TXT records in memory, so that no test asks a name server."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 import trio

@@ -1,7 +1,5 @@
 """Chromium without a window, controlled with the DevTools protocol over pipes."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -1,7 +1,5 @@
 """A peer that serves the web page, with the overview and the history that a test wants."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager

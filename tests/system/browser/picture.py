@@ -5,8 +5,6 @@ of Python's standard library through all peers. Meanwhile the leader is killed a
 Needs ``chromium`` on the PATH, and ``examples/demo`` on Python's path.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import re

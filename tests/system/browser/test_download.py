@@ -1,7 +1,5 @@
 """Downloads from the page, in a real browser."""
 
-from __future__ import annotations
-
 import tarfile
 from contextlib import nullcontext
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Walking through a pinned folder on the page, in a real browser."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext
 from dataclasses import replace

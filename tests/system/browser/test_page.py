@@ -1,7 +1,5 @@
 """The web page in a real browser, with the answers of a fake peer."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The search box in a real browser, with the routes of the daemon."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

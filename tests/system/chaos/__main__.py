@@ -10,8 +10,6 @@ is 1, and history, schedule, logs and drawings are kept. A seed reproduces the s
 not the timing of processes and packets.
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import shutil

@@ -3,8 +3,6 @@
 Its exceptions say whether the peer may have received the request.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """An in-memory pin server with one kind of fault, to test that the checks of a history find it."""
 
-from __future__ import annotations
-
 import json
 import random
 from typing import Final, Literal, TypeAlias

@@ -1,7 +1,5 @@
 """Builds and runs ``go/main.go``, which checks histories with porcupine, a linearisability checker."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ The outcome of a call is *done*, *not-done* or *unknown*. An unknown write may t
 after it began, or never. Every pin writes a distinct value.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass

@@ -1,7 +1,5 @@
 """Checks the history and the final state of a run with all available checks."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """An operator who returns a peer without a Raft folder to its cluster, as the peer's messages say."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Sequence

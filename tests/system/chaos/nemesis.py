@@ -1,7 +1,5 @@
 """Injects the faults of a schedule into a cluster, and reverts them."""
 
-from __future__ import annotations
-
 import signal
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """The network between the peers. Starts the router, and combines the conditions of all faults."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

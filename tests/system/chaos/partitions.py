@@ -1,7 +1,5 @@
 """The blocked links of common kinds of network partitions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, TypeAlias
 

@@ -6,8 +6,6 @@ descriptors. Each line on standard input sets the condition of the network, as J
 ends. The seed determines the random choices, but not when packets arrive.
 """
 
-from __future__ import annotations
-
 import heapq
 import json
 import os

@@ -1,7 +1,5 @@
 """Runs a cluster with clients and faults, waits until it has recovered, and checks the history."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

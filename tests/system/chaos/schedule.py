@@ -5,8 +5,6 @@ pause, and ends with a *storm* of overlapping faults. A victim may be *the leade
 when the fault begins.
 """
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Sequence

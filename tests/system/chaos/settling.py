@@ -1,7 +1,5 @@
 """Waits until a cluster has recovered from all faults."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, Protocol
 

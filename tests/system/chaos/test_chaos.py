@@ -1,7 +1,5 @@
 """Runs clusters of real peers under faults."""
 
-from __future__ import annotations
-
 import faulthandler
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The preloaded library shifts the wall clock of a running process, and no other clock. It also delays syncs."""
 
-from __future__ import annotations
-
 import os
 import struct
 import subprocess

@@ -1,7 +1,5 @@
 """The checks find faults in histories of broken servers, and in modified histories."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Sequence
 from dataclasses import replace

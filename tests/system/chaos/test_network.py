@@ -1,7 +1,5 @@
 """Tests of the network namespaces and the router with real packets."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

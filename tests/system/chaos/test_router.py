@@ -1,7 +1,5 @@
 """Tests of the router without devices, and of the links that each partition blocks."""
 
-from __future__ import annotations
-
 import random
 import socket
 from itertools import combinations

@@ -1,7 +1,5 @@
 """Tests of the schedules of faults."""
 
-from __future__ import annotations
-
 import json
 from itertools import pairwise
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests of recorded outcomes. A call that may have been done is never recorded as not done."""
 
-from __future__ import annotations
-
 import json
 import socket
 from collections.abc import AsyncIterator, Callable

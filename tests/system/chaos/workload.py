@@ -5,8 +5,6 @@ The clients share a few CIDs, so that their calls overlap. A CID is replaced aft
 after an unpin with an unknown outcome, so that its history can be checked quickly.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import time

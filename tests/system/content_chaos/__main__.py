@@ -7,8 +7,6 @@ After a failure, the journal, the logs and the disks are kept.
 A seed reproduces the random choices, but not the timing.
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import shutil

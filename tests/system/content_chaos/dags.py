@@ -1,7 +1,5 @@
 """Makes valid DAGs that no upload produces: deep, incomplete, or with other hashes and codecs."""
 
-from __future__ import annotations
-
 import json
 import random
 from dataclasses import dataclass, field

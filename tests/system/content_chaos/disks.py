@@ -1,7 +1,5 @@
 """Reads and damages the block files of Kubo, and fills its disk, without asking Kubo."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

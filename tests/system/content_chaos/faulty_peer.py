@@ -1,7 +1,5 @@
 """Runs ``raft-node`` with seeded faults of the simulation. The first argument has their names."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import ExitStack
 from typing import Final

@@ -1,7 +1,5 @@
 """The pins that only a hard run has. A method that raises ``Failed`` may be called again."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor

@@ -4,8 +4,6 @@ The facts come from the disks, from ``/proc`` and from Kubo's counters. The peer
 and the reports that are being judged.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Records what the clients and the faults did."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from pathlib import Path

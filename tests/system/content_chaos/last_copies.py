@@ -18,8 +18,6 @@ An automatic collection can run at any time. It deletes a kept block only if a n
 empty when it began. Such a node is healed with ``block/rm``, which waits for the end of the collection.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from typing import Final

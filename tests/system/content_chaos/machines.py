@@ -1,7 +1,5 @@
 """The machines of a run. Each has a peer and a Kubo daemon."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The machines of a managed run. Each peer is made by ``init --ipfs managed``, and runs its own Kubo."""
 
-from __future__ import annotations
-
 import json
 import os
 import select

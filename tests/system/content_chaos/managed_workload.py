@@ -4,8 +4,6 @@ The content that stays always fits on each member. Only temporary pins, garbage 
 make space short. So there is room for all copies when the temporary pins and the other program are gone.
 """
 
-from __future__ import annotations
-
 import math
 import random
 import time

@@ -1,7 +1,5 @@
 """Kills daemons, loses machines, damages block files and takes space away. Runs in the main thread."""
 
-from __future__ import annotations
-
 import math
 import random
 import time

@@ -1,7 +1,5 @@
 """Collects the facts for the judges in ``harm``, and waits until they are satisfied."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """The scripted parts of a managed run, and its verdict about space. No step repairs, retries or collects."""
 
-from __future__ import annotations
-
 import math
 import random
 import time

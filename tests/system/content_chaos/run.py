@@ -1,7 +1,5 @@
 """One run: the clients and the faults, a wait for the cluster to heal itself, and the verdict."""
 
-from __future__ import annotations
-
 import json
 import time
 from concurrent.futures import ThreadPoolExecutor

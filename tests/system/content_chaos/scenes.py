@@ -7,8 +7,6 @@ one known change, and these rules hold:
 2. A scene takes its fault back, and the next one is played whatever the result was.
 """
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Where the machines stand: their network, their group, their kind of datastore and their space."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The one disk of a managed member, which it shares with another program."""
 
-from __future__ import annotations
-
 import json
 import math
 import os

@@ -1,7 +1,5 @@
 """The rules about space in a managed run. The facts come from the disks, and from the answers to uploads."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence

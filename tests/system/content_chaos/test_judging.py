@@ -1,7 +1,5 @@
 """Which faults the content chaos allows itself, and how it judges the end of a run."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import random

@@ -1,7 +1,5 @@
 """Makes the content of uploads, and remembers what the cluster has acknowledged."""
 
-from __future__ import annotations
-
 import random
 import sys
 from collections.abc import Iterator, Mapping

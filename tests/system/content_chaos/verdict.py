@@ -1,7 +1,5 @@
 """Judges each acknowledged file at the end of a run."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 

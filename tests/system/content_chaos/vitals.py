@@ -1,7 +1,5 @@
 """Watches the processes, and starts a daemon again that has ended by itself. Runs in the main thread."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 

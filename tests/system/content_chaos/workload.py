@@ -1,7 +1,5 @@
 """The clients: uploads, moves, drains, rebalances and garbage collection. None asks for a repair."""
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Callable, Iterator

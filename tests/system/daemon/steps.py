@@ -1,7 +1,5 @@
 """Steps that several tests of real daemons share."""
 
-from __future__ import annotations
-
 import shutil
 
 import httpx

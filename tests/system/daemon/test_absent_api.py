@@ -1,7 +1,5 @@
 """A daemon serves no API whose section is absent from service.json."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The daemon as a process: what it refuses and how it says so, and how it ends."""
 
-from __future__ import annotations
-
 import json
 import signal
 import socket

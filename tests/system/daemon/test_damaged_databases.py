@@ -1,7 +1,5 @@
 """A real daemon cures a database that is damaged while it runs, and names the cure if it cannot."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

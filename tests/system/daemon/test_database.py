@@ -1,7 +1,5 @@
 """A real daemon whose database is killed in a write, is damaged, or fills its disk."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """`make run`: the demo as a process, from its first line to its exit code."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """Real daemons compare their pinsets: after an upgrade from 0.3, and before and after the manual's cure."""
 
-from __future__ import annotations
-
 import json
 import signal
 import sys

@@ -5,8 +5,6 @@ one thread. Then the peer is started again on the same folder, without faults: w
 acknowledged is there, and what was definitely not done is not.
 """
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 import signal

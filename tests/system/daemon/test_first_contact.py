@@ -1,7 +1,5 @@
 """The instructions of the README and of the tutorial, followed in network namespaces."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

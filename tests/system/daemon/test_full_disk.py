@@ -1,7 +1,5 @@
 """What real daemons report while a small file system fills up, and when it has space again."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

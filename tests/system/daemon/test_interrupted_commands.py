@@ -1,7 +1,5 @@
 """After Ctrl-C, the exit code and the printed commands agree with the pinset of a real daemon."""
 
-from __future__ import annotations
-
 import os
 import pty
 import select

@@ -1,7 +1,5 @@
 """A forked process behaves like one with a real start, and no process outlives its tests."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Daemons that lose their Raft folder, and the commands that their messages name."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

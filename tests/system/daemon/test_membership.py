@@ -1,7 +1,5 @@
 """Daemons that come and go, as their operators see it: add, join, remove, come back, hand over."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import signal

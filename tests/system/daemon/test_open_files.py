@@ -1,7 +1,5 @@
 """A real daemon that may open few files, and clients that hold more connections than that."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import ExitStack
 from pathlib import Path

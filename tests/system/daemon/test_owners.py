@@ -1,7 +1,5 @@
 """A real daemon among the files of a pod, and as root on the folder of another user."""
 
-from __future__ import annotations
-
 import os
 import signal
 from pathlib import Path

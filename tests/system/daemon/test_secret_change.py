@@ -1,7 +1,5 @@
 """Daemons that get their secret from CLUSTER_SECRET, as in the recipes for Docker and Kubernetes."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

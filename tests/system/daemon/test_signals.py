@@ -1,7 +1,5 @@
 """The daemon as a process: SIGHUP, a closed terminal, and its log as JSON."""
 
-from __future__ import annotations
-
 import json
 import os
 import pty

@@ -1,7 +1,5 @@
 """Two real daemons whose every read of the pinset's database takes 50 ms (needs strace)."""
 
-from __future__ import annotations
-
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack

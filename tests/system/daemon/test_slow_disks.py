@@ -1,7 +1,5 @@
 """Real daemons with the timeouts of ``init``, whose syncs strace delays."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

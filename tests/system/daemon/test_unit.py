@@ -1,7 +1,5 @@
 """The commands of the systemd unit as plain processes, with the variables that systemd sets."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Attacks by peers that have the cluster secret. Each attack releases its own resources."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import tempfile

@@ -1,7 +1,5 @@
 """Limits the memory of processes with control groups. The kernel kills a process above the limit."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time

@@ -1,7 +1,5 @@
 """Well-formed requests with false contents, which attackers send."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from raft_over_libp2p.core.messages import (

@@ -1,7 +1,5 @@
 """A cluster keeps its leader and serves writes while peers with the cluster secret attack it."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

@@ -1,7 +1,5 @@
 """Attacks a daemon with limited memory."""
 
-from __future__ import annotations
-
 import resource
 import socket
 from contextlib import ExitStack

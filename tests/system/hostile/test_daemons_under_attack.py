@@ -4,8 +4,6 @@ Writes continue during each attack. Afterwards, every daemon must still run, wit
 and term. The p99 of the writes may be three times as long as without an attack.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import logging

@@ -1,7 +1,5 @@
 """Builds and runs ``go/bolt``, which opens BoltDB files of this project with both BoltDB libraries."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

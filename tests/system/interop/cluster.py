@@ -1,7 +1,5 @@
 """Starts clusters of Go and Python test peers, and makes a peer of a given language the leader."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final, Literal, TypeAlias

@@ -1,7 +1,5 @@
 """Fixtures that build and run test peers. Tests that use them are marked ``go``."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Callable
 from functools import cache

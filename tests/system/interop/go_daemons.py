@@ -1,7 +1,5 @@
 """Runs Go's daemon in the folder of a Python peer, and writes to it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

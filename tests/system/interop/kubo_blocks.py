@@ -1,7 +1,5 @@
 """Connects to a real Kubo, and finds the files of its blocks."""
 
-from __future__ import annotations
-
 from base64 import b32encode
 from dataclasses import replace
 from pathlib import Path

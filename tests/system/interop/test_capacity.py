@@ -1,7 +1,5 @@
 """The story of docs/guide/storage.md, with real daemons and their managed Kubos."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """IPFS Cluster's daemon, ``ipfs-cluster-service``, in one cluster with Python daemons."""
 
-from __future__ import annotations
-
 import os
 import signal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests of the Go test peer and its harness, without Python peers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """``ipfs-cluster-ctl`` and ``ipfs pin remote`` use the HTTP APIs of a fake peer."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """``raft-node add --ignore`` and ``ipfs add --ignore`` make the same CID, except as the manual says."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Tests of the pin tracker with Kubo, the IPFS daemon."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What the tests assume about Kubo. Each test runs with the model and with real daemons."""
 
-from __future__ import annotations
-
 import math
 import re
 from base64 import b32encode

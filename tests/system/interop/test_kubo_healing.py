@@ -1,7 +1,5 @@
 """Tests of verifying and healing with two real Kubo daemons that are not connected."""
 
-from __future__ import annotations
-
 import json
 import signal
 from collections.abc import AsyncIterator, Callable, Iterator

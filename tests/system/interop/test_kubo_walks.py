@@ -1,7 +1,5 @@
 """Whatever a real Kubo can pin, the peer verifies and sends."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path

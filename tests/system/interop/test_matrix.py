@@ -3,8 +3,6 @@
 Each test runs in the settings that ``matrix.settings`` selects for it, or in all settings.
 """
 
-from __future__ import annotations
-
 import time
 from typing import Final
 

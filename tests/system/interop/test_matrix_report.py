@@ -1,7 +1,5 @@
 """Tests of the tables at the end of a run."""
 
-from __future__ import annotations
-
 import json
 
 from tests.system.interop.matrix.report import Outcome, as_json, as_markdown, parse_test_id

@@ -1,7 +1,5 @@
 """Tests of the settings that are selected for the matrix."""
 
-from __future__ import annotations
-
 import ast
 from itertools import product
 from pathlib import Path

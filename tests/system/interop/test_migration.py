@@ -4,8 +4,6 @@ A peer's folder has the layout of IPFS Cluster: ``identity.json``, ``service.jso
 ``raft``. The data folder of the Go peer is ``raft``, that of the Python peer is its parent.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import closing

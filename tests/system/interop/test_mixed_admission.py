@@ -1,7 +1,5 @@
 """Python peers without a log among Go peers, which send no greetings and serve no read index."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 from typing import Final

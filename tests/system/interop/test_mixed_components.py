@@ -3,8 +3,6 @@
 Followers forward operations to the leader over go-libp2p-gorpc, and all peers have the same pinset.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """A Python follower of a Go leader decides from a pinset that has all acknowledged writes."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import pytest

@@ -1,7 +1,5 @@
 """Membership changes in mixed clusters, under Go and Python leaders."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial

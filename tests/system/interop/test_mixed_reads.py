@@ -1,7 +1,5 @@
 """Linearisable reads at Python followers. They need a Python leader, but voters may be Go peers."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import pytest

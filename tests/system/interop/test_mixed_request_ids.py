@@ -1,7 +1,5 @@
 """Operations with a request ID in mixed clusters. Go peers store the ID and ignore it."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import pytest

@@ -1,7 +1,5 @@
 """Snapshots that a leader of one language sends to a follower of the other."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Uncommitted entries of a leader are replaced by entries of a leader of the other language."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final

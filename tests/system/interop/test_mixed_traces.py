@@ -3,8 +3,6 @@
 Go peers write no traces. The model knows only their messages that Python peers received.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path

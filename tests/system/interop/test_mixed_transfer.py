@@ -1,7 +1,5 @@
 """Leadership transfers between Go and Python peers."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import pytest

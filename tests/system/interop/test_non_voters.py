@@ -1,7 +1,5 @@
 """A non-voter in one cluster with IPFS Cluster's daemon."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

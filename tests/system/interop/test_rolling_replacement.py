@@ -1,7 +1,5 @@
 """The Go peers of a cluster are replaced by Python peers, and back, while a client writes."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import pytest

@@ -1,7 +1,5 @@
 """A removal that would stop all writes is refused in a cluster with IPFS Cluster's daemon."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -4,8 +4,6 @@
 and then for Python peers, whose answers go to the differences that a transcript names.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A network namespace for all cases, and logs of daemons in the reports of failures."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """What an operator does in the tests of the manual, and the files that must survive it."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -4,8 +4,6 @@ The public members share one namespace, which has no route out. A member behind 
 its own, together with its IPFS daemon. All HTTP APIs also answer on 127.0.0.1 of the public namespace.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Content that travels between members whose IPFS daemons cannot reach each other."""
 
-from __future__ import annotations
-
 from secrets import token_hex
 
 from tests.support.processes.cluster import Cluster

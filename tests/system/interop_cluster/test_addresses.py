@@ -1,7 +1,5 @@
 """Go and Python daemons find each other by /dnsaddr, and connect by WebSocket in both directions."""
 
-from __future__ import annotations
-
 import socketserver
 from collections.abc import Iterator
 from contextlib import contextmanager

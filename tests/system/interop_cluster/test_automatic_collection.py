@@ -1,7 +1,5 @@
 """Go acknowledges an upload that one holder took, however long the other holder needs to fail."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

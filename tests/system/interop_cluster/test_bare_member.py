@@ -1,7 +1,5 @@
 """A program that runs only ``Consensus`` is a member beside Go and Python daemons."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Go daemons join the cluster of a Python peer with ``--bootstrap``."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The clients at a real Go daemon and a real Python daemon."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import signal

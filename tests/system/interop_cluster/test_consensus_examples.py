@@ -1,7 +1,5 @@
 """The examples that embed ``Consensus``: a small cluster on real Kubos, and a test beside Go."""
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

@@ -1,7 +1,5 @@
 """``ipfs-cluster-ctl`` prints the same for clusters of Go peers, Python peers and both."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

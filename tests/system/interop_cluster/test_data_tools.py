@@ -1,7 +1,5 @@
 """The real ipfsspec and pandas run the manual's example, at a holder and at another member."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The FastAPI example, a member with a store of its own, and an embedded peer beside Go daemons."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """No peer pins an upload that lacks its end. That is why ``add`` can say "not done" after Ctrl-C."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

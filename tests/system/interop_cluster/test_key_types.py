@@ -1,7 +1,5 @@
 """Go and Python peers with ECDSA and secp256k1 keys."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -5,8 +5,6 @@ Their IPFS daemons cannot reach each other, so each block travels through the me
 and cannot keep options.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A Go member in the easternmost time zone lists each pin that a Python member has accepted."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A majority returns from older images, and the operator runs the commands that the third member prints."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

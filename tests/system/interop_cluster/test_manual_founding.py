@@ -1,7 +1,5 @@
 """The manual's two ways to found a cluster, with real daemons."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A Go daemon and the Python peer that replaces it do the same with an old service.json."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Members with a managed Kubo go back to Go by the steps that ``migrate to-go`` prints."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

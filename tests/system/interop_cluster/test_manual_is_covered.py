@@ -1,7 +1,5 @@
 """Each section of the operator's manual has a test, or is known to need none."""
 
-from __future__ import annotations
-
 import importlib
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A daemon with the command line of the Kubernetes guide joins, leaves and returns."""
 
-from __future__ import annotations
-
 import json
 import signal
 from functools import partial

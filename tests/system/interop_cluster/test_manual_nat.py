@@ -1,7 +1,5 @@
 """Two Python members behind NAT routers of different kinds, and one public member."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The manual's procedures after a loss keep the remaining content. Each test leaves three members."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterator

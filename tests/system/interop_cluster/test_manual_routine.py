@@ -1,7 +1,5 @@
 """The manual's procedures for a working cluster lose no content. Each test leaves three members."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A copy of a cluster, for tests of its operator, leaves the original alone."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The procedures that move a pinset by ``state export``. The peers have RSA and secp256k1 keys."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

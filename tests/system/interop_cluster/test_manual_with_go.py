@@ -1,7 +1,5 @@
 """The manual's procedures lose no content that a Go member holds. Each test leaves both members."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator

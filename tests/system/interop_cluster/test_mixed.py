@@ -1,7 +1,5 @@
 """What Go and Python peers do together for the content of a cluster."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Members find each other again after all of them got new addresses."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Moves, drains and repairs between Python and Go holders whose IPFS daemons cannot reach each other."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

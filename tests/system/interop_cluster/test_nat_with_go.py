@@ -1,7 +1,5 @@
 """Go and Python members behind NAT routers, with public Python members as their relays."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import combinations, permutations
 from pathlib import Path

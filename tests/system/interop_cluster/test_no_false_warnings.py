@@ -1,7 +1,5 @@
 """The routine of a healthy cluster causes no warning about content, and no failed check."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A Python follower shows each write that it has answered, although a Go leader reports commits late."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

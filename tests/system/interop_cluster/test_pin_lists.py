@@ -1,7 +1,5 @@
 """What the real Kubo and ``ipfs-cluster-ctl`` print is imported, through our peer and a Go peer."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """``AsyncioConsensus`` and a first pinset beside a real Go member."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Kubo's own command line against the IPFS proxy of a Python peer, in a cluster with a Go peer."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Random trees that real Kubo imports are read through a peer, and compared with Kubo's answers."""
 
-from __future__ import annotations
-
 import os
 import random
 from pathlib import Path

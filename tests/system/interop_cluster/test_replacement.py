@@ -1,7 +1,5 @@
 """Each Go daemon of a cluster is replaced by a Python peer and back, while clients pin content."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -4,8 +4,6 @@ In the log of a Go leader, a Go member can take the allocations of the next entr
 does not fetch the pin, or unpins the only copy.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final

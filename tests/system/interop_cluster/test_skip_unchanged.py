@@ -1,7 +1,5 @@
 """``add --skip-unchanged`` gives the CIDs of whole uploads, with real Kubos and beside a Go member."""
 
-from __future__ import annotations
-
 import logging
 import os
 import time

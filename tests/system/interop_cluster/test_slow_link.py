@@ -3,8 +3,6 @@
 There are two voters, so the lease depends on that link.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

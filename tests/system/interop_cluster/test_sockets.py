@@ -1,7 +1,5 @@
 """Unix sockets, suffixes of Kubo's address and the metrics port, with real Kubo and IPFS Cluster."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Uploads to Python and Go holders whose IPFS daemons cannot reach each other."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`pin rm --keep-last` prunes versions that only a Go member holds, while Go leads."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -13,8 +13,6 @@ Values that differ from run to run have names, such as ``PEER1`` or ``TIME``. Th
 are sorted, because IPFS Cluster returns most lists in random order.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from pathlib import Path

@@ -3,8 +3,6 @@
 The file's name keeps it out of ``make test-all``, because it downloads npm packages.
 """
 
-from __future__ import annotations
-
 import hashlib
 import random
 from collections.abc import AsyncIterator

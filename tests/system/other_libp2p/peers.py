@@ -8,8 +8,6 @@ multiaddr, and then answers each command with one line, which starts with ``erro
 * ``digest MULTIADDR FILE`` sends the file over ``DIGEST_PROTOCOL``, and answers what that peer returns.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import AsyncIterator, Sequence

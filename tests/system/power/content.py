@@ -1,7 +1,5 @@
 """Random folders to upload, and the check of a copy by its block files."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass
 from pathlib import Path

@@ -5,8 +5,6 @@ journal. The next mount therefore finds only what had reached the device. Most k
 Btrfs, so its next mount gets a copy of the device.
 """
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """Managed members, each on a disk of its own, and the failure of their power."""
 
-from __future__ import annotations
-
 import json
 import os
 import select

@@ -1,7 +1,5 @@
 """The cluster secret, which must never appear in output."""
 
-from __future__ import annotations
-
 import copy
 import pickle
 import traceback

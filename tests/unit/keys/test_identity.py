@@ -1,7 +1,5 @@
 """``identity.json`` in Go's format, its permissions, and private keys that must not appear in output."""
 
-from __future__ import annotations
-
 import base64
 import copy
 import json

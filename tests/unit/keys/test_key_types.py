@@ -1,7 +1,5 @@
 """RSA, secp256k1 and ECDSA identities, compared with those of py-libp2p and go-libp2p."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Callable

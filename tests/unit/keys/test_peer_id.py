@@ -1,7 +1,5 @@
 """Peer IDs in all text forms, compared with those of go-libp2p."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 

@@ -1,7 +1,5 @@
 """What the tests of the commands share."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -5,8 +5,6 @@ what the members do unasked meanwhile. They leave out the sockets, the HTTP serv
 which the simulation replaces. If a change lowers a count, lower it here, so that the gain stays.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import Counter
 from collections.abc import Iterator

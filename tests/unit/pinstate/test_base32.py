@@ -1,7 +1,5 @@
 """Our base32 gives the results of the standard library."""
 
-from __future__ import annotations
-
 import base64
 import random
 

@@ -1,7 +1,5 @@
 """Conversion and validation of CIDs, compared with go-cid."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import hashlib

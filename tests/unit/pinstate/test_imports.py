@@ -1,7 +1,5 @@
 """``pinstate`` imports its modules lazily, and large packages only when they are needed."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """Operations in log entries, compared with those of Go."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 

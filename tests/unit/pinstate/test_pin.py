@@ -1,7 +1,5 @@
 """``Pin.of`` and ``Pin.replace`` do what their arguments suggest."""
 
-from __future__ import annotations
-
 import time
 from datetime import UTC, datetime, timedelta, timezone
 

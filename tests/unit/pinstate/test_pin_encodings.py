@@ -1,7 +1,5 @@
 """Encodings of a pin (msgpack, protobuf, JSON), compared with those of Go."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 

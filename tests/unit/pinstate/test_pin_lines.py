@@ -1,7 +1,5 @@
 """The lines of a listing, compared with the JSON of each pin."""
 
-from __future__ import annotations
-
 import json
 from itertools import product
 

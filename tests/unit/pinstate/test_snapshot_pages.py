@@ -1,7 +1,5 @@
 """A page of records gives the same pins as its records do one by one."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """The pinset: applying operations, rollback entries, snapshots and digests."""
 
-from __future__ import annotations
-
 import hashlib
 import subprocess
 import sys

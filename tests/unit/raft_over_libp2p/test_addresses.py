@@ -1,7 +1,5 @@
 """The multiaddrs of members in Raft's configuration."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p import Configuration, LocalProtocolError, Server, ServerID

@@ -1,7 +1,5 @@
 """Subscriptions to the changes of any state machine."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p import Change, Changes, ProposalRefused, RaftConfig, limits

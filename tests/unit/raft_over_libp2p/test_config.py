@@ -1,7 +1,5 @@
 """Raft's settings: defaults, limits and trusted peers."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from typing import Any

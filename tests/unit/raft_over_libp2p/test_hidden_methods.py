@@ -1,7 +1,5 @@
 """In all four packages, ``:meta private:`` hides no further name that lacks an underscore."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Each version of Python accepts and refuses the same depths of JSON."""
 
-from __future__ import annotations
-
 from functools import reduce
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Operations and snapshots that are encoded by their type annotations."""
 
-from __future__ import annotations
-
 import builtins
 from dataclasses import dataclass
 

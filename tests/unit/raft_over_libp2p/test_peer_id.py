@@ -1,7 +1,5 @@
 """Text forms of peer IDs, compared with those of ``keys``."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable
 from contextlib import suppress

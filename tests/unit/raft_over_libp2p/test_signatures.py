@@ -1,7 +1,5 @@
 """An application's annotations may name classes that do not exist yet, as Python 3.14 permits."""
 
-from __future__ import annotations
-
 import sys
 from types import ModuleType
 

@@ -1,7 +1,5 @@
 """No code of the libraries takes a thread from the event loop of its program."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 

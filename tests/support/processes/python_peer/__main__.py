@@ -1,7 +1,5 @@
 """``python -m tests.support.processes.python_peer`` runs one server, controlled by JSON lines."""
 
-from __future__ import annotations
-
 import sys
 
 from tests.support.processes.python_peer.main import main

@@ -1,7 +1,5 @@
 """A closed-loop benchmark inside the leader, like the Go peer's ``bench.go``."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from time import perf_counter
 

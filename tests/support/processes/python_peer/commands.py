@@ -1,7 +1,5 @@
 """The commands of the Python peer, like the Go peer's ``commands.go``."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from functools import partial

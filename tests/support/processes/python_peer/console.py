@@ -1,7 +1,5 @@
 """Reads commands and writes answers, like the Go peer's ``console.go``."""
 
-from __future__ import annotations
-
 import json
 import os
 import traceback

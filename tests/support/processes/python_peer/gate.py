@@ -1,7 +1,5 @@
 """Blocks connections to and from single peers, like the Go peer's ``gate.go``."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from libp2p.abc import INetConn, INetStream, INetwork, INotifee

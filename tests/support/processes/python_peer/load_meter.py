@@ -1,7 +1,5 @@
 """Computes the throughput and latencies of a closed loop, like the Go peer's ``bench.go``."""
 
-from __future__ import annotations
-
 from time import perf_counter
 from typing import TypedDict
 

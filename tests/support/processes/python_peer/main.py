@@ -1,7 +1,5 @@
 """Runs one server, from parsing its command line to its shutdown."""
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections.abc import Sequence

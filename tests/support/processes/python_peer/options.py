@@ -1,7 +1,5 @@
 """The command line, with the flags of the Go peer (``go/peer/options.go``)."""
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The commands of mode ``cluster``, like the Go peer's ``pins.go``."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Any
 

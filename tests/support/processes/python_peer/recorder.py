@@ -1,7 +1,5 @@
 """The state machine of mode ``raft``: a list of all applied commands, in order."""
 
-from __future__ import annotations
-
 import struct
 import time
 from collections.abc import Iterable, Iterator, Sequence

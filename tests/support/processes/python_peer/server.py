@@ -1,7 +1,5 @@
 """Opens a server in mode ``raft`` or ``cluster``."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass

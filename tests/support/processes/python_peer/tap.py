@@ -1,7 +1,5 @@
 """Drops responses to InstallSnapshot on demand, like the Go peer's ``tap.go``."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 
 import trio

@@ -1,7 +1,5 @@
 """Reports the resources that this process has used, for ``benchmarks.cost``."""
 
-from __future__ import annotations
-
 import os
 import resource
 

@@ -1,7 +1,5 @@
 """A cluster of the matrix: its connections, its faults and its leaders."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Pairwise testing: selects rows of a table so that every pair of values of two axes occurs."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from itertools import combinations, product

@@ -1,7 +1,5 @@
 """Reports the results and times of a run, with a table of the matrix's cases by the values of its axes."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass

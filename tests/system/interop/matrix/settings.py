@@ -1,7 +1,5 @@
 """The axes of the matrix, and the settings in which each case runs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cache

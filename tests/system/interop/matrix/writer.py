@@ -1,7 +1,5 @@
 """A client that writes continuously while the members change."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Uploads, imports, pushes and fetches never count on the same free space."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """What a managed Kubo may still store, and when its writes end."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

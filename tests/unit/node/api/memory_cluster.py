@@ -1,7 +1,5 @@
 """A `Cluster` whose primitives answer from memory, on a clock that only sleeping advances."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 

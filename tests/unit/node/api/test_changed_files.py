@@ -1,7 +1,5 @@
 """``skip_unchanged`` against a model of a peer: what is read, what is pinned, and what the lists may do."""
 
-from __future__ import annotations
-
 import os
 import time
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """The logic that peers and clients share: arguments, timeouts, waits and outcomes."""
 
-from __future__ import annotations
-
 import inspect
 import math
 import subprocess

@@ -1,7 +1,5 @@
 """A download is on the disk before it gets its final name, and the name is on the disk after that."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import io

@@ -1,7 +1,5 @@
 """The causes in the error responses of Go and Python daemons."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.api.content_request import TOO_MANY_READS

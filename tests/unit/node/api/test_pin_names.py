@@ -1,7 +1,5 @@
 """The rules for a pin with several names, against a model that is a dictionary."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Errors, results and events as plain Python values."""
 
-from __future__ import annotations
-
 import copy
 import inspect
 import json

@@ -1,7 +1,5 @@
 """All peers and clients have the methods of ``Cluster``."""
 
-from __future__ import annotations
-
 import inspect
 
 import pytest

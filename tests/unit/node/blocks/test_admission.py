@@ -1,7 +1,5 @@
 """A managed Kubo takes only the content that fits, and always the content that it has."""
 
-from __future__ import annotations
-
 import math
 from contextlib import nullcontext
 from unittest.mock import AsyncMock

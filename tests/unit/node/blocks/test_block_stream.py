@@ -1,7 +1,5 @@
 """A Go member keeps no copy of an upload, so the receiver keeps the blocks until the upload is pinned."""
 
-from __future__ import annotations
-
 from contextlib import aclosing, asynccontextmanager, nullcontext
 from types import SimpleNamespace
 from unittest.mock import AsyncMock

@@ -1,7 +1,5 @@
 """A walk fills a fast link, and spares a slow one. A member answers cheaply that it lacks blocks."""
 
-from __future__ import annotations
-
 from contextlib import aclosing
 from unittest.mock import patch
 

@@ -1,7 +1,5 @@
 """A count of lacking bytes finds each absent block once, stores nothing, and downloads no leaves."""
 
-from __future__ import annotations
-
 import math
 from contextlib import aclosing
 

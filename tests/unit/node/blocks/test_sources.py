@@ -1,7 +1,5 @@
 """Reads, pulls and healings share what they know about the members."""
 
-from __future__ import annotations
-
 import math
 from unittest.mock import patch
 

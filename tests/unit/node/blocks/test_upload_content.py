@@ -1,7 +1,5 @@
 """A failed upload removes only those blocks from Kubo whose data does not match their hash."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.blocks.upload_content import AlteredBlock, UploadContent

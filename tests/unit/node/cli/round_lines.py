@@ -1,7 +1,5 @@
 """The lines that a daemon sends during a drain, a repair or a rebalance."""
 
-from __future__ import annotations
-
 from dataclasses import asdict
 
 from node.content.replication.progress import Progress

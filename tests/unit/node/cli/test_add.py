@@ -1,7 +1,5 @@
 """`raft-node add` against a fake daemon."""
 
-from __future__ import annotations
-
 import json
 import os
 import threading

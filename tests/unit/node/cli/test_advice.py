@@ -1,7 +1,5 @@
 """An error names its true cause and the next step."""
 
-from __future__ import annotations
-
 import json
 import socket
 

@@ -1,7 +1,5 @@
 """`raft-node check` against a fake daemon."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

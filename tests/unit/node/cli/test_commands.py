@@ -1,7 +1,5 @@
 """The commands against a fake peer behind a real HTTP server, as a person types them."""
 
-from __future__ import annotations
-
 import json
 import re
 import resource

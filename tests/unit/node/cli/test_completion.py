@@ -1,7 +1,5 @@
 """Completion with the Tab key, by the script that ``raft-node completion`` prints."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

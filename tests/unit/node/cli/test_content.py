@@ -1,7 +1,5 @@
 """``raft-node cat``, ``ls`` and ``get``."""
 
-from __future__ import annotations
-
 import errno
 import io
 import json

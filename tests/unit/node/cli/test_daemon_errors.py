@@ -1,7 +1,5 @@
 """An error of the daemon has the same exit code in a terminal, in JSON and in the journal."""
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

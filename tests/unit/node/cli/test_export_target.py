@@ -1,7 +1,5 @@
 """A backup or an export arrives where its target leads, or the command fails."""
 
-from __future__ import annotations
-
 import io
 import os
 import sys

@@ -1,7 +1,5 @@
 """``init --founders`` and its setting, and a peerstore that a configuration tool wrote."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

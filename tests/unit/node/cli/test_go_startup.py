@@ -1,7 +1,5 @@
 """The flags, variables and folders with which containers and Ansible roles start ipfs-cluster-service."""
 
-from __future__ import annotations
-
 import json
 import logging
 from importlib.metadata import version

@@ -1,7 +1,5 @@
 """`raft-node health` and `ipfs gc` with the answers of a real Go peer."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The flags that say how many members hold a pin, and which ones."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

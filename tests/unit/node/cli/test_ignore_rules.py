@@ -1,7 +1,5 @@
 """`raft-node add --ignore` and `--ignore-rules-path`."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -1,7 +1,5 @@
 """`raft-node init` in a folder that was used before."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

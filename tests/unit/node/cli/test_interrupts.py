@@ -1,7 +1,5 @@
 """A command that ends early exits with "not done" only if it has certainly changed nothing."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -1,7 +1,5 @@
 """Commands with a list against the real HTTP API: the check before the first change, and --dry-run."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 

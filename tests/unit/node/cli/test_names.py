@@ -1,7 +1,5 @@
 """`--keep-names` and `pin rm --name` take routes that older daemons lack, and tell what they did."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import sys

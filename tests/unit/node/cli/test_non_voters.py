@@ -1,7 +1,5 @@
 """The commands that create, change, recover and migrate a non-voter."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

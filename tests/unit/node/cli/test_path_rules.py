@@ -1,7 +1,5 @@
 """`raft-node add` names an ignore rule that is written as a path, and the rule that was meant."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from pathlib import Path

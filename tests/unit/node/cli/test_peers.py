@@ -1,7 +1,5 @@
 """Members and leadership as a person changes them, against a fake peer."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

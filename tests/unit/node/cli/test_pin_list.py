@@ -1,7 +1,5 @@
 """`raft-node pin import`, `pin add -` and `pin rm -` against a fake daemon."""
 
-from __future__ import annotations
-
 import io
 import json
 import time

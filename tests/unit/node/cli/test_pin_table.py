@@ -1,7 +1,5 @@
 """``pin ls`` tells the pins of one name apart in a terminal, and its table can be read back."""
 
-from __future__ import annotations
-
 import io
 import sys
 

@@ -1,7 +1,5 @@
 """`raft-node pin` against a fake daemon, as a person types it."""
 
-from __future__ import annotations
-
 import json
 import socket
 import threading

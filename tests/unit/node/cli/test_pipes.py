@@ -1,7 +1,5 @@
 """A command whose reader has ended is quiet, and its exit code stays true."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

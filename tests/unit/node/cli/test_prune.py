@@ -1,7 +1,5 @@
 """`pin rm --name NAME --keep-last N` removes old versions only, and none if it is in doubt."""
 
-from __future__ import annotations
-
 import json
 import sys
 import time

@@ -1,7 +1,5 @@
 """What `peers drain`, `peers rm`, `pin repair` and `pin rebalance` make of the daemon's rounds."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncGenerator
 from dataclasses import asdict

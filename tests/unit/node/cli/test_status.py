@@ -1,7 +1,5 @@
 """The overview that `raft-node status` prints, against a fake peer."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

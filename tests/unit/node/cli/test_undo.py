@@ -1,7 +1,5 @@
 """In a terminal, `pin rm` prints commands that restore the pins, and that fail without a copy."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 import time

@@ -1,7 +1,5 @@
 """What `raft-node usage` prints."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

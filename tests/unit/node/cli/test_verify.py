@@ -1,7 +1,5 @@
 """What `pin verify` makes of the daemon's answer."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """`--wait` ends, and claims no success that the members did not report."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Runs each test with the blocking client, and with the async client under asyncio and trio."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 

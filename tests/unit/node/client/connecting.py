@@ -1,7 +1,5 @@
 """The type of the fixture that connects each kind of client."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from node import BlockingCluster

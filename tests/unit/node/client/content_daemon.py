@@ -1,7 +1,5 @@
 """Answers of ``GET /ipfs/`` for a fake daemon, also wrong ones."""
 
-from __future__ import annotations
-
 import io
 import json
 import tarfile

@@ -1,7 +1,5 @@
 """A client whose daemons fail as a test chooses."""
 
-from __future__ import annotations
-
 import random
 
 from node.client.http_cluster import HTTPCluster

@@ -1,7 +1,5 @@
 """Daemons with seeded faults behind a transport with a virtual clock. They record what they apply."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import AsyncIterator, Callable

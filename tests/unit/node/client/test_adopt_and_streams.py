@@ -1,7 +1,5 @@
 """Calls that must not go to a second daemon: adoptions, and uploads from streams."""
 
-from __future__ import annotations
-
 import io
 import os
 import threading

@@ -1,7 +1,5 @@
 """The outcomes of `pin_many`, `unpin_many` and `drain`, compared with what simulated daemons really did."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections import Counter

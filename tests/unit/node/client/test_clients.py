@@ -1,7 +1,5 @@
 """The clients over real connections: to the HTTP API of a fake peer, and to recorded Go answers."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

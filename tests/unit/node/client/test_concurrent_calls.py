@@ -1,7 +1,5 @@
 """Many calls of one client at once, and clients in forked processes."""
 
-from __future__ import annotations
-
 import json
 import multiprocessing
 import threading

@@ -1,7 +1,5 @@
 """Clients read content from daemons that work, break off or lie."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import io

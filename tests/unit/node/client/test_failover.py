@@ -1,7 +1,5 @@
 """The invariants of the failover, compared with what simulated daemons really did."""
 
-from __future__ import annotations
-
 import os
 import random
 from collections import Counter

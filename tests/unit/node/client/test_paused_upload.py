@@ -1,7 +1,5 @@
 """An upload whose input pauses for too long is not done, and its error names the limit."""
 
-from __future__ import annotations
-
 import json
 import math
 import socket

@@ -1,7 +1,5 @@
 """Searches and long lists through the clients, the embedded peer and `raft-node pin ls`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from datetime import UTC, date, datetime

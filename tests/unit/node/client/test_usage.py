@@ -1,7 +1,5 @@
 """`usage` and `rebalance` of the clients."""
 
-from __future__ import annotations
-
 import pytest
 
 from node import MemberShare, Unfinished, Unsupported

@@ -1,7 +1,5 @@
 """`watch` of the clients: the format of server-sent events, and streams that are lost."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import closing

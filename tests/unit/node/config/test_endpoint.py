@@ -1,7 +1,5 @@
 """The addresses of HTTP servers in service.json."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A file that cannot be inspected does not count as absent, on any version of Python."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from pathlib import Path

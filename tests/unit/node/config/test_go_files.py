@@ -1,7 +1,5 @@
 """Files and variables with which Go runs mean the same here, or are refused with all reasons."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The lease of new and of existing folders, also with a lowered heartbeat timeout."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

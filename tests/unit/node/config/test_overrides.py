@@ -1,7 +1,5 @@
 """A variable never overrides a secret or a password of service.json without a word."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

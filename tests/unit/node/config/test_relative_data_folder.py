@@ -1,7 +1,5 @@
 """Go resolves a relative ``data_folder`` against its working directory, so its log may be anywhere."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

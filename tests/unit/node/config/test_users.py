@@ -1,7 +1,5 @@
 """The setting ``api_users``, and what a migration to Go makes of it."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """``Consensus`` takes the values of a py-libp2p program, and refuses others before it stores anything."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """``Consensus`` without ``Member``, on real hosts: what it serves, and when."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager

@@ -1,7 +1,5 @@
 """``Consensus.log_if_unchanged`` under leaders with and without the method."""
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import suppress
 from itertools import count, permutations

@@ -1,7 +1,5 @@
 """Three components in memory: agreeing on pins from any peer, forwarding, and what fails how."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable

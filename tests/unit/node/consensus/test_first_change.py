@@ -1,7 +1,5 @@
 """A follower of the pinset never starts from a state that lacks the pins of before a restart or a join."""
 
-from __future__ import annotations
-
 from contextlib import aclosing
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """The ``state`` of ``Consensus.open`` reaches every member, or the program hears that it does not."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack, asynccontextmanager, nullcontext
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """``Consensus.history`` changes whenever the pinset may lose pins that nobody removed."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from itertools import combinations
 

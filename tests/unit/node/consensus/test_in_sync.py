@@ -1,7 +1,5 @@
 """``ready``, ``wait_for_sync`` and ``/health/ready`` do not succeed while a peer catches up."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 
 import pytest

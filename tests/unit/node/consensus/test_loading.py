@@ -1,7 +1,5 @@
 """A peer that lacks the pins of its own log, or of the cluster that it joins, does not call them absent."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

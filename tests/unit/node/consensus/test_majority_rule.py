@@ -1,7 +1,5 @@
 """A change of voters is refused unless the future voters can go on, whoever leads and whoever is asked."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, nullcontext, suppress
 from itertools import combinations

@@ -1,7 +1,5 @@
 """Peers that come and go, as the component offers it: what is asked, agreed on and refused."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 
 import pytest

@@ -1,7 +1,5 @@
 """Adding a peer while a Go peer leads: it has fewer methods, and gives a new peer a vote at once."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field

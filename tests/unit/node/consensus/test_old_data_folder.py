@@ -4,8 +4,6 @@ The version is commit 1bc56ef, before the code was restructured. Its peer had ad
 snapshot, removed 5 pins, and added 10, when the folder was copied.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

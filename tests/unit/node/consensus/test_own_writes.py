@@ -1,7 +1,5 @@
 """What a caller learns of its write: a lagging peer shows it, and any handler gets an unknown outcome."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """Go daemons that start with ``--bootstrap`` and the address of a Python member."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable
 from contextlib import AsyncExitStack
 

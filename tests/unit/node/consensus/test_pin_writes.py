@@ -1,7 +1,5 @@
 """How a pin is written under each kind of leader, on real Raft servers."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from unittest.mock import AsyncMock

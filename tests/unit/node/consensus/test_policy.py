@@ -1,7 +1,5 @@
 """Who may call what: members may change the cluster, a peer that joins may ask to be added."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

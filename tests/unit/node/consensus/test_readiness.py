@@ -1,7 +1,5 @@
 """Finding out whether another daemon can apply entries, from what it answers and serves."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import AsyncExitStack
 from pathlib import Path

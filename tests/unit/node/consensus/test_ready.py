@@ -1,7 +1,5 @@
 """``ready`` and reads say what is true after a shutdown, a removal and during an election."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

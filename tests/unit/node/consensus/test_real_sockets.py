@@ -1,7 +1,5 @@
 """Three peers on hosts of py-libp2p, with real sockets, files and time."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from pathlib import Path
 

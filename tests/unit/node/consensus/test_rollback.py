@@ -1,7 +1,5 @@
 """A rollback compares the wanted pinset with the latest one."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock
 
 from node.consensus.rollback import roll_back

@@ -1,7 +1,5 @@
 """docs/internals/go-names.md names only what exists, and every public call of the component."""
 
-from __future__ import annotations
-
 import importlib
 import inspect
 import re

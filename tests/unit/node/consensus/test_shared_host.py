@@ -1,7 +1,5 @@
 """Two Raft servers share a host only while neither has another member."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 Run as a module, this file is the member that the test kills.
 """
 
-from __future__ import annotations
-
 import inspect
 import logging
 import subprocess

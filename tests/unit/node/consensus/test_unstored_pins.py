@@ -1,7 +1,5 @@
 """``log_pin`` commits a pin that nobody will store, and warns."""
 
-from __future__ import annotations
-
 import time
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """Non-voters are added, promoted and demoted, and the changes that would harm a cluster are refused."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from random import Random

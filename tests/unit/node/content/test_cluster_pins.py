@@ -1,7 +1,5 @@
 """Pins of the whole cluster: what is committed, and what the members report."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import aclosing
 

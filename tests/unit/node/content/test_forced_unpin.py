@@ -1,7 +1,5 @@
 """An unpin with force removes the parts of sharded files that no root uses."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """Writes that could take content away: fewer holders, old copies of the pinset, clocks and shards."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace

@@ -3,8 +3,6 @@
 The peer also keeps its copy of newly pinned content for the holders.
 """
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from functools import partial
 from unittest.mock import AsyncMock, Mock

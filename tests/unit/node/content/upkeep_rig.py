@@ -1,7 +1,5 @@
 """Runs the background tasks of a member whose other parts are fakes."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from types import SimpleNamespace

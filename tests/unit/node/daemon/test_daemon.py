@@ -1,7 +1,5 @@
 """What a daemon refuses before it opens anything, and how it ends when its disk fails."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

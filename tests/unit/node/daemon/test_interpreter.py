@@ -1,7 +1,5 @@
 """Only the daemon tunes the allocator. The test needs a new process, because the tuning is for good."""
 
-from __future__ import annotations
-
 import platform
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Addresses that the machine gets after the daemon's start. The tests only bind, and send nothing."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Sequence
 from pathlib import Path

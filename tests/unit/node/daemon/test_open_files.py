@@ -1,7 +1,5 @@
 """How the files that a process may open are divided."""
 
-from __future__ import annotations
-
 import resource
 
 import pytest

@@ -1,7 +1,5 @@
 """A running peer takes over service.json: all changes, or none."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

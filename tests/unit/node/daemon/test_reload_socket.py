@@ -1,7 +1,5 @@
 """What ``raft-node reload`` reports when the two sides do not trust each other, or one fails."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Reports to systemd, through the kind of socket that systemd opens."""
 
-from __future__ import annotations
-
 import logging
 import os
 import socket

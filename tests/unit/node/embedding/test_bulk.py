@@ -1,7 +1,5 @@
 """`pin_many` and `unpin_many` on a real peer: in its process, and through its HTTP API."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import pickle

@@ -1,7 +1,5 @@
 """A peer works in a program whose threads are all busy, and while lookups of names hang."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path

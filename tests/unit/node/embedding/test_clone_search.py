@@ -1,7 +1,5 @@
 """A copy of a peer's folder does not start beside its original. The peers use real connections."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Whole members in this process, with real connections and folders."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

@@ -1,7 +1,5 @@
 """One suite for ``Consensus``, ``AsyncioConsensus`` and ``BlockingConsensus``, on real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import os

@@ -1,7 +1,5 @@
 """Embedded peers read content without an HTTP API. The blocks come from memory."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 from pathlib import Path

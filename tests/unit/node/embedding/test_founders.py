@@ -1,7 +1,5 @@
 """``ClusterPeer.open(founders=)`` on real connections."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """An embedded peer with ``leave_on_shutdown``, with real connections and folders."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """A whole member that still loads its pinset: what it answers, and what the others say about it."""
 
-from __future__ import annotations
-
 import shutil
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The outcome of a call that the member does not end in time."""
 
-from __future__ import annotations
-
 from functools import partial
 from unittest.mock import MagicMock
 

@@ -1,7 +1,5 @@
 """`keep_names` and `unpin(name=...)` on a real peer: in its process, and through its HTTP API."""
 
-from __future__ import annotations
-
 import pytest
 
 from node import BlockingClusterPeer, ClusterClient, InvalidRequest, NotDone, NotFound

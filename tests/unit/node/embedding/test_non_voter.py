@@ -1,7 +1,5 @@
 """The life of a non-voter, with real connections and folders."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A whole peer carries the protocols of its program, and logs each event once."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """What the arguments of ``ClusterPeer.open`` do to a new and to an existing folder."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

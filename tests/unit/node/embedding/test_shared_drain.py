@@ -1,7 +1,5 @@
 """An embedded peer and its HTTP API run the same drain."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import patch
 

@@ -1,7 +1,5 @@
 """The configured timeouts reach each part of a peer that dials or serves a forwarded change."""
 
-from __future__ import annotations
-
 import inspect
 from collections import defaultdict
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Who may use the API: its name, foreign web pages, and passwords."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

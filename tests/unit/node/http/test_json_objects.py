@@ -1,7 +1,5 @@
 """Streams of JSON objects as a client of IPFS Cluster reads them."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

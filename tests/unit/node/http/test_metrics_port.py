@@ -1,7 +1,5 @@
 """The port of ``observations.metrics``, at a whole peer."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

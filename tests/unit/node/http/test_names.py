@@ -1,7 +1,5 @@
 """No request to the HTTP APIs drops the name of another job, or takes that job's content."""
 
-from __future__ import annotations
-
 import json
 from contextlib import asynccontextmanager
 from types import SimpleNamespace

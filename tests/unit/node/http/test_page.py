@@ -1,7 +1,5 @@
 """The files of the web page, without a browser. ``tests/system/browser`` shows them in one."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

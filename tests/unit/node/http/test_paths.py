@@ -1,7 +1,5 @@
 """Each spelling of a path that IPFS Cluster accepts reaches its route, and passes the same checks."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

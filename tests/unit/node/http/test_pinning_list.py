@@ -1,7 +1,5 @@
 """Lists of the pinning service in a cluster whose members send only their unusual statuses."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

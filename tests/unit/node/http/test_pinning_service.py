@@ -1,7 +1,5 @@
 """The pinning service against requests of ``ipfs pin remote`` and the answers of IPFS Cluster 1.1.6."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Many readers at one server, on a virtual clock. Only the streams and the holder are simulated."""
 
-from __future__ import annotations
-
 import random
 from contextlib import asynccontextmanager, closing, suppress
 from itertools import count, cycle, repeat

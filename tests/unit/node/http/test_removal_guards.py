@@ -1,7 +1,5 @@
 """The HTTP APIs remove no more than a request names."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock
 
 import pytest

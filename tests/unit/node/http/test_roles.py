@@ -1,7 +1,5 @@
 """Every route with every role, tokens, and the origins that may read content."""
 
-from __future__ import annotations
-
 import base64
 import hmac
 import json

@@ -1,7 +1,5 @@
 """What the client of the IPFS daemon counts for the metrics port."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.errors import IPFSError

@@ -1,7 +1,5 @@
 """A Kubo with ``API.Authorizations``: the secret, its paths, and what a refusal means."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable

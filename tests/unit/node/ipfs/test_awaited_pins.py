@@ -1,7 +1,5 @@
 """A holder remembers a Go upload until its pin is committed, with limits on time and memory."""
 
-from __future__ import annotations
-
 import trio
 
 from keys.identity import Identity

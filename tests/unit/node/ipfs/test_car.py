@@ -1,7 +1,5 @@
 """The framing of CAR files."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.ipfs.car import MAX_BLOCK_BYTES, Block, CarReader

@@ -1,7 +1,5 @@
 """``IPFSDaemon`` removes altered blocks from Kubo without losing good blocks or running pins."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

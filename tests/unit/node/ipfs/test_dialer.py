@@ -1,7 +1,5 @@
 """The ways to an IPFS daemon: TCP, TLS and a Unix socket."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from collections.abc import AsyncIterator

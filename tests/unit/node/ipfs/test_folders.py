@@ -1,7 +1,5 @@
 """A folder gets the same blocks, whichever folders Kubo has sharded."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 from random import Random
 from typing import TypeAlias

@@ -1,7 +1,5 @@
 """Tests the client of the IPFS daemon against the model of Kubo, and against real Kubo."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager

@@ -1,7 +1,5 @@
 """Tests of finding the links in a block."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

@@ -1,7 +1,5 @@
 """An upload is refused if Kubo would silently skip one of its parts."""
 
-from __future__ import annotations
-
 from contextlib import aclosing
 
 import pytest

@@ -1,7 +1,5 @@
 """``PinGate`` delays pins, uploads, pushes and unpins of moved copies while blocks are removed."""
 
-from __future__ import annotations
-
 import math
 from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """What the client of an upload learns about an error of Kubo."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """The tracker on a program's own store. The content simulation also has members with a store."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import threading

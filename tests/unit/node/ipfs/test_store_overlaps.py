@@ -1,7 +1,5 @@
 """A store's answer that it has some content does not count if an unpin of that content ran meanwhile."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 

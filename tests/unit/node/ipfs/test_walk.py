@@ -1,7 +1,5 @@
 """Tests of the walk through a DAG, behind a proxy that misbehaves."""
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import aclosing, nullcontext
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A private Kubo contacts only the members' Kubos. No managed Kubo inherits the cluster's secret."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock, patch
 
 import pytest

@@ -1,7 +1,5 @@
 """The folder of a Go peer with CRDT consensus."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A stopped peer on which tests run ``raft-node snapshot restore``."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from keys.identity import Identity

@@ -1,7 +1,5 @@
 """The folder of a stopped peer, and the states in which a crash can leave it."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -3,8 +3,6 @@
 These tests call the functions behind the commands, which is quick enough for ``make test``.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import shutil

@@ -1,7 +1,5 @@
 """An interrupted ``init`` does not block the next one."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """``raft-node migrate from-crdt`` on real folders. Real CRDT peers are in ``interop_cluster``."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The offline commands when a snapshot counts as large. The tests lower that limit to 0."""
 
-from __future__ import annotations
-
 import json
 import tarfile
 from dataclasses import replace

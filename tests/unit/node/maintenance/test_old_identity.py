@@ -1,7 +1,5 @@
 """A new peer takes its identity from the keys that old releases of IPFS Cluster wrote to service.json."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Every command that opens a peer's folder: as root, on a read-only mount, and without rights."""
 
-from __future__ import annotations
-
 import ctypes
 import json
 import os

@@ -1,7 +1,5 @@
 """``raft-node recover-cluster`` on a real folder: what it says, what it does, and what it refuses."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """``raft-node snapshot save`` and ``inspect``: a backup is complete, or there is none."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """``raft-node snapshot restore`` on a real folder: what it does, says and refuses."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """``raft-node state`` on real folders: what it keeps, what it refuses, and what a crash leaves."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The folder of a stopped Go peer."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import stat

@@ -4,8 +4,6 @@ The power is cut after every single change the migration makes, with every subse
 not yet synced kept or lost; or the program alone is killed there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """A Go peer with unusual settings is migrated and can start, or is refused before anything changes."""
 
-from __future__ import annotations
-
 import json
 import socket
 import socketserver

@@ -1,7 +1,5 @@
 """``raft-node migrate`` on real folders: what it says, what it does, and what it refuses."""
 
-from __future__ import annotations
-
 import fcntl
 import json
 import shutil

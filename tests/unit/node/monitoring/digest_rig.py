@@ -1,7 +1,5 @@
 """Runs the comparison of digests on a peer of a ``World``."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Events that know the names of all members."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from types import SimpleNamespace

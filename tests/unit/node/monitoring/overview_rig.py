@@ -1,7 +1,5 @@
 """Gathers the overview of the content from counts and metrics that a test sets."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from keys.peer_id import PeerID

@@ -1,7 +1,5 @@
 """Background tasks in different states."""
 
-from __future__ import annotations
-
 import trio
 
 from node.work.backoff import Backoff

@@ -1,7 +1,5 @@
 """When ``status`` suggests a rebalance."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.content.counts.copy_counts import CopyCounts

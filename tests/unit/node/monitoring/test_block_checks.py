@@ -1,7 +1,5 @@
 """What the overview, `status` and the metrics say about damage, the scrub and certain copies."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

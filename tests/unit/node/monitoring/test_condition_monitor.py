@@ -1,7 +1,5 @@
 """Lost members, a full disk, no leader and no IPFS daemon, as events."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """What the overview and the metrics say about copies, full IPFS daemons, leftovers and clocks."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from types import SimpleNamespace

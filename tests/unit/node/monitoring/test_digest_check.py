@@ -1,7 +1,5 @@
 """Members compare the digests of their pinsets: when they do, what they find, and whom they name."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack, asynccontextmanager
 from itertools import count
 

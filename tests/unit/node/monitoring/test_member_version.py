@@ -1,7 +1,5 @@
 """The version that the overview shows for a member."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.monitoring.member_version import version_of

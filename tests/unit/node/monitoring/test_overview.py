@@ -1,7 +1,5 @@
 """The overview that each member of a cluster gathers, and what it says when members fail."""
 
-from __future__ import annotations
-
 import json
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace

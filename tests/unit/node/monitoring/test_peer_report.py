@@ -1,7 +1,5 @@
 """Why a member lags, as the leader sees it, and how long recent writes took."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Elections and faults as events, of three peers on a simulated network."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager

@@ -1,7 +1,5 @@
 """What a leader learns about the disks of the members, and what its log says."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

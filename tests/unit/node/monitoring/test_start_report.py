@@ -1,7 +1,5 @@
 """Tests of what a daemon reports to its operator."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path

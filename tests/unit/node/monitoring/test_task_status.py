@@ -1,7 +1,5 @@
 """What the report, the overview, `status --verbose` and the metrics say about background tasks."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Watches of a pinset, a Raft server and statuses that the test changes."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from random import Random

@@ -1,7 +1,5 @@
 """The samples of ``GET /raft/history``, with a mock clock."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

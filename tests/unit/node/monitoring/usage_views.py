@@ -1,7 +1,5 @@
 """The usage of a small cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

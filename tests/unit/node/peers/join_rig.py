@@ -1,7 +1,5 @@
 """A swarm in memory for peers that join, leave and return."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Peers of a world that leave and return as daemons do."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import PurePosixPath

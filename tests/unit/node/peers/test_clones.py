@@ -1,7 +1,5 @@
 """The record of addresses. ``tests/simulation/founders/clones.py`` covers the search."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import AsyncMock
 

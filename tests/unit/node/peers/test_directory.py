@@ -1,7 +1,5 @@
 """``Directory``: what a peer knows about the members of its cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Finding members again that moved, from what others say and from the local network."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path

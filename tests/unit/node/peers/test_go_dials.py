@@ -1,7 +1,5 @@
 """A relay lets a Go member's own dial come first, and leaves a Go caller time for its handshakes."""
 
-from __future__ import annotations
-
 from contextlib import aclosing, asynccontextmanager
 from types import SimpleNamespace
 

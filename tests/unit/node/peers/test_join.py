@@ -1,7 +1,5 @@
 """A new peer that asks its way into a cluster, and the addresses that are told on the way."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A peer that removes itself at its stop, and returns with its log."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import PurePosixPath
 from random import Random

@@ -1,7 +1,5 @@
 """The file that records the member behind each address."""
 
-from __future__ import annotations
-
 import threading
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A peer that has left takes its log only to a cluster that proves the same history."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

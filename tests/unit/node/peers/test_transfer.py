@@ -1,7 +1,5 @@
 """Leadership handed over from whichever peer is asked, and to whom it is not."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

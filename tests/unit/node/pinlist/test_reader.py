@@ -1,7 +1,5 @@
 """Each form of a list gives its pins, and what is ambiguous or damaged is refused with its cause."""
 
-from __future__ import annotations
-
 import io
 import json
 import time

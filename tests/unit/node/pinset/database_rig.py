@@ -1,7 +1,5 @@
 """A pinset's database with a few pins."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 

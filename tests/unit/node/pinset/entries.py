@@ -1,7 +1,5 @@
 """Compares the indexes of a database with its pins."""
 
-from __future__ import annotations
-
 from node.pinset.database import Database
 from node.pinset.terms import terms_of
 from pinstate import pin_pb2

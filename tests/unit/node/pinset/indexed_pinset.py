@@ -1,7 +1,5 @@
 """A pinset with its index for searches."""
 
-from __future__ import annotations
-
 from node.pinset.database import Position
 from node.pinset.index import DatabaseIndex
 from node.pinset.loading import load

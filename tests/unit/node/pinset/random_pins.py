@@ -1,7 +1,5 @@
 """Random operations and searches on so few values that they often meet."""
 
-from __future__ import annotations
-
 import json
 from random import Random
 

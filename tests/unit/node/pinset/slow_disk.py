@@ -1,7 +1,5 @@
 """A pinset on a disk whose reads the test controls."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The indexes of a snapshot are built while the peer writes, and no search sees them unfinished."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import closing
 from itertools import islice

@@ -1,7 +1,5 @@
 """Where SQLite sorts, and how a peer's files are synced on macOS. A stand-in replaces F_FULLFSYNC."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

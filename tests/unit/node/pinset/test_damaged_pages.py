@@ -1,7 +1,5 @@
 """Whichever page of the pinset's database is damaged, the user gets all pins after at most one restart."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import closing, suppress
 from copy import deepcopy

@@ -1,7 +1,5 @@
 """A peer's database at a start, when it is damaged, and when its disk is full."""
 
-from __future__ import annotations
-
 import logging
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The pages of a search by name, compared with a sorted list."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from random import Random
 

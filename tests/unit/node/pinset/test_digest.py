@@ -1,7 +1,5 @@
 """The digest of a database depends only on its pins, and not on the way on which they came."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

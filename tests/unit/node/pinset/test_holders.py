@@ -1,7 +1,5 @@
 """A pin and its protobuf form name the same holders."""
 
-from __future__ import annotations
-
 from itertools import product
 
 from node.pinset.holders import stays_holder, stays_holder_in

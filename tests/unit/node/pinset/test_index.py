@@ -1,7 +1,5 @@
 """Searches in a database: against a scan, their order, their cost, and ``created``."""
 
-from __future__ import annotations
-
 import time
 from contextlib import closing
 from random import Random

@@ -1,7 +1,5 @@
 """The index finds a pin by each of its names, also in a database that release 0.7 has written."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import replace
 from zlib import crc32

@@ -1,7 +1,6 @@
 """The event loop reads the database only while the disk is fast, and only a little at a time."""
 
 # ruff: noqa: F811 - the tests take an imported fixture
-from __future__ import annotations
 
 from random import Random
 

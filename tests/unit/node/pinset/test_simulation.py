@@ -6,8 +6,6 @@ checkpoints must have the digest of the model, and the peers must compare their 
 Most runs build the indexes of a snapshot slowly, so that writes, faults and newer snapshots meet that build.
 """
 
-from __future__ import annotations
-
 import inspect
 import shutil
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The texts of Kubo, of Go peers and of members, and the causes that they state."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.consensus.bare_member import _NO_IPFS

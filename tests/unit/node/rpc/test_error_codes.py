@@ -1,7 +1,5 @@
 """Errors keep their types over gorpc, which carries only a text."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.errors import IPFSError

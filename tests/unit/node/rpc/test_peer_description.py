@@ -1,7 +1,5 @@
 """``Cluster.ID`` and ``Cluster.Version`` replies, against bytes made by IPFS Cluster's own types."""
 
-from __future__ import annotations
-
 import contextlib
 
 import msgpack

@@ -1,7 +1,5 @@
 """The status of a CID on a peer, and reports about repositories, as Go peers encode them."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 

@@ -1,7 +1,5 @@
 """The bytes of the methods that only Python members serve. Members of earlier releases depend on them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

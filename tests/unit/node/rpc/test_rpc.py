@@ -1,7 +1,5 @@
 """Calls between components: what each end does when the other behaves, and when it does not."""
 
-from __future__ import annotations
-
 import contextlib
 from functools import partial
 from unittest.mock import patch

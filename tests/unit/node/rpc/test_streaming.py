@@ -1,7 +1,5 @@
 """Streaming calls: any number of arguments and replies on one stream."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import msgpack

@@ -1,7 +1,5 @@
 """Every captured RPC of real Go peers, and what is no RPC."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """An automatic garbage collection deletes no block that a pin, an upload or a move may need."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial

@@ -1,7 +1,5 @@
 """When a disk counts as low or as full."""
 
-from __future__ import annotations
-
 import math
 import os
 import shutil

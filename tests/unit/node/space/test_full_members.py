@@ -1,7 +1,5 @@
 """What whole members do when a disk is full or Kubo is slow. They run in the content simulation."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager

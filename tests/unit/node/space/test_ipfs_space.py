@@ -1,7 +1,5 @@
 """How a peer measures its IPFS daemon, notices a full disk, and probes it."""
 
-from __future__ import annotations
-
 import errno
 import sqlite3
 from collections.abc import AsyncIterator

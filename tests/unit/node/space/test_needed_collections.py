@@ -1,7 +1,5 @@
 """The garbage of a managed Kubo goes when its room is needed, and stays until then."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Cluster names, unsupported transports and repeated peer IDs, wherever a user gives an address."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The daemon's address book: who answers where, what lasts, and whom nobody dials any more."""
 
-from __future__ import annotations
-
 import errno
 import logging
 import socket

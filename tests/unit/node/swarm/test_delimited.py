@@ -1,7 +1,5 @@
 """Messages after their lengths: whole, in pieces, cut short and too long."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

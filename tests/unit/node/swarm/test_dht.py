@@ -1,7 +1,5 @@
 """The DHT's question where a peer is: asked, answered, and abused."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Floodsub between members in memory: among themselves, and against peers that the tests play."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Iterable

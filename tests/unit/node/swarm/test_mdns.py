@@ -1,7 +1,5 @@
 """Multicast DNS, on the loopback interface only."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 

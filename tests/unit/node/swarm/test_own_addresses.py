@@ -1,7 +1,5 @@
 """Where a peer says it is: which address comes first, and when the cluster is told."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.peers.address_sync import address_to_log

@@ -1,7 +1,5 @@
 """Programs that keep no addresses themselves: the log's are kept and dialled for them."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import AsyncExitStack
 from pathlib import Path

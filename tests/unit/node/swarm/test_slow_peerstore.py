@@ -1,7 +1,5 @@
 """A peer with a database writes its peerstore file in a thread, and before that database."""
 
-from __future__ import annotations
-
 import threading
 from pathlib import Path, PurePosixPath
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Calls between peers' components over real streams: many at once, and to who does not serve."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

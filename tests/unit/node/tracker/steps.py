@@ -1,7 +1,5 @@
 """Test steps that act on a tracker from ``tracker_rig``, as users and other members would."""
 
-from __future__ import annotations
-
 import math
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The tracker takes a burst of writes in batches, and its readers do not wait for these."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked

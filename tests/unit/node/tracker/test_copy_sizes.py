@@ -1,7 +1,5 @@
 """The sizes that a tracker learns from a model of Kubo."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import aclosing, asynccontextmanager, closing, nullcontext
 from types import SimpleNamespace

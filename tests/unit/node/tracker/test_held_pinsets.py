@@ -1,7 +1,5 @@
 """Without its IPFS daemon, a tracker holds no old pinset. The database would keep all rows of it."""
 
-from __future__ import annotations
-
 import gc
 import weakref
 

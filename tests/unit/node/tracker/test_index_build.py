@@ -1,7 +1,5 @@
 """The first comparison with the IPFS daemon gives way to the build of the search indexes."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

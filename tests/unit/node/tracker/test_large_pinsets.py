@@ -1,7 +1,5 @@
 """The tracker keeps long queues on disk, and lists unusual statuses without reading the pinset."""
 
-from __future__ import annotations
-
 from contextlib import aclosing
 from itertools import pairwise
 from random import Random

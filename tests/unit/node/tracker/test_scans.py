@@ -1,7 +1,5 @@
 """Lists and comparisons of a long backlog cost little, and leave time for writes."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import pytest

@@ -2,8 +2,6 @@
 
 # ruff: noqa: F811 - the fixture ``disk`` is imported
 
-from __future__ import annotations
-
 import math
 
 import pytest

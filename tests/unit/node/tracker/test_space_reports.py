@@ -1,7 +1,5 @@
 """The tracker tells the account of space what it unpins, and which fetches get blocks."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

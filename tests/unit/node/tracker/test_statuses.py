@@ -1,7 +1,5 @@
 """The status of many CIDs at once."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

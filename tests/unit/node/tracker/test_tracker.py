@@ -1,7 +1,5 @@
 """The pin tracker follows the pinset, also while its IPFS daemon has faults."""
 
-from __future__ import annotations
-
 import errno
 import sqlite3
 from contextlib import closing

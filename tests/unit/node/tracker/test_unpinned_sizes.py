@@ -1,7 +1,5 @@
 """The tracker records a size only for content that Kubo has pinned."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

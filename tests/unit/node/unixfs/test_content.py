@@ -1,7 +1,5 @@
 """Reads of valid, malformed and endless DAGs."""
 
-from __future__ import annotations
-
 import io
 import json
 import tarfile

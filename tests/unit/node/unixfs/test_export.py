@@ -1,7 +1,5 @@
 """Tests CAR export against a reference traversal, and path resolution in UnixFS, DAG-CBOR and DAG-JSON."""
 
-from __future__ import annotations
-
 import json
 import random
 from types import SimpleNamespace

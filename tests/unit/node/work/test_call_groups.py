@@ -1,7 +1,5 @@
 """Which calls form a group, and what one caller can do to the others."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass, field
 

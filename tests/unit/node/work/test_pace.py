@@ -1,7 +1,5 @@
 """When a scan rests."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

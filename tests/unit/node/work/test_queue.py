@@ -1,7 +1,5 @@
 """Tests of the work queue, on the mock clock."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Workers and work queues report their failures in the same way."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

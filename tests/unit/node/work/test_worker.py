@@ -1,7 +1,5 @@
 """When a worker runs its step."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -4,8 +4,6 @@ The same seed gives the same run. By default, writes complete at once and a mess
 call over a cut link fails after ``CALL_TIMEOUT_S``.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 import random

@@ -1,7 +1,5 @@
 """Steps of a leader that keeps contact with its peers and sends them snapshots."""
 
-from __future__ import annotations
-
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.core.messages import (
     InstallSnapshotRequest,

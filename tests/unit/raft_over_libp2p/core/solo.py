@@ -1,7 +1,5 @@
 """One server whose peers, disk and clock are controlled by the test."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """A server whose log begins after a snapshot."""
 
-from __future__ import annotations
-
 from raft_over_libp2p.core.ready import SnapshotMeta
 from raft_over_libp2p.core.status import ProgressMode
 from raft_over_libp2p.types import Configuration, Index, Term

@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 from tests.unit.raft_over_libp2p.core.cluster import Cluster
 
 

@@ -1,7 +1,5 @@
 """The error texts of hashicorp/raft and of released servers on which the core acts."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p.core.messages import ErrorResponse

@@ -1,7 +1,5 @@
 """Rule 27: which requests of a leader prove that its log has forked."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p.core.messages import ErrorResponse

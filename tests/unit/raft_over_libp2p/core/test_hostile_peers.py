@@ -1,7 +1,5 @@
 """Invalid messages raise no exception in the core, and each request gets one response."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

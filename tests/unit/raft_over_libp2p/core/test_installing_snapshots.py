@@ -1,7 +1,5 @@
 """A follower installs a snapshot of its leader (mixed-cluster rules 8, 11, 12 and 16)."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p.config import RaftConfig

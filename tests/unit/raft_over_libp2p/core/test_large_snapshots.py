@@ -1,7 +1,5 @@
 """What changes in the core when a snapshot is expensive to take, to send and to install."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A follower learns of a commit from the leader's response to a forwarded operation."""
 
-from __future__ import annotations
-
 from raft_over_libp2p.types import LogPosition
 from tests.support.raft.logs import entry
 from tests.unit.raft_over_libp2p.core.solo import Solo, append, heartbeat

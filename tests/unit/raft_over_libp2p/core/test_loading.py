@@ -1,7 +1,5 @@
 """What a server that loads a snapshot tells its leader, and what the leader does about it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from raft_over_libp2p.core.events import Applied, SnapshotRestored, SnapshotStored

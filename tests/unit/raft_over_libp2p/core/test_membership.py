@@ -1,7 +1,5 @@
 """Membership changes: when a leader accepts them, and how servers join and leave."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

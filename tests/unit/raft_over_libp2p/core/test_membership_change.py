@@ -1,7 +1,5 @@
 """The configuration after each kind of change, as in hashicorp's ``nextConfiguration``."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Rule 18: the leader's next and match indexes, and the follower's hint."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p.core.messages import (

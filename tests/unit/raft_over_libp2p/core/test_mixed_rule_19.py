@@ -1,7 +1,5 @@
 """Learners (members with suffrage STAGING) become voters, or are removed."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p.config import RaftConfig

@@ -1,7 +1,5 @@
 """The rules for the safety of clusters with Python and Go peers."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p.core.events import Persisted, SpaceFreed

@@ -4,8 +4,6 @@ Each contains the whole configuration as a list of voters, as in hashicorp's
 ``processConfigurationLogEntry``. ``wire.configuration`` decodes the list.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p.errors import LocalProtocolError

@@ -1,7 +1,5 @@
 """Raft §5.1, §5.2 and §5.4.1, thesis 3.4, 4.2.3, 6.2 and 9.6: terms and elections."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p.config import RaftConfig

@@ -1,7 +1,5 @@
 """Thesis chapter 4: cluster membership changes, one server at a time."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p.core.membership_change import ChangeKind

@@ -1,7 +1,5 @@
 """Raft §5.3, §5.4.2 and §8, thesis 3.5, 3.6, 4.1, 6.4 and 10.2.1: the log and its commitment."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p import limits

@@ -1,7 +1,5 @@
 """Raft §7 and thesis chapter 5: log compaction in running clusters."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p.config import RaftConfig

@@ -1,7 +1,5 @@
 """Thesis 3.10: leadership transfer without an election timeout."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p.core.ready import TransferEnded

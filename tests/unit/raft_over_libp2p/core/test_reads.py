@@ -1,7 +1,5 @@
 """Linearisable reads on followers and leaders (thesis 6.4; mixed-cluster rules 5 and 7)."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p import limits

@@ -1,7 +1,5 @@
 """A refused request changes no state, raises no term and resets no timer."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """How a leader sends snapshots: to which peers, when again, and what it delays."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p import limits

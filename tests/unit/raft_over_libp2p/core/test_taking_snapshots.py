@@ -1,7 +1,5 @@
 """When a server takes a snapshot, what it contains, and which entries are removed."""
 
-from __future__ import annotations
-
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.core.events import Applied, Persisted, SnapshotNotTaken, SnapshotTaken
 from raft_over_libp2p.core.membership_change import ChangeKind

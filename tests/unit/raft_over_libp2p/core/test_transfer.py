@@ -1,7 +1,5 @@
 """Leadership transfers (mixed-cluster rules 21 and 23)."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """hashicorp/raft before 1.7 closes the stream when it receives a pre-vote."""
 
-from __future__ import annotations
-
 from raft_over_libp2p.core.messages import (
     RequestPreVoteRequest,
     RequestPreVoteResponse,

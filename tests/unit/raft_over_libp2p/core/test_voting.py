@@ -1,7 +1,5 @@
 """A server that knows the leader of a term helps to elect no second one."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.unit.raft_over_libp2p.core.solo import Solo, heartbeat, vote_request

@@ -1,7 +1,5 @@
 """Replies wait for the writes that they depend on (mixed-cluster rule 8)."""
 
-from __future__ import annotations
-
 from raft_over_libp2p.core.messages import AppendEntriesResponse, RequestVoteResponse
 from raft_over_libp2p.core.ready import Reply
 from raft_over_libp2p.core.writes import HeldReplies

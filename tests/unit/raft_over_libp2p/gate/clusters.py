@@ -1,7 +1,5 @@
 """Clusters in memory whose servers lose their stores."""
 
-from __future__ import annotations
-
 from contextlib import asynccontextmanager
 
 import trio

@@ -1,7 +1,5 @@
 """A server without a log helps to elect no leader that lacks an acknowledged write."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

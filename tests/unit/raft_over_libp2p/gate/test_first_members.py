@@ -1,7 +1,5 @@
 """A founder whose list of members differs from its cluster's takes no part."""
 
-from __future__ import annotations
-
 from contextlib import asynccontextmanager
 
 import pytest

@@ -1,7 +1,5 @@
 """Rule 27: the mark of a fork keeps a server down, and its fork ID survives a reset."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """All members get one cluster ID, and no server follows another cluster."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Recovered servers end up with one state, in whichever order they start."""
 
-from __future__ import annotations
-
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from itertools import permutations

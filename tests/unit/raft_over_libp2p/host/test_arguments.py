@@ -1,7 +1,5 @@
 """``open_swarm`` accepts the texts and key files that ``open_host`` accepts, and names what is wrong."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Streams of our own protocols are served by the muxer, all others by py-libp2p."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

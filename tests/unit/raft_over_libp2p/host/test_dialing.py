@@ -1,7 +1,5 @@
 """Dialling ends in time, does not wait out old failures, and says why it failed."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 

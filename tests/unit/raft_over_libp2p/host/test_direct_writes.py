@@ -1,7 +1,5 @@
 """Frames that are written straight to the socket keep their order when the socket is full."""
 
-from __future__ import annotations
-
 import random
 import socket
 

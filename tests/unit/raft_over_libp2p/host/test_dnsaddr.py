@@ -1,7 +1,5 @@
 """``/dnsaddr`` is resolved within limits, for one peer, and again at each dial."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from multiaddr import Multiaddr

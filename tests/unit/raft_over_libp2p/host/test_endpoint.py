@@ -1,7 +1,5 @@
 """Which multiaddrs can be dialled and listened on, and how the others are named."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p.host.endpoint import (

@@ -1,7 +1,5 @@
 """The host: it opens what it is asked to, outlives its peers' faults, and ends clean."""
 
-from __future__ import annotations
-
 import logging
 import socket
 from functools import partial

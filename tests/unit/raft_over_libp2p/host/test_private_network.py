@@ -1,7 +1,5 @@
 """The private network, byte for byte as Go's, however its bytes are cut."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -3,8 +3,6 @@
 The strict xfails are the faults of the stock host. docs/internals/upstream.md lists them.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress

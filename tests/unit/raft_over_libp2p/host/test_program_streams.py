@@ -1,7 +1,5 @@
 """Our host limits the open streams of a program's protocols, and the rate of all other streams."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress

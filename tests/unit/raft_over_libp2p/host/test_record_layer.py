@@ -1,7 +1,5 @@
 """Noise and TLS records: any size, any pieces, and nothing opens that was touched."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Lookups of names that work, fail and hang."""
 
-from __future__ import annotations
-
 import errno
 import socket
 import sys

@@ -1,7 +1,5 @@
 """A wrong secret is a warning with its remedy on both sides. Nothing else causes that warning."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from multiaddr import Multiaddr

@@ -1,7 +1,5 @@
 """Hosts connect by WebSocket, also through a proxy with TLS. Web pages get no connection."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Our yamux: cancel-safe, bounded, and it notices the dead."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager

@@ -1,7 +1,5 @@
 """A cluster of real cores, drivers and stores, with a simulated network, disk and clock."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence

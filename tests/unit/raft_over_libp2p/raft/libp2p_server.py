@@ -1,7 +1,5 @@
 """A server on libp2p and real files, whose state is one large blob."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Steps that several tests of a running ``Raft`` share."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

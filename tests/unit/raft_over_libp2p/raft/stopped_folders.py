@@ -1,7 +1,5 @@
 """Data folders of stopped servers, for recoveries and restores."""
 
-from __future__ import annotations
-
 import json
 
 from raft_over_libp2p.core.ready import HardState

@@ -1,7 +1,5 @@
 """A state machine that adds numbers, and a single server that runs it."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import asynccontextmanager

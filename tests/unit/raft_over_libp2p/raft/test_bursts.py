@@ -1,7 +1,5 @@
 """In a burst of writes, only the followers that a commit needs get each entry at once."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

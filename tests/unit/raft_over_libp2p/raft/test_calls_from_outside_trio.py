@@ -1,7 +1,5 @@
 """Calls from asyncio, other threads or other trio runs are refused, and change nothing."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Callable

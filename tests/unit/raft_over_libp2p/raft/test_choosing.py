@@ -1,7 +1,5 @@
 """``Raft.apply_chosen`` appends its operations directly after the entries that the choice has seen."""
 
-from __future__ import annotations
-
 import threading
 
 import pytest

@@ -1,7 +1,5 @@
 """The entries that a leader shows to the judge of conditions."""
 
-from __future__ import annotations
-
 from raft_over_libp2p.raft.conditions import unapplied_commands
 from raft_over_libp2p.types import LogType
 from tests.support.raft.logs import entry

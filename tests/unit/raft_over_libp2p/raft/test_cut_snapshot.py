@@ -1,7 +1,5 @@
 """The connection between two libp2p servers fails while a snapshot is being sent."""
 
-from __future__ import annotations
-
 import random
 from contextlib import AsyncExitStack
 from pathlib import Path

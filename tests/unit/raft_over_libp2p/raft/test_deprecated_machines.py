@@ -1,7 +1,5 @@
 """State machines and FSMs with ``apply(ops)`` and ``restore(chunks)``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from fractions import Fraction
 from itertools import accumulate

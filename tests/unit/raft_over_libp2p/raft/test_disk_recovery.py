@@ -1,7 +1,5 @@
 """The steps from a failed write to a new core, and the requests that arrive meanwhile."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """The leader's responses to forwarded operations, and the conditions that travel with them."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """``Raft.propose`` and ``Raft.read`` work on every member, and apply an operation at most once."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from contextlib import suppress

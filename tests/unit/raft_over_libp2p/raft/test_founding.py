@@ -1,7 +1,5 @@
 """A founder bootstraps only a new cluster, in whichever order the founders start."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p import ClusterExists, Configuration, DecodingFSM, MemoryStores, ServerID

@@ -1,7 +1,5 @@
 """A server with a full disk stops leading, and takes no entries until there is space (rule 9)."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

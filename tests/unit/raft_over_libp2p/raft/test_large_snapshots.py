@@ -1,7 +1,5 @@
 """``SnapshotManager`` with real threads, and a state machine that never finishes by itself."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """A follower of a Go leader knows whether the commit index that it has heard is recent."""
 
-from __future__ import annotations
-
 from raft_over_libp2p import RaftConfig
 from raft_over_libp2p.raft.leader_commits import LeaderCommits
 

@@ -1,7 +1,5 @@
 """The record of the features that a leader lacks."""
 
-from __future__ import annotations
-
 from raft_over_libp2p.raft.leader_support import LeaderSupport
 from raft_over_libp2p.types import Term
 

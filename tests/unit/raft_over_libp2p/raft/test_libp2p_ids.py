@@ -1,7 +1,5 @@
 """``Raft`` treats a libp2p ``ID`` as its text, although their hashes differ."""
 
-from __future__ import annotations
-
 import pytest
 from libp2p.peer.id import ID
 

@@ -1,7 +1,5 @@
 """A failure of the log's disk or thread stops the server with an error that gives the reason."""
 
-from __future__ import annotations
-
 import random
 import struct
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """A state machine belongs to one start of one server."""
 
-from __future__ import annotations
-
 import logging
 import threading
 import weakref

@@ -1,7 +1,5 @@
 """``Raft`` with stores in memory. The driver uses only the methods of their protocols."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

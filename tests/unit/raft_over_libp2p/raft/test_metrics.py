@@ -1,7 +1,5 @@
 """A server's metrics: counters and durations of its own work."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The status of peers: lag in entries, bytes and seconds, and the last failure."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

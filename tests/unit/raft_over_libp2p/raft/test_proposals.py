@@ -1,7 +1,5 @@
 """Outcomes of proposals if entries are not applied one after the other."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 import trio.testing

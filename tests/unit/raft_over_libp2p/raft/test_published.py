@@ -1,7 +1,5 @@
 """What callers and observers see of a server's role, leader and members."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import pytest

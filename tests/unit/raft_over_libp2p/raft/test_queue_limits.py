@@ -1,7 +1,5 @@
 """Calls that have ended leave nothing in a queue beyond its limit."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

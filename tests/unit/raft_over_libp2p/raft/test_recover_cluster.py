@@ -1,7 +1,5 @@
 """hashicorp/raft's ``RecoverCluster``: some servers continue after the majority was lost."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 
 import pytest

@@ -1,7 +1,5 @@
 """Operations with a request ID have a known outcome, and are never applied twice, even after crashes."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress

@@ -1,7 +1,5 @@
 """The request IDs in a log, after appends, truncations, compactions and resets."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p import limits

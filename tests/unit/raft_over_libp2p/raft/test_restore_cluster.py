@@ -1,7 +1,5 @@
 """A new cluster starts from a snapshot of another one."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 
 import pytest

@@ -1,7 +1,5 @@
 """``Raft.serve`` on real hosts and folders."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager

@@ -1,7 +1,5 @@
 """A leader with a dead and a stalled follower uses a limited amount of memory."""
 
-from __future__ import annotations
-
 import tracemalloc
 from contextlib import AsyncExitStack
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A server whose state machine takes long to decode the leader's snapshot."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import AsyncIterator, Iterable

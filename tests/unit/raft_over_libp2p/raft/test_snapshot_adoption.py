@@ -1,7 +1,5 @@
 """A restarted server uses a leader's snapshot only if the core has adopted it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

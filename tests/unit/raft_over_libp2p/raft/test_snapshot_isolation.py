@@ -1,7 +1,5 @@
 """A snapshot contains no later operation, however lazy its iterator is."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Iterator
 from dataclasses import dataclass

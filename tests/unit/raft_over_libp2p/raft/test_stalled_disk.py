@@ -1,7 +1,5 @@
 """A write that hangs does not stop the event loop, and the server does not end before the write."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager

@@ -1,7 +1,5 @@
 """``Raft[Op, Result]`` with an application's own types for operations and results."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """A server's statistics under hashicorp/raft's names."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

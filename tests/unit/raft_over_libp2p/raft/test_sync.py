@@ -1,7 +1,5 @@
 """A server is in sync only when it has applied what its leader had committed."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A healthy cluster keeps its leader if each timeout exceeds the round trip and the pause of heartbeats."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from itertools import permutations

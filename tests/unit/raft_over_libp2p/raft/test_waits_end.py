@@ -1,7 +1,5 @@
 """Calls and iterations end when their server stops or drops its core."""
 
-from __future__ import annotations
-
 import math
 from contextlib import suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The ready-made dictionary, counters and locks."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

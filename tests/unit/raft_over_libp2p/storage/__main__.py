@@ -1,7 +1,5 @@
 """Check the crash images of many random workloads: ``python -m tests.unit.raft_over_libp2p.storage --help``."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

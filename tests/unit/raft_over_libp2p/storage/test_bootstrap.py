@@ -1,7 +1,5 @@
 """hashicorp/raft's ``BootstrapCluster``, ``HasExistingState`` and ``GetConfiguration``."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p.core.ready import HardState

@@ -1,7 +1,5 @@
 """The cluster record and the member file, on real files."""
 
-from __future__ import annotations
-
 import shutil
 from dataclasses import replace
 from random import Random

@@ -3,8 +3,6 @@
 Seeded faults show that the checks work.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Crash images of random workloads, and seeded faults that they must reveal."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 from unittest.mock import Mock

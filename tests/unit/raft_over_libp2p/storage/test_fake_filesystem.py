@@ -1,7 +1,5 @@
 """What a simulated crash can lose, and what it cannot."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The contract of ``FileSystem``, for real files and for the fake file system."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

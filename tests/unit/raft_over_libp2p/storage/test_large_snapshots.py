@@ -1,7 +1,5 @@
 """Snapshots that are large for the disk. The tests scale the limits down from MiB to KiB."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

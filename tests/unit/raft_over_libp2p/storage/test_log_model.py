@@ -1,7 +1,5 @@
 """Compares the log with a list, for random sequences of calls, restarts, faults and crashes."""
 
-from __future__ import annotations
-
 import random
 
 from hypothesis import settings

@@ -1,7 +1,5 @@
 """The contract of ``LogStore`` on real files and on the fake file system, and simulated faults."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 

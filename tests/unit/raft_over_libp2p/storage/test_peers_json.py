@@ -1,7 +1,5 @@
 """Both forms of hashicorp/raft's ``peers.json``, and invalid files."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

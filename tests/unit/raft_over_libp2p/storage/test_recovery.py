@@ -1,7 +1,5 @@
 """What a server starts from: term, vote, snapshot and log (mixed-cluster rule 12)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 import pytest

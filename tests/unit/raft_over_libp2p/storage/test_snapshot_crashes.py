@@ -4,8 +4,6 @@ The workloads take, install and remove snapshots, and compact and reset logs. Se
 that the checks work.
 """
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """``meta.json`` of snapshots: Go's files are read and written without a difference."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The contract of ``SnapshotStore``, Go's snapshots, damaged snapshots, and simulated faults."""
 
-from __future__ import annotations
-
 import base64
 import threading
 from dataclasses import replace

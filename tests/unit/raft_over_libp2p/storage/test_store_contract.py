@@ -1,7 +1,5 @@
 """All stores of this project fulfil their contracts, and the checks reject faulty stores."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial

@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p.core.ready import HardState

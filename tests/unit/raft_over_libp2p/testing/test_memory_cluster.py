@@ -1,7 +1,5 @@
 """Tests ``memory_cluster``, which applications use in their own tests."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """``check_state_machine`` and ``check_codec`` detect each violation of their contracts."""
 
-from __future__ import annotations
-
 import gc
 import itertools
 import json

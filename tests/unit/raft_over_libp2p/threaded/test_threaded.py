@@ -1,7 +1,5 @@
 """``AsyncioRaft`` and ``BlockingRaft``, whose server runs in a thread."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Streams that echo, and addresses that refuse connections."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import suppress
 from random import Random

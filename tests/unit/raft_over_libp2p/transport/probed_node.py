@@ -4,8 +4,6 @@ The transport, ``wire`` and the core are real. The disk is in memory, and there 
 servers.
 """
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Callable

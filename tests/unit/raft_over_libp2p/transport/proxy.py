@@ -1,7 +1,5 @@
 """A proxy on loopback that flips, cuts or stalls the bytes of the connections to one host."""
 
-from __future__ import annotations
-
 import re
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable

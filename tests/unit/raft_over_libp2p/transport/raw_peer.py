@@ -1,7 +1,5 @@
 """A peer that sends arbitrary bytes to the server under test."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

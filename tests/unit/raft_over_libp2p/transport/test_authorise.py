@@ -1,7 +1,5 @@
 """A request must come from the peer that it names as its sender (mixed-cluster rule 24)."""
 
-from __future__ import annotations
-
 import pytest
 
 from keys.identity import Identity

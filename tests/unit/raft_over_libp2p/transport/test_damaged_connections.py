@@ -1,7 +1,5 @@
 """No error of one connection ends a peer. A proxy damages the bytes at each stage of a connection."""
 
-from __future__ import annotations
-
 import itertools
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable

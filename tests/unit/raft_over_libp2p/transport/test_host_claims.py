@@ -1,7 +1,5 @@
 """The rules for two servers on one host. ``node/consensus/test_shared_host.py`` has them on real hosts."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from itertools import product
 

@@ -1,7 +1,5 @@
 """Invalid data from a peer ends its stream, and affects nothing else."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

@@ -1,7 +1,5 @@
 """A reply that is sent while its stream ends is dropped without an error."""
 
-from __future__ import annotations
-
 import trio
 import trio.testing
 

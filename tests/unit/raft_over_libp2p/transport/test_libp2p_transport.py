@@ -1,7 +1,5 @@
 """The libp2p transport fulfils the contract of transports on real streams."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

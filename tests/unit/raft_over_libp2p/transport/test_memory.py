@@ -1,7 +1,5 @@
 """The in-memory transport fulfils the contract of transports, and simulates partitions and delays."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Negotiation of a protocol. The response can arrive in pieces of any size."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p.transport.negotiation import Negotiation, NegotiationFailed, preamble

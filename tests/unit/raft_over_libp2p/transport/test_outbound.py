@@ -1,7 +1,5 @@
 """Calls to slow, silent, faulty and unreachable peers, from our host and from a plain py-libp2p host."""
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """An invalid read-index request ends its stream, and affects nothing else."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

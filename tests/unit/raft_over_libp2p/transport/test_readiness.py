@@ -1,7 +1,5 @@
 """A peer whose program cannot apply entries yet gets entries, but no commit index."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace

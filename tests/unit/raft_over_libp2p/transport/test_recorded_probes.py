@@ -4,8 +4,6 @@ The ID in the header is used as the authenticated peer. A response must be the s
 for byte, except for the differences listed here, each with its row of docs/internals/divergences.md.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import pytest

@@ -1,7 +1,5 @@
 """On py-libp2p's own hosts, the transport leaves the program's streams and connections alone."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress

@@ -1,7 +1,5 @@
 """Snapshots over libp2p streams: faulty peers, and the limits for each sender."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

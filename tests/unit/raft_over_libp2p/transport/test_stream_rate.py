@@ -1,7 +1,5 @@
 """The token bucket that limits how fast a peer can open streams."""
 
-from __future__ import annotations
-
 from raft_over_libp2p.transport.stream_rate import StreamRate
 
 

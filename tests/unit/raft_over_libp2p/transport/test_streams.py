@@ -1,7 +1,5 @@
 """The adapter for plain py-libp2p hosts, which protects the transport from their faults."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """Recorded streams between Go peers, and recorded requests to Go peers with their responses."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

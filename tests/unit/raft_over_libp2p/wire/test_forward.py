@@ -1,7 +1,5 @@
 """The bytes of forwarded operations, which later versions must still understand."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Limits for messages. Each one stops an attack in bounded time and memory."""
 
-from __future__ import annotations
-
 import time
 import tracemalloc
 from typing import Any

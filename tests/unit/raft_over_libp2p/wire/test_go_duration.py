@@ -1,7 +1,5 @@
 """Durations in Go's text form. The expected texts were printed by Go 1.26."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p.wire.go_time import go_duration

@@ -1,7 +1,5 @@
 """All recorded messages are encoded and decoded as in Go, and so is unusual input for decoders."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

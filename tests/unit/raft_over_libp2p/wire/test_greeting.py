@@ -1,7 +1,5 @@
 """The bytes of a greeting."""
 
-from __future__ import annotations
-
 from dataclasses import astuple, replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Encoding of times, configurations and log entries."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Encoding and decoding of the core's messages, and fields that older peers do not send."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The patterns for usual messages decode exactly what the general reader does."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 

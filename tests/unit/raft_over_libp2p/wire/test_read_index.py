@@ -1,7 +1,5 @@
 """Read-index messages are encoded and decoded, and invalid ones are rejected."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_over_libp2p.core.messages import (

@@ -1,7 +1,5 @@
 """A fake tracker for the tests that count copies. Each test sets the statuses that the tracker reports."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Three members count the copies of their pins."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The counts that follow the changes of a pinset equal those of a full scan."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

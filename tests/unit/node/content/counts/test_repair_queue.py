@@ -1,7 +1,5 @@
 """When a pin that lacks copies is due for the automatic repair, and in which order."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

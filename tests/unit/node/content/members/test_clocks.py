@@ -1,7 +1,5 @@
 """The clocks of a majority of the voters decide when a pin expires, and which date it gets."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from unittest.mock import patch
 

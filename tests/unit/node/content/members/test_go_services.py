@@ -1,7 +1,5 @@
 """Calls about content, as Go peers send them: captured streams are answered as they were."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Which holders count as evidence before a copy is given up."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 

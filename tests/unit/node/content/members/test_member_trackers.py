@@ -1,7 +1,5 @@
 """Several members are polled until their verifications end."""
 
-from __future__ import annotations
-
 from node.rpc.errors import CallNotSent
 from node.tracker.verification import Finding
 from tests.support.node.cluster_fakes import OTHER, OWN, THIRD, Member

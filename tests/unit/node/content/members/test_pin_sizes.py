@@ -1,7 +1,5 @@
 """The size of a pin, as a member without an IPFS daemon learns it from a holder."""
 
-from __future__ import annotations
-
 import hashlib
 from types import SimpleNamespace
 

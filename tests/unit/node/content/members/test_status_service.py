@@ -1,7 +1,5 @@
 """How long a member waits before it reports the status of a new pin."""
 
-from __future__ import annotations
-
 import math
 from types import SimpleNamespace
 

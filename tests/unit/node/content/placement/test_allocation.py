@@ -1,7 +1,5 @@
 """Which peers hold a pin, and which member is responsible for it."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

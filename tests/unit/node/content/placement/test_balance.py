@@ -1,7 +1,5 @@
 """The moves of a rebalance, for random clusters and for single rules."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field
 from itertools import count

@@ -1,7 +1,5 @@
 """A program's allocator orders the candidates, and cannot break the rules of allocation."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from types import SimpleNamespace
 

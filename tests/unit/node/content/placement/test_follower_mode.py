@@ -1,7 +1,5 @@
 """A peer in follower mode changes no pin, whoever asks and whatever is due."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

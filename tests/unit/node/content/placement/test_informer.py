@@ -1,7 +1,5 @@
 """What a peer publishes about itself, with and without an IPFS daemon."""
 
-from __future__ import annotations
-
 import json
 from itertools import pairwise
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """What a peer knows about the metrics of the members, and when it raises alerts."""
 
-from __future__ import annotations
-
 import json
 
 import msgpack

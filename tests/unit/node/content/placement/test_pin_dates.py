@@ -1,7 +1,5 @@
 """Which writes keep, restore or renew the date of a pin."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.content.placement.copy_rules import has_applied

@@ -1,7 +1,5 @@
 """The holders that a stored pin gets. Each letter is a member, and x was removed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import permutations, product
 

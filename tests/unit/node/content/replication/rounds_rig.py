@@ -1,7 +1,5 @@
 """Runs a drain or a repair at one member without a network."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 

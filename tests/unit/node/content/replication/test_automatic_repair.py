@@ -1,7 +1,5 @@
 """Three members count their copies, and repair pins without a command."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace

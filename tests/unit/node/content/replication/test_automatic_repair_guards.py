@@ -1,7 +1,5 @@
 """The automatic repair changes the holders of a pin only if some holder has a good copy."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock, patch
 
 import pytest

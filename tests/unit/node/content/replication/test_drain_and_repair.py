@@ -1,7 +1,5 @@
 """Drains and repairs, with the real allocation and moves of one member."""
 
-from __future__ import annotations
-
 import json
 from contextlib import aclosing
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Dropping a holder, or removing a replaced pin, needs fresh evidence that the new copies are stored."""
 
-from __future__ import annotations
-
 from functools import partial
 from unittest.mock import patch
 

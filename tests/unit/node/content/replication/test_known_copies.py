@@ -1,7 +1,5 @@
 """In a large pinset, a drain or a repair asks only about what a survey has left open."""
 
-from __future__ import annotations
-
 from contextlib import aclosing
 
 import pytest

@@ -1,7 +1,5 @@
 """How long a new peer waits for its pins."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Lost holders are replaced."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock
 
 import pytest

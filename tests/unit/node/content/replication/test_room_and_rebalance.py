@@ -1,7 +1,5 @@
 """Placement by free space, and the rounds of a rebalance, with the real moves of one member."""
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import aclosing
 from dataclasses import replace

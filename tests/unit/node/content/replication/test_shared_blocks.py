@@ -1,7 +1,5 @@
 """Drains, repairs and rebalances of versions of one folder, among members with models of Kubo."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from unittest.mock import AsyncMock

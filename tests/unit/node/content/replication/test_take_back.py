@@ -1,7 +1,5 @@
 """A returning member takes a pin back from another holder only if the returning member's copy is good."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from types import SimpleNamespace
 from unittest.mock import AsyncMock

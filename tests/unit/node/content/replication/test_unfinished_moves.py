@@ -1,7 +1,5 @@
 """Moves and replacements are finished in the background."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

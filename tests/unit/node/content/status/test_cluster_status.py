@@ -1,7 +1,5 @@
 """The status of pins that no member holds, and of CIDs that are not in the pinset."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.content.placement.copy_rules import FAILED, FETCHING

@@ -1,7 +1,5 @@
 """Comparing this peer's pinset with that of a Python or Go peer."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import aclosing, asynccontextmanager
 from pathlib import Path

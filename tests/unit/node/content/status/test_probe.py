@@ -1,7 +1,5 @@
 """A count believes the list of a Python member only after a probe."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from pathlib import Path

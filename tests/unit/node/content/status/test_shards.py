@@ -1,7 +1,5 @@
 """The pins that are removed together with the meta pin of a sharded file."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 

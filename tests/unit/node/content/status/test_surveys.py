@@ -1,7 +1,5 @@
 """Surveys among members that send only their unusual statuses."""
 
-from __future__ import annotations
-
 import json
 import random
 from contextlib import suppress

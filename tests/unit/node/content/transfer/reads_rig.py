@@ -1,7 +1,5 @@
 """A member that reads blocks from holders which may die, hang or send wrong bytes."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator

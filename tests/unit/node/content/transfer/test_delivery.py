@@ -1,7 +1,5 @@
 """What an upload makes of the answers to its offers, and to its questions about blocks."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

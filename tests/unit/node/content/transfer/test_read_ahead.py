@@ -1,7 +1,5 @@
 """Reads of whole DAGs take each block once, in few round trips, and with bounded memory."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence

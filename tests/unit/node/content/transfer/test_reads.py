@@ -1,7 +1,5 @@
 """Reads get the right blocks from failing holders, in a seeded simulation."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack, aclosing
 
 import multihash

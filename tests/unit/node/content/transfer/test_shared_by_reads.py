@@ -1,7 +1,5 @@
 """What reads share, in seeded simulations: the budget of memory, folders, and served links."""
 
-from __future__ import annotations
-
 import random
 from contextlib import aclosing, closing
 from itertools import cycle

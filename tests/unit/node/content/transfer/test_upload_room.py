@@ -1,7 +1,5 @@
 """An upload is refused before its import if full members leave it too few copies."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 

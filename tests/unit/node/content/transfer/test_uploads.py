@@ -1,7 +1,5 @@
 """When an upload succeeds, and how its blocks reach the holders."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import asynccontextmanager
 from functools import partial

@@ -1,7 +1,5 @@
 """Expired pins, also with wrong clocks and later writes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from unittest.mock import patch
 

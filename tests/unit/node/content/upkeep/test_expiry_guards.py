@@ -1,7 +1,5 @@
 """The expiry task keeps a pin that a user has renewed, and a pin that has expired by only one clock."""
 
-from __future__ import annotations
-
 from contextlib import aclosing
 from unittest.mock import patch
 

@@ -1,7 +1,5 @@
 """A requested garbage collection deletes no block that a pin may need."""
 
-from __future__ import annotations
-
 import math
 from functools import partial
 from unittest.mock import AsyncMock

@@ -1,7 +1,5 @@
 """Failed pins are retried, and IPFS daemons are connected."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

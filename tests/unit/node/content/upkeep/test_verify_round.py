@@ -1,7 +1,5 @@
 """What a verification of many pins finds about each copy, and what its route answers."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from dataclasses import replace

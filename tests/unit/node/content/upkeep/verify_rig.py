@@ -1,7 +1,5 @@
 """Builds a fake member and its pins, for the tests of verification and garbage collection."""
 
-from __future__ import annotations
-
 from keys.peer_id import PeerID
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin

@@ -1,7 +1,5 @@
 """Which requests the proxy refuses, and that no spelling gets past the cluster to the IPFS daemon."""
 
-from __future__ import annotations
-
 import base64
 import posixpath
 import random

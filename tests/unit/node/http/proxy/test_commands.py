@@ -1,7 +1,5 @@
 """The commands that the cluster runs instead of the IPFS daemon."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from types import SimpleNamespace

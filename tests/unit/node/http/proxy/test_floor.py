@@ -1,7 +1,5 @@
 """The proxy stores nothing on a managed Kubo whose disk is at its floor."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

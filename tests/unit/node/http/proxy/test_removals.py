@@ -1,7 +1,5 @@
 """The proxy removes no block that an upload needs, and no pin that its client wants to keep."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock
 
 import pytest

@@ -1,7 +1,5 @@
 """The section ``api.ipfsproxy``: when the proxy runs, who may reach it, and what Go makes of it."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

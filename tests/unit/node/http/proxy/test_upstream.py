@@ -1,7 +1,5 @@
 """Requests that the proxy passes to the IPFS daemon, and their responses."""
 
-from __future__ import annotations
-
 from http.client import IncompleteRead
 
 import pytest

@@ -1,7 +1,5 @@
 """A cluster in which only one other peer answers."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing, asynccontextmanager
 

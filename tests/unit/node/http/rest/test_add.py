@@ -1,7 +1,5 @@
 """Uploads: the options for the IPFS daemon, the lines of the response, and the pins."""
 
-from __future__ import annotations
-
 import json
 import tempfile
 from pathlib import Path

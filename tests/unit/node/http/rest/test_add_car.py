@@ -1,7 +1,5 @@
 """CAR uploads to a model of Kubo: the response, the pin, and the blocks that the holders get."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Any

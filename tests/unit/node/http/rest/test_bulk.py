@@ -1,7 +1,5 @@
 """Many pins in one request: results in order, errors by line, and changes of the leader."""
 
-from __future__ import annotations
-
 import json
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`GET /raft/check`: the differences between this peer's pinset and that of each other member."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Requests that HTTP servers get wrong, as bytes: what is answered, and what is refused."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

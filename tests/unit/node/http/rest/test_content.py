@@ -1,7 +1,5 @@
 """``GET /ipfs/...`` on a real socket, with blocks from memory."""
 
-from __future__ import annotations
-
 import random
 import shutil
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Metrics, alerts, garbage collection and the connection graph in the JSON of IPFS Cluster 1.1.6."""
 
-from __future__ import annotations
-
 from contextlib import asynccontextmanager
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """`/raft/leftovers` and `raft-node pin leftovers`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from pathlib import Path

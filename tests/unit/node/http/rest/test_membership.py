@@ -1,7 +1,5 @@
 """Adding and removing peers and moving leadership over HTTP: answers, and what went wrong."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What Prometheus reads from a peer."""
 
-from __future__ import annotations
-
 import math
 from pathlib import Path
 

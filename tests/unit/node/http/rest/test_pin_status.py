@@ -1,7 +1,5 @@
 """The status of pins over HTTP, in the JSON of IPFS Cluster 1.1.6."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Prometheus' own tool accepts the metrics and the alerts."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

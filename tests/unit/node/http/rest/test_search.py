@@ -1,7 +1,5 @@
 """``GET /raft/search``."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """``GET /raft/watch`` as a client reads it."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Requests that read the whole pinset let other tasks run, and stop when their client leaves."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

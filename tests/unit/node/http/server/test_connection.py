@@ -1,7 +1,5 @@
 """What a connection does with slow, idle and vanished clients; on a virtual clock."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """HTTP on streams between two hosts, as ``ipfs-cluster-ctl --host /ip4/.../p2p/ID`` sends it."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Where the API listens, and where it refuses to."""
 
-from __future__ import annotations
-
 import socket
 from dataclasses import replace
 from pathlib import Path

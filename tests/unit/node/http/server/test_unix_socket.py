@@ -1,7 +1,5 @@
 """An API on a Unix socket: its file, and its clients."""
 
-from __future__ import annotations
-
 import fcntl
 import gc
 import os

@@ -3,8 +3,6 @@
 That command also removes each intact block that Kubo fails to read.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

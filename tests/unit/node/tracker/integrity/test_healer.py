@@ -1,7 +1,5 @@
 """Tests of healing, with trackers on models of Kubo that cannot reach each other."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock, patch
 
 import pytest

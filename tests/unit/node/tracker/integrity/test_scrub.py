@@ -1,7 +1,5 @@
 """The scrub on a real record of pins, with a verifier and a wall clock that the tests control."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from collections.abc import AsyncIterator

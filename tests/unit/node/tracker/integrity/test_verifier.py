@@ -1,7 +1,5 @@
 """Tests of verifying, and of the status of a damaged copy."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -3,8 +3,6 @@
 Other members rely on these reports when they unpin their own copies.
 """
 
-from __future__ import annotations
-
 import pytest
 import trio
 

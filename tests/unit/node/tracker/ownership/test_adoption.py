@@ -1,7 +1,5 @@
 """The cluster adopts an operator's copy only after a pin that covers the copy is committed."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.tracker.ownership.adoption import CannotAdopt

@@ -1,7 +1,5 @@
 """A peer does not report a damaged or suspect copy as stored, even after a restart."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

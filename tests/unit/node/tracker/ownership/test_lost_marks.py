@@ -1,7 +1,5 @@
 """After a peer replaces a damaged record of pins, it reports only verified copies as stored."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

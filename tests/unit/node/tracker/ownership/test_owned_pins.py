@@ -1,7 +1,5 @@
 """When the tracker gives up a copy: histories, moves, the operator's pins, uploads and leftovers."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing, suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The tracker removes only the pins that it made. It removes a leftover only if the operator asks."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

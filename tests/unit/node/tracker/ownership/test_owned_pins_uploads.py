@@ -1,7 +1,5 @@
 """A peer keeps uploaded content pinned while the cluster may still commit the pin."""
 
-from __future__ import annotations
-
 import shutil
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The record of pins tells which pins the cluster owns, and in which history it made them."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from functools import partial

@@ -1,7 +1,5 @@
 """A peer keeps the pins that a new history of the pinset lacks, for example after a restore."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

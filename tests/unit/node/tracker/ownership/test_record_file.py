@@ -1,7 +1,5 @@
 """Whichever page of the record is damaged, the peer pins and unpins again, and does no harm meanwhile."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from contextlib import asynccontextmanager, closing

@@ -1,7 +1,5 @@
 """A peer that is not a holder of a new pin keeps the content pinned until the holders store it."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """A pin on a managed Kubo counts only when its blocks are durable, also after a power failure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

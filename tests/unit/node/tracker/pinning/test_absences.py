@@ -1,7 +1,5 @@
 """Which moves happened in a peer's absence."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Pulls that fail."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

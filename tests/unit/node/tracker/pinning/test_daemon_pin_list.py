@@ -1,7 +1,5 @@
 """The list of the IPFS daemon is read beside the pinset, whichever of the two is longer."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """With a large pinset, a comparison asks the IPFS daemon about its pins, and finds what a list would."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """Pins that nobody provides delay no others, come to rest, and are stored when their content appears."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

@@ -1,7 +1,5 @@
 """The transitions of an operation, as a table."""
 
-from __future__ import annotations
-
 import ast
 from dataclasses import astuple, fields
 

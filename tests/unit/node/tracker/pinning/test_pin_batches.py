@@ -1,7 +1,5 @@
 """Content that is on the IPFS daemon already is pinned in batches, under the rules of single pins."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

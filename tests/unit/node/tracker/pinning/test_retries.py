@@ -1,7 +1,5 @@
 """A failed pin shows its error until its next attempt begins, and no longer."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

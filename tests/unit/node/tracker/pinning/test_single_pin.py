@@ -1,7 +1,5 @@
 """A pin that waits for its first block must not replace a pin that the operator makes meanwhile."""
 
-from __future__ import annotations
-
 from contextlib import aclosing
 
 import pytest

@@ -1,7 +1,5 @@
 """The tracker unpins many CIDs in one call, and makes the same safety checks as for a single CID."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

@@ -1,7 +1,5 @@
 """Since when the holders of a moved pin must have verified it before this peer unpins."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

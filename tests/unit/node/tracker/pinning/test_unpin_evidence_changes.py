@@ -1,7 +1,5 @@
 """A peer keeps its copy if a queued unpin becomes unsafe before the peer sends it to Kubo."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

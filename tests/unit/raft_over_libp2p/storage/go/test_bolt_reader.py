@@ -1,7 +1,5 @@
 """Reading of BoltDB files: the recorded ones of Go peers, generated ones, and damaged ones."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator
 from contextlib import closing

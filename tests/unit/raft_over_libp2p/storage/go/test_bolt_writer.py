@@ -1,7 +1,5 @@
 """Writing of BoltDB files. tests/system/interop/test_migration.py checks them with Go."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

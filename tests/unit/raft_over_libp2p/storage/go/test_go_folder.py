@@ -1,7 +1,5 @@
 """Import of a Go peer's folder (mixed-cluster rule 3), and export to Go (rule 2)."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from contextlib import closing
