@@ -49,11 +49,11 @@ def debian_with_wheels():
         _run(*pip, f"--python-version={_PYTHON}", "--no-deps", "--require-hashes", "-r", lock)
         _run(*pip, "setuptools", "wheel")
         (root / "etc/pip.conf").write_text("[global]\nno-index = true\nfind-links = /wheels\n")
-        # Python finds its library relative to its program, so it also runs when this folder is the root.
         (root / "opt/python").mkdir()
         install_packages([f"python=={PYTHONS[_PYTHON]}"], root / "opt/python")
-        for name in ("python", "python3"):
-            (root / "usr/local/bin" / name).symlink_to("/opt/python/bin/python")
+        # A virtual environment looks for the library beside the link from which it was made.
+        for name in ("bin/python", "bin/python3", f"lib/python{_PYTHON}"):
+            (root / "usr/local" / name).symlink_to(f"/opt/python/{name}")
         for package in (root / "var/cache/apt/archives").glob("*.deb"):
             package.unlink()
 
