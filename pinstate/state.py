@@ -169,14 +169,8 @@ class PinState:
             return self._pins == other._pins
         if not isinstance(other, PinState) or len(self) != len(other):
             return False
-        return all(
-            map(
-                eq,
-                chain.from_iterable(self.pages()),
-                chain.from_iterable(other.pages()),
-                strict=False,
-            )
-        )
+        ours, theirs = chain.from_iterable(self.pages()), chain.from_iterable(other.pages())
+        return all(map(eq, ours, theirs, strict=False))
 
     __hash__ = None  # type: ignore[assignment]
 

@@ -116,14 +116,8 @@ class _Comparison:
     ) -> tuple[list[Value], list[Value]]:
         """Record the copies, and return the objects that no earlier column contained."""
         mask = [id(old) not in self._copies for old in olds]
-        if not all(
-            map(
-                is_,
-                map(self._copies.setdefault, map(id, olds), news, strict=False),
-                news,
-                strict=False,
-            )
-        ):
+        first_copies = map(self._copies.setdefault, map(id, olds), news, strict=False)
+        if not all(map(is_, first_copies, news, strict=False)):
             raise SplitObject(
                 f"JSON would split an object that is in the field {where} and in another place; "
                 "store it once, and refer to it by a key"
