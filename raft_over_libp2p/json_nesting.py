@@ -1,4 +1,4 @@
-"""Limit the nesting of JSON in the same way on each member.
+"""Limit how deeply JSON may be nested, so that all members accept the same values.
 
 Only the size of the stack limits Python's decoders. So they may return a value that is too deep to be encoded
 or shown in a message. A member of release 0.7 on Python 3.11 raises ``RecursionError`` near 1000 levels.

@@ -1,6 +1,6 @@
 """Inspect an application's classes and methods without needing the names in their annotations.
 
-An annotation may name a class that is defined later, or only for type checkers.
+A type annotation may name a class that is defined later, or is imported only under ``TYPE_CHECKING``.
 ``inspect`` evaluates annotations by default, and raises ``NameError`` for such a name.
 """
 

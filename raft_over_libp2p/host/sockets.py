@@ -19,7 +19,8 @@ _TCP_INFO: Final = struct.Struct("=16xI8xI36xI48xQ")
 """Of Linux's ``tcp_info``: snd_mss, sacked, rtt and bytes_acked."""
 _MICROSECOND_S: Final = 1e-6
 _NOTSENT_LOWAT: Final = 25 if sys.platform == "linux" else getattr(socket, "TCP_NOTSENT_LOWAT", 0)
-"""0 if the system lacks the option. conda-forge's Python lacks its name, although Linux has it."""
+"""The number of the socket option, or 0 if the system lacks it. Linux's number is written out, because
+conda-forge's Python does not define ``socket.TCP_NOTSENT_LOWAT``."""
 
 
 def send_nowait(stream: trio.SocketStream, data: bytes) -> bytes:

@@ -28,7 +28,7 @@ SECRETS = [
     *(hashlib.sha256(b"%d" % n).digest() for n in range(200)),
 ]
 SHA256_OF_REAL_RESULTS = "3ee6c1f7ab73379f8f9bfaec90bc2adaa5e218478e95722b0b44e34f9980fce5"
-"""What the first test computes with coincurve 21.0.0."""
+"""The hash of the keys and signatures that the real coincurve 21.0.0 makes from ``SECRETS``."""
 SYSTEMS = [
     {
         "python_version": f"3.{minor}",

@@ -39,7 +39,8 @@ _IPFS: Final = "github.com/ipfs/kubo/cmd/ipfs"
 _PROMTOOL: Final = "github.com/prometheus/prometheus/cmd/promtool"
 
 NEWER_GO_TAG: Final = "-tags=untested_go_version"
-"""Without this flag, the hash table cockroachdb/swiss refuses a Go release that is newer than itself."""
+"""IPFS Cluster and Kubo depend on cockroachdb/swiss. Without this tag, that package compiles only with
+the Go releases that its authors have tested."""
 
 _NO_DEBUG_INFO: Final = ("-gcflags=all=-dwarf=false", "-ldflags=-s -w")
 """Builds are faster without it. Stack traces keep their names and lines."""

@@ -41,7 +41,7 @@ def test_json_above_the_limit_of_nesting_is_refused(text: str) -> None:
 
 
 def test_operation_cannot_hide_its_depth_behind_a_duplicated_key() -> None:
-    """The leader would commit an entry that a follower of release 0.7 on Python 3.11 cannot decode."""
+    """Without the refusal, the log could get an entry that is too deeply nested for a follower to decode."""
     op = {1: reduce(lambda inner, _: [inner], range(600), 0), "1": 0}
 
     with pytest.raises(LocalProtocolError, match="more than 100 levels"):
